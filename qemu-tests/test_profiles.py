@@ -121,7 +121,8 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
         )
         assert home.stop(60) == 0
         reports += home.log() + exercise_routers(learner) + exercise_machine_daemons(learner, tmp_path)
-        command = [learner / "examples/learn", f"orchestrator={home.own / 'calls'}"]
+        # `guest` is for the programs of others.
+        command = [learner / "examples/learn", "guest", f"orchestrator={home.own / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
     print(done.stdout)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -85,6 +85,8 @@ pub struct Config {
     /// The listeners that the launcher keeps meanwhile, by name: `s3`, `web`. The bus opens the
     /// others.
     pub listeners: Vec<(&'static str, OwnedFd)>,
+    /// What the launcher could not do for this start, a sentence each, for the log.
+    pub warnings: Vec<String>,
 }
 
 impl Config {
@@ -114,6 +116,16 @@ impl Config {
 /// The answer to `reboot` on [`Platform::Host`].
 const REBOOT_REFUSED: &str =
     "this node is a process on a shared host, and does not reboot it; `poweroff` stops the node";
+
+/// The answer to `restart --node` on [`Platform::Machine`].
+const MACHINE_RESTARTS: &str = "this node is a machine of its own: `reboot` restarts it";
+
+/// The answer to `restart --node` if the launcher starts several nodes.
+const NO_OWN_COMMAND: &str = "`up --nodes` has started this node with others, and cannot start it again alone: stop all nodes, and start them";
+
+/// The answer to `restart --node` if it would be an upgrade that nobody has ordered.
+const UPGRADE_WAITS: &str =
+    "another program is installed, and the node would start with it: `trousseau upgrade` does that";
 
 /// The answer to `install` on [`Platform::Host`].
 const NO_SYSTEM: &str =
@@ -231,6 +243,9 @@ impl Init {
         for line in ignored_settings(&config.node, &identity, config.data.disk_bytes()) {
             log.line("init", &line);
         }
+        for what in &config.warnings {
+            log.line("init", &format!("warn: {what}"));
+        }
         for what in &missing {
             log.line("init", &format!("warn: this host lacks: {what}"));
         }
@@ -265,7 +280,9 @@ impl Init {
                 return Err(Error::Failed(reason));
             }
             self.note_missing(news.missing);
-            if let Some(number) = news.renew {
+            if let Some(number) = news.renew
+                && upgrade(&self.config, self.machine.as_ref()).is_some()
+            {
                 self.renew(number);
             }
             self.serves |= news.ready;
@@ -329,11 +346,9 @@ impl Init {
         self.log.flush();
     }
 
-    /// Ends the node, so that the launcher starts it anew with the installed program, unless that
-    /// one runs already.
+    /// Ends the node, so that it starts anew with the installed program.
     fn renew(&mut self, number: u64) {
-        let upgrade = upgrade(&self.config, self.machine.as_ref());
-        if upgrade.is_none() || self.stopping.is_some() {
+        if self.stopping.is_some() {
             return;
         }
         let Some(launcher) = &self.config.launcher else {
@@ -458,7 +473,16 @@ impl Init {
             InspectCall::Renew if upgrade(config, machine.as_ref()).is_none() => {
                 InspectAnswer::Refused("no other program is installed".into())
             }
-            InspectCall::Renew => {
+            InspectCall::RestartNode if machine.is_some() => {
+                InspectAnswer::Refused(MACHINE_RESTARTS.into())
+            }
+            InspectCall::RestartNode if config.installed.is_none() => {
+                InspectAnswer::Refused(NO_OWN_COMMAND.into())
+            }
+            InspectCall::RestartNode if upgrade(config, None).is_some() => {
+                InspectAnswer::Refused(UPGRADE_WAITS.into())
+            }
+            InspectCall::Renew | InspectCall::RestartNode => {
                 renew = true;
                 InspectAnswer::Done
             }

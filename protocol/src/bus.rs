@@ -218,6 +218,8 @@ pub enum BusError {
     /// The roster of the other node does not have this node yet. This node may have joined a moment
     /// ago. The caller may retry later.
     NotKnownThere,
+    /// The address that the manifest gives to the service cannot be used: the reason.
+    NoListener(String),
 }
 
 impl std::fmt::Display for BusError {
@@ -231,6 +233,7 @@ impl std::fmt::Display for BusError {
             Self::NoSuchNode => write!(f, "no member of the cluster has this name"),
             Self::Unreachable(why) => write!(f, "the node cannot be reached: {why}"),
             Self::NotKnownThere => write!(f, "the other node has not heard of this one yet"),
+            Self::NoListener(why) => f.write_str(why),
         }
     }
 }

@@ -137,6 +137,9 @@ pub enum InspectCall {
         /// The BLAKE3 hash of the file.
         hash: [u8; 32],
     },
+    /// To `init`: stops all processes in order, and starts the node again → [`InspectAnswer::Done`],
+    /// or [`InspectAnswer::Refused`] if nothing would start it.
+    RestartNode,
 }
 
 /// A program that is installed in the place of the one that runs.

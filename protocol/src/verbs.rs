@@ -347,6 +347,12 @@ pub static VERBS: &[Form] = {
             "by ssh, on a machine of its own: receives another system from the standard input",
             Admin,
         ),
+        form(
+            &["restart", "--node"],
+            "",
+            "stop all processes of this node in order, and start them again; clients wait",
+            Admin,
+        ),
         form(&["restart"], "SERVICE", "restart a service", Admin),
         form(
             &["reboot"],

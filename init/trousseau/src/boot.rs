@@ -88,6 +88,7 @@ fn run(machine: Machine) -> Result<Power, String> {
         installed: None,
         renewal: Renewal::after_restart(Path::new(DATA), failed),
         listeners: Vec::new(),
+        warnings: Vec::new(),
     })
     .map_err(|error| error.to_string())
 }

@@ -2,8 +2,9 @@
 //! except `up`, `image` and `caps --can`.
 
 use crate::help::{help_about, not_a_verb, not_an_option, usage};
+use crate::kept_services::KeptServices;
 use crate::output::print;
-use crate::{completion, control, extra_services, image, nodes, text_file, up};
+use crate::{completion, control, extra_services, image, nodes, own_services, text_file, up};
 use node_config::{Copies, Invitation, Name, NodeConfig, Platform};
 use protocol::verbs;
 use std::net::SocketAddr;
@@ -95,7 +96,8 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
             }
             match verb.as_slice() {
                 ["caps", "--can", from, to] => match extra_services::read(&line.services) {
-                    Ok((_, policy)) => {
+                    Ok((mut services, mut policy)) => {
+                        KeptServices::of(&line.data).join(&mut services, &mut policy);
                         let (status, text) = console::can(&policy, from, to, line.json);
                         control::show(status, &text)
                     }
@@ -108,7 +110,10 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
                     let (status, text) = backups::run(&verb, line.json, connect);
                     control::show(status, &text)
                 }
-                // The console checks the arguments of a verb.
+                ["new" | "run" | "stop", ..] => {
+                    let (status, text) = own_services::command(&line.data, &verb, line.json);
+                    control::show(status, &text)
+                }
                 [first, ..]
                     if !verbs::VERBS
                         .iter()
@@ -116,6 +121,7 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
                 {
                     usage(&not_a_verb(first))
                 }
+                // The console checks the arguments of a verb.
                 _ => control::run(&line.data, &line.verb, line.json),
             }
         }

@@ -1,10 +1,13 @@
-//! The services of `--service`. Their manifests are checked together with the built-in ones, before
-//! a process starts or a file is written.
+//! Services that are not built in. Their manifests are checked together with the built-in ones,
+//! before a process starts or a file is written.
 
-use manifests::{BUILT_IN, Manifest, Policy};
+use crate::static_program;
+use manifests::{BUILT_IN, Manifest, ManifestError, Policy};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// A service that is not built in.
+#[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) name: String,
     /// The path of its manifest.
@@ -15,38 +18,64 @@ pub(crate) struct Service {
     pub(crate) program: PathBuf,
 }
 
-/// Reads the manifests. Returns the services, and the policy of all manifests together.
+impl Service {
+    /// Its program, which is static.
+    pub(crate) fn open(&self) -> Result<File, String> {
+        let fails = |what: String| format!("{}: {what}", self.program.display());
+        let opened = File::open(&self.program).map_err(|error| fails(error.to_string()))?;
+        if static_program::is_dynamically_linked(&opened) {
+            let what = "dynamically linked; the sandbox has no libraries, so link it statically";
+            return Err(fails(what.into()));
+        }
+        Ok(opened)
+    }
+}
+
+/// Reads the manifests of `--service`. Returns the services, and the policy of all manifests
+/// together.
 pub(crate) fn read(paths: &[PathBuf]) -> Result<(Vec<Service>, Policy), String> {
-    if paths.len() > init::EXTRA_SERVICES_MAX {
-        return Err(format!(
-            "--service: {} manifests, at most {} are possible",
-            paths.len(),
-            init::EXTRA_SERVICES_MAX
-        ));
-    }
-    let services: Result<Vec<Service>, String> = paths.iter().map(|path| one(path)).collect();
-    let services = services?;
-    let texts = services
-        .iter()
-        .map(|service| service.file.len() + service.manifest.len());
-    let bytes: usize = texts.sum();
-    if bytes > init::EXTRA_MANIFESTS_BYTES_MAX {
-        return Err(format!(
-            "--service: the manifests have {bytes} bytes, at most {} are possible",
-            init::EXTRA_MANIFESTS_BYTES_MAX
-        ));
-    }
-    let extra = services
-        .iter()
-        .map(|service| (service.file.as_str(), service.manifest.as_str()));
-    let policy = Policy::parse(BUILT_IN.iter().copied().chain(extra));
-    let policy = policy.map_err(|error| error.to_string())?;
+    let services = of_files(paths)?;
+    check_sizes(&services).map_err(|why| format!("--service: {why}"))?;
+    let policy = together(&services).map_err(|error| error.to_string())?;
     Ok((services, policy))
 }
 
-fn one(path: &Path) -> Result<Service, String> {
+/// Reads and checks each manifest by itself.
+pub(crate) fn of_files(paths: &[PathBuf]) -> Result<Vec<Service>, String> {
+    paths.iter().map(|path| of_file(path)).collect()
+}
+
+/// The policy of the built-in manifests and these together.
+pub(crate) fn together(services: &[Service]) -> Result<Policy, ManifestError> {
+    let extra = services.iter();
+    let extra = extra.map(|service| (service.file.as_str(), service.manifest.as_str()));
+    Policy::parse(BUILT_IN.iter().copied().chain(extra))
+}
+
+/// Whether one start message can carry all of them.
+pub(crate) fn check_sizes(services: &[Service]) -> Result<(), String> {
+    let (count, count_max) = (services.len(), init::EXTRA_SERVICES_MAX);
+    if count > count_max {
+        return Err(format!(
+            "{count} manifests, at most {count_max} are possible"
+        ));
+    }
+    let texts = services.iter();
+    let bytes: usize = texts
+        .map(|service| service.file.len() + service.manifest.len())
+        .sum();
+    match init::EXTRA_MANIFESTS_BYTES_MAX {
+        max if bytes > max => Err(format!(
+            "the manifests have {bytes} bytes, at most {max} are possible"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Reads and checks one manifest.
+pub(crate) fn of_file(path: &Path) -> Result<Service, String> {
     let file = path.display().to_string();
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{file}: {error}"))?;
+    let text = crate::text_file::read(path)?;
     let manifest = Manifest::parse(&file, &text).map_err(|error| error.to_string())?;
     let program = manifest
         .program

@@ -1,6 +1,7 @@
 //! The help text, and the answers to usage errors.
 
 use crate::output::print;
+use crate::own_services;
 use protocol::verbs::{self, Role};
 use std::process::ExitCode;
 
@@ -71,11 +72,15 @@ exit status: 0 success, 1 refused or failed, 2 usage error
 
 /// The commands that are no verbs, because no running node answers them.
 const WITHOUT_A_NODE: [&str; 4] = ["up", "image", "help", "version"];
-/// The commands that read and write a backup.
-const OF_BACKUPS: [&str; 2] = ["backup", "restore"];
+/// The commands that this process runs itself, with the help of a running node, and their help.
+const OWN: [(&[&str], &str); 2] = [
+    (&["new", "run", "stop"], own_services::HELP),
+    (&["backup", "restore"], backups::HELP),
+];
 
 fn help() -> String {
-    [USAGE, backups::HELP, &verbs::help(Role::Admin), OPTIONS].concat()
+    let own = OWN.map(|(_, help)| help).concat();
+    [USAGE, &own, &verbs::help(Role::Admin), OPTIONS].concat()
 }
 
 /// The help text about a command, for `help COMMAND` and `COMMAND --help`.
@@ -91,9 +96,9 @@ pub(crate) fn help_about(words: &[&str]) -> ExitCode {
     if WITHOUT_A_NODE.contains(first) {
         return print(&help());
     }
-    if OF_BACKUPS.contains(first) {
+    if let Some((_, help)) = OWN.iter().find(|(words, _)| words.contains(first)) {
         let usage = "usage: trousseau [--data DIR] COMMAND... [--json]\n\n";
-        return print(&[usage, backups::HELP].concat());
+        return print(&[usage, help].concat());
     }
     // As many of the words as a command has; the others are its arguments.
     let found = (1..=words.len())
@@ -129,7 +134,8 @@ pub(crate) fn options_of_up() -> impl Iterator<Item = &'static str> {
 
 /// The commands that are not in the table of verbs.
 pub(crate) fn words_without_a_node() -> impl Iterator<Item = &'static str> {
-    WITHOUT_A_NODE.into_iter().chain(OF_BACKUPS)
+    let own = OWN.into_iter().flat_map(|(words, _)| words);
+    WITHOUT_A_NODE.into_iter().chain(own.copied())
 }
 
 /// The known word that is most similar to `word`, as a question; empty if none is similar.

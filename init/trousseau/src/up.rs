@@ -2,13 +2,14 @@
 //! here as PID 1 of a new PID namespace.
 
 use crate::certificate_files::CertificateFiles;
+use crate::extra_services::{self, Service};
 use crate::keeper::{self, Kept};
+use crate::kept_services::KeptServices;
 use crate::listeners::{self, Listeners};
 use crate::namespaces::{NO_NAMESPACES, User};
 use crate::ready::Announcement;
-use crate::{extra_services, nameservers, static_program, sys};
+use crate::{nameservers, static_program, sys};
 use init::{Config, DataDir, Installed, Renewal};
-use manifests::Policy;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitStatus, waitpid};
@@ -120,7 +121,9 @@ fn start(options: &Options, mut kept: Option<&mut Kept>) -> Result<Node, String>
     if static_program::is_dynamically_linked(&itself) {
         return Err(static_program::BUILD_IT_STATICALLY.into());
     }
-    let (manifests, programs, policy) = seal_services(&options.services)?;
+    let (mut services, mut policy) = extra_services::read(&options.services)?;
+    let warnings = KeptServices::of(&options.data).join(&mut services, &mut policy);
+    let (manifests, programs) = seal(services)?;
     let data = DataDir::open(&options.data).map_err(|error| match error {
         init::OpenError::InUse => format!(
             "{} is in use by another node: stop it first, or choose another directory with --data",
@@ -159,6 +162,7 @@ fn start(options: &Options, mut kept: Option<&mut Kept>) -> Result<Node, String>
         installed,
         renewal: kept.map_or_else(Renewal::default, |kept| kept.renewal.clone()),
         listeners,
+        warnings,
     };
     let forked = sys::fork_into(user.namespaces());
     match forked.map_err(|errno| format!("new namespaces: {errno}; {NO_NAMESPACES}"))? {
@@ -201,26 +205,18 @@ fn run_init(config: Config, user: &User) -> i32 {
     i32::from(init::run(config).is_err())
 }
 
-/// The manifests of extra services, their sealed programs, and the policy of all manifests
-/// together.
-type Services = (Vec<(String, String)>, Vec<(String, OwnedFd)>, Policy);
+/// The manifests of extra services, and their sealed programs.
+type Sealed = (Vec<(String, String)>, Vec<(String, OwnedFd)>);
 
-fn seal_services(paths: &[PathBuf]) -> Result<Services, String> {
-    let (services, policy) = extra_services::read(paths)?;
+fn seal(services: Vec<Service>) -> Result<Sealed, String> {
     let (mut manifests, mut programs) = (Vec::new(), Vec::new());
     for service in services {
-        let fails = |what: String| format!("{}: {what}", service.program.display());
-        let opened = File::open(&service.program).map_err(|error| fails(error.to_string()))?;
-        if static_program::is_dynamically_linked(&opened) {
-            let what = "dynamically linked; the sandbox has no libraries, so link it statically";
-            return Err(fails(what.into()));
-        }
-        let sealed = sandbox_profiles::program(&service.name, opened.as_fd())
-            .map_err(|error| fails(error.to_string()))?;
+        let sealed = sandbox_profiles::program(&service.name, service.open()?.as_fd())
+            .map_err(|error| format!("{}: {error}", service.program.display()))?;
         programs.push((service.name, sealed));
         manifests.push((service.file, service.manifest));
     }
-    Ok((manifests, programs, policy))
+    Ok((manifests, programs))
 }
 
 pub(crate) fn catch_signals() -> Result<SignalFd, nix::errno::Errno> {

@@ -11,7 +11,11 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
         Ok(manifest) => manifest,
         Err(error) => {
             let lines = text.bytes().filter(|byte| *byte == b'\n').count() + 1;
-            assert!(error.line <= lines, "{error}, of {lines} lines");
+            let mut mistakes = error.mistakes.iter();
+            assert!(
+                mistakes.all(|one| one.line <= lines),
+                "{error}, of {lines} lines"
+            );
             return false;
         }
     };

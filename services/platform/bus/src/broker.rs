@@ -301,13 +301,16 @@ impl Broker {
                 }
                 _ => {
                     let name = grant.listen.as_deref().unwrap_or_default();
-                    let Some(listener) = self.sockets.listener(name) else {
-                        match grant.optional {
-                            true => continue,
-                            false => return Err(BusError::Unknown),
-                        }
+                    let listener = match grant.own_address() {
+                        Some(address) => self.sockets.listener_of_service(address),
+                        None => self.sockets.listener(name).ok_or(BusError::Unknown),
                     };
-                    rustix::io::fcntl_dupfd_cloexec(listener, 0).map_err(system)?
+                    match listener {
+                        Ok(listener) => rustix::io::fcntl_dupfd_cloexec(listener, 0),
+                        Err(_) if grant.optional => continue,
+                        Err(error) => return Err(error),
+                    }
+                    .map_err(system)?
                 }
             };
             names.push(grant.name.clone());

@@ -150,6 +150,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let ready = policy.map_err(Error::Manifest).and_then(|policy| {
         let mut sockets = Sockets::open(&addresses, kept)?;
         sockets.router = routes.map(|(_, socket)| Router::new(socket));
+        sockets.open_for_services(&policy);
         let remote_nodes = match sockets.mesh() {
             Some(_) => Some((identity(&seed)?, Records::detect())),
             None => None,

@@ -171,7 +171,7 @@ impl Broker {
             // The list is older than the roster, or the other node was just started without the
             // service.
             BusError::NoSuchNode | BusError::Unknown => BusError::Unavailable,
-            BusError::Denied | BusError::Quota | BusError::System(_) => {
+            BusError::Denied | BusError::Quota | BusError::System(_) | BusError::NoListener(_) => {
                 return self.refuse(&open.client, id, error);
             }
         };

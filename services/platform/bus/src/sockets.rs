@@ -2,7 +2,8 @@
 
 use crate::Error;
 use crate::router::Router;
-use manifests::{Destination, Outside};
+use manifests::{Destination, Manifest, Outside, Policy};
+use protocol::bus::BusError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::Mode;
 use rustix::io::Errno;
@@ -76,6 +77,9 @@ pub(crate) struct Sockets {
     webhooks: BTreeMap<String, Destination>,
     nameservers: BTreeMap<String, Destination>,
     authority: BTreeMap<String, Destination>,
+    own_s3: BTreeMap<String, Destination>,
+    /// The addresses that belong to one service alone, with the reason if there is no listener.
+    of_services: BTreeMap<SocketAddr, Result<OwnedFd, String>>,
     /// `None`: the operator lets nobody ask it.
     pub(crate) router: Option<Router>,
 }
@@ -122,8 +126,23 @@ impl Sockets {
             webhooks: outside("webhooks", &addresses.webhooks)?,
             nameservers: outside("nameservers", &addresses.nameservers)?,
             authority: outside("authority", &addresses.authority)?,
+            own_s3: Outside::own_s3(&addresses.s3).unwrap_or_default(),
+            of_services: BTreeMap::new(),
             router: None,
         })
+    }
+
+    /// Opens the addresses that belong to one service alone. One that cannot be opened keeps its
+    /// service from starting, and nobody else.
+    pub(crate) fn open_for_services(&mut self, policy: &Policy) {
+        let services = policy.all().into_iter();
+        for address in services.flat_map(Manifest::own_addresses) {
+            let opened = listener(address).map_err(|errno| match errno {
+                Errno::ADDRINUSE => format!("{address} is in use by another program"),
+                errno => format!("cannot listen on {address}: {errno}"),
+            });
+            self.of_services.insert(address, opened);
+        }
     }
 
     /// The address outside the node with the operator's name `name`.
@@ -132,6 +151,7 @@ impl Sockets {
             Outside::Webhook => self.webhooks.get(name),
             Outside::Nameserver => self.nameservers.get(name),
             Outside::Authority => self.authority.get(name),
+            Outside::S3 => self.own_s3.get(name),
             Outside::Router => None, // see `router`
         }
     }
@@ -147,6 +167,18 @@ impl Sockets {
             "https" => self.https.as_ref().map(AsFd::as_fd),
             "http" => self.http.as_ref().map(AsFd::as_fd),
             _ => None,
+        }
+    }
+
+    /// The listener at an address that belongs to one service alone.
+    pub(crate) fn listener_of_service(
+        &self,
+        address: SocketAddr,
+    ) -> Result<BorrowedFd<'_>, BusError> {
+        match self.of_services.get(&address) {
+            Some(Ok(listener)) => Ok(listener.as_fd()),
+            Some(Err(why)) => Err(BusError::NoListener(why.clone())),
+            None => Err(BusError::Unknown),
         }
     }
 

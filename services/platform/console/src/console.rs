@@ -115,6 +115,7 @@ impl Console {
             ["metrics"] => metrics::metrics(self).await,
             ["trace", service, options @ ..] => trace::trace(self, service, options).await,
             ["restart", "--rolling"] => schedule::restart(self).await,
+            ["restart", "--node"] => node::restart_node(self).await,
             ["upgrade"] => schedule::upgrade(self).await,
             ["install", words @ ..] => install::install(self, words, input).await,
             ["restart", service] => node::restart(self, service).await,

@@ -13,17 +13,19 @@ pub(crate) struct NamedAddresses {
     webhooks: BTreeMap<String, Destination>,
     nameservers: BTreeMap<String, Destination>,
     authority: BTreeMap<String, Destination>,
+    own_s3: BTreeMap<String, Destination>,
 }
 
 impl NamedAddresses {
     /// Parses the settings of these names. A damaged setting gives no address, so that every
     /// connection to the outside is an alarm.
-    pub(crate) fn parse(webhooks: &str, nameservers: &str, authority: &str) -> Self {
+    pub(crate) fn parse(webhooks: &str, nameservers: &str, authority: &str, s3: &str) -> Self {
         let parse = |setting| Outside::addresses(setting).unwrap_or_default();
         Self {
             webhooks: parse(webhooks),
             nameservers: parse(nameservers),
             authority: parse(authority),
+            own_s3: Outside::own_s3(s3).unwrap_or_default(),
         }
     }
 
@@ -37,6 +39,7 @@ impl NamedAddresses {
             Outside::Webhook => &self.webhooks,
             Outside::Nameserver => &self.nameservers,
             Outside::Authority => &self.authority,
+            Outside::S3 => &self.own_s3,
             // It has no fixed address: see `may_be_router`.
             Outside::Router => &NONE,
         })
@@ -209,6 +212,7 @@ mod tests {
             "a=10.0.0.5:80 b=[2001:db8::5]:8080 c=example.org:443",
             "",
             "",
+            "[::]:3900",
         );
         let known = KnownPeers {
             named: &named,

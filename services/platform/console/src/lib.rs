@@ -84,6 +84,7 @@ pub fn run(
         &given.setting("webhooks")?,
         &given.setting("nameservers")?,
         &given.setting("authority")?,
+        &given.setting("s3")?,
     );
     let policy = Policy::with_extra(&given.settings_named(manifests::SETTING_PREFIX));
     let policy = policy.map_err(Error::Manifest)?;

@@ -216,6 +216,14 @@ pub(crate) async fn restart(console: &Console, service: &str) -> Answer {
     ))
 }
 
+/// `restart --node`.
+pub(crate) async fn restart_node(console: &Console) -> Answer {
+    let call = InspectCall::RestartNode;
+    console.order(Supervisor::Init, call).await?;
+    let sentence = "the node stops, and starts again";
+    Ok(Report::Done(sentence.into(), json!({"restarted": "node"})))
+}
+
 /// `poweroff`, `reboot`.
 pub(crate) async fn power(console: &Console, then: Power) -> Answer {
     console

@@ -368,7 +368,7 @@ impl MockNode {
                 self.powers.borrow_mut().push(then);
                 InspectAnswer::Done
             }
-            (true, InspectCall::Renew) => {
+            (true, InspectCall::Renew | InspectCall::RestartNode) => {
                 self.restarts.set(self.restarts.get() + 1);
                 InspectAnswer::Done
             }

@@ -39,10 +39,12 @@ impl ManagedService {
         self.lease.as_ref().is_none_or(Lease::is_held)
     }
 
-    /// Whether it serves if it is to run here, and has ended if not.
+    /// Whether it serves if it is to run here, and has ended if not. The node does not wait for a
+    /// program of the operator's that fails.
     pub(crate) fn is_settled(&self) -> bool {
+        let has_failed = self.process.restarts() > 0 || self.process.has_failed();
         match self.runs_here() {
-            true => self.process.is_ready(),
+            true => self.process.is_ready() || (self.manifest.program.is_some() && has_failed),
             false => !self.process.is_running(),
         }
     }

@@ -11,7 +11,7 @@ mod manifest;
 mod policy;
 
 pub use manifest::{
-    Call, Destination, Dial, Grant, Kind, Limits, Manifest, ManifestError, Outside, Placement,
-    Serve, is_home_address,
+    Call, Destination, Dial, Grant, Kind, Limits, Manifest, ManifestError, Mistake, OWN_S3,
+    Outside, Placement, Serve, is_home_address,
 };
 pub use policy::{BUILT_IN, ELSEWHERE, Policy, Reach, SERVICE_RANK_MIN, SETTING_PREFIX, STRANGER};

@@ -1,13 +1,15 @@
-//! Parses and checks one manifest. Unknown keys are refused, and each error names the line that
-//! breaks a rule.
+//! Parses and checks one manifest. Unknown keys are refused. An error names all mistakes, each with
+//! its line.
 
-use protocol::bus::NAME_BYTES_MAX;
+mod rules;
+
 use protocol::names::HOST_BYTES_MAX;
-use protocol::schedule::{COUNT_MAX, ZoneRule};
+use protocol::schedule::ZoneRule;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::Range;
 
 /// The manifest of one process.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -67,7 +69,7 @@ pub struct Manifest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Placement {
-    /// 1 to [`COUNT_MAX`]. If fewer nodes have its manifest, it runs on all of those.
+    /// 1 to [`protocol::schedule::COUNT_MAX`]. If fewer nodes have its manifest, it runs on all of those.
     pub count: u8,
     /// The rule for their zones.
     pub zones: ZoneRule,
@@ -100,7 +102,8 @@ pub struct Grant {
     pub name: String,
     /// Its kind.
     pub kind: Kind,
-    /// For a listener: the node's setting with the address.
+    /// For a listener: the node's setting with the address, or an address of its own, such as
+    /// `127.0.0.1:8080`.
     #[serde(default)]
     pub listen: Option<String>,
     /// For a listener: the service also runs without it, where the operator has configured no
@@ -112,6 +115,13 @@ pub struct Grant {
     pub peer: Option<String>,
     /// The reason, for people.
     pub why: String,
+}
+
+impl Grant {
+    /// The address of a listener that belongs to this service alone; `None` for the others.
+    pub fn own_address(&self) -> Option<SocketAddr> {
+        self.listen.as_deref()?.parse().ok()
+    }
 }
 
 /// The kind of a granted descriptor.
@@ -238,7 +248,12 @@ pub enum Outside {
     /// The router of the home, which the kernel's default route names: `--open-ports`, or
     /// `open_ports` in node.toml.
     Router,
+    /// The S3 of this node. The service is a client like any other: its access key decides.
+    S3,
 }
+
+/// The name of the only address of the kind [`Outside::S3`].
+pub const OWN_S3: &str = "node";
 
 /// One address outside of the cluster, as the operator has configured it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -276,6 +291,7 @@ impl Outside {
             Self::Nameserver => "nameserver",
             Self::Authority => "authority",
             Self::Router => "router",
+            Self::S3 => "s3",
         }
     }
 
@@ -287,11 +303,22 @@ impl Outside {
             Self::Nameserver => "nameservers",
             Self::Authority => "authority",
             Self::Router => "open_ports",
+            Self::S3 => "s3",
         }
     }
 
-    /// Parses the addresses in such a setting: `NAME=HOST:PORT`, separated by spaces. `None` if the
-    /// format is wrong.
+    /// The address in the setting `s3`, as a client on this node reaches it, by its name.
+    pub fn own_s3(setting: &str) -> Option<BTreeMap<String, Destination>> {
+        let mut address: SocketAddr = setting.parse().ok()?;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let address = Destination::Address(address);
+        Some(BTreeMap::from([(OWN_S3.to_owned(), address)]))
+    }
+
+    /// Parses the addresses in the other settings: `NAME=HOST:PORT`, separated by spaces. `None` if
+    /// the format is wrong.
     pub fn addresses(setting: &str) -> Option<BTreeMap<String, Destination>> {
         let each = |word: &str| {
             let (name, address) = word.split_once('=')?;
@@ -322,18 +349,25 @@ pub fn is_home_address(address: IpAddr) -> bool {
     }
 }
 
-/// An error in a manifest.
+/// All mistakes of one manifest, or of several that are checked together.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ManifestError {
+    /// At least one.
+    pub mistakes: Vec<Mistake>,
+}
+
+/// A mistake in a manifest.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Mistake {
     /// The file.
     pub file: String,
-    /// The line, from 1; 0 if the error concerns the whole file.
+    /// The line, from 1; 0 if the mistake concerns the whole file.
     pub line: usize,
     /// The broken rule.
     pub what: String,
 }
 
-impl fmt::Display for ManifestError {
+impl fmt::Display for Mistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => write!(f, "{}: {}", self.file, self.what),
@@ -342,31 +376,43 @@ impl fmt::Display for ManifestError {
     }
 }
 
+impl fmt::Display for ManifestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines: Vec<String> = self.mistakes.iter().map(Mistake::to_string).collect();
+        f.write_str(&lines.join("\n"))
+    }
+}
+
 impl std::error::Error for ManifestError {}
 
 impl Manifest {
     /// Parses and checks one manifest. `file` appears in errors only.
     pub fn parse(file: &str, text: &str) -> Result<Self, ManifestError> {
-        let manifest: Self = toml::from_str(text).map_err(|error| ManifestError {
-            file: file.into(),
-            line: error.span().map_or(0, |span| line_at(text, span.start)),
-            what: error.message().replace('\n', " "),
-        })?;
-        match manifest.broken_rule() {
-            None => Ok(manifest),
-            Some((word, what)) => Err(ManifestError {
-                file: file.into(),
-                line: text
-                    .find(&format!("\"{word}\""))
-                    .map_or(0, |at| line_at(text, at)),
-                what,
+        let (manifest, mut mistakes) = read(text);
+        let broken = manifest.iter().flat_map(Self::broken_rules);
+        mistakes.extend(broken.map(|(word, what)| {
+            let at = text.find(&format!("\"{word}\""));
+            (at.map_or(0, |at| line_at(text, at)), what)
+        }));
+        match manifest {
+            Some(manifest) if mistakes.is_empty() => Ok(manifest),
+            _ => Err(ManifestError {
+                mistakes: mistakes
+                    .into_iter()
+                    .map(|(line, what)| Mistake {
+                        file: file.into(),
+                        line,
+                        what,
+                    })
+                    .collect(),
             }),
         }
     }
 
     /// The node's settings with the addresses on which it listens, without the optional ones.
     pub fn listens(&self) -> impl Iterator<Item = &str> {
-        let needed = self.grants.iter().filter(|grant| !grant.optional);
+        let of_node = |grant: &&Grant| !grant.optional && grant.own_address().is_none();
+        let needed = self.grants.iter().filter(of_node);
         needed.filter_map(|grant| grant.listen.as_deref())
     }
 
@@ -378,152 +424,6 @@ impl Manifest {
         let outside = needed.map(|dial| dial.kind.setting());
         let needs = self.needs.iter().map(String::as_str);
         self.listens().chain(outside).chain(needs).all(has)
-    }
-
-    /// The first rule that the manifest breaks by itself: a word that the broken line contains, and
-    /// the message.
-    fn broken_rule(&self) -> Option<(&str, String)> {
-        let names = [&self.name, &self.profile]
-            .into_iter()
-            .chain(&self.root)
-            .chain(self.grants.iter().map(|grant| &grant.name))
-            .chain(self.serves.iter().map(|serve| &serve.conversation))
-            .chain(&self.needs)
-            .chain(
-                self.calls
-                    .iter()
-                    .flat_map(|call| [&call.service, &call.conversation]),
-            );
-        for name in names {
-            if !is_name(name) {
-                return Some((
-                    name,
-                    format!(
-                        "{name:?} is not a name: a-z, 0-9, '-' and ':', at most {NAME_BYTES_MAX}"
-                    ),
-                ));
-            }
-        }
-        for (at, grant) in self.grants.iter().enumerate() {
-            let earlier = self.grants.iter().take(at);
-            if earlier.into_iter().any(|other| other.name == grant.name) {
-                return Some((
-                    &grant.name,
-                    format!("two grants are named {:?}", grant.name),
-                ));
-            }
-            if grant.optional && grant.kind != Kind::Listener {
-                return Some((&grant.name, "only a listener is `optional`".into()));
-            }
-            match (grant.kind, &grant.listen, &grant.peer) {
-                (Kind::Listener, Some(_), None) | (Kind::Edge, None, Some(_)) => {}
-                (Kind::Listener, ..) => {
-                    return Some((&grant.name, "a listener has `listen` and no `peer`".into()));
-                }
-                (Kind::Edge, ..) => {
-                    return Some((&grant.name, "an edge has `peer` and no `listen`".into()));
-                }
-                (_, None, None) => {}
-                _ => {
-                    return Some((
-                        &grant.name,
-                        "only a listener has `listen`, only an edge `peer`".into(),
-                    ));
-                }
-            }
-            if grant.why.trim().is_empty() {
-                return Some((
-                    &grant.name,
-                    format!("grant {:?} has no reason in `why`", grant.name),
-                ));
-            }
-        }
-        let has = |kind| self.grants.iter().any(|grant| grant.kind == kind);
-        if self.serves.is_empty() == has(Kind::Door) && self.rank >= crate::SERVICE_RANK_MIN {
-            return Some((
-                &self.name,
-                "a service that serves has a grant of kind \"door\", and only such a one".into(),
-            ));
-        }
-        let asks = !self.calls.is_empty() || !self.dials.is_empty();
-        if asks && !has(Kind::Bus) {
-            return Some((
-                &self.name,
-                "a service that calls or dials needs a grant of kind \"bus\"".into(),
-            ));
-        }
-        if let Some(broken) = self.broken_dial().or_else(|| self.broken_reach()) {
-            return Some(broken);
-        }
-        if self.daemon && self.program.is_some() {
-            return Some((
-                &self.name,
-                "a daemon is built in: init starts no other program".into(),
-            ));
-        }
-        if let Some(what) = self.broken_placement() {
-            return Some((&self.name, what));
-        }
-        let limits = &self.limits;
-        if limits.memory_mb == 0 || limits.processes == 0 || limits.open_files < 16 {
-            return Some((
-                &self.name,
-                "limits: memory_mb and processes of at least 1, open_files of at least 16".into(),
-            ));
-        }
-        if !(1..=10_000).contains(&limits.cpu_weight) {
-            return Some((&self.name, "limits: cpu_weight from 1 to 10000".into()));
-        }
-        None
-    }
-
-    /// The rule that `placement` breaks.
-    fn broken_placement(&self) -> Option<String> {
-        let placement = self.placement?;
-        if !(1..=COUNT_MAX).contains(&placement.count) {
-            return Some(format!("placement: count from 1 to {COUNT_MAX}"));
-        }
-        // Built-in services are daemons or parts of the store, which every node needs.
-        if self.program.is_none() {
-            let what = "only a service with a `program` of its own has a placement: what is built in runs on every node";
-            return Some(what.into());
-        }
-        // Its data would not move to another node with it.
-        let stays = self.root.is_some();
-        stays.then(|| "a service with a placement keeps nothing on a node: it has no `root`".into())
-    }
-
-    /// The first rule that `dials` breaks.
-    fn broken_dial(&self) -> Option<(&str, String)> {
-        for (at, dial) in self.dials.iter().enumerate() {
-            let kind = dial.kind.as_str();
-            let mut earlier = self.dials.iter().take(at);
-            if earlier.any(|other| other.kind == dial.kind) {
-                return Some((kind, format!("two dials are of the kind {kind:?}")));
-            }
-            if dial.why.trim().is_empty() {
-                return Some((kind, format!("dial {kind:?} has no reason in `why`")));
-            }
-        }
-        None
-    }
-
-    /// The first rule that `across` and `strangers` break.
-    fn broken_reach(&self) -> Option<(&str, String)> {
-        for serve in &self.serves {
-            let conversation = serve.conversation.as_str();
-            let what = match (serve.strangers, serve.across, serve.to.is_empty()) {
-                (true, true, _) => "is for members by `across`, or for strangers, not for both",
-                (true, false, false) => "is for strangers, so `to` is empty",
-                (false, _, true) => "is served to nobody: `to` is empty",
-                _ => continue,
-            };
-            return Some((conversation, format!("{conversation:?} {what}")));
-        }
-        let mut calls = self.calls.iter();
-        let own = calls.find(|call| call.service == self.name && !call.across)?;
-        let what = "a service calls itself only on other nodes, with `across`";
-        Some((&own.conversation, what.into()))
     }
 
     /// The number of its user id.
@@ -577,9 +477,47 @@ impl Manifest {
     }
 }
 
-fn is_name(name: &str) -> bool {
-    let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b':');
-    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed)
+/// The manifest in `text` as far as it can be read, and the mistakes of its format, each with its
+/// line. After a mistake in a key with its value on one line, it reads on without that line.
+fn read(text: &str) -> (Option<Manifest>, Vec<(usize, String)>) {
+    let (mut rest, mut left_out) = (text.to_owned(), Vec::new());
+    let mut mistakes = Vec::new();
+    loop {
+        let error = match toml::from_str(&rest) {
+            Ok(manifest) => return (Some(manifest), mistakes),
+            Err(error) => error,
+        };
+        let what = error.message().replace('\n', " ");
+        let at = error.span().map(|span| span.start);
+        let mistake = (at.map_or(0, |at| line_at(text, at)), what.clone());
+        if let Some(missing) = what.strip_prefix("missing field ") {
+            let is_in_text = |key: &String| missing.starts_with(&format!("`{key}`"));
+            if !left_out.iter().any(is_in_text) {
+                mistakes.push(mistake);
+            }
+            return (None, mistakes);
+        }
+        mistakes.push(mistake);
+        let Some((line, key)) = at.and_then(|at| key_at(&rest, at)) else {
+            return (None, mistakes);
+        };
+        left_out.push(key);
+        // Blanks keep the place of everything behind them.
+        let blank = " ".repeat(line.len());
+        rest.replace_range(line, &blank);
+    }
+}
+
+/// The line at `offset`, if it has a key with its whole value; and the key.
+fn key_at(text: &str, offset: usize) -> Option<(Range<usize>, String)> {
+    let begin = text.get(..offset)?.rfind('\n').map_or(0, |at| at + 1);
+    let end = text.get(offset..)?.find('\n');
+    let end = end.map_or(text.len(), |length| offset + length);
+    let line = text.get(begin..end)?;
+    let parsed: toml::Table = line.parse().ok()?;
+    let (key, _) = parsed.into_iter().next()?;
+    let is_header = line.trim_start().starts_with('[');
+    (!is_header).then_some((begin..end, key))
 }
 
 fn line_at(text: &str, offset: usize) -> usize {

@@ -1,9 +1,10 @@
 //! All manifests of a node, checked against each other, and the graph of what each process can
 //! reach.
 
-use crate::{Call, Kind, Manifest, ManifestError, Serve};
+use crate::{Call, Grant, Kind, Manifest, ManifestError, Mistake, Outside, Serve};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::net::SocketAddr;
 
 macro_rules! built_in {
     ($($directory:literal,)*) => {
@@ -77,60 +78,36 @@ impl Policy {
     pub fn parse<'a>(
         texts: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ManifestError> {
-        let mut manifests: BTreeMap<String, Manifest> = BTreeMap::new();
-        let mut files = BTreeMap::new();
+        let mut policy = Self {
+            manifests: BTreeMap::new(),
+        };
+        let (mut files, mut mistakes) = (BTreeMap::new(), Vec::new());
         for (file, text) in texts {
-            let manifest = Manifest::parse(file, text)?;
-            if let Some(other) = files.insert(manifest.name.clone(), file.to_owned()) {
-                let what = format!("{:?} is the name of {other} already", manifest.name);
-                return Err(ManifestError {
-                    file: file.into(),
-                    line: 0,
-                    what,
-                });
-            }
-            let same = |other: &&Manifest| other.user_number() == manifest.user_number();
-            if let Some(other) = manifests.values().find(same) {
-                let what = match manifest.user {
-                    None => format!(
-                        "rank {} is {}'s already: choose another one, or set `user` to a number of its own",
-                        manifest.rank, other.name
-                    ),
-                    Some(user) => format!("user {user} is {}'s already", other.name),
-                };
-                return Err(ManifestError {
-                    file: file.into(),
-                    line: 0,
-                    what,
-                });
-            }
-            let same = |other: &&Manifest| other.root.is_some() && other.root == manifest.root;
-            if let Some(other) = manifests.values().find(same) {
-                let what = format!(
-                    "root {:?} is {}'s already",
-                    manifest.root.unwrap_or_default(),
-                    other.name
-                );
-                return Err(ManifestError {
-                    file: file.into(),
-                    line: 0,
-                    what,
-                });
-            }
-            manifests.insert(manifest.name.clone(), manifest);
+            let manifest = match Manifest::parse(file, text) {
+                Ok(manifest) => manifest,
+                Err(error) => {
+                    mistakes.extend(error.mistakes);
+                    continue;
+                }
+            };
+            let taken = policy.manifests.values();
+            let taken = taken.flat_map(|other| taken_by(other, &manifest));
+            mistakes.extend(taken.map(|what| of_whole(file, what)));
+            files.insert(manifest.name.clone(), file);
+            policy.manifests.insert(manifest.name.clone(), manifest);
         }
-        let policy = Self { manifests };
-        for (name, manifest) in &policy.manifests {
-            if let Some(what) = policy.broken_rule(manifest) {
-                let file = files.remove(name).unwrap_or_default();
-                return Err(ManifestError {
-                    file,
-                    line: 0,
-                    what,
-                });
+        // A missing manifest would make others look wrong.
+        if mistakes.is_empty() {
+            for (name, manifest) in &policy.manifests {
+                let file = files.get(name).copied().unwrap_or_default();
+                let broken = policy.broken_rules(manifest);
+                mistakes.extend(broken.map(|what| of_whole(file, what)));
             }
         }
-        Ok(policy)
+        match mistakes.is_empty() {
+            true => Ok(policy),
+            false => Err(ManifestError { mistakes }),
+        }
     }
 
     /// The policy of the built-in manifests and the `extra` ones. Each extra one is a setting:
@@ -145,13 +122,11 @@ impl Policy {
         Self::parse(BUILT_IN.iter().copied().chain(extra))
     }
 
-    fn broken_rule(&self, caller: &Manifest) -> Option<String> {
-        let calls = caller.calls.iter();
-        let serves = caller.serves.iter();
+    fn broken_rules(&self, manifest: &Manifest) -> impl Iterator<Item = String> {
+        let (calls, serves) = (manifest.calls.iter(), manifest.serves.iter());
         calls
-            .map(|call| self.broken_call(caller, call))
-            .chain(serves.map(|serve| self.broken_serve(caller, serve)))
-            .find_map(|broken| broken)
+            .filter_map(|call| self.broken_call(manifest, call))
+            .chain(serves.filter_map(|serve| self.broken_serve(manifest, serve)))
     }
 
     fn broken_call(&self, caller: &Manifest, call: &Call) -> Option<String> {
@@ -285,12 +260,13 @@ impl Policy {
         let calls = self.calls_of(manifest, from);
         let dials = manifest.dials.iter().map(|dial| {
             let kind = dial.kind.as_str();
+            let to = match dial.kind {
+                Outside::S3 => "this node's S3, as any client is".to_owned(),
+                _ => format!("each {kind} of the operator's"),
+            };
             (
                 format!("outside:{kind}"),
-                format!(
-                    "{from} may be connected to each {kind} of the operator's: {}",
-                    dial.why
-                ),
+                format!("{from} may be connected to {to}: {}", dial.why),
             )
         });
         let root = manifest.root.iter().map(|root| {
@@ -421,7 +397,49 @@ impl Policy {
     }
 }
 
+/// What two services cannot share, if `manifest` claims it after `other`.
+fn taken_by(other: &Manifest, manifest: &Manifest) -> impl Iterator<Item = String> + use<> {
+    let name = &other.name;
+    let has_name = *name == manifest.name;
+    let has_user = !has_name && other.user_number() == manifest.user_number();
+    let has_root = !has_name && other.root.is_some() && other.root == manifest.root;
+    let user = match manifest.user {
+        None => format!(
+            "rank {} is {name}'s already: choose another one, or set `user` to a number of its own",
+            manifest.rank
+        ),
+        Some(user) => format!("user {user} is {name}'s already"),
+    };
+    let root = manifest.root.as_deref().unwrap_or_default();
+    let taken = [
+        has_name.then(|| format!("{name:?} is the name of another service already")),
+        has_user.then_some(user),
+        has_root.then(|| format!("root {root:?} is {name}'s already")),
+    ];
+    let own: Vec<_> = other.own_addresses().collect();
+    let addresses = manifest.own_addresses();
+    let addresses = addresses.filter(|address| own.contains(address));
+    let addresses: Vec<String> = addresses
+        .map(|address| format!("{address} is {name}'s already"))
+        .collect();
+    taken.into_iter().flatten().chain(addresses)
+}
+
+/// A mistake that concerns a whole file.
+fn of_whole(file: &str, what: String) -> Mistake {
+    Mistake {
+        file: file.into(),
+        line: 0,
+        what,
+    }
+}
+
 impl Manifest {
+    /// The addresses that belong to this service alone.
+    pub fn own_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.grants.iter().filter_map(Grant::own_address)
+    }
+
     /// Whether this conversation gives its clients no access to anything that the service holds.
     fn contains(&self, conversation: &str) -> bool {
         let mut serves = self.serves.iter();

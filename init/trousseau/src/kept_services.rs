@@ -1,0 +1,235 @@
+//! The services that `trousseau run` has added to a node: a manifest and a program each, below the
+//! data directory. Every start of the node runs them.
+//!
+//! `services.d/NAME.toml` is the manifest as its author wrote it, `services.d/NAME` the program. A
+//! name has no dot, so that no service can have this directory as its own.
+
+use crate::extra_services::{self, Service};
+use manifests::{ManifestError, Policy};
+use std::fs::{self, File, Permissions};
+use std::io::{ErrorKind, Result as IoResult};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+const DIRECTORY: &str = "services.d";
+const MANIFEST: &str = "toml";
+
+/// The added services of one node.
+pub(crate) struct KeptServices {
+    directory: PathBuf,
+}
+
+impl KeptServices {
+    /// Those of the node with this data directory.
+    pub(crate) fn of(data: &Path) -> Self {
+        Self {
+            directory: data.join(DIRECTORY),
+        }
+    }
+
+    /// The paths of their manifests, in the order of their names.
+    fn manifests(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.directory).into_iter().flatten();
+        let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
+        let is_manifest = |path: &PathBuf| path.extension().is_some_and(|end| end == MANIFEST);
+        let mut paths: Vec<PathBuf> = paths.filter(is_manifest).collect();
+        paths.sort();
+        paths
+    }
+
+    /// All of them. An unreadable one is a warning, a sentence each.
+    pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
+        let (mut services, mut warnings) = (Vec::new(), Vec::new());
+        for path in self.manifests() {
+            match self.one(&path) {
+                Ok(service) => services.push(service),
+                Err(why) => warnings.push(does_not_run(&name_of(&path), &why)),
+            }
+        }
+        (services, warnings)
+    }
+
+    fn one(&self, path: &Path) -> Result<Service, String> {
+        let mut service = extra_services::of_file(path)?;
+        service.program = self.program(&service.name);
+        service.open()?;
+        Ok(service)
+    }
+
+    /// Adds them to the `services` of this start, and to their `policy`. Those that contradict
+    /// others are left out, because the node must start without them: a warning each.
+    pub(crate) fn join(&self, services: &mut Vec<Service>, policy: &mut Policy) -> Vec<String> {
+        let (mut kept, mut warnings) = self.read();
+        while !kept.is_empty() {
+            let all: Vec<Service> = services.iter().chain(&kept).cloned().collect();
+            let wrong = match extra_services::check_sizes(&all) {
+                Err(why) => kept.pop().map(|last| vec![(last.name, why)]),
+                Ok(()) => match extra_services::together(&all) {
+                    Ok(together) => {
+                        (*services, *policy) = (all, together);
+                        break;
+                    }
+                    Err(error) => Some(take_wrong(&mut kept, &error)),
+                },
+            };
+            let wrong = wrong.into_iter().flatten();
+            warnings.extend(wrong.map(|(name, why)| does_not_run(&name, &why)));
+        }
+        warnings
+    }
+
+    /// Keeps a service, in the place of an earlier one of its name.
+    pub(crate) fn keep(&self, service: &Service) -> Result<(), String> {
+        let keep = || -> IoResult<()> {
+            fs::create_dir_all(&self.directory)?;
+            fs::set_permissions(&self.directory, Permissions::from_mode(0o700))?;
+            // The program first: a manifest without one would be a service that cannot start.
+            replace(&self.program(&service.name), |new| {
+                fs::copy(&service.program, new).map(drop)
+            })?;
+            replace(&self.manifest(&service.name), |new| {
+                fs::write(new, &service.manifest)
+            })?;
+            self.sync()
+        };
+        keep().map_err(|error| self.fails(&error))
+    }
+
+    /// Whether there is a service of this name, readable or not.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.manifests().iter().any(|path| name_of(path) == name)
+    }
+
+    /// Removes a service that it [has](Self::has).
+    pub(crate) fn remove(&self, name: &str) -> Result<(), String> {
+        for path in [self.manifest(name), self.program(name)] {
+            match fs::remove_file(path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(self.fails(&error)),
+                _ => {}
+            }
+        }
+        self.sync().map_err(|error| self.fails(&error))
+    }
+
+    /// Makes the names of the files durable, and that of their directory.
+    fn sync(&self) -> IoResult<()> {
+        File::open(&self.directory)?.sync_all()?;
+        File::open(self.directory.join(".."))?.sync_all()
+    }
+
+    fn manifest(&self, name: &str) -> PathBuf {
+        self.directory.join(format!("{name}.{MANIFEST}"))
+    }
+
+    fn program(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    fn fails(&self, error: &std::io::Error) -> String {
+        format!("{}: {error}", self.directory.display())
+    }
+}
+
+/// Takes out the services whose manifests are wrong, with the reason. If the mistakes are in other
+/// manifests, which are right without these, it takes all.
+fn take_wrong(kept: &mut Vec<Service>, error: &ManifestError) -> Vec<(String, String)> {
+    let mistakes_of = |service: &Service| {
+        let mistakes = error.mistakes.iter();
+        let own = mistakes.filter(|mistake| mistake.file == service.file);
+        own.map(|mistake| mistake.what.clone()).collect::<Vec<_>>()
+    };
+    let is_cause = |service: &Service| !mistakes_of(service).is_empty();
+    let have_cause = kept.iter().any(is_cause);
+    let wrong = kept.extract_if(.., |service| !have_cause || is_cause(service));
+    wrong
+        .map(|service| {
+            let why = match have_cause {
+                true => mistakes_of(&service).join("; "),
+                false => error.to_string(),
+            };
+            (service.name, why)
+        })
+        .collect()
+}
+
+fn name_of(manifest: &Path) -> String {
+    let name = manifest.file_stem().unwrap_or_default();
+    name.to_string_lossy().into_owned()
+}
+
+fn does_not_run(name: &str, why: &str) -> String {
+    format!("the service {name} does not run: {why}; `trousseau stop {name}` removes it")
+}
+
+/// Writes a file that replaces `path` at once, so that a running node and a power cut see the old
+/// one or the new one.
+fn replace(path: &Path, write: impl FnOnce(&Path) -> IoResult<()>) -> IoResult<()> {
+    let new = path.with_extension("new");
+    write(&new)?;
+    File::open(&new)?.sync_all()?;
+    fs::rename(new, path)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+
+    fn service(directory: &Path, name: &str, rank: u8, more: &str) -> Service {
+        let file = directory.join(format!("{name}.toml"));
+        let manifest = format!(
+            "name = {name:?}\nabout = \"x\"\nrank = {rank}\nprofile = \"guest\"\nprogram = \"p\"\n{more}\n\
+             [limits]\nmemory_mb = 1\nprocesses = 1\nopen_files = 16\n"
+        );
+        fs::write(&file, manifest).unwrap();
+        fs::write(directory.join("p"), "").unwrap();
+        extra_services::of_file(&file).unwrap()
+    }
+
+    fn names(services: &[Service]) -> Vec<&str> {
+        services.iter().map(|service| &*service.name).collect()
+    }
+
+    #[test]
+    fn a_kept_service_runs_until_it_is_removed() {
+        let (data, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let kept = KeptServices::of(data.path());
+        assert_eq!(kept.read().0.len(), 0, "no directory yet");
+        kept.keep(&service(own.path(), "one", 100, "")).unwrap();
+        kept.keep(&service(own.path(), "one", 101, "")).unwrap();
+        let (services, warnings) = kept.read();
+        assert_eq!((names(&services), warnings.len()), (vec!["one"], 0));
+        assert!(services[0].manifest.contains("rank = 101"), "the newer one");
+        assert!(kept.has("one") && !kept.has("other") && !kept.has("../services.d/one"));
+        kept.remove("one").unwrap();
+        assert!(!kept.has("one"));
+        assert_eq!(
+            fs::read_dir(data.path().join(DIRECTORY)).unwrap().count(),
+            0
+        );
+    }
+
+    #[test]
+    fn services_that_contradict_others_keep_no_node_from_starting() {
+        let (data, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let kept = KeptServices::of(data.path());
+        for (name, rank) in [("good", 100), ("taken", 150)] {
+            kept.keep(&service(own.path(), name, rank, "")).unwrap();
+        }
+        fs::write(data.path().join(DIRECTORY).join("torn.toml"), "name =").unwrap();
+        let mut services = vec![service(own.path(), "given", 150, "")];
+        let mut policy = extra_services::together(&services).unwrap();
+        let warnings = kept.join(&mut services, &mut policy);
+        assert_eq!(names(&services), ["given", "good"]);
+        assert!(policy.get("good").is_some() && policy.get("taken").is_none());
+        let about = |name: &str| {
+            warnings
+                .iter()
+                .any(|one| one.contains(&format!("service {name} ")))
+        };
+        assert!(
+            about("taken") && about("torn") && !about("good"),
+            "{warnings:?}"
+        );
+    }
+}

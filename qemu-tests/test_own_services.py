@@ -1,0 +1,114 @@
+"""`trousseau new`, `run` and `stop`, as docs/operations/services.md tells a newcomer."""
+
+import os
+import re
+import shutil
+import socket
+import subprocess
+import urllib.request
+
+import pytest
+
+from home import REPOSITORY, TARGET, Home, free_port, program, wait_until
+
+EXAMPLES = REPOSITORY / "services/platform/libraries/runtime/examples"
+OF_FETCH = """[settings]
+object = "home/greeting"
+[[grant]]
+name = "bus"
+kind = "bus"
+why = "Connects to S3."
+[[dials]]
+kind = "s3"
+why = "Reads an object."
+"""
+
+
+def visit(port):
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/path", timeout=30) as answer:
+        return answer.read().decode()
+
+
+def at_free_port(manifest):
+    port = free_port()
+    manifest.write_text(re.sub(r"127.0.0.1:\d+", f"127.0.0.1:{port}", manifest.read_text()))
+    return port
+
+
+def counter_in(directory):
+    """Builds the example in C. Returns its manifest and its port."""
+    flags = ["-static", "-O2", "-Wall", "-Wextra", "-Werror"]
+    subprocess.run(["cc", *flags, "-o", directory / "counter", EXAMPLES / "counter.c"], check=True)
+    shutil.copy(EXAMPLES / "counter.toml", directory)
+    return directory / "counter.toml", at_free_port(directory / "counter.toml")
+
+
+def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):
+    subprocess.run([program(), "new", "hello", "--library", REPOSITORY], cwd=tmp_path, check=True)
+    project, target = tmp_path / "hello", TARGET / "qemu-tests/hello"
+    manifest = project / "manifest.toml"
+    shutil.copy(REPOSITORY / "Cargo.lock", project)  # the versions that are downloaded already
+    (project / "target").symlink_to(target)
+    quickly = os.environ | {"CARGO_TARGET_DIR": str(target), "CARGO_PROFILE_RELEASE_OPT_LEVEL": "0"}
+
+    def build():
+        subprocess.run(["cargo", "build", "--quiet", "--release"], cwd=project, env=quickly, check=True)
+
+    with Home.start() as home:
+        build()
+        port = at_free_port(manifest)
+        assert home.ask("run", manifest) == {"running": [{"name": "hello", "addresses": [f"127.0.0.1:{port}"]}]}
+        assert visit(port) == "Hello from hello!\n"
+        wait_until(lambda: "GET /path" in home.trousseau("logs", "hello").stdout, 10, "its line is in the log")
+        assert not home.ask("caps", "--can", "hello", "metadata:keys")["can"]
+
+        home.put("greeting", b"from the store")
+        home.ask("bucket", "website", "home", "--public")
+        shutil.copy(EXAMPLES / "fetch.rs", project / "src/main.rs")
+        manifest.write_text(manifest.read_text().partition("[settings]")[0] + OF_FETCH)
+        build()
+        home.ask("run", manifest)
+        wait_until(lambda: "from the store" in home.log(), 10, "the next version reads the object")
+        assert home.ask("caps", "--can", "hello", "outside:s3")["can"]
+
+
+def test_service_in_c_keeps_its_data_and_runs_until_it_is_stopped(own_home):
+    home = own_home
+    manifest, port = counter_in(home.own)
+    manifest.write_text(manifest.read_text(), encoding="utf-8-sig", newline="\r\n")
+    home.ask("run", manifest)
+    assert [visit(port), visit(port)] == ["1\n", "2\n"]
+    assert [process["alarm"] for process in home.ask("caps") if process["name"] == "counter"] == [False]
+    assert home.stop() == 0
+    assert "counter has stopped" in home.log()
+    (home.own / "counter").unlink()
+    home.run()
+    assert visit(port) == "3\n"
+    home.ask("stop", "counter")
+    assert "counter" not in home.services() and (home.data / "counter/count").exists()
+    with pytest.raises(OSError, match="refused"):
+        visit(port)
+
+
+def test_all_mistakes_are_named_and_change_nothing(home, tmp_path):
+    manifest, port = counter_in(tmp_path)
+    text = manifest.read_text().replace("root =", "rot =").replace(f"127.0.0.1:{port}", "here")
+    manifest.write_text(text.replace("open_files = 16", "open_files = 1"))
+    init = home.pid("init")
+    done = home.trousseau("run", manifest)
+    assert done.returncode == 1
+    for mistake in (":6: unknown field `rot`", ':16: "here" is no address', "open_files of at least 16"):
+        assert mistake in done.stderr
+    assert home.trousseau("stop", "metadata").returncode == 1
+    assert home.trousseau("run").returncode == 2
+    assert home.pid("init") == init
+
+
+def test_service_that_cannot_start_says_why_and_the_store_serves(tmp_path):
+    manifest, port = counter_in(tmp_path)
+    with Home.start() as home, socket.create_server(("127.0.0.1", port)):
+        done = home.trousseau("run", manifest)
+        assert done.returncode == 1 and f"{port} is in use by another program" in done.stderr, done.stderr
+        assert home.stop() == 0
+        home.run().wait_until_serving()
+        assert home.ask("status")["not_ready"] == ["counter"]
