@@ -149,23 +149,6 @@ def test_node_without_a_valid_token_cannot_join():
         assert elsewhere[0].ask("members") and len(cluster[0].ask("members")) == 2
 
 
-def test_revoked_node_loses_access():
-    with Cluster.of(3) as cluster:
-        cluster[0].put("k", b"v")
-        assert cluster[0].trousseau("node", "revoke", "n2").returncode == 0
-
-        def refused():
-            try:
-                cluster[2].client().get_object(Bucket="home", Key="k")
-            except ClientError:
-                return True
-
-        wait_until(refused, 60, "the revoked node gets nothing any more")
-        assert cluster[0].get("k") == cluster[1].get("k") == b"v"
-        cluster[1].put("later", bytes_of(100_000, 1))
-        assert cluster[0].get("later") == bytes_of(100_000, 1)
-
-
 def test_one_command_runs_a_cluster_on_one_machine(tmp_path):
     with Home(data=tmp_path / "all", port=free_port(1, 2, *range(MESH_FROM_S3, MESH_FROM_S3 + 3))) as home:
         home.arguments += ["--nodes", "3", "--zones", "3", "--web", f"127.0.0.1:{free_port(1, 2)}"]

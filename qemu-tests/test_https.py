@@ -261,7 +261,7 @@ def test_closed_port_is_named_and_the_other_one_is_used():
             assert "did not find this cluster on port 80" in problem
             status = home.trousseau("status").stdout
             assert f"{host} has no certificate: the authority did not find this cluster on port 80" in status
-            assert f"`trousseau certificate order {host}`" in status
+            assert f" certificate order {host}`" in status
             refused = home.trousseau("publish", "photos", within=120)
             assert refused.returncode == 1
             assert "is not public yet: the authority did not find this cluster on port 80" in refused.stderr

@@ -1,11 +1,13 @@
 """The image on other disks and network cards, each with another node.toml. (test_machine_limits.py
 uses SATA, all other tests use virtio.)"""
 
+import json
+import re
 import subprocess
 
 import pytest
 
-from home import wait_until
+from home import s3_client, wait_until
 from machine import Image, Machine, node_toml, public, ssh_key
 from time_server import TimeServer
 
@@ -32,12 +34,17 @@ def disk_with(image, text):
     return disk
 
 
-def test_wrong_node_toml_is_reported_and_ssh_works(image):
-    disk = disk_with(image, node_toml(more='zones = "home"', admin=[public(ssh_key())]))
+def test_wrong_node_toml_is_reported_and_ssh_shows_the_made_key(image):
+    text = node_toml(more='zones = "home"', admin=[public(ssh_key())])
+    disk = disk_with(image, re.sub(r"\w+_key = .*", "", text))
     with Machine.start(disk, bus="nvme", card="e1000e") as machine:
         assert "node.toml:2: unknown field `zones`" in machine.console()
         done = machine.ssh(ssh_key(), "logs", "init")
         assert done.returncode == 0, done
+        wait_until(lambda: "root" in machine.ssh(ssh_key(), "key", "list").stdout, 120, "the machine makes a key")
+        key = json.loads(machine.ssh(ssh_key(), "first-key", "--json").stdout)
+        assert "first-key` shows" in machine.console() and key["secret_key"] not in machine.console()
+        machine._s3 = s3_client(f"http://127.0.0.1:{machine.port}", **key)
         machine.put("hello", b"x" * 300_000)
         assert machine.get("hello") == b"x" * 300_000
 

@@ -183,3 +183,19 @@ def test_help_about_one_command():
         done = home.trousseau("stauts")
         assert done.returncode == 2 and "did you mean `status`?" in done.stderr
         assert home.trousseau("-V").stdout == home.trousseau("version").stdout
+
+
+def test_hints_can_be_pasted_and_files_of_editors_are_shown_plainly(tmp_path):
+    with Home.start(data=tmp_path / "the owner's data") as home:
+        home.ask("key", "create", "laptop")
+        hint = home.trousseau("key", "delete", "labtop").stderr.split("`")[1]
+        pasted = subprocess.run(f"{home.program.parent}/{hint}", shell=True, capture_output=True, text=True)
+        assert "laptop" in pasted.stdout, pasted
+        policy = '{\n\t"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}\n}'
+        for encoding in ("utf-8-sig", "utf-16"):
+            (tmp_path / "policy").write_text(policy, encoding=encoding, newline="\r\n")
+            home.ask("key", "policy", "laptop", "--file", tmp_path / "policy")
+            assert home.trousseau("key", "policy", "laptop").stdout == policy.expandtabs(4) + "\n"
+        for verb in ("status", "members", "services", "caps", "layout", "shards", "key list", "bucket list"):
+            lines = home.trousseau(*verb.split()).stdout.splitlines()
+            assert [line for line in lines if line.isupper() and len(line) > 100] == [], verb

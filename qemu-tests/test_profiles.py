@@ -21,6 +21,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from authority import Authority
 from browser import browse
 from cable import DhcpCable
+from console import console_options, fetch, scrape
 from crash_load import Load
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
 from machine import Image, Machine, node_toml
@@ -36,7 +37,7 @@ LOAD_S = 5
 """Seconds of mixed load before the first kill, and between two kills."""
 SERVICES = [
     "s3-frontend", "web", "notifier", "block-store", "metadata", "console", "relay", "backup", "resolver",
-    "certificates", "https",
+    "certificates", "https", "pages",
 ]
 DAEMONS = ["membership", "debug-ssh", "bus", "orchestrator"]
 
@@ -71,7 +72,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
             built=learner / "trousseau",
             web_domains=[],
             webhooks=[f"hook={hook.url}"],
-            options=[*outside.options, *addresses, "--domain", DOMAIN, *authority.options],
+            options=[*outside.options, *addresses, "--domain", DOMAIN, *authority.options, *console_options()],
             mesh=True,
         ) as home,
     ):
@@ -321,6 +322,7 @@ def exercise_verbs(home):
         home.ask(*words.split())
         assert home.ssh(*words.split()).returncode == 0
     assert home.ssh("status", key="unknown").returncode == 255, "a stranger is refused"
+    assert fetch(home, "/")[0] == scrape(home, home.ready)[0] == 200
     home.ask("bucket", "delete", "second")
     home.ask("key", "delete", key["access_key"])
     home.ask("backup", home.own / "backup")

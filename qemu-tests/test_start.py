@@ -11,6 +11,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import urllib.request
 from pathlib import Path
 
 import pytest
@@ -217,8 +218,9 @@ def test_program_without_arguments_starts_a_node():
                 [home.program], cwd=home.own, stdin=subprocess.DEVNULL, stdout=out, stderr=log
             )
         home.launcher.stdout = io.BytesIO()
-        text = wait_until(lambda: "aws " in output.read_text() and output.read_text(), 60, "an aws command is printed")
+        text = wait_until(lambda: "Console" in output.read_text() and output.read_text(), 60, "its text is printed")
         assert "http://127.0.0.1:3900" in text
+        assert b"<title>Trousseau" in urllib.request.urlopen(re.search(r"open (\S+:3909)", text)[1]).read()
         assert (home.own / "trousseau-data").is_dir()
         # The printed commands work.
         shutil.copy(REPOSITORY / "README.md", home.own)
@@ -330,7 +332,7 @@ def test_other_users_have_no_access():
         done = subprocess.run(
             [*become, copy, "--data", home.data, "status"], capture_output=True, text=True, timeout=60
         )
-        assert done.returncode == 1, done
+        assert done.returncode == 1 and "use sudo" in done.stderr, done
         readable = subprocess.run(
             [*become, "find", home.data, "-type", "f", "-readable"], capture_output=True, text=True, timeout=60
         )

@@ -1,18 +1,14 @@
-"""`trousseau upgrade` starts the installed program: on one node, and on all nodes of a cluster that
-serves."""
+"""`trousseau upgrade` starts the installed program on one node. test_year.py has a cluster."""
 
 import shutil
-import time
 
 import boto3
 import pytest
 
-from cluster import Cluster, Writers
+from cluster import Writers
 from home import USERS, Home, program, wait_until
-from samples import bytes_of
 
 BACK_WITHIN = 60
-THROUGH_WITHIN = 300
 
 
 def with_own_program(home):
@@ -82,51 +78,3 @@ def test_node_starts_the_installed_program_and_returns_from_one_that_does_not_se
         assert home.launcher.poll() is None, "the process that was started first has ended"
         assert home.stop() == 0
         assert home.log().count("the node has stopped") == 5
-
-
-class Upgradable(Cluster):
-    def new_home(self):
-        return with_own_program(Home())
-
-
-def test_cluster_is_upgraded_while_it_serves():
-    kept = {}
-    with Upgradable.of(3) as cluster:
-
-        clients = [default_client(home) for home in cluster]
-
-        def write(number, turn):
-            key, body = f"upgrade/{number}/{turn}", bytes_of(20_000 * (1 + turn % 3), turn)
-            clients[number].put_object(Bucket="home", Key=key, Body=body)
-            kept[key] = body
-            assert clients[(number + 1) % 3].get_object(Bucket="home", Key=key)["Body"].read() == body, key
-
-        cluster[0].s3.create_bucket(Bucket="home")
-        former = [home.pid("init") for home in cluster]
-        for home in cluster:
-            install(home, program())
-        began = time.monotonic()
-        with Writers(3, write):  # A call that fails in a writer is an error for a client.
-
-            def begins():
-                done = cluster[0].trousseau("upgrade")
-                # The cluster may still be distributing its voters; the refusal names the reason.
-                assert done.returncode == 0 or "shard" in done.stderr, done.stderr
-                return done.returncode == 0
-
-            wait_until(begins, BACK_WITHIN, "the upgrade begins")
-
-            def states():
-                answers = [home.trousseau("status", "--json") for home in cluster]
-                return [answer.stdout if answer.returncode == 0 else "no answer" for answer in answers]
-
-            def over():
-                return all('"upgrade"' not in one and '"rolling_restart"' not in one and one != "no answer"
-                           for one in states())
-
-            wait_until(over, THROUGH_WITHIN, states)
-        print(f"three nodes in {time.monotonic() - began:.1f} s, {len(kept)} objects meanwhile")
-        for home, pid in zip(cluster, former, strict=True):
-            assert home.pid("init") != pid, f"{home.name} was not started anew"
-            assert not any(home.restarts().values()), f"services of {home.name} were restarted once more"
-        assert all(cluster[number % 3].get(key) == body for number, (key, body) in enumerate(kept.items()))

@@ -2,7 +2,7 @@
 //! identity.
 
 use crate::{Error, files};
-use manifests::Policy;
+use manifests::{Manifest, Policy};
 use node_config::{Capacity, NodeConfig};
 use rustix::fs::{
     AtFlags, FlockOperation, Gid, Mode, OFlags, Uid, chownat, fchmod, flock, mkdirat, open, openat,
@@ -125,20 +125,30 @@ impl DataDir {
                 self.make(part, 0o700, user).map_err(fails(part))?;
             }
         }
+        for (_, name) in policy.services().into_iter().flat_map(Manifest::records) {
+            // A node with a full disk must start. The orchestrator reports a missing record.
+            if let Ok(file) = Self::record(self.directory.as_fd(), &name) {
+                let _ = rustix::fs::fchown(file, Some(rustix::process::geteuid()), None);
+            }
+        }
         self.identity(node).map_err(fails(IDENTITY))
     }
 
-    /// Opens the file of the roster for reading and writing, and creates it if it is absent.
-    /// Membership writes it in place.
+    /// Opens the file of the roster. Membership writes it in place.
     pub(crate) fn roster(directory: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
+        Self::record(directory, ROSTER)
+    }
+
+    /// Opens a file for reading and writing, and creates it if it is absent.
+    fn record(directory: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
         let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        match openat(directory, ROSTER, flags, Mode::empty()) {
+        match openat(directory, name, flags, Mode::empty()) {
             Err(Errno::NOENT) => {}
             other => return other,
         }
         let file = openat(
             directory,
-            ROSTER,
+            name,
             flags | OFlags::CREATE,
             Mode::RUSR | Mode::WUSR,
         )?;

@@ -23,6 +23,9 @@ pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// The scope that consists of the command `findings`, and this command.
 pub const FINDINGS: &str = "findings";
 
+/// The scope that consists of the command `signed`, and this command: see [`crate::signed`].
+pub const SIGNED: &str = "signed";
+
 /// An operator's command and its result.
 pub enum Operator {}
 
@@ -32,9 +35,11 @@ impl Conversation for Operator {
     const NAME: &'static str = "operator";
     const NUMBER: u8 = 8;
     const VERSION: u8 = 2;
-    const SCOPES: &'static [&'static str] = &[FINDINGS];
-    fn is_in_scope(_scope: &str, call: &Verb) -> bool {
-        call.words == [FINDINGS] && call.role == Role::Inspect
+    const SCOPES: &'static [&'static str] = &[FINDINGS, SIGNED];
+    fn is_in_scope(scope: &str, call: &Verb) -> bool {
+        Self::SCOPES.contains(&scope)
+            && call.words.first().is_some_and(|first| first == scope)
+            && call.role == Role::Inspect
     }
 }
 
@@ -53,6 +58,24 @@ pub struct Verb {
     /// debug-ssh here, which has verified the operator's key. Access to the directory of the
     /// control socket implies full control of the node.
     pub role: Role,
+}
+
+impl Verb {
+    /// The first word of a command whose second word names its caller. It is no field, because the
+    /// command line of one release speaks to the console of another.
+    const BY: &str = "--by";
+
+    /// Names the operator for whom a service passes this command on, for the audit log.
+    pub fn by(mut self, caller: String) -> Self {
+        self.words.splice(..0, [Self::BY.into(), caller]);
+        self
+    }
+
+    /// Takes out what [`Verb::by`] has added.
+    pub fn take_caller(&mut self) -> Option<String> {
+        let has_one = matches!(self.words.as_slice(), [first, _, ..] if first == Self::BY);
+        has_one.then(|| self.words.drain(..2).nth(1))?
+    }
 }
 
 /// One part of the answer. The last part has `more == false`.

@@ -31,11 +31,13 @@ pub mod relay;
 pub mod release;
 pub mod schedule;
 pub mod settings;
+pub mod signed;
 pub mod start;
 pub mod stream;
 pub mod tls;
 pub mod token;
 pub mod trace;
+pub mod traffic;
 pub mod verbs;
 pub mod wire;
 

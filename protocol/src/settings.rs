@@ -62,6 +62,9 @@ kinds! {
     /// Access logging: the access key that has turned it on, and the XML. Nodes of the first release
     /// do not know this kind.
     Logging = 9,
+    /// Requests to the bucket are left out of `logs --requests`; only its presence matters. Nodes of
+    /// the first release do not know this kind.
+    Unlogged = 10,
 }
 
 /// A set of [`SettingKind`]s.

@@ -39,6 +39,18 @@ pub struct Form {
     pub about: &'static str,
     /// The role that it requires.
     pub role: Role,
+    /// Whether it can change something, so that the audit log keeps it.
+    pub changes: bool,
+}
+
+impl Form {
+    /// For a command that needs the role `admin`, and only reads.
+    const fn reading(self) -> Self {
+        Self {
+            changes: false,
+            ..self
+        }
+    }
 }
 
 const fn form(
@@ -52,6 +64,7 @@ const fn form(
         rest,
         about,
         role,
+        changes: matches!(role, Role::Admin),
     }
 }
 
@@ -68,6 +81,8 @@ pub static VERBS: &[Form] = {
         ),
         // For the notifier: what alerts tell of.
         form(&["findings"], "", "", Inspect),
+        // For `pages`: a command that an access key has signed.
+        form(&["signed"], "", "", Inspect),
         form(
             &["members"],
             "",
@@ -94,9 +109,39 @@ pub static VERBS: &[Form] = {
         ),
         form(&["fds"], "[SERVICE]", "all open descriptors", Inspect),
         form(
+            &["logs", "--audit"],
+            "[--lines N] [--follow]",
+            "who has changed what by a command on this node",
+            Inspect,
+        ),
+        form(
+            &["logs", "--requests"],
+            "[--bucket B] [--lines N] [--follow]",
+            "the last requests to S3 and web sites",
+            Inspect,
+        ),
+        form(
+            &["logs", "--request"],
+            "ID",
+            "one request, and what the processes have logged meanwhile",
+            Inspect,
+        ),
+        form(
             &["logs"],
-            "[[--service] S] [--lines N]",
+            "[[--service] S] [--lines N] [--follow]",
             "last log lines of all processes, or of one",
+            Inspect,
+        ),
+        form(
+            &["metrics", "--prometheus"],
+            "",
+            "all metrics, in the format of Prometheus",
+            Inspect,
+        ),
+        form(
+            &["metrics", "--history"],
+            "hour|day|month",
+            "requests, errors, latency, traffic and disk over time",
             Inspect,
         ),
         form(
@@ -196,7 +241,7 @@ pub static VERBS: &[Form] = {
             "create an access key",
             Admin,
         ),
-        form(&["key", "list"], "", "list access keys", Admin),
+        form(&["key", "list"], "", "list access keys", Admin).reading(),
         form(&["key", "delete"], "KEY", "delete an access key", Admin),
         form(
             &["key", "allow"],
@@ -216,6 +261,12 @@ pub static VERBS: &[Form] = {
             "show, set or remove the policy of a key",
             Admin,
         ),
+        form(
+            &["key", "role"],
+            "KEY admin|inspect|none",
+            "let a key operate the cluster in the browser, or read its metrics",
+            Admin,
+        ),
         form(&["key"], "", "", Admin),
         form(
             &["kms", "create"],
@@ -229,7 +280,7 @@ pub static VERBS: &[Form] = {
             "begin the next version of a KMS key",
             Admin,
         ),
-        form(&["kms", "list"], "", "list KMS keys", Admin),
+        form(&["kms", "list"], "", "list KMS keys", Admin).reading(),
         form(&["kms"], "", "", Admin),
         form(&["bucket", "create"], "NAME", "create a bucket", Admin),
         form(&["bucket", "list"], "", "list buckets", Inspect),
@@ -263,7 +314,45 @@ pub static VERBS: &[Form] = {
             "serve a bucket as a web site; --public: readable without a key",
             Admin,
         ),
+        form(
+            &["bucket", "public"],
+            "NAME on|off",
+            "let everybody read the objects of a bucket, or end that",
+            Admin,
+        ),
+        form(
+            &["bucket", "log"],
+            "NAME on|off",
+            "whether `logs --requests` has the requests to a bucket",
+            Admin,
+        ),
+        form(
+            &["bucket", "key", "list"],
+            "BUCKET",
+            "list the keys with rights on a bucket",
+            Admin,
+        )
+        .reading(),
+        form(
+            &["bucket", "key", "add"],
+            "BUCKET NAME [--write]",
+            "create a key that reads this bucket only",
+            Admin,
+        ),
+        form(
+            &["bucket", "key", "remove"],
+            "BUCKET NAME",
+            "delete such a key",
+            Admin,
+        ),
         form(&["bucket"], "", "", Admin),
+        form(
+            &["explain"],
+            "BUCKET/KEY",
+            "who can read an object, and by which rule",
+            Admin,
+        )
+        .reading(),
         form(
             &["snapshot", "create"],
             "BUCKET [--name NAME] [--for 30d]",
@@ -371,7 +460,8 @@ pub static VERBS: &[Form] = {
             "",
             "show the root key of the first start, with its secret",
             Admin,
-        ),
+        )
+        .reading(),
     ]
 };
 

@@ -7,7 +7,7 @@ const { endpoint, bucket, accessKeyId, secretAccessKey, region } = Object.fromEn
 async function s3(method, path, body) {
   const { host } = new URL(endpoint);
   const asked = { service: "s3", region, method, host, path, body, headers: { "X-Amz-Content-Sha256": "UNSIGNED-PAYLOAD" } };
-  const { Host, "Content-Length": _, ...headers } = aws4.sign(asked, { accessKeyId, secretAccessKey }).headers; // the browser says these two
+  const { Host: _host, "Content-Length": _, ...headers } = aws4.sign(asked, { accessKeyId, secretAccessKey }).headers; // the browser says these two
   const answer = await fetch(endpoint + path, { method, headers, body });
   return { status: answer.status, etag: answer.headers.get("etag"), text: await answer.text() };
 }

@@ -34,6 +34,8 @@
 //! domains = ["example.org"]     # S3 at s3.example.org, web sites at BUCKET.example.org
 //! acme = "https://…/directory"  # the authority; absent: Let's Encrypt
 //! certificates = ["/etc/…/fullchain.pem", "/etc/…/privkey.pem"] # on a host: your own
+//! [console]                     # in the browser
+//! listen = "[::]:3909"
 //! [webhooks]                    # receivers of bucket events, each under a name of your choice
 //! orders = "http://user:password@192.168.1.30:8080/events"
 //! phone = "https://hooks.example.org/trousseau"
@@ -51,12 +53,14 @@
 
 mod authorities;
 mod cluster;
+mod console;
 mod https;
 mod values;
 mod webhooks;
 
 pub use authorities::Authorities;
 pub use cluster::{Capacity, Cluster, Copies, Invitation, Reachable};
+pub use console::{Console, ConsoleAddress};
 pub use https::{AcmeDirectory, Https};
 pub use values::{
     Address, Name, NameServer, ObjectOwnership, Proxies, PublicKey, SSH_KEY_KINDS, TimeServer,
@@ -123,6 +127,8 @@ pub struct NodeConfig {
     pub web: Web,
     /// TLS with clients.
     pub https: Https,
+    /// The console in the browser.
+    pub console: Console,
     /// The receivers of bucket events.
     pub webhooks: Webhooks,
     /// The node as a member of a cluster.
@@ -282,6 +288,9 @@ impl NodeConfig {
                 domains: list(overrides.web.domains, self.web.domains),
             },
             https: self.https.overridden_by(overrides.https),
+            console: Console {
+                listen: overrides.console.listen.or(self.console.listen),
+            },
             webhooks: self.webhooks.overridden_by(overrides.webhooks),
             cluster: self.cluster.overridden_by(overrides.cluster),
             ssh: Ssh {
@@ -429,6 +438,7 @@ impl NodeConfig {
             ("https", "listen", self.https.listen),
             ("https", "http", self.https.http),
             ("ssh", "listen", self.ssh.listen),
+            ("console", "listen", self.console.address()),
         ];
         for (at, (section, key, address)) in all.iter().enumerate() {
             let mut earlier = all.iter().take(at);

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use supervision::{Cgroups, Spawner};
 
 /// The node's settings that the orchestrator needs for its services.
-const SETTINGS_OF_SERVICES: [&str; 32] = [
+const SETTINGS_OF_SERVICES: [&str; 33] = [
     "node",
     "node_key",
     "founder",
@@ -25,6 +25,7 @@ const SETTINGS_OF_SERVICES: [&str; 32] = [
     "web",
     "web_domain",
     "sites",
+    "console",
     "https",
     "http",
     "domains",
@@ -187,6 +188,8 @@ impl DaemonResources {
                     "web",
                     "https",
                     "http",
+                    "console-plain",
+                    "console-tls",
                     "authority",
                     "webhooks",
                     "nameservers",

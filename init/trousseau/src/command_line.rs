@@ -3,9 +3,12 @@
 
 use crate::help::{help_about, not_a_verb, not_an_option, usage};
 use crate::kept_services::KeptServices;
+use crate::listeners::CONSOLE_PORT;
 use crate::output::print;
-use crate::{completion, control, extra_services, image, nodes, own_services, text_file, up};
-use node_config::{Copies, Invitation, Name, NodeConfig, Platform};
+use crate::{
+    completion, control, extra_services, follow, image, nodes, own_services, text_file, up,
+};
+use node_config::{Console, Copies, Invitation, Name, NodeConfig, Platform};
 use protocol::verbs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -72,7 +75,7 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
                     eprintln!("trousseau: warning: {warning}");
                 }
                 match size {
-                    None => up::up(&options),
+                    None => up::up(options),
                     Some(size) => nodes::up(&options, size),
                 }
             }
@@ -110,6 +113,9 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
                     let (status, text) = backups::run(&verb, line.json, connect);
                     control::show(status, &text)
                 }
+                ["logs", ..] if verb.contains(&"--follow") => {
+                    follow::logs(&line.data, &line.verb, line.json)
+                }
                 ["new" | "run" | "stop", ..] => {
                     let (status, text) = own_services::command(&line.data, &verb, line.json);
                     control::show(status, &text)
@@ -131,7 +137,7 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
 impl CommandLine {
     fn parse(arguments: Vec<String>) -> Result<Self, String> {
         let mut line = Self {
-            data: PathBuf::from("./trousseau-data"),
+            data: PathBuf::from(control::DEFAULT_DATA),
             json: false,
             config: None,
             flags: NodeConfig::default(),
@@ -165,7 +171,7 @@ impl CommandLine {
                 "--s3" | "--s3-domain" | "--object-ownership" | "--ssh" | "--trusted-proxy"
                 | "--web" | "--web-domain" | "--webhook" | "--alert" | "--nameserver"
                 | "--authorities" | "--https" | "--http" | "--domain" | "--certificate"
-                | "--acme" | "--nodes" | "--zones" => {
+                | "--acme" | "--console" | "--nodes" | "--zones" => {
                     let value = value()?;
                     line.set(argument, value)?;
                 }
@@ -201,6 +207,10 @@ impl CommandLine {
             "--web" => node.web.listen = Some(address(&value, 3902).map_err(wrong)?),
             "--https" => node.https.listen = Some(address(&value, 443).map_err(wrong)?),
             "--http" => node.https.http = Some(address(&value, 80).map_err(wrong)?),
+            "--console" if value == "none" => node.console = Console::at(None),
+            "--console" => {
+                node.console = Console::at(Some(address(&value, CONSOLE_PORT).map_err(wrong)?))
+            }
             "--domain" => node.https.domains.push(value.to_ascii_lowercase()),
             "--certificate" => node.https.certificates.push(value.into()),
             "--acme" => node.https.acme = Some(value.try_into().map_err(wrong)?),

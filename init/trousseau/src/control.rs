@@ -18,6 +18,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+/// The data directory without `--data`.
+pub(crate) const DEFAULT_DATA: &str = "./trousseau-data";
+
 /// The limit for an answer. Slow verbs, which wait for a sweep or for the restart of a service,
 /// need less.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
@@ -29,17 +32,44 @@ fn control_socket(data: &Path) -> PathBuf {
 
 /// Connects to the service `backup` of the node of `data`.
 pub(crate) fn connect_for_backup(data: &Path) -> Result<Channel, String> {
-    let path = data.join("run/backup.sock");
-    open(&path).map_err(|errno| no_node(&path, data, &errno.to_string()))
+    connect_to(&data.join("run/backup.sock"), data)
 }
 
-/// The error for a socket to which nobody answers.
-fn no_node(path: &Path, data: &Path, why: &str) -> String {
-    format!(
-        "{}: {why}; does a node run on {}? (`trousseau up`)",
-        path.display(),
-        data.display()
-    )
+/// Connects to a socket of the node of `data`. The error says what to do.
+fn connect_to(path: &Path, data: &Path) -> Result<Channel, String> {
+    let shown = data.display();
+    open(path).map_err(|errno| match errno {
+        rustix::io::Errno::ACCESS => {
+            format!("{shown} belongs to root or to another user: use sudo")
+        }
+        errno => format!(
+            "{}: {errno}; does a node run on {shown}? (`trousseau up`)",
+            path.display()
+        ),
+    })
+}
+
+/// Adds `--data` to the commands that an answer suggests, so that they can be pasted. `up` and
+/// `image` are suggested for other nodes.
+fn with_data(text: &str, data: &Path) -> String {
+    const COMMAND: &str = "`trousseau ";
+    if data == Path::new(DEFAULT_DATA) {
+        return text.into();
+    }
+    let path = data.to_string_lossy();
+    let option = match path
+        .chars()
+        .all(|one| one.is_alphanumeric() || "/._-".contains(one))
+    {
+        true => format!("--data {path} "),
+        false => format!("--data '{}' ", path.replace('\'', r"'\''")),
+    };
+    let mut parts = text.split(COMMAND);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, part| match part.split([' ', '`']).next() {
+        Some("up" | "image") => text + COMMAND + part,
+        _ => text + COMMAND + &option + part,
+    })
 }
 
 /// Sends a verb to the node of `data` and shows the answer.
@@ -52,7 +82,9 @@ pub(crate) fn run(data: &Path, words: &[String], json: bool) -> ExitCode {
         }
     };
     match call(data, words, json, input) {
-        Ok((status, text)) => show(status, &text),
+        // Documents and the lines of logs stay as they are.
+        Ok((0, text)) if json || words.first().is_some_and(|verb| verb == "logs") => show(0, &text),
+        Ok((status, text)) => show(status, &with_data(&text, data)),
         Err(why) => {
             eprintln!("trousseau: {why}");
             ExitCode::FAILURE
@@ -150,8 +182,8 @@ impl Request {
         input: Option<String>,
     ) -> Result<Self, String> {
         let path = control_socket(data);
-        let fails = |what: &str| no_node(&path, data, what);
-        let channel = open(&path).map_err(|errno| fails(&errno.to_string()))?;
+        let fails = |what: &str| format!("{}: {what}", path.display());
+        let channel = connect_to(&path, data)?;
         let bounded =
             rustix::net::sockopt::set_socket_timeout(&channel, Timeout::Recv, Some(ANSWER_WITHIN));
         bounded.map_err(|errno| fails(&errno.to_string()))?;

@@ -11,7 +11,7 @@ usage: trousseau [up] [--config FILE] [--data DIR] [--s3 ADDRESS:PORT] [--ssh AD
                       [--s3-domain NAME]... [--web-domain NAME]... [--trusted-proxy ADDRESS]... [--object-ownership O]
                       [--https ADDRESS:PORT [--http ADDRESS:PORT] [--domain NAME]... [--certificate FILE]... [--acme URL] [--open-ports]]
                       [--webhook NAME=URL]... [--alert NAME]... [--nameserver ADDRESS]... [--authorities FILE]
-                      [--json] [--service MANIFEST]...
+                      [--console ADDRESS:PORT] [--json] [--service MANIFEST]...
                       [--nodes N [--zones Z]]
                       [--name NAME] [--zone ZONE] [--capacity SIZE] [--mesh ADDRESS:PORT] [--gossip ADDRESS:PORT]
                       [--join TOKEN | --copies N] [--accept-loss]
@@ -30,6 +30,7 @@ const OPTIONS: &str = "
   --s3 ADDRESS:PORT      address of S3 (default 127.0.0.1:3900)
   --ssh ADDRESS:PORT     address of ssh access to the verbs (default: none); authorized keys: DIR/ssh/authorized_keys
   --web ADDRESS:PORT     address of buckets as web sites (default: none; 127.0.0.1:3902 is usual)
+  --console ADDRESS:PORT address of the console in the browser and of /metrics, or none (default: 127.0.0.1:3909 if S3 has port 3900)
   --s3-domain NAME       find buckets in the host names of S3: bucket.NAME (always: *.localhost); also the name of a node that
                          begins with the name of a bucket
   --object-ownership O   new buckets have access control lists: ObjectWriter or BucketOwnerPreferred (default: BucketOwnerEnforced)

@@ -10,6 +10,7 @@ mod command_line;
 mod completion;
 mod control;
 mod extra_services;
+mod follow;
 mod help;
 mod image;
 mod keeper;
@@ -43,6 +44,7 @@ const ROLES: &[(&str, Role)] = &[
     ("s3-frontend", |given| Ok(s3_frontend::run(given)?)),
     ("web", |given| Ok(web::run(given)?)),
     ("certificates", |given| Ok(certificates::run(given)?)),
+    ("pages", |given| Ok(pages::run(given)?)),
     ("https", |given| Ok(https::run(given)?)),
     ("notifier", |given| Ok(notifier::run(given)?)),
     ("backup", |given| Ok(backup::run(given)?)),

@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::signalfd::SignalFd;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use node_config::{Cluster, Copies, Invitation, Name, NodeConfig, Reachable, S3, Web};
+use node_config::{Cluster, Console, Copies, Invitation, Name, NodeConfig, Reachable, S3, Web};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -194,6 +194,10 @@ fn node_options(options: &Options, size: Size, number: u16) -> Result<Options, S
                 listen: web,
                 ..own.web.clone()
             },
+            console: match number {
+                1 => own.console.clone(),
+                _ => Console::at(None),
+            },
             cluster: Cluster {
                 mesh: Some(Reachable(SocketAddr::from(([127, 0, 0, 1], mesh)))),
                 copies: own.cluster.copies.filter(|_| number == 1),
@@ -236,7 +240,7 @@ fn start(options: Options) -> Result<Node, String> {
             let _ = rustix::process::set_parent_process_death_signal(terminate);
             let _ = rustix::stdio::dup2_stdout(&theirs);
             drop((stdout, theirs));
-            std::process::exit(match up::up(&options) {
+            std::process::exit(match up::up(options) {
                 code if code == ExitCode::SUCCESS => 0,
                 _ => 1,
             });
@@ -321,6 +325,9 @@ fn announce(options: &Options, nodes: &[Node], first: &Value, is_new: bool) -> R
             text.push_str(&format!("  web sites {}", url(node.web)));
         }
         text.push('\n');
+    }
+    if !field("console").is_empty() {
+        text.push_str(&format!("  console of n1  {}\n", field("console")));
     }
     let data = options.data.join("n1");
     let data = data.display();

@@ -84,6 +84,10 @@ fn report(options: &Options, key: &serde_json::Value, shows_secret: bool) {
     let node = &options.node;
     let s3 = node.s3.listen.map(url).unwrap_or_default();
     let region = node.s3.region.as_deref().unwrap_or_default();
+    let console = node
+        .console_with_tls()
+        .map(|address| format!("https://{address}"));
+    let console = console.or(node.console_without_tls().map(url));
     if options.json {
         let mut line = serde_json::json!({
             "ready": true, "s3": s3, "access_key": access, "secret_key": secret, "region": region,
@@ -93,7 +97,11 @@ fn report(options: &Options, key: &serde_json::Value, shows_secret: bool) {
             let web = node.web.listen.map(|address| ("web", url(address)));
             let https = node.https.listen;
             let https = https.map(|address| ("https", format!("https://{address}")));
-            let also = ssh.into_iter().chain(web).chain(https);
+            let also = ssh
+                .into_iter()
+                .chain(web)
+                .chain(https)
+                .chain(console.map(|url| ("console", url)));
             line.extend(also.map(|(name, value)| (name.to_owned(), value.into())));
         }
         print(&format!("{line}\n"));
@@ -116,6 +124,11 @@ fn report(options: &Options, key: &serde_json::Value, shows_secret: bool) {
     print(&format!(
         "`trousseau --data {data} status` shows its state; Ctrl-C stops it.\n"
     ));
+    if let Some(url) = console {
+        print(&format!(
+            "Console: open {url} in a browser, and log in with the key.\n"
+        ));
+    }
     if let Some(address) = node.web.listen {
         print(&format!(
             "Web sites: http://BUCKET.localhost:{}, after `trousseau bucket website BUCKET --public`.\n",

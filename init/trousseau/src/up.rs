@@ -42,10 +42,14 @@ pub(crate) struct Options {
 }
 
 /// Runs the node until SIGTERM or SIGINT, or until it cannot go on.
-pub(crate) fn up(options: &Options) -> ExitCode {
+pub(crate) fn up(mut options: Options) -> ExitCode {
     let mut kept = Kept::of_environment();
-    let started = start(options, kept.as_mut());
-    let ended = started.and_then(|node| node.supervise(options, kept.as_ref()));
+    let mut open = kept
+        .as_mut()
+        .map_or_else(Vec::new, |kept| std::mem::take(&mut kept.listeners));
+    listeners::add_default_console(&mut options.node, &mut open);
+    let started = start(&options, kept.as_ref(), open);
+    let ended = started.and_then(|node| node.supervise(&options, kept.as_ref()));
     let result = match ended {
         Ok(None) => Ok(ExitCode::SUCCESS),
         Ok(Some((number, listeners))) => keeper::renew(kept.is_some(), number, listeners),
@@ -114,7 +118,7 @@ pub(crate) fn unused_settings(node: &NodeConfig) -> Vec<&'static str> {
     unused.map(|(_, warning)| warning).collect()
 }
 
-fn start(options: &Options, mut kept: Option<&mut Kept>) -> Result<Node, String> {
+fn start(options: &Options, kept: Option<&Kept>, open: Vec<OwnedFd>) -> Result<Node, String> {
     let itself =
         File::open("/proc/self/exe").map_err(|error| format!("/proc/self/exe: {error}"))?;
     // Before anything is written. Later, the supervisors would try to start it for ever.
@@ -144,9 +148,6 @@ fn start(options: &Options, mut kept: Option<&mut Kept>) -> Result<Node, String>
     let name = data.node_name();
     let is_new = name.is_none();
     let node = completed(options, name);
-    let open = kept
-        .as_mut()
-        .map_or_else(Vec::new, |kept| std::mem::take(&mut kept.listeners));
     let listeners = listeners::open(&node, open);
     let config = Config {
         data,

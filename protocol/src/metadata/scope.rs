@@ -9,7 +9,7 @@ pub const OBJECTS: &str = "objects";
 pub const PUBLIC_OBJECTS: &str = "public-objects";
 /// The events that are queued for webhooks, and which process delivers them.
 pub const EVENTS: &str = "events";
-/// Access keys, their rights and policies.
+/// Access keys with their secrets, their rights and policies.
 pub const KEYS: &str = "keys";
 /// Buckets and their settings, without their contents.
 pub const BUCKETS: &str = "buckets";
@@ -59,8 +59,8 @@ impl Operation {
             Self::VaultEntry { .. } | Self::ListVault { .. } => &[VAULT, BACKUP],
             Self::SnapshotVersions { .. } | Self::SnapshotParts { .. } => &[BACKUP],
             // The reply includes the key's secret, which the caller needs to verify signatures.
-            Self::Authorize { .. }
-            | Self::GetVersioning { .. }
+            Self::Authorize { .. } => &[OBJECTS, KEYS, BACKUP],
+            Self::GetVersioning { .. }
             | Self::PutVersioning { .. }
             | Self::GetNotification { .. } => &[OBJECTS, BACKUP],
             Self::ListObjects { .. }
@@ -146,7 +146,7 @@ mod tests {
             access_key: access_key.map(str::to_owned),
             bucket: None,
         };
-        check(authorize(Some("GK1")), &["objects", "backup"]);
+        check(authorize(Some("GK1")), &["objects", "keys", "backup"]);
         check(
             authorize(None),
             &["objects", "public-objects", "buckets", "backup"],

@@ -22,6 +22,7 @@ use protocol::peers::{Chunk, Peers, PeersAnswer, PeersCall, RaftMessage, Snapsho
 use protocol::relay::{Relay, Relayed};
 use protocol::start::{ProcessMessage, Start, StartupGrants, SupervisorMessage};
 use protocol::tls::{Cipher, RecordKeys, SessionKeys, TlsVersion};
+use protocol::traffic::Traffic;
 use protocol::verbs::Role;
 use protocol::wire::{Conversation, Numbered, decode, encode};
 use serde::Serialize;
@@ -46,6 +47,7 @@ pub(crate) fn run(packet: &[u8]) -> bool {
         both::<Peers>(packet),
         both::<Operator>(packet),
         both::<Inspect>(packet),
+        both::<Traffic>(packet),
     ]
     .contains(&true)
 }

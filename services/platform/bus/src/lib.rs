@@ -124,16 +124,17 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let supply = given.channel("supply")?;
     let seed = given.descriptor("identity")?;
     let clients = vec![("debug-ssh", given.channel("client:debug-ssh")?)];
+    let mut optional = Vec::new();
+    for name in sockets::OPTIONAL {
+        optional.push((name, given.setting(name)?));
+    }
+    optional.retain(|(_, address)| !address.is_empty());
     let addresses = sockets::Addresses {
         s3: given.setting("s3")?,
         gossip: given.setting("gossip")?,
         control: sockets::CONTROL.into(),
         backup: sockets::BACKUP.into(),
-        // Empty if the listener is disabled.
-        ssh: Some(given.setting("ssh")?).filter(|address| !address.is_empty()),
-        web: Some(given.setting("web")?).filter(|address| !address.is_empty()),
-        https: Some(given.setting("https")?).filter(|address| !address.is_empty()),
-        http: Some(given.setting("http")?).filter(|address| !address.is_empty()),
+        optional,
         authority: given.setting("authority")?,
         webhooks: given.setting("webhooks")?,
         nameservers: given.setting("nameservers")?,

@@ -40,6 +40,16 @@ pub(crate) const CONTROL: &str = "/control.sock";
 /// The path of the socket for backups.
 pub(crate) const BACKUP: &str = "/backup.sock";
 
+/// The listeners for services that a node need not have.
+pub(crate) const OPTIONAL: [&str; 6] = [
+    "ssh",
+    "web",
+    "https",
+    "http",
+    "console-plain",
+    "console-tls",
+];
+
 /// The addresses to listen on and to connect to, as the operator has configured them.
 #[derive(Default)]
 pub(crate) struct Addresses {
@@ -47,10 +57,8 @@ pub(crate) struct Addresses {
     pub(crate) gossip: String,
     pub(crate) control: String,
     pub(crate) backup: String,
-    pub(crate) ssh: Option<String>,
-    pub(crate) web: Option<String>,
-    pub(crate) https: Option<String>,
-    pub(crate) http: Option<String>,
+    /// Those of [`OPTIONAL`] that the node has, by name.
+    pub(crate) optional: Vec<(&'static str, String)>,
     /// See [`Outside::addresses`].
     pub(crate) webhooks: String,
     /// The same for name servers.
@@ -68,10 +76,7 @@ pub(crate) struct Sockets {
     control: OwnedFd,
     backup: OwnedFd,
     gossip: OwnedFd,
-    ssh: Option<OwnedFd>,
-    web: Option<OwnedFd>,
-    https: Option<OwnedFd>,
-    http: Option<OwnedFd>,
+    optional: BTreeMap<&'static str, OwnedFd>,
     mesh: Option<OwnedFd>,
     /// The addresses outside of the node, by the operator's names.
     webhooks: BTreeMap<String, Destination>,
@@ -107,16 +112,17 @@ impl Sockets {
             Some(listener) => Ok(listener),
             None => tcp_listener(at).map_err(fails(name, at)),
         };
-        let mut optional = |name, address: &Option<String>| {
-            let address = address.as_deref();
-            address.map(|at| tcp(name, at)).transpose()
-        };
+        let optional = addresses
+            .optional
+            .iter()
+            .map(|(name, at)| Ok((*name, tcp(*name, at)?)));
         Ok(Self {
-            ssh: optional("ssh", &addresses.ssh)?,
-            web: optional("web", &addresses.web)?,
-            https: optional("https", &addresses.https)?,
-            http: optional("http", &addresses.http)?,
-            mesh: optional("mesh", &addresses.mesh)?,
+            optional: optional.collect::<Result<_, Error>>()?,
+            mesh: addresses
+                .mesh
+                .as_ref()
+                .map(|at| tcp("mesh", at))
+                .transpose()?,
             s3: tcp("s3", &addresses.s3)?,
             control: owners_listener(&addresses.control)
                 .map_err(fails("control", &addresses.control))?,
@@ -162,11 +168,7 @@ impl Sockets {
             "s3" => Some(self.s3.as_fd()),
             "control" => Some(self.control.as_fd()),
             "backup" => Some(self.backup.as_fd()),
-            "ssh" => self.ssh.as_ref().map(AsFd::as_fd),
-            "web" => self.web.as_ref().map(AsFd::as_fd),
-            "https" => self.https.as_ref().map(AsFd::as_fd),
-            "http" => self.http.as_ref().map(AsFd::as_fd),
-            _ => None,
+            _ => self.optional.get(name).map(AsFd::as_fd),
         }
     }
 

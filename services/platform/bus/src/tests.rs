@@ -67,7 +67,7 @@ impl Home {
             gossip: "127.0.0.1:0".into(),
             control: control.to_str().unwrap().into(),
             backup: backup.to_str().unwrap().into(),
-            ssh: Some("127.0.0.1:0".into()),
+            optional: vec![("ssh", "127.0.0.1:0".into())],
             webhooks: webhooks.into(),
             nameservers: "1=127.0.0.1:53".into(),
             mesh: seed.map(|_| "127.0.0.1:0".into()),

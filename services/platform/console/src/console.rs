@@ -2,9 +2,10 @@
 //! from an operator are untrusted: their number and length are bounded, and only the forms below
 //! are accepted.
 
+use crate::audit::AuditLog;
 use crate::descriptor_policy::NamedAddresses;
 use crate::report::{Answer, CommandError};
-use crate::{can, cluster, install, metrics, node, schedule, status, trace};
+use crate::{can, cluster, install, logs, metrics, node, schedule, status, trace};
 use manifests::Policy;
 use protocol::inspect::{
     INPUT_BYTES_MAX, Inspect, InspectAnswer, InspectCall, Power, Verb, WORD_BYTES_MAX, WORDS_MAX,
@@ -45,6 +46,7 @@ pub struct Console {
     pub(crate) policy: Policy,
     /// Where processes may be connected to outside of the cluster.
     pub(crate) addresses: NamedAddresses,
+    pub(crate) audit: AuditLog,
     application: Commands,
 }
 
@@ -53,6 +55,7 @@ impl Console {
         bus: Bus,
         policy: Policy,
         addresses: NamedAddresses,
+        audit: AuditLog,
         application: Commands,
     ) -> Self {
         let metadata = |scope| (scope, Link::in_scope(bus.clone(), "metadata", scope));
@@ -64,39 +67,50 @@ impl Console {
             bus,
             policy,
             addresses,
+            audit,
             application,
         }
     }
 
-    /// Runs a command. Returns its exit status and its text.
-    pub(crate) async fn run(&self, command: &Verb) -> (u8, String) {
+    /// Runs a command of `caller`. Returns its exit status and its text.
+    pub(crate) async fn run(&self, caller: &str, command: &Verb) -> (u8, String) {
+        CommandError::render(self.answer(caller, command).await, command.json)
+    }
+
+    /// Runs a command. `caller` names its operator in the audit log.
+    pub async fn answer(&self, caller: &str, command: &Verb) -> Answer {
         let mut words = command.words.iter();
         if command.words.len() > WORDS_MAX || words.any(|word| word.len() > WORD_BYTES_MAX) {
-            let error = format!(
-                "trousseau: more than {WORDS_MAX} words, or one longer than {WORD_BYTES_MAX} bytes\n"
-            );
-            return (2, error);
+            let error =
+                format!("more than {WORDS_MAX} words, or one longer than {WORD_BYTES_MAX} bytes");
+            return Err(CommandError::Usage(error));
         }
         let input = command.input.as_deref();
         if input.is_some_and(|input| input.len() > INPUT_BYTES_MAX) {
-            let error = format!("trousseau: a file of more than {INPUT_BYTES_MAX} bytes\n");
-            return (2, error);
+            let error = format!("a file of more than {INPUT_BYTES_MAX} bytes");
+            return Err(CommandError::Usage(error));
         }
         let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
-        let answer = match verbs::find(&words) {
-            None => Err(usage_error(&words)),
-            Some(form) if form.role > command.role => Err(CommandError::Failed(format!(
+        let form = verbs::find(&words).ok_or_else(|| usage_error(&words))?;
+        if form.role > command.role {
+            return Err(CommandError::Failed(format!(
                 "`{}` needs a key of the role {}; this one has the role {}",
                 form.words.join(" "),
                 form.role.as_str(),
                 command.role.as_str()
-            ))),
-            Some(_) => match (self.application)(self, &words, input).await {
-                Some(answer) => answer,
-                None => self.run_own(&words, input).await,
-            },
+            )));
+        }
+        // A system arrives in hundreds of pieces, and its last command has no input.
+        let is_piece = form.words == ["install"] && input.is_some();
+        let entry = (form.changes && !is_piece).then(|| self.audit.begin(caller, &words));
+        let answer = match (self.application)(self, &words, input).await {
+            Some(answer) => answer,
+            None => self.run_own(&words, input).await,
         };
-        CommandError::render(answer, command.json)
+        if let Some(entry) = entry {
+            self.audit.end(entry, answer.is_err().into());
+        }
+        answer
     }
 
     /// The platform's own commands.
@@ -111,7 +125,7 @@ impl Console {
             ["caps", "--can", from, to] => can::reach(&self.policy, from, to),
             ["fds"] => node::descriptors(self, None).await,
             ["fds", service] => node::descriptors(self, Some(service)).await,
-            ["logs", options @ ..] => node::logs(self, options).await,
+            ["logs", options @ ..] => logs::logs(self, options).await,
             ["metrics"] => metrics::metrics(self).await,
             ["trace", service, options @ ..] => trace::trace(self, service, options).await,
             ["restart", "--rolling"] => schedule::restart(self).await,

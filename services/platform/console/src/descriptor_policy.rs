@@ -2,6 +2,7 @@
 //! accounts for is an alarm.
 
 use manifests::{Destination, Kind, Manifest, Outside, Policy, is_home_address};
+use protocol::block::scope::{OBJECT_BLOCKS, PUBLIC_BLOCKS};
 use protocol::inspect::{Process, SocketEnd};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -96,12 +97,12 @@ pub(crate) fn is_declared(
 }
 
 /// A service with a directory of its own, a service that gets descriptors of single blocks from the
-/// block-store, or a daemon with a record.
+/// block-store, or a process with a record.
 fn handles_files(manifest: &Manifest) -> bool {
     let mut calls = manifest.calls.iter();
     let mut grants = manifest.grants.iter();
     manifest.root.is_some()
-        || calls.any(|call| call.conversation == "blocks")
+        || calls.any(|call| [OBJECT_BLOCKS, PUBLIC_BLOCKS].contains(&call.conversation.as_str()))
         || grants.any(|grant| grant.kind == Kind::Record)
 }
 

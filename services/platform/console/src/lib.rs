@@ -3,24 +3,27 @@
 //! Given: `control` (the listening control socket), `door`, `bus`. Serves:
 //! `protocol::inspect::Operator`, on the control socket to the node's owner (every process that may
 //! open the socket's directory), and at the door to debug-ssh. Calls: init, orchestrator,
-//! membership, metadata, and what the application's commands call. It holds no data, and no rights
-//! but these conversations.
+//! membership, metadata, and what the application's commands call. It keeps the audit log in
+//! the record `audit`, and has no rights but these conversations.
 //!
 //! The application that runs on the platform adds its own commands: see [`Commands`].
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod audit;
 mod can;
 pub mod cluster;
 mod console;
 mod descriptor_policy;
 pub mod exclusion;
 mod install;
+pub mod logs;
 pub mod metrics;
 pub mod node;
 pub mod report;
 mod schedule;
 mod sessions;
+pub mod slots;
 pub mod status;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -80,6 +83,7 @@ pub fn run(
     let control = given.descriptor("control")?;
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
+    let audit = audit::AuditLog::new(given.descriptor("audit").ok());
     let addresses = NamedAddresses::parse(
         &given.setting("webhooks")?,
         &given.setting("nameservers")?,
@@ -90,7 +94,7 @@ pub fn run(
     let policy = policy.map_err(Error::Manifest)?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
-        let console = Rc::new(Console::new(bus, policy, addresses, application));
+        let console = Rc::new(Console::new(bus, policy, addresses, audit, application));
         let control = sessions::ControlSocket::new(control).map_err(Error::Socket)?;
         let door = sessions::Door::new(door).map_err(Error::Socket)?;
         prepare(&console).await;

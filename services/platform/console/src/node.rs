@@ -6,11 +6,14 @@ use crate::report::{Answer, CommandError, Report};
 use crate::schedule;
 use manifests::Manifest;
 use protocol::inspect::{
-    ELSEWHERE, InspectAnswer, InspectCall, LIST_MAX, Node, Power, Process, Service, Upgrade,
+    ELSEWHERE, InspectAnswer, InspectCall, Node, Power, Process, Service, Upgrade,
 };
 use protocol::membership::{MembershipAnswer, MembershipCall};
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
+
+/// So many grants of `caps` fit into 100 columns.
+const DECLARED_PER_LINE: usize = 3;
 
 /// What init knows of the node.
 pub async fn node(console: &Console) -> Result<Node, CommandError> {
@@ -162,47 +165,6 @@ fn told(upgrade: &Upgrade) -> String {
     }
 }
 
-/// `logs [[--service] S] [--lines N]`.
-pub(crate) async fn logs(console: &Console, options: &[&str]) -> Answer {
-    let (mut service, mut lines) = (None, 100);
-    let options = match options {
-        [name, rest @ ..] if !name.starts_with("--") => {
-            service = Some((*name).to_owned());
-            rest
-        }
-        all => all,
-    };
-    let mut options = options.iter();
-    while let Some(option) = options.next() {
-        match (*option, options.next()) {
-            ("--service", Some(name)) => service = Some((*name).to_owned()),
-            ("--lines", Some(count)) => {
-                lines = count
-                    .parse()
-                    .ok()
-                    .filter(|count| (1..=LIST_MAX as u32).contains(count))
-                    .ok_or_else(|| {
-                        CommandError::Usage(format!(
-                            "--lines {count}: use a number from 1 to {LIST_MAX}"
-                        ))
-                    })?;
-            }
-            _ => {
-                return Err(CommandError::Usage(
-                    "usage: logs [[--service] S] [--lines N]".into(),
-                ));
-            }
-        }
-    }
-    match console
-        .inspect(Supervisor::Init, InspectCall::Logs { service, lines })
-        .await?
-    {
-        InspectAnswer::Logs(lines) => Ok(Report::Lines(lines)),
-        _ => Err(unexpected_answer("init")),
-    }
-}
-
 /// `restart SERVICE`.
 pub(crate) async fn restart(console: &Console, service: &str) -> Answer {
     let supervisor = console.supervisor_of(service).await?;
@@ -286,6 +248,7 @@ pub(crate) async fn caps(console: &Console) -> Answer {
             "pid": process.host_pid,
             "declared": manifest.map(declared).unwrap_or_default(),
             "given": service.map(given).unwrap_or_default(),
+            "calls": manifest.map(calls).unwrap_or_default(),
             "outside": manifest.map(|manifest| outside(console, manifest)).unwrap_or_default(),
             "actual": process.descriptors.iter().map(|(number, what)| format!("{number} {what}")).collect::<Vec<_>>(),
             "unexplained": unexplained,
@@ -305,14 +268,23 @@ pub(crate) async fn caps(console: &Console) -> Answer {
     let columns = &[
         "name",
         "pid",
-        "declared",
         "descriptors",
         "allowed_calls",
         "seccomp",
         "capabilities",
         "alarm",
     ];
-    Ok(Report::Table(columns, rows.collect()))
+    let rows: Vec<Value> = rows.collect();
+    let mut lines = vec![String::new(), "Declared:".into()];
+    for manifest in processes.iter().filter_map(|one| policy.get(&one.name)) {
+        let all = declared(manifest);
+        lines.extend(
+            all.chunks(DECLARED_PER_LINE)
+                .map(|some| format!("  {:14}{}", manifest.name.clone() + " ", some.join(" "))),
+        );
+    }
+    let parts = vec![Report::Table(columns, rows.clone()), Report::Lines(lines)];
+    Ok(Report::Page(parts, rows.into()))
 }
 
 /// The addresses of the other nodes. Empty if membership does not answer: then every connection to
@@ -356,6 +328,14 @@ fn outside(console: &Console, manifest: &Manifest) -> Vec<String> {
     let named = console.addresses.of(manifest);
     named
         .map(|(name, address)| format!("{name}={address}"))
+        .collect()
+}
+
+/// The conversations that a manifest may open, as `SERVICE:SCOPE`.
+fn calls(manifest: &Manifest) -> Vec<String> {
+    let calls = manifest.calls.iter();
+    calls
+        .map(|call| format!("{}:{}", call.service, call.conversation))
         .collect()
 }
 

@@ -46,14 +46,19 @@ impl CommandError {
 }
 
 impl Report {
+    /// The document for programs.
+    pub fn facts(self) -> Value {
+        match self {
+            Self::Table(_, rows) => rows.into(),
+            Self::Facts(facts) | Self::Done(_, facts) | Self::Page(_, facts) => facts,
+            Self::Lines(lines) => lines.into(),
+        }
+    }
+
     /// The text of the report.
     pub(crate) fn render(self, json: bool) -> String {
         match (self, json) {
-            (Self::Table(_, rows), true) => format!("{}\n", Value::Array(rows)),
-            (Self::Facts(facts) | Self::Done(_, facts) | Self::Page(_, facts), true) => {
-                format!("{facts}\n")
-            }
-            (Self::Lines(lines), true) => format!("{}\n", Value::from(lines)),
+            (report, true) => format!("{}\n", report.facts()),
             (Self::Table(columns, rows), false) => table(columns, &rows),
             (Self::Facts(facts), false) => facts.as_object().map(describe).unwrap_or_default(),
             (Self::Lines(lines), false) => lines
@@ -213,6 +218,17 @@ fn format_time(ms: u64) -> String {
         ms if ms <= now => format_past(ms),
         ms => format!("in {}", format_duration(ms - now)),
     }
+}
+
+/// A time since 1970 as the lines of the log begin with it: ISO 8601, in UTC.
+pub fn format_date(at_ms: u64) -> String {
+    let form = time::macros::format_description!(
+        "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z"
+    );
+    let date = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000);
+    date.ok()
+        .and_then(|date| date.format(form).ok())
+        .unwrap_or_default()
 }
 
 /// How long ago a time since 1970 was.

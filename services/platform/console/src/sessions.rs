@@ -101,16 +101,17 @@ impl Door {
 /// or that `granted` does not include.
 async fn serve_client(channel: &AsyncChannel, console: &Console, granted: &str) {
     while let Ok(Some(packet)) = channel.receive().await {
-        let Ok(Numbered { id, body }) = wire::decode::<Operator, Numbered<Verb>>(&packet.bytes)
+        let Ok(Numbered { id, mut body }) = wire::decode::<Operator, Numbered<Verb>>(&packet.bytes)
         else {
             return;
         };
         if wire::admit::<Operator>(granted, &body).is_err() {
             return;
         }
+        let caller = body.take_caller().unwrap_or_else(|| "command line".into());
         let name = body.words.first().map_or("", String::as_str);
         let begun = trace::begin(Side::Served, Operator::NAME, &name);
-        let (status, text) = console.run(&body).await;
+        let (status, text) = console.run(&caller, &body).await;
         begun.over(0, 0);
         let mut rest = text.as_str();
         loop {

@@ -7,6 +7,7 @@
     reason = "a panic is how a test fails"
 )]
 
+use crate::audit::AuditLog;
 use crate::console::{Commands, Console};
 use crate::descriptor_policy::NamedAddresses;
 use manifests::{BUILT_IN, Policy};
@@ -47,7 +48,13 @@ pub fn run(test: impl Future<Output = ()>) {
 pub fn console(mock: &Rc<MockNode>, application: Commands) -> Rc<Console> {
     let policy = Policy::parse(BUILT_IN.iter().copied()).unwrap();
     let addresses = NamedAddresses::default();
-    Rc::new(Console::new(mock.bus(), policy, addresses, application))
+    Rc::new(Console::new(
+        mock.bus(),
+        policy,
+        addresses,
+        AuditLog::new(None),
+        application,
+    ))
 }
 
 /// Runs a command in this role. Returns its exit status and its text.
@@ -58,7 +65,7 @@ pub async fn run_as(role: Role, console: &Console, words: &[&str], json: bool) -
         input: None,
         role,
     };
-    console.run(&command).await
+    console.run("test", &command).await
 }
 
 /// Runs a command as an administrator. Returns its exit status and its text.

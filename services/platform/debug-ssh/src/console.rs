@@ -2,7 +2,6 @@
 
 use protocol::Conversation;
 use protocol::inspect::{Operator, Outcome, Verb};
-use protocol::wire::{self, Numbered};
 use runtime::Bus;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,8 +11,6 @@ use tokio::sync::{Semaphore, mpsc};
 const REQUESTS_MAX: usize = 16;
 /// The most pieces of an answer (64 KiB each) that wait for a slow reader; then the console waits.
 const PIECES_MAX: usize = 2;
-/// The longest answer, in bytes; a longer one is cut off.
-const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Sends verbs from any task. One local task does the I/O, because the bus client stays on its
 /// thread.
@@ -39,9 +36,11 @@ impl Console {
                 let bus = bus.clone();
                 tokio::task::spawn_local(async move {
                     let _permit = permit;
+                    let pass_on = async |piece| drop(answer.send(piece).await);
+                    let asked = runtime::ask_console(&bus, Operator::NAME, verb, pass_on);
                     // The request ends when its client no longer waits for the answer.
                     tokio::select! {
-                        ended = ask(&bus, verb, &answer) => if let Err(why) = ended {
+                        ended = asked => if let Err(why) = ended {
                             let text = format!("trousseau: {why}\n");
                             let _ = answer.send(Outcome { status: 1, text, more: false }).await;
                         },
@@ -61,36 +60,5 @@ impl Console {
         // caller handles.
         let _ = self.requests.send(Request { verb, answer }).await;
         pieces
-    }
-}
-
-/// Runs one verb on a connection of its own, so that a slow verb does not block others.
-async fn ask(bus: &Bus, verb: Verb, answer: &mpsc::Sender<Outcome>) -> Result<(), String> {
-    let gone = "the console ended before its answer was complete; repeat the command";
-    let channel = bus
-        .open("console", Operator::NAME)
-        .await
-        .map_err(|error| format!("console: {error}"))?;
-    let call = Numbered { id: 0, body: verb };
-    let bytes = wire::encode::<Operator>(&call).map_err(|error| error.to_string())?;
-    channel
-        .send(&bytes, &[])
-        .await
-        .map_err(|error| format!("console: {error}"))?;
-    let mut room = ANSWER_BYTES_MAX;
-    loop {
-        let packet = channel.receive().await;
-        let packet = packet.map_err(|error| format!("console: {error}"))?;
-        let packet = packet.ok_or(gone)?;
-        let piece = wire::decode::<Operator, Numbered<Outcome>>(&packet.bytes)
-            .map_err(|error| format!("console: {error}"))?
-            .body;
-        room = room.checked_sub(piece.text.len()).ok_or_else(|| {
-            format!("the answer is longer than {ANSWER_BYTES_MAX} bytes; its end is cut")
-        })?;
-        let more = piece.more;
-        if answer.send(piece).await.is_err() || !more {
-            return Ok(());
-        }
     }
 }

@@ -42,7 +42,7 @@ impl Login {
             role: self.role,
         };
         Answer {
-            pieces: console.ask(verb).await,
+            pieces: console.ask(verb.by(format!("ssh {self}"))).await,
             login: self.clone(),
             command: quoted,
             begun: Some(begun),

@@ -28,7 +28,7 @@ pub(crate) async fn run(
             input,
             role: login.role,
         };
-        let mut pieces = console.ask(verb).await;
+        let mut pieces = console.ask(verb.by(format!("ssh {login}"))).await;
         let gone = Outcome {
             status: 1,
             text: "trousseau: the console has ended: try again\n".into(),

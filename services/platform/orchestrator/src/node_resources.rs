@@ -56,6 +56,18 @@ impl NodeResources {
         }
     }
 
+    /// The service's records, by grant name. It starts without one that cannot be opened.
+    pub(crate) fn records_of(&self, manifest: &Manifest) -> Vec<(String, OwnedFd)> {
+        let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+        let open = |(grant, file): (&str, String)| {
+            let opened = openat(&self.data, &file, flags, Mode::empty());
+            let opened = opened
+                .inspect_err(|errno| runtime::error!("{file} in the data directory: {errno}"));
+            Some((grant.to_owned(), opened.ok()?))
+        };
+        manifest.records().filter_map(open).collect()
+    }
+
     /// The manifest's settings. A value `$name` is replaced by the node's setting of that name, and
     /// [`MANIFESTS`] by the operator's manifests.
     pub(crate) fn settings_of(&self, manifest: &Manifest) -> Result<Vec<(String, String)>, Error> {

@@ -130,7 +130,7 @@ impl ServiceLoop {
     /// Errors: the bus has ended, or the manifest uses an unknown setting.
     fn start(&mut self, service: &mut ManagedService) -> Result<(), Error> {
         let manifest = &service.manifest;
-        let granted = match self.bus.create_grants(&manifest.name)? {
+        let mut granted = match self.bus.create_grants(&manifest.name)? {
             Ok(granted) => granted,
             Err(error) => {
                 let why = format!("the bus grants no descriptors: {error}");
@@ -138,6 +138,7 @@ impl ServiceLoop {
                 return Ok(());
             }
         };
+        granted.extend(self.resources.records_of(manifest));
         let settings = self.resources.settings_of(manifest)?;
         let started = match self.resources.root_of(manifest) {
             Ok(root) => service.process.start(

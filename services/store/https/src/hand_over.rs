@@ -13,11 +13,21 @@ use tokio::net::TcpStream;
 /// The most attempts to reach a service that restarts.
 const ATTEMPTS_MAX: u32 = 3;
 
+/// The listener to which a client has connected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Port {
+    /// S3 and web sites.
+    Store,
+    /// The console, whose origin must serve no bucket.
+    Console,
+}
+
 /// The services, and whether the kernel does TLS.
 pub(crate) struct HandOver {
     known: KnownHosts,
     s3: Link<Clients>,
     web: Link<Clients>,
+    pages: Link<Clients>,
     /// Whether the kernel does the records of TLS; `None`: not tried yet.
     has_kernel_tls: Cell<Option<bool>>,
 }
@@ -28,16 +38,18 @@ impl HandOver {
             known,
             s3: Link::new(bus.clone(), "s3-frontend"),
             web: Link::new(bus.clone(), "web"),
+            pages: Link::new(bus.clone(), "pages"),
             has_kernel_tls: Cell::new(None),
         }
     }
 
     /// Gives the connection to the service of its host, which answers from then on.
-    pub(crate) async fn pass_on(&self, tcp: TcpStream, client: IpAddr, done: Done) {
+    pub(crate) async fn pass_on(&self, tcp: TcpStream, client: IpAddr, done: Done, port: Port) {
         let Ok(socket) = tcp.into_std().map(OwnedFd::from) else {
             return;
         };
         let service = match self.known.service_of(&done.host) {
+            _ if port == Port::Console => &self.pages,
             HostService::S3(_) => &self.s3,
             HostService::Site(_) => &self.web,
         };

@@ -1,9 +1,9 @@
 //! https: makes the TLS handshake with clients, and hands their connections over to `s3-frontend` and
 //! `web`.
 //!
-//! Given: `https` and `http` (listening sockets), `bus` (restricted to the three services below).
+//! Given: `https`, `http`, `console` (listening sockets), `bus` (restricted to the services below).
 //! Serves: the handshake; on port 80 redirects, and answers for authorities. Calls: `certificates`,
-//! `s3-frontend`, `web`. After the handshake the other service has the connection and its keys, so
+//! `s3-frontend`, `web`, `pages`. Afterwards the other service has the connection and its keys, so
 //! this process reads no request and no object. Absent: S3 keys, the account at the authority, any
 //! way to metadata.
 //!
@@ -18,7 +18,7 @@ mod handshake;
 mod redirect;
 
 use configs::Configs;
-use hand_over::HandOver;
+use hand_over::{HandOver, Port};
 use protocol::certificates::Certificates;
 use redirect::Listeners;
 use runtime::{Given, Link};
@@ -49,6 +49,7 @@ struct Shared {
 pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     let https = given.listener("https")?;
     let http = given.optional_listener("http")?;
+    let console = given.optional_listener("console")?;
     let bus = given.channel("bus")?;
     let list = |setting: String| -> Vec<String> {
         let names = setting.split(',').filter(|name| !name.is_empty());
@@ -73,27 +74,20 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
             certificates,
             hand_over: HandOver::new(&bus, known),
         });
-        let with_tls = {
+        let with_tls = |listener, port| {
             let shared = shared.clone();
-            accept(https, move |tcp, client| {
+            accept(listener, move |tcp, client| {
                 let shared = shared.clone();
-                async move { shared.serve(tcp, client).await }
+                async move { shared.serve(tcp, client, port).await }
             })
         };
-        let without_tls = async {
-            match http {
-                None => std::future::pending().await,
-                Some(http) => {
-                    accept(http, move |tcp, _| {
-                        redirect::serve(tcp, ports, shared.certificates.clone())
-                    })
-                    .await
-                }
-            }
-        };
+        let without_tls = accept(http, |tcp, _| {
+            redirect::serve(tcp, ports, shared.certificates.clone())
+        });
         supervisor.ready("")?;
         tokio::select! {
-            error = with_tls => Err(error),
+            error = with_tls(Some(https), Port::Store) => Err(error),
+            error = with_tls(console, Port::Console) => Err(error),
             error = without_tls => Err(error),
             stopped = runtime::supervise(&supervisor, || true) => stopped,
         }
@@ -102,9 +96,12 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
 
 /// Accepts connections for ever, and runs `serve` for each in a task of its own.
 async fn accept<F: Future<Output = ()> + 'static>(
-    listener: StdTcpListener,
+    listener: Option<StdTcpListener>,
     serve: impl Fn(TcpStream, SocketAddr) -> F,
 ) -> runtime::Error {
+    let Some(listener) = listener else {
+        return std::future::pending().await;
+    };
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return runtime::Error::Loop(error),
@@ -134,14 +131,14 @@ async fn accept<F: Future<Output = ()> + 'static>(
 }
 
 impl Shared {
-    async fn serve(&self, mut tcp: TcpStream, client: SocketAddr) {
+    async fn serve(&self, mut tcp: TcpStream, client: SocketAddr, port: Port) {
         let Ok(here) = tcp.local_addr() else {
             return; // the client has left
         };
         let here = here.ip().to_canonical();
         // Clients that leave or speak something else are no news, and anybody could fill the log.
         if let Ok(Some(done)) = handshake::answer(&mut tcp, here, &self.configs).await {
-            self.hand_over.pass_on(tcp, client.ip(), done).await;
+            self.hand_over.pass_on(tcp, client.ip(), done, port).await;
         }
     }
 }

@@ -14,6 +14,7 @@
 
 mod access_log;
 mod body;
+mod console_origin;
 mod operations;
 mod parameters;
 mod request;
@@ -39,6 +40,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         .map_err(|_| runtime::Error::Setting("ownership".into(), ownership))?;
     let webhooks = given.setting("webhooks")?;
     let webhooks: Vec<String> = webhooks.split_whitespace().map(str::to_owned).collect();
+    let console = given.setting("console")?.parse().ok();
     let supervisor = given.finish()?; // An unexpected descriptor is an error.
 
     // Leaked on purpose: each connection copies these values, and a static reference is small.
@@ -55,6 +57,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let handler = request::S3 {
         webhooks,
         ownership,
+        console,
         access_log: Box::leak(Box::default()),
     };
     let pool = ThreadPool::start(&settings, handler)?;

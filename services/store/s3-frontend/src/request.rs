@@ -3,6 +3,7 @@
 
 use crate::access_log::{self, AccessLog};
 use crate::body::incoming::{self, Upload};
+use crate::console_origin;
 use crate::operations;
 use crate::parameters::Parameters;
 use http::header::{CONNECTION, EXPECT, HeaderValue};
@@ -16,6 +17,7 @@ use object_http::client::Peer;
 use object_http::cors;
 use object_http::parsed_request::ParsedRequest;
 use object_http::server::Handler;
+use object_http::traffic::{self, Served};
 use object_http::virtual_host;
 use object_http::worker::Worker;
 use s3_wire::acl::Ownership;
@@ -111,6 +113,8 @@ pub(crate) struct S3 {
     pub(crate) webhooks: &'static [String],
     /// Who owns the objects of new buckets; `None`: their owner.
     pub(crate) ownership: Option<Ownership>,
+    /// The address of the console in the browser.
+    pub(crate) console: Option<std::net::SocketAddr>,
     /// The access logs of all buckets.
     pub(crate) access_log: &'static AccessLog,
 }
@@ -150,10 +154,17 @@ async fn answer(
     let never_asked = hyper::body::Body::is_end_stream(&body) && head.headers.contains_key(EXPECT);
     let expects = head.headers.contains_key(EXPECT);
     let is_head = head.method == Method::HEAD;
-    let mut answer = match ParsedRequest::new(&worker, head, peer) {
+    let of_console = s3
+        .console
+        .and_then(|address| console_origin::headers(&head, address));
+    let is_preflight = head.method == Method::OPTIONS;
+    let (mut answer, served) = match ParsedRequest::new(&worker, head, peer) {
         Ok(parsed) => {
             let parsed = Rc::new(parsed);
             let handled = match virtual_host::check(&parsed).await {
+                _ if is_preflight && of_console.is_some() => {
+                    Ok(answer::empty(http::StatusCode::OK))
+                }
                 Ok(()) => handle(s3, &parsed, &mut body).await,
                 Err(unknown_host) => Err(unknown_host),
             };
@@ -161,13 +172,20 @@ async fn answer(
                 handled.unwrap_or_else(|error| refuse(error, &parsed.head, request_id));
             cors::add(&parsed, &mut answer).await;
             access_log::add(s3, &parsed, &mut answer, request_id, began).await;
-            answer
+            (answer, served(&parsed))
         }
         Err(refused) => {
             let (error, head) = *refused;
-            refuse(error, &head, request_id)
+            (
+                refuse(error, &head, request_id),
+                Served::invalid(peer.address),
+            )
         }
     };
+    if let Some(headers) = of_console {
+        answer.headers_mut().extend(headers);
+    }
+    worker.traffic.add(served, request_id, began, &mut answer);
     // Without a body, an error tells a client for another region nothing else.
     if is_head {
         answer::set(&mut answer, "x-amz-bucket-region", &worker.region);
@@ -182,6 +200,22 @@ async fn answer(
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
     answer
+}
+
+fn served(parsed: &ParsedRequest) -> Served {
+    let has_body = matches!(parsed.head.method, Method::PUT | Method::POST);
+    Served {
+        operation: parsed.operation().map_or(traffic::INVALID, Operation::name),
+        client: parsed.client.address,
+        caller: parsed.caller.take(),
+        resource: parsed.resource.clone(),
+        settings: parsed.settings.get(),
+        body_bytes: if has_body {
+            traffic::announced_bytes(&parsed.head.headers)
+        } else {
+            0
+        },
+    }
 }
 
 /// Converts an error to an answer.

@@ -16,6 +16,7 @@ use object_http::cors;
 use object_http::limits::CHANGES_MAX;
 use object_http::parsed_request::ParsedRequest;
 use object_http::server::Handler;
+use object_http::traffic::Served;
 use object_http::worker::Worker;
 use protocol::settings::{SettingKind, SettingKinds};
 use s3_wire::error::{ErrorCode, S3Error};
@@ -26,6 +27,7 @@ use s3_wire::settings::{
 };
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Instant;
 
 /// The request handler of this service.
 #[derive(Clone, Copy)]
@@ -39,13 +41,18 @@ impl Handler for Web {
         request: HttpRequest<Incoming>,
         request_id: &str,
     ) -> Answer {
+        let began = Instant::now();
         let (head, body) = request.into_parts();
         let method = head.method.clone();
         let begun = runtime::trace::begin(protocol::trace::Side::Served, "web", &method);
-        let mut answer = match WebRequest::new(&worker, head, peer, request_id) {
-            Ok(request) => request.answer().await,
-            Err(error) => error_page(&error, None, request_id, &method),
+        let (mut answer, served) = match WebRequest::new(&worker, head, peer, request_id) {
+            Ok(request) => (request.answer().await, request.served()),
+            Err(error) => (
+                error_page(&error, None, request_id, &method),
+                Served::invalid(peer.address),
+            ),
         };
+        worker.traffic.add(served, request_id, began, &mut answer);
         begun.over(0, 0);
         // No request here needs a body, so the connection closes instead of reading one to its end.
         if !body.is_end_stream() {
@@ -105,6 +112,20 @@ impl<'a> WebRequest<'a> {
             key: key.unwrap_or_default(),
             settings: Rc::default(),
         })
+    }
+
+    fn served(self) -> Served {
+        Served {
+            operation: "Visit",
+            client: self.client.address,
+            caller: None,
+            resource: Resource {
+                bucket: Some(self.bucket),
+                key: Some(self.key),
+            },
+            settings: self.settings.get(),
+            body_bytes: 0,
+        }
     }
 
     async fn answer(&self) -> Answer {

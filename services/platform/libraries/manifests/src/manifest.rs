@@ -144,8 +144,8 @@ pub enum Kind {
     Namespace,
     /// A sealed memory file with keys that init has read.
     File,
-    /// A regular file of the node's data directory, opened by init for reading and writing: the
-    /// storage of a daemon without a file system.
+    /// A regular file of the node's data directory, opened by the supervisor for reading and
+    /// writing: the storage of a process without a file system.
     Record,
     /// A route socket in the machine's network, created by init.
     Netlink,
@@ -424,6 +424,20 @@ impl Manifest {
         let outside = needed.map(|dial| dial.kind.setting());
         let needs = self.needs.iter().map(String::as_str);
         self.listens().chain(outside).chain(needs).all(has)
+    }
+
+    /// The records of a service: the name of each grant, and of its file in the data directory.
+    pub fn records(&self) -> impl Iterator<Item = (&str, String)> {
+        let records = self
+            .grants
+            .iter()
+            .filter(|grant| grant.kind == Kind::Record);
+        records.map(|grant| {
+            (
+                grant.name.as_str(),
+                format!("{}.{}.record", self.name, grant.name),
+            )
+        })
     }
 
     /// The number of its user id.

@@ -16,6 +16,7 @@ mod client;
 mod clock;
 mod given;
 pub mod log;
+mod operator;
 mod poll_server;
 mod serve;
 mod stream;
@@ -29,6 +30,7 @@ pub use channel::AsyncChannel;
 pub use client::{Bus, CallError, Client, Link};
 pub use clock::{since_boot_ms, unix_ms};
 pub use given::{Error, Given, Supervisor};
+pub use operator::ask_console;
 pub use poll_server::PollServer;
 pub use serve::{
     CALLS_MAX, Conversations, Serve, answer_door, event_loop, run, serve, serve_all, supervise,

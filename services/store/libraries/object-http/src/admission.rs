@@ -218,10 +218,7 @@ async fn evaluate(
     // Access logs also need them for refused requests.
     parsed.settings.set(authorized.kinds);
     let verified = authentication.verify(authorized, parsed)?;
-    if authorized.kinds.has(SettingKind::Logging) {
-        let name = authorized.key.as_ref().map(|key| key.name.clone());
-        *parsed.caller.borrow_mut() = name;
-    }
+    *parsed.caller.borrow_mut() = authorized.key.as_ref().map(|key| key.name.clone());
     let bucket_name = parsed.resource.bucket.as_deref();
     let bucket_name = bucket_name.filter(|_| required != RequiredRight::Identity);
     if let Some(name) = bucket_name {
@@ -676,6 +673,7 @@ impl Admission {
                 revisions.push(authorized.revision);
                 // The first check is for the request's own bucket.
                 if revisions.len() == 1 {
+                    self.parsed.settings.set(authorized.kinds);
                     self.learn_default(authorized.kinds.has(SettingKind::Encryption))?;
                 }
             }

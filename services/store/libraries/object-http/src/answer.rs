@@ -110,8 +110,13 @@ impl AnswerBody {
 
     /// Calls `at_end` with the number of sent bytes when the answer is complete, or has ended early.
     pub fn when_sent(&mut self, at_end: impl FnOnce(u64) + 'static) {
-        let length = self.remaining;
-        self.at_end = Some(Box::new(move |left| at_end(length.saturating_sub(left))));
+        let (length, earlier) = (self.remaining, self.at_end.take());
+        self.at_end = Some(Box::new(move |left| {
+            if let Some(earlier) = earlier {
+                earlier(left);
+            }
+            at_end(length.saturating_sub(left));
+        }));
     }
 
     /// Notifies `activity` when hyper has received the last piece.

@@ -32,6 +32,7 @@ mod relay;
 pub mod server;
 mod sys;
 pub mod thread_pool;
+pub mod traffic;
 pub mod version_id;
 pub mod virtual_host;
 pub mod worker;

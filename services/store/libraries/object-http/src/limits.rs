@@ -108,15 +108,18 @@ pub const CACHED_FILES_MAX: usize = 64;
 pub const CACHED_NOTES_MAX: usize = 1_024;
 /// How long a block stays in the cache, in seconds from its first opening.
 pub const CACHED_S: u64 = 5;
+/// Memory of the last requests in bytes; see [`crate::traffic`].
+pub const LOGGED_BYTES_MAX: usize = 1_536 * 1024;
 /// Memory of the process without connections, with its cache of keys and policies.
 const BASE_KIB: usize = 10 * 1024;
 /// `memory_mb` in the manifests.
-const MEMORY_KIB: usize = 320 * 1024;
+const MEMORY_KIB: usize = 324 * 1024;
 const _: () = assert!(
     CONNECTIONS_MAX * PARKED_KIB
         + ACTIVE_MAX * (ACTIVE_KIB + TLS_KIB)
         + BUDGET_KIB as usize
         + CACHED_KIB
+        + 2 * LOGGED_BYTES_MAX / 1024
         + BASE_KIB
         <= MEMORY_KIB,
     "all connections, as many of them at work as may be, and all that requests may hold"

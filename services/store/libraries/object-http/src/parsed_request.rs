@@ -15,7 +15,7 @@ use s3_wire::encryption;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::{RequestView, single, unsupported, with_parameters};
 use s3_wire::names::{Resource, split_host, split_path};
-use s3_wire::policy::{Context, Principal, action};
+use s3_wire::policy::{CALLER_KEYS, Context, Principal, action};
 use s3_wire::query::{Query, encode_into};
 use s3_wire::routing::{Operation, route};
 use s3_wire::sigv2::PresignedV2;
@@ -43,8 +43,7 @@ pub struct ParsedRequest {
     pub is_v2_form: bool,
     /// The settings that its bucket has, as soon as metadata has said it.
     pub settings: Rc<Cell<SettingKinds>>,
-    /// The name of the caller's key, as soon as its signature is verified, if the bucket has an
-    /// access log.
+    /// The name of the caller's key, as soon as its signature is verified.
     pub caller: Rc<RefCell<Option<String>>>,
     /// The thread that serves it.
     pub worker: Rc<Worker>,
@@ -277,19 +276,7 @@ impl PolicyValues<'_> {
             "aws:requestedregion" => Some(parsed.worker.region.clone()),
             "aws:currenttime" => Some(iso8601(unix_ms())),
             "aws:epochtime" => Some((unix_ms() / 1000).to_string()),
-            "aws:username" => self.principal.map(|one| one.name.to_owned()),
-            "aws:userid" => Some(match self.principal {
-                Some(one) => one.access_key.to_owned(),
-                None => "anonymous".to_owned(),
-            }),
-            "aws:principalarn" => {
-                let arn = |one: Principal<'_>| format!("arn:aws:iam:::user/{}", one.name);
-                self.principal.map(arn)
-            }
-            "aws:principaltype" => Some(match self.principal {
-                Some(_) => "User".to_owned(),
-                None => "Anonymous".to_owned(),
-            }),
+            key if CALLER_KEYS.contains(&key) => Principal::value(self.principal, key),
             "s3:authtype" => self.principal.map(|_| self.form().to_owned()),
             "s3:signatureversion" => self.principal.map(|_| {
                 let v2 = self.parsed.is_signed_by_v2();

@@ -15,11 +15,13 @@ use crate::limits::{
 };
 use crate::relay;
 use crate::server::{self, Handler};
-use crate::worker::{Memory, Settings, Worker};
+use crate::traffic::TrafficLog;
+use crate::worker::{Memory, Settings, Shared, Worker};
 use protocol::Channel;
 use protocol::bus::Accept;
 use protocol::clients::{Clients, HandedOver};
 use protocol::tls::SessionKeys;
+use protocol::traffic::{Traffic, TrafficAnswer, TrafficCall};
 use runtime::{Bus, Conversations, Serve, Supervisor, event_loop};
 use rustix::process::{Resource, getrlimit};
 use std::cell::RefCell;
@@ -57,6 +59,7 @@ pub struct ThreadPool {
     /// The connection limits of all threads together.
     limits: ConnectionLimits,
     runtime: Runtime,
+    traffic: TrafficLog,
     handles: Vec<ThreadHandle>,
     /// The first thread's ends of the channels on which the others call the bus.
     buses: Vec<Channel>,
@@ -91,15 +94,27 @@ fn limits() -> ConnectionLimits {
 impl ThreadPool {
     /// Starts the serving threads and waits until each can take over connections.
     pub fn start<H: Handler>(settings: &Settings, handler: H) -> Result<Self, Error> {
+        Self::start_with(count_of_threads(), limits(), settings, handler)
+    }
+
+    /// The same with `count` threads and other limits, for a service with few clients.
+    pub fn start_with<H: Handler>(
+        count: usize,
+        limits: ConnectionLimits,
+        settings: &Settings,
+        handler: H,
+    ) -> Result<Self, Error> {
         let started = Instant::now();
-        let count = count_of_threads();
         let (end, ended) = mpsc::channel(1);
-        let newest_revision = Arc::new(AtomicU64::new(0));
-        let limits = limits();
+        let shared = Shared {
+            newest_revision: Arc::default(),
+            traffic: TrafficLog::new(),
+        };
         let mut pool = Self {
             started,
             limits,
             runtime: event_loop().map_err(system("event loop"))?,
+            traffic: shared.traffic.clone(),
             handles: Vec::new(),
             buses: Vec::new(),
             ended,
@@ -115,7 +130,7 @@ impl ThreadPool {
             let status = Arc::new(ThreadStatus::default());
             let thread = Thread {
                 settings: settings.clone(),
-                newest_revision: newest_revision.clone(),
+                shared: shared.clone(),
                 bus: theirs,
                 accepted,
                 status: status.clone(),
@@ -159,13 +174,17 @@ impl ThreadPool {
             runtime,
             handles,
             buses,
+            traffic,
             mut ended,
         } = self;
         LocalSet::new().block_on(&runtime, async move {
             let listener = listener.map(TcpListener::from_std).transpose();
             let listener = listener.map_err(system("listener"))?;
             let count = handles.len();
-            let threads = Rc::new(Threads(RefCell::new(handles)));
+            let threads = Rc::new(Threads {
+                handles: RefCell::new(handles),
+                traffic,
+            });
             let mut bus_gone = std::pin::pin!(relay::relay(bus, buses));
             let connections = limits.connections;
             supervisor.ready(format!("{count} threads, {connections} connections"))?;
@@ -174,10 +193,11 @@ impl ThreadPool {
                 let last_s = threads.last_tick_s();
                 last_s.is_some_and(|last_s| now_s.saturating_sub(last_s) <= TICK_S_MAX)
             };
-            let handed_over = Conversations::of::<Clients, _>(threads.clone());
+            let served =
+                Conversations::of::<Clients, _>(threads.clone()).and::<Traffic, _>(threads.clone());
             tokio::select! {
                 never = distribute(listener.as_ref(), &threads) => match never {},
-                ended = runtime::answer_door(door, handed_over) => match ended? {},
+                ended = runtime::answer_door(door, served) => match ended? {},
                 error = &mut bus_gone => return Err(error),
                 stopped = runtime::supervise(supervisor, is_alive) => stopped?,
             }
@@ -191,13 +211,17 @@ impl ThreadPool {
     }
 }
 
-/// The serving threads, as the first thread sees them. Empty once the service stops.
-struct Threads(RefCell<Vec<ThreadHandle>>);
+/// The serving threads, as the first thread sees them.
+struct Threads {
+    /// Empty once the service stops.
+    handles: RefCell<Vec<ThreadHandle>>,
+    traffic: TrafficLog,
+}
 
 impl Threads {
     /// When the slowest one has turned its event loop.
     fn last_tick_s(&self) -> Option<u64> {
-        let handles = self.0.borrow();
+        let handles = self.handles.borrow();
         let ticks = handles
             .iter()
             .map(|handle| handle.status.tick_s.load(Ordering::Relaxed));
@@ -206,14 +230,14 @@ impl Threads {
 
     /// Tells the threads that no more connections come.
     fn end(&self) {
-        self.0.borrow_mut().clear();
+        self.handles.borrow_mut().clear();
     }
 
     /// Gives a connection to the thread with the fewest. If that thread is slow to take over
     /// connections, further clients wait.
     async fn take(&self, socket: StdTcpStream, keys: Option<SessionKeys>, peer: Peer) {
         let load = |handle: &&ThreadHandle| handle.status.load.load(Ordering::Relaxed);
-        let chosen = self.0.borrow().iter().min_by_key(load).map(|handle| {
+        let chosen = self.handles.borrow().iter().min_by_key(load).map(|handle| {
             let load = &handle.status.load;
             let connection = server::AcceptedConnection::new(socket, keys, peer, load);
             (handle.sockets.clone(), connection)
@@ -243,6 +267,32 @@ impl Serve<Clients> for Threads {
             self.take(socket.into(), keys, peer).await;
         }
         ((), Vec::new())
+    }
+}
+
+impl Serve<Traffic> for Threads {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {}
+
+    async fn answer(
+        &self,
+        _: &(),
+        call: TrafficCall,
+        _: Vec<OwnedFd>,
+    ) -> (TrafficAnswer, Vec<OwnedFd>) {
+        let answer = match call {
+            TrafficCall::Counts => {
+                let load =
+                    |handle: &ThreadHandle| handle.status.load.load(Ordering::Relaxed) as u64;
+                let connections = self.handles.borrow().iter().map(load).sum();
+                TrafficAnswer::Counts(self.traffic.counts(connections))
+            }
+            TrafficCall::Requests(filter) => {
+                TrafficAnswer::Requests(self.traffic.requests(&filter))
+            }
+        };
+        (answer, Vec::new())
     }
 }
 
@@ -276,9 +326,7 @@ async fn distribute(listener: Option<&TcpListener>, threads: &Threads) -> std::c
 /// The initial state of a serving thread.
 struct Thread {
     settings: Settings,
-    /// The newest revision of keys and buckets that any thread has seen; the only state that
-    /// threads share.
-    newest_revision: Arc<AtomicU64>,
+    shared: Shared,
     bus: Channel,
     accepted: mpsc::Receiver<server::AcceptedConnection>,
     status: Arc<ThreadStatus>,
@@ -314,7 +362,7 @@ impl Thread {
             let connections = Connections::new(self.limits);
             let worker = Worker::new(
                 self.settings,
-                self.newest_revision,
+                self.shared,
                 bus,
                 self.memory,
                 placeholders,

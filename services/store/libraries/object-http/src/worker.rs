@@ -1,5 +1,4 @@
-//! The state that all connections of one serving thread share. Threads share only the number of the
-//! newest revision.
+//! The state that all connections of one serving thread share. Threads share only [`Shared`].
 
 use crate::blocks::{BlockLink, Pins};
 use crate::body::file_range::Placeholders;
@@ -7,6 +6,7 @@ use crate::budget::Budget;
 use crate::connections::Connections;
 use crate::credentials::Credentials;
 use crate::metadata::MetadataLink;
+use crate::traffic::TrafficLog;
 use crate::virtual_host::PathStyleHosts;
 use ipnet::IpNet;
 use runtime::Bus;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 /// The settings from the manifest.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// The region for which requests must be signed.
     pub region: String,
@@ -28,13 +28,21 @@ pub struct Settings {
     pub scopes: Scopes,
 }
 
-/// The scopes that the manifest grants.
-#[derive(Clone, Copy, Debug)]
+/// The scopes that the manifest grants; by default none.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Scopes {
     /// Of metadata.
     pub metadata: &'static str,
     /// Of the block-store.
     pub blocks: &'static str,
+}
+
+/// The only state that threads share.
+#[derive(Clone)]
+pub struct Shared {
+    /// The newest revision of keys and buckets that any thread has seen.
+    pub(crate) newest_revision: Arc<AtomicU64>,
+    pub(crate) traffic: TrafficLog,
 }
 
 /// A thread's share of the process's memory.
@@ -82,6 +90,10 @@ pub struct Worker {
     pub blocks: BlockLink,
     /// The cache of metadata's answers about access.
     pub credentials: Credentials,
+    /// The requests of this process.
+    pub traffic: TrafficLog,
+    /// Connects to further services.
+    pub bus: Bus,
     /// The client connections.
     pub connections: Rc<Connections>,
     /// The files that are being sent.
@@ -94,11 +106,11 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// A thread that reaches other services over `bus`; `newest_revision` is shared with the other
-    /// threads. Needs a tokio context that can spawn local tasks.
+    /// A thread that reaches other services over `bus`. Needs a tokio context that can spawn local
+    /// tasks.
     pub fn new(
         settings: Settings,
-        newest_revision: Arc<AtomicU64>,
+        shared: Shared,
         bus: Bus,
         memory: Memory,
         placeholders: Rc<Placeholders>,
@@ -112,12 +124,14 @@ impl Worker {
             path_style_hosts: PathStyleHosts::default(),
             metadata: MetadataLink::new(bus.clone(), settings.scopes.metadata),
             blocks: BlockLink::new(
-                bus,
+                bus.clone(),
                 settings.scopes.blocks,
                 Pins::start(),
                 memory.cached_kib * 1024,
             ),
-            credentials: Credentials::new(newest_revision),
+            credentials: Credentials::new(shared.newest_revision),
+            traffic: shared.traffic,
+            bus,
             connections,
             placeholders,
             budget: Budget::new(memory.budget_kib),

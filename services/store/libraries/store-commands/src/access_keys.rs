@@ -1,6 +1,6 @@
 //! `key`: the access keys of S3 clients, and their rights.
 
-use crate::random;
+use crate::{random, roles};
 use console::report::{Answer, CommandError, Report};
 use console::{Console, node, unexpected_answer};
 use protocol::metadata::{AccessKey, Change, Operation, PAGE_MAX, Reply, Rights};
@@ -90,12 +90,21 @@ pub(crate) async fn key(console: &Console, words: &[&str]) -> Answer {
         ["allow", key, options @ ..] => set_rights(console, key, options, true).await,
         ["deny", key, options @ ..] => set_rights(console, key, options, false).await,
         _ => Err(CommandError::Usage(
-            "usage: key create NAME [--create-buckets] | key list | key delete KEY | key allow|deny KEY --bucket B [--read] [--write] [--owner] | key policy KEY [--file F | --none]".into(),
+            "usage: key create NAME [--create-buckets] | key list | key delete KEY | key allow|deny KEY --bucket B [--read] [--write] [--owner] | key policy KEY [--file F | --none] | key role KEY admin|inspect|none".into(),
         )),
     }
 }
 
 async fn create_key(console: &Console, name: &str, create_buckets: bool) -> Answer {
+    Ok(created(&create(console, name, create_buckets).await?))
+}
+
+/// Makes a key without rights.
+pub(crate) async fn create(
+    console: &Console,
+    name: &str,
+    create_buckets: bool,
+) -> Result<AccessKey, CommandError> {
     let plain = |c: char| !c.is_control();
     if name.is_empty()
         || name.len() > KEY_NAME_BYTES_MAX
@@ -110,6 +119,12 @@ async fn create_key(console: &Console, name: &str, create_buckets: bool) -> Answ
     let Reply::Key(key) = console.change(Change::CreateKey { key: new }).await? else {
         return Err(unexpected_answer("metadata"));
     };
+    Ok(key)
+}
+
+/// Shows a new key with its secret.
+pub(crate) fn created(key: &AccessKey) -> Report {
+    let name = &key.name;
     let sentence = format!(
         "key {name}\n  access key  {}\n  secret key  {}\nThe secret key is not shown again.",
         key.access_key, key.secret_key
@@ -117,11 +132,13 @@ async fn create_key(console: &Console, name: &str, create_buckets: bool) -> Answ
     let facts = json!({
         "name": key.name, "access_key": key.access_key, "secret_key": key.secret_key, "create_buckets": key.create_buckets,
     });
-    Ok(Report::Done(sentence, facts))
+    Report::Done(sentence, facts)
 }
 
 async fn list_keys(console: &Console) -> Answer {
     let all = all_keys(console).await?;
+    // A cluster with nodes of the first release has no vault.
+    let roles = roles::all(console).await.unwrap_or_default();
     let rows = all.into_iter().map(|(key, rights)| {
         let rights: Vec<Value> = rights
             .into_iter()
@@ -131,10 +148,18 @@ async fn list_keys(console: &Console) -> Answer {
         json!({
             "access_key": key.access_key, "name": key.name, "root": key.root, "create_buckets": key.create_buckets,
             "created_ms": key.created_ms, "rights": rights, "may": short.join(" "),
+            "role": roles.get(&key.access_key).map(|role| role.as_str()),
         })
     });
     Ok(Report::Table(
-        &["access_key", "name", "root", "create_buckets", "may"],
+        &[
+            "access_key",
+            "name",
+            "root",
+            "create_buckets",
+            "role",
+            "may",
+        ],
         rows.collect(),
     ))
 }
@@ -156,7 +181,8 @@ fn short_rights(rights: &Value) -> String {
     )
 }
 
-async fn all_keys(
+/// All keys without their secrets, each with its rights by bucket.
+pub(crate) async fn all_keys(
     console: &Console,
 ) -> Result<Vec<(AccessKey, Vec<(String, Rights)>)>, CommandError> {
     let mut all: Vec<(AccessKey, Vec<(String, Rights)>)> = Vec::new();

@@ -1,5 +1,8 @@
 //! `bucket`: creates, lists and deletes buckets, and sets their aliases, quotas and web sites.
 
+mod keys;
+mod public;
+mod settings;
 mod website;
 
 use crate::random;
@@ -7,13 +10,14 @@ use console::report::{Answer, CommandError, Report};
 use console::{Console, unexpected_answer};
 use protocol::block::HashKey;
 use protocol::metadata::{Bucket, BucketUsage, Change, Operation, PAGE_MAX, Quota, Reply};
-use protocol::settings::SettingKinds;
+use protocol::settings::{SettingKind, SettingKinds};
 use serde_json::{Value, json};
 
 /// All forms of the command.
 const USAGE: &str = "usage: bucket create NAME | bucket list | bucket info NAME | bucket delete NAME | bucket alias add|remove NAME ALIAS | \
                      bucket quota NAME [--max-size SIZE] [--max-objects N] [--none] | \
-                     bucket website NAME [--index KEY] [--error KEY] [--public] | bucket website NAME --none";
+                     bucket website NAME [--index KEY] [--error KEY] [--public] | bucket website NAME --none | \
+                     bucket public|log NAME on|off | bucket key list BUCKET | bucket key add BUCKET NAME [--write] | bucket key remove BUCKET NAME";
 
 /// All commands that begin with `bucket`.
 pub(crate) async fn bucket(console: &Console, words: &[&str]) -> Answer {
@@ -26,6 +30,14 @@ pub(crate) async fn bucket(console: &Console, words: &[&str]) -> Answer {
         ["alias", "remove", name, alias] => remove_alias(console, name, alias).await,
         ["quota", name, options @ ..] => set_quota(console, name, options).await,
         ["website", name, options @ ..] => website::website(console, name, options).await,
+        ["public", name, state @ ("on" | "off")] => {
+            public::switch(console, name, *state == "on").await
+        }
+        ["log", name, state @ ("on" | "off")] => switch_log(console, name, *state == "on").await,
+        ["key", "list", name] => keys::list(console, name).await,
+        ["key", "add", name, key] => keys::add(console, name, key, false).await,
+        ["key", "add", name, key, "--write"] => keys::add(console, name, key, true).await,
+        ["key", "remove", name, key] => keys::remove(console, name, key).await,
         _ => Err(CommandError::Usage(USAGE.into())),
     }
 }
@@ -95,6 +107,17 @@ async fn remove_alias(console: &Console, name: &str, alias: &str) -> Answer {
     Ok(Report::Done(
         format!("{alias} is not an alias of bucket {name} any more"),
         json!({"bucket": name, "removed": alias}),
+    ))
+}
+
+async fn switch_log(console: &Console, name: &str, on: bool) -> Answer {
+    let (bucket, _) = find(console, name).await?;
+    let document = (!on).then(|| "yes".into());
+    settings::set(console, &bucket, SettingKind::Unlogged, document).await?;
+    let state = if on { "logged" } else { "not logged" };
+    Ok(Report::Done(
+        format!("requests to bucket {name} are {state} from now on"),
+        json!({"bucket": bucket.name, "logged": on}),
     ))
 }
 
@@ -217,9 +240,16 @@ async fn info(console: &Console, name: &str) -> Answer {
     let usage = usage(console, &bucket).await?;
     let mut facts = facts(&bucket, &usage);
     let website = website::shown(console, &bucket, kinds).await?;
+    let is_public = public::is_public(console, &bucket, kinds).await?;
     if let Some(facts) = facts.as_object_mut() {
         facts.insert("versioned".into(), bucket.versioned.into());
         facts.insert("website".into(), website);
+        facts.insert(
+            "site_url".into(),
+            crate::publish::site_url(&bucket.name).into(),
+        );
+        facts.insert("public".into(), is_public.into());
+        facts.insert("logged".into(), (!kinds.has(SettingKind::Unlogged)).into());
     }
     Ok(Report::Facts(facts))
 }

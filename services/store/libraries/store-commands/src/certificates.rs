@@ -2,9 +2,10 @@
 
 use crate::publish::advice;
 use crate::safety::{Finding, Level};
+use crate::vault;
+use console::Console;
 use console::report::{Answer, CommandError, Report, format_duration};
-use console::{Console, unexpected_answer};
-use protocol::metadata::{Change, Operation, Reply, VaultEntry, VaultSecret};
+use protocol::metadata::{Change, VaultEntry, VaultSecret};
 use s3_wire::dates::{self, LogDate};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -35,7 +36,7 @@ pub(crate) async fn certificate(console: &Console, words: &[&str], input: Option
         (["order", host], _) => order(console, &host.to_ascii_lowercase()).await,
         (["remove", host], _) => remove(console, &host.to_ascii_lowercase()).await,
         (["authority"], _) => {
-            let found = entry(console, LOCAL_AUTHORITY.into()).await?;
+            let found = vault::get(console, LOCAL_AUTHORITY.into()).await?;
             let found = found.ok_or_else(|| {
                 CommandError::Failed(
                     "there is no local authority yet: it is made when a node starts with --https"
@@ -75,7 +76,7 @@ pub(crate) async fn wait_for(
     while Instant::now() < until {
         let mut found = None;
         for name in entry_names(host) {
-            let entry = entry(console, name).await?;
+            let entry = vault::get(console, name).await?;
             found = found.or(entry.as_ref().and_then(StoredCertificate::of_entry));
         }
         match found {
@@ -100,35 +101,14 @@ pub(crate) async fn wait_for(
     Ok(Wanted::Late)
 }
 
-async fn entry(console: &Console, name: String) -> Result<Option<VaultEntry>, CommandError> {
-    match console.read(Operation::VaultEntry { name }).await? {
-        Reply::VaultEntry(entry) => Ok(entry),
-        _ => Err(unexpected_answer("metadata")),
-    }
-}
-
 /// All certificates, each with its entry.
 async fn all(console: &Console) -> Result<Vec<(VaultEntry, StoredCertificate)>, CommandError> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let page = Operation::ListVault {
-            prefix: PREFIX.into(),
-            after,
-            due_ms: None,
-        };
-        let Reply::VaultEntries { entries, next } = console.read(page).await? else {
-            return Err(unexpected_answer("metadata"));
-        };
-        let read = entries.into_iter().filter_map(|entry| {
-            let stored = StoredCertificate::of_entry(&entry)?;
-            Some((entry, stored))
-        });
-        all.extend(read);
-        after = next;
-        if after.is_none() {
-            return Ok(all);
-        }
-    }
+    let entries = vault::list(console, PREFIX).await?.into_iter();
+    let read = entries.filter_map(|entry| {
+        let stored = StoredCertificate::of_entry(&entry)?;
+        Some((entry, stored))
+    });
+    Ok(read.collect())
 }
 
 fn host_of(entry: &VaultEntry) -> &str {
@@ -169,7 +149,7 @@ async fn add(console: &Console, input: &str) -> Answer {
     let mut sentences = Vec::new();
     for (stored, key) in &read {
         for host in &stored.names {
-            let known = entry(console, entry_name(host)).await?;
+            let known = vault::get(console, entry_name(host)).await?;
             let revision = known.as_ref().map_or(0, |entry| entry.revision);
             let new = stored.to_entry(entry_name(host), revision, None, key.clone());
             let new = new.map_err(CommandError::Failed)?;
@@ -189,7 +169,7 @@ async fn add(console: &Console, input: &str) -> Answer {
 }
 
 async fn order(console: &Console, host: &str) -> Answer {
-    let known = entry(console, entry_name(host)).await?;
+    let known = vault::get(console, entry_name(host)).await?;
     let revision = known.as_ref().map_or(0, |entry| entry.revision);
     let stored = known.as_ref().and_then(StoredCertificate::of_entry);
     let secret = known.map(|entry| entry.secret);
@@ -219,7 +199,7 @@ async fn order(console: &Console, host: &str) -> Answer {
 
 /// Removes a certificate from all hosts that it names.
 async fn remove(console: &Console, host: &str) -> Answer {
-    let found = entry(console, entry_name(host)).await?;
+    let found = vault::get(console, entry_name(host)).await?;
     let stored = found.as_ref().and_then(StoredCertificate::of_entry);
     let stored = stored.ok_or_else(|| {
         CommandError::Failed(format!(
@@ -227,7 +207,7 @@ async fn remove(console: &Console, host: &str) -> Answer {
         ))
     })?;
     for name in &stored.names {
-        let Some(entry) = entry(console, entry_name(name)).await? else {
+        let Some(entry) = vault::get(console, entry_name(name)).await? else {
             continue;
         };
         if StoredCertificate::of_entry(&entry).is_some_and(|other| other.chain == stored.chain) {

@@ -51,6 +51,11 @@ pub(crate) fn facts(disk: Disk) -> Value {
 /// `metrics`: those of the platform, then those of the disk. A block-store that does not answer has
 /// none; `status` and `services` show that.
 pub(crate) async fn metrics(console: &Console) -> Answer {
+    Ok(metrics::report(metric_rows(console).await?))
+}
+
+/// The rows of `metrics`.
+pub(crate) async fn metric_rows(console: &Console) -> Result<Vec<Value>, CommandError> {
     let mut rows = metrics::of_node(console).await?;
     let metric = |name, value| metrics::metric(name, "block-store", value);
     if let Ok(usage) = usage(console).await {
@@ -60,6 +65,7 @@ pub(crate) async fn metrics(console: &Console) -> Answer {
             metric("block_files", usage.files),
             metric("block_packs", usage.packs),
             metric("blocks_damaged", usage.damaged),
+            metric("blocks_to_copy", usage.behind),
         ]);
     }
     if let Ok(Some(inodes)) = inodes(console).await {
@@ -68,7 +74,7 @@ pub(crate) async fn metrics(console: &Console) -> Answer {
             metric("disk_free_inodes", inodes.free),
         ]);
     }
-    Ok(metrics::report(rows))
+    Ok(rows)
 }
 
 /// `layout` of a single node, which keeps all blocks.

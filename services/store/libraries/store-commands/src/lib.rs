@@ -7,24 +7,32 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod access_keys;
+mod authorization;
 mod backup_times;
 mod buckets;
 mod certificates;
 mod disk;
+mod explain;
+mod history;
 mod key_policy;
 mod kms;
 mod layout;
 mod leaving;
 mod progress;
+mod prometheus;
 mod publish;
 mod random;
+mod requests;
+mod roles;
 mod router;
 mod safety;
+mod signed;
 mod snapshots;
 mod status;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod vault;
 
 use console::{Console, Running};
 use publish::PublicAddress;
@@ -37,13 +45,22 @@ use std::rc::Rc;
 pub fn run(mut given: Given) -> Result<(), console::Error> {
     let (access_key, secret_key) = (given.setting("access_key")?, given.setting("secret_key")?);
     let domains = given.setting("site_domains")?;
+    let web = given.setting("web")?.parse::<std::net::SocketAddr>().ok();
+    let web_domain = given
+        .setting("web_domain")?
+        .split(',')
+        .next()
+        .map(str::to_owned);
     let address = PublicAddress {
+        web: web.map(|address| address.port()).zip(web_domain),
         https: given.setting("https")?,
         domains: domains.split_whitespace().map(str::to_owned).collect(),
         opens_ports: !given.setting("open_ports")?.is_empty(),
     };
     let _ = publish::ADDRESS.set(address);
+    history::open(given.descriptor("history").ok());
     console::run(given, answer, async |console: &Rc<Console>| {
+        tokio::task::spawn_local(history::record(console.clone()));
         if access_key.is_empty() {
             let console = console.clone();
             tokio::task::spawn_local(async move { access_keys::make_first(&console).await });
@@ -64,6 +81,15 @@ fn answer<'a>(console: &'a Console, words: &'a [&'a str], input: Option<&'a str>
             ["status"] => status::status(console).await,
             ["findings"] => status::findings(console).await,
             ["metrics"] => disk::metrics(console).await,
+            ["metrics", "--prometheus"] => prometheus::metrics(console).await,
+            ["metrics", "--history", words @ ..] => history::show(words),
+            ["logs", "--request", id] => requests::one(console, id).await,
+            ["logs", options @ ..] if options.contains(&"--requests") => {
+                requests::last(console, options).await
+            }
+            ["explain", object] => explain::explain(console, object).await,
+            ["signed", words @ ..] => signed::run(console, words, input).await,
+            ["key", "role", key, role] => roles::set(console, key, role).await,
             ["layout"] | ["layout", "show"] => layout::show(console).await,
             ["layout", "preview"] => layout::preview(console).await,
             ["layout", "assign", words @ ..] => layout::assign(console, words).await,

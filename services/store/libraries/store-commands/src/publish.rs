@@ -22,10 +22,45 @@ pub(crate) struct PublicAddress {
     pub(crate) domains: Vec<String>,
     /// Whether `portmap` asks the router for ports.
     pub(crate) opens_ports: bool,
+    /// The port and the first domain of web sites without TLS.
+    pub(crate) web: Option<(u16, String)>,
 }
 
 /// Set once, at the start.
 pub(crate) static ADDRESS: OnceLock<PublicAddress> = OnceLock::new();
+
+fn https_url(host: &str) -> String {
+    // A router that opens ports leads its usual one here.
+    let address = ADDRESS.get().filter(|address| !address.opens_ports);
+    let port = address.and_then(|address| address.https.rsplit(':').next());
+    let port = port.filter(|port| *port != "443");
+    let port = port.map_or(String::new(), |port| format!(":{port}"));
+    format!("https://{host}{port}")
+}
+
+/// Where this node serves a bucket if it is a web site; `None`: it serves none.
+pub(crate) fn site_url(bucket: &str) -> Option<String> {
+    let address = ADDRESS.get()?;
+    match (host_of(bucket, Some(address)), &address.web) {
+        (Ok(host), _) => Some(https_url(&host)),
+        (_, Some((port, domain))) => Some(format!("http://{bucket}.{domain}:{port}")),
+        _ if address.https.is_empty() => None,
+        _ => Some(https_url(&format!("{bucket}.web.localhost"))),
+    }
+}
+
+/// Where the internet reaches S3, if the node has a domain.
+pub(crate) fn s3_url() -> Option<String> {
+    let domain = ADDRESS.get()?.domains.first()?;
+    Some(https_url(&format!("s3.{domain}")))
+}
+
+/// Whether `web` runs on this node.
+pub(crate) fn has_sites() -> bool {
+    ADDRESS
+        .get()
+        .is_some_and(|own| own.web.is_some() || !own.https.is_empty())
+}
 
 /// `publish BUCKET`.
 pub(crate) async fn publish(console: &Console, words: &[&str]) -> Answer {
@@ -34,12 +69,7 @@ pub(crate) async fn publish(console: &Console, words: &[&str]) -> Answer {
     };
     let host = host_of(bucket, ADDRESS.get())?;
     buckets::publish(console, bucket).await?;
-    // A router that opens ports leads its usual one here.
-    let address = ADDRESS.get().filter(|address| !address.opens_ports);
-    let port = address.and_then(|address| address.https.rsplit(':').next());
-    let port = port.filter(|port| *port != "443");
-    let port = port.map_or(String::new(), |port| format!(":{port}"));
-    let url = format!("https://{host}{port}");
+    let url = https_url(&host);
     let facts =
         |proven: bool| json!({"bucket": bucket, "url": url, "reached_from_outside": proven});
     match certificates::wait_for(console, &host, WITHIN).await? {
@@ -162,6 +192,7 @@ mod tests {
             https: "[::]:443".into(),
             domains: domains.iter().map(|name| (*name).to_owned()).collect(),
             opens_ports: false,
+            web: None,
         };
         let host = |bucket, domains: &[&str]| host_of(bucket, Some(&address(domains))).ok();
         assert_eq!(host("photos", &["a.org"]).as_deref(), Some("photos.a.org"));

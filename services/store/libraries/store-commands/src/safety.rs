@@ -68,6 +68,10 @@ pub(crate) struct Assessment {
     pub(crate) level: Level,
     /// What the next loss would cost, in a sentence.
     pub(crate) summary: String,
+    /// The zones whose loss would lose data.
+    pub(crate) data: Losses,
+    /// The zones whose loss would stop the store.
+    pub(crate) service: Losses,
     /// All blocks, votes and leaders are where they belong, and nothing is being repaired.
     pub(crate) settled: bool,
     /// The most serious one first.
@@ -88,6 +92,7 @@ impl Assessment {
             summary: finding.what.clone(),
             settled: false,
             findings: vec![finding],
+            ..Self::default()
         }
     }
 }
@@ -167,18 +172,20 @@ pub(crate) fn assess(health: &Health) -> Assessment {
     Assessment {
         level,
         summary: summary(level, is_a_node_away, &data, &service),
+        data,
+        service,
         settled: assessor.settled,
         findings: assessor.findings,
     }
 }
 
 /// The zones whose loss would cost something.
-#[derive(Debug, Default)]
-struct Losses {
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Losses {
     /// Some facts are unknown, so there may be more.
-    unknown: bool,
+    pub(crate) unknown: bool,
     /// By name.
-    zones: BTreeSet<String>,
+    pub(crate) zones: BTreeSet<String>,
 }
 
 struct Assessor<'a> {

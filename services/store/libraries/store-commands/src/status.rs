@@ -198,7 +198,10 @@ fn cluster(health: &Health, members: &[Member], assessment: Assessment) -> (Vec<
             "voters": names(health, &shard.voters), "current": names(health, &shard.current),
         })
     });
+    let (data, service) = (&assessment.data, &assessment.service);
+    let is_complete = !data.unknown && !service.unknown && assessment.level != Level::OutOfReach;
     let facts = json!({
+        "losses": {"data": data.zones, "service": service.zones, "complete": is_complete},
         "state": assessment.level.as_str(), "safe": assessment.level == Level::Note, "done": assessment.settled,
         "summary": assessment.summary, "findings": findings, "nodes": rows, "shards": shards.collect::<Vec<_>>(),
         "copies": health.layout.as_ref().map(|layout| layout.placed.copies), "unreadable_blocks": health.unreadable,

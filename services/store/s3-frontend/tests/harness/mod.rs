@@ -86,6 +86,7 @@ impl Harness {
             settings: vec![
                 ("region".into(), REGION.into()),
                 ("proxies".into(), String::new()),
+                ("console".into(), String::new()),
                 ("ownership".into(), "BucketOwnerEnforced".into()),
                 ("host".into(), "localhost,s3.localhost".into()),
                 ("webhooks".into(), WEBHOOKS.into()),

@@ -8,7 +8,17 @@ use protocol::schedule::COUNT_MAX;
 type Broken<'a> = (&'a str, String);
 
 /// The listeners that every node has, or can have by its configuration.
-const LISTENERS: [&str; 7] = ["s3", "web", "https", "http", "ssh", "control", "backup"];
+const LISTENERS: [&str; 9] = [
+    "s3",
+    "web",
+    "https",
+    "http",
+    "console-plain",
+    "console-tls",
+    "ssh",
+    "control",
+    "backup",
+];
 
 impl Manifest {
     /// Every rule that the manifest breaks.

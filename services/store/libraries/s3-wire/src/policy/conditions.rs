@@ -62,7 +62,7 @@ const KEYS: &[&str] = &[
 ];
 
 /// The prefix of condition keys that need the object's tags.
-pub(super) const EXISTING_TAG: &str = "s3:existingobjecttag/";
+pub const EXISTING_TAG: &str = "s3:existingobjecttag/";
 
 /// One line of a `Condition`: an operator, a key, and the values to compare with.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,14 +16,23 @@ mod pattern;
 mod tests;
 
 pub use actions::action;
+pub use conditions::EXISTING_TAG;
 pub use pattern::matches;
 
 use crate::error::{ErrorCode, S3Error};
-use conditions::{Condition, EXISTING_TAG};
+use conditions::Condition;
 use pattern::Pattern;
 
 /// The most bytes of a document (S3).
 pub const POLICY_BYTES_MAX: usize = 20 * 1024;
+
+/// The condition keys that [`Principal::value`] knows.
+pub const CALLER_KEYS: [&str; 4] = [
+    "aws:username",
+    "aws:userid",
+    "aws:principalarn",
+    "aws:principaltype",
+];
 
 /// The prefix of every resource.
 const ARN: &str = "arn:aws:s3:::";
@@ -109,6 +118,31 @@ pub enum Verdict {
     Silent,
 }
 
+/// A statement that applies to a question, or may apply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ruling {
+    /// Its position in the policy, from 1.
+    pub statement: usize,
+    /// Its effect.
+    pub allows: bool,
+    /// The keys of its conditions that were not evaluated.
+    pub depends_on: Vec<String>,
+}
+
+impl Principal<'_> {
+    /// The value of a condition key about the caller; `None` for an anonymous caller, who lacks some
+    /// of them, and for all other keys.
+    pub fn value(caller: Option<Self>, key: &str) -> Option<String> {
+        match key {
+            "aws:username" => caller.map(|one| one.name.to_owned()),
+            "aws:userid" => Some(caller.map_or("anonymous", |one| one.access_key).to_owned()),
+            "aws:principalarn" => caller.map(|one| format!("arn:aws:iam:::user/{}", one.name)),
+            "aws:principaltype" => Some(caller.map_or("Anonymous", |_| "User").to_owned()),
+            _ => None,
+        }
+    }
+}
+
 impl Policy {
     /// Replaces a stored policy that cannot be parsed: denies everything.
     pub fn deny_all() -> Self {
@@ -144,6 +178,25 @@ impl Policy {
         verdict
     }
 
+    /// The statements that decide about a caller and an object, without a request. Only the
+    /// conditions about the caller and the object's tags are evaluated.
+    pub fn rulings(&self, question: &Question<'_>) -> Vec<Ruling> {
+        let is_known = |one: &&Condition| {
+            CALLER_KEYS.contains(&one.key.as_str()) || one.key.starts_with(EXISTING_TAG)
+        };
+        let ruling = |(number, statement): (usize, &Statement)| {
+            let (known, open): (Vec<_>, Vec<_>) = statement.conditions.iter().partition(is_known);
+            let applies =
+                statement.names(question) && known.iter().all(|one| one.holds(question.context));
+            applies.then(|| Ruling {
+                statement: number,
+                allows: statement.allow,
+                depends_on: open.iter().map(|one| one.key.clone()).collect(),
+            })
+        };
+        (1..).zip(&self.statements).filter_map(ruling).collect()
+    }
+
     /// Whether the policy is public by AWS's definition.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {
@@ -162,13 +215,15 @@ impl Policy {
 
 impl Statement {
     fn applies(&self, question: &Question<'_>) -> bool {
+        let mut conditions = self.conditions.iter();
+        self.names(question) && conditions.all(|condition| condition.holds(question.context))
+    }
+
+    /// Whether it applies if its conditions hold.
+    fn names(&self, question: &Question<'_>) -> bool {
         self.principals.include(question.principal)
             && self.acts(question.action)
             && self.is_about(question)
-            && self
-                .conditions
-                .iter()
-                .all(|condition| condition.holds(question.context))
     }
 
     fn acts(&self, action: &str) -> bool {

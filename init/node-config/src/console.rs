@@ -1,0 +1,60 @@
+//! `[console]`: the console in the browser, and `/metrics`.
+
+use crate::NodeConfig;
+use serde::Deserialize;
+use std::net::SocketAddr;
+
+/// The console in the browser.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Console {
+    /// The address of its listener.
+    pub listen: Option<ConsoleAddress>,
+}
+
+/// An address, or `none`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct ConsoleAddress(pub Option<SocketAddr>);
+
+impl TryFrom<String> for ConsoleAddress {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match text.parse::<SocketAddr>() {
+            Ok(address) if address.port() != 0 => Ok(Self(Some(address))),
+            _ if text == "none" => Ok(Self(None)),
+            _ => Err(format!(
+                "{text:?}: write an address like 127.0.0.1:3909, or none"
+            )),
+        }
+    }
+}
+
+impl Console {
+    /// A console at this address, or none.
+    pub fn at(address: Option<SocketAddr>) -> Self {
+        Self {
+            listen: Some(ConsoleAddress(address)),
+        }
+    }
+
+    /// Its address; `None`: the node has no console.
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.listen?.0
+    }
+}
+
+impl NodeConfig {
+    /// The address of the console if it uses TLS: the node has certificates, and other computers can
+    /// connect.
+    pub fn console_with_tls(&self) -> Option<SocketAddr> {
+        let address = self.https.listen.and(self.console.address());
+        address.filter(|address| !address.ip().is_loopback())
+    }
+
+    /// The address of the console otherwise.
+    pub fn console_without_tls(&self) -> Option<SocketAddr> {
+        self.console.address().xor(self.console_with_tls())
+    }
+}

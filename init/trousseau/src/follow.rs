@@ -1,0 +1,65 @@
+//! `logs --follow`: asks the node again and again, and prints the lines that are new.
+
+use crate::control;
+use protocol::inspect::LIST_MAX;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+const ASK_EVERY: Duration = Duration::from_millis(250);
+
+/// Runs until it is interrupted, or until nobody reads. With `json`, each line is a document.
+pub(crate) fn logs(data: &Path, words: &[String], json: bool) -> ExitCode {
+    let mut words: Vec<String> = words
+        .iter()
+        .filter(|word| *word != "--follow")
+        .cloned()
+        .collect();
+    let mut known = match ask(data, &words, json) {
+        Ok(lines) => lines,
+        Err((status, text)) => return control::show(status, &text),
+    };
+    words.extend(["--lines".into(), LIST_MAX.to_string()]);
+    let mut new = known.clone();
+    while new
+        .drain(..)
+        .all(|line| writeln!(std::io::stdout(), "{line}").is_ok())
+    {
+        std::thread::sleep(ASK_EVERY);
+        // A node that restarts does not answer for a moment.
+        let Ok(lines) = ask(data, &words, json) else {
+            continue;
+        };
+        new = newer(&known, &lines);
+        if !known.is_empty() && !new.is_empty() && new.len() == lines.len() {
+            eprintln!(
+                "trousseau: lines may be missing here: too many came at once, or the node has restarted"
+            );
+        }
+        known = lines;
+    }
+    ExitCode::SUCCESS
+}
+
+fn ask(data: &Path, words: &[String], json: bool) -> Result<Vec<String>, (u8, String)> {
+    match control::call(data, words, json, None) {
+        Ok((0, text)) if json => {
+            let rows: Vec<Value> = serde_json::from_str(&text).unwrap_or_default();
+            Ok(rows.iter().map(Value::to_string).collect())
+        }
+        Ok((0, text)) => Ok(text.lines().map(str::to_owned).collect()),
+        Ok(refused) => Err(refused),
+        Err(why) => Err((1, format!("trousseau: {why}\n"))),
+    }
+}
+
+/// The `lines` that are not `known`, and not older than these.
+fn newer(known: &[String], lines: &[String]) -> Vec<String> {
+    let known: BTreeSet<&String> = known.iter().collect();
+    let older = lines.iter().position(|line| known.contains(line));
+    let rest = lines.iter().skip(older.unwrap_or(0));
+    rest.filter(|line| !known.contains(line)).cloned().collect()
+}

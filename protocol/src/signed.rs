@@ -1,0 +1,39 @@
+//! Commands that an access key has signed. `pages` passes them on and the console verifies them, so
+//! `pages` has no right of its own.
+//!
+//! The command `signed` alone answers with a challenge. `signed SIGNATURE ADDRESS` has a
+//! [`SignedCommand`] in JSON as its input. The signature is the HMAC-SHA256 of this input in hex,
+//! whose key is [`KEY_PREFIX`] and the secret key. The answer is a [`SignedAnswer`] in JSON.
+
+use serde::{Deserialize, Serialize};
+
+/// Keeps these signatures apart from those of S3.
+pub const KEY_PREFIX: &str = "trousseau-console:";
+
+/// The text that is signed.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SignedCommand {
+    /// The access key.
+    pub access_key: String,
+    /// From the console. It is valid for one or two minutes, and for this process only.
+    pub challenge: String,
+    /// Makes the text unique, because a signature counts once.
+    pub nonce: String,
+    /// The command, as after `trousseau`.
+    pub words: Vec<String>,
+}
+
+/// The answer to a signed command.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SignedAnswer<T> {
+    /// What the command prints with `--json`.
+    Done(T),
+    /// The command has failed, for this reason.
+    Failed(String),
+    /// The signature is wrong or used, or its key lacks the right.
+    Denied(String),
+    /// The command must be signed again, with this challenge.
+    Challenge(String),
+}

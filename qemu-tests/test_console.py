@@ -1,0 +1,208 @@
+"""Chromium does the tasks of the console's users."""
+
+import re
+import shutil
+import urllib.request
+
+import pytest
+from playwright.sync_api import expect, sync_playwright
+
+from cluster import Cluster
+from console import Person, console_options
+from home import REPOSITORY, Home, free_port, wait_until
+from samples import MIB, bytes_of, refused
+
+SITE = REPOSITORY / "services/store/pages/site"
+MARKUP = "<img src=x onerror=alert(1)> é+&%20#?'.txt"
+expect.set_options(timeout=60_000)
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"))
+
+
+@pytest.fixture(scope="module")
+def home():
+    with Home.start(web_domains=[], options=[*console_options(), "--name", "attic"]) as home, home.without_restarts():
+        yield home
+
+
+@pytest.fixture
+def log_in(chromium):
+    """No script of the pages may fail, and no text may run as one."""
+    errors = []
+    with chromium.new_context(locale="en-GB", ignore_https_errors=True) as context:
+        context.set_default_timeout(60_000)
+
+        def log_in(home, key=None):
+            page = context.new_page()
+            page.on("pageerror", lambda error: errors.append(error.stack))
+            page.on("dialog", lambda dialog: (errors.append(dialog.message), dialog.dismiss()))
+            page.goto(home.ready["console"].replace("0.0.0.0", "127.0.0.1"))
+            return Person(page, key or home.ready)
+
+        yield log_in
+    assert errors == []
+
+
+def test_owner_makes_a_bucket_shares_undeletes_and_publishes(home, log_in):
+    owner = log_in(home, home.ask("key", "create", "choir", "--create-buckets"))
+    owner.do("New bucket", Name="scores")
+    assert owner.command == "aws s3 mb s3://scores"
+    expect(owner.page.get_by_role("navigation").get_by_role("link")).to_have_text(["Buckets"])
+    owner.go("scores", "Settings")
+    owner.do("Keep versions")
+    owner.go("Files")
+    owner.upload(MARKUP, b"<script>alert(2)</script>", "text/html")
+    owner.go(MARKUP)
+    expect(owner.page.frame_locator("iframe").locator("body")).to_have_text("<script>alert(2)</script>")
+    (link,) = owner.do("Share link", read=["Link"])
+    assert "X-Amz-Expires=604800" in link and urllib.request.urlopen(link).read().startswith(b"<script>")
+    owner.sees("the key has the right to read the bucket")
+    owner.examine("object")
+
+    owner.do("Delete")
+    with refused("NoSuchKey"):
+        home.get(MARKUP, "scores")
+    owner.go("Deleted")
+    owner.do("Undelete")
+    first = home.get(MARKUP, "scores")
+    home.put(MARKUP, b"second", "scores")
+    owner.go("Files", MARKUP)
+    owner.do("Restore")
+    assert home.get(MARKUP, "scores") == first
+
+    owner.go("Files")
+    files = owner.page.evaluate_handle(
+        "() => { const all = new DataTransfer(); all.items.add(new File(['hello'], 'index.html')); return all; }"
+    )
+    owner.main.locator(".drop").dispatch_event("drop", {"dataTransfer": files})
+    expect(owner.main.get_by_role("link", name="index.html")).to_be_visible()
+    owner.examine("files")
+    owner.go("Settings")
+    owner.do("Publish")
+    owner.sees(f"http://scores.web.localhost:{home.web_port}")
+    assert home.visit("scores.web.localhost")[2] == b"hello"
+    owner.do("Make private")
+    assert home.visit("scores.web.localhost")[0] == 403
+
+    access, secret = owner.do("Give access", Name="friend", read=["Access key", "Secret key"])
+    owner.examine("settings")
+    friend = log_in(home, {"access_key": access, "secret_key": secret})
+    friend.go("scores", "index.html")
+    expect(friend.main.get_by_role("button")).to_have_text(["Share link"])
+    owner.do("Take back", row="scores:friend")
+    friend.go("Files")
+    friend.sees("the access key or the secret key is wrong")
+    assert owner.page.context.storage_state() == {"cookies": [], "origins": []}
+
+
+def test_large_upload_continues_after_a_lost_connection(home, bucket, log_in):
+    person, body, sent = log_in(home), bytes_of(17 * MIB), []
+
+    def lose_the_third(route):
+        sent.append(re.search(r"partNumber=(\d+)", route.request.url)[1])
+        route.abort() if len(sent) == 3 else route.continue_()
+
+    person.go("Buckets", bucket)
+    person.page.route(re.compile("partNumber"), lose_the_third)
+    person.upload("film", body)
+    person.sees("Choose the files again")
+    body = body[:9 * MIB] + b"changed" + body[9 * MIB:]
+    person.upload("film", body)
+    expect(person.main.get_by_role("link", name="film")).to_be_visible()
+    assert sent == ["1", "2", "3", "2", "3"] and home.get("film", bucket) == body
+
+
+def test_operator_finds_what_fills_the_disk_and_who_did_what(home, log_in, report):
+    home.put("films/large", bytes_of(20 * MIB), "videos")
+    other = {"ID": "other", "Status": "Enabled", "Filter": {"Prefix": "<&"}, "Expiration": {"Days": 9}}
+    home.s3.put_bucket_lifecycle_configuration(Bucket="videos", LifecycleConfiguration={"Rules": [other]})
+    operator = log_in(home)
+    operator.sees("Its loss loses data")
+    loaded = operator.page.evaluate("performance.getEntries().reduce((sum, one) => sum + (one.transferSize ?? 0), 0)")
+    report(f"login and first view: {loaded} bytes; pages: {home.services()['pages']['memory_kb']} KiB")
+    assert 10_000 < loaded < 100_000
+    operator.go("Buckets")
+    expect(operator.main.get_by_role("row").nth(1)).to_contain_text("videos20 MiB")
+    operator.examine("buckets")
+    operator.go("videos", "films/", "Settings")
+    operator.do("Set quota", Size="1GB")
+    assert home.ask("bucket", "info", "videos")["max_bytes"] == 10**9
+    operator.do("Set lifecycle", **{"until files": "30"})
+    kept, own = home.s3.get_bucket_lifecycle_configuration(Bucket="videos")["Rules"]
+    assert kept == other and own["Expiration"] == {"Days": 30}
+    operator.go("Keys")
+    operator.do("New key", Name=MARKUP, read=["Secret key"])
+    operator.do("Give access", row=MARKUP, Bucket="videos")
+    operator.sees("videos:r--")
+    operator.examine("keys")
+    operator.go("Logs")
+    expect(operator.main.get_by_role("row").filter(has_text="bucket quota videos")).to_contain_text("key root")
+    operator.go("Requests")
+    home.put(MARKUP)
+    operator.sees(f"home/{MARKUP}")
+    operator.examine("logs")
+
+    operator.go("Processes")
+    for pair, answer in ((("pages", "metadata"), "pages can never reach metadata"), (("bus", "web"), "bus can reach")):
+        for name in pair:
+            operator.main.get_by_role("button", name=name, exact=True).press("Enter")
+        operator.sees(answer)
+    expect(operator.main.locator("td .bad")).to_have_text([])
+    operator.examine("processes")
+    operator.page.get_by_role("button", name="Français").click()
+    operator.sees("A peut-il atteindre B")
+
+
+def test_operator_sees_what_is_unsafe_and_replaces_a_dead_home(log_in):
+    with Cluster() as cluster:
+        for number in range(3):
+            cluster.add(f"z{number}", console=f"127.0.0.1:{free_port()}")
+        cluster.apply_layout(3)
+        for number in range(20):
+            cluster[0].put(f"{number}", bytes_of(100_000, number))
+        operator = log_in(cluster[0])
+        operator.sees("Its loss loses nothing")
+        cluster[2].kill_tree()
+        operator.sees("n2 in zone z2 does not answer")
+        operator.sees("Its loss stops the store")
+        expect(operator.main.get_by_role("heading", name="1.9 MiB")).to_be_visible()
+        operator.examine("status")
+        operator.go("Cluster")
+        operator.do("Revoke", row="n2")
+        (start,) = operator.do("Invite a node", read=["Run this"])
+        cluster.invitation = lambda: re.search(r"--join (\S+)", start)[1]
+        new = cluster.add("z2")
+        wait_until(lambda: "n3" in str(cluster[0].ask("members")), 60, "the new node is known")
+        operator.main.get_by_role("button", name="Refresh").click()
+        operator.do("Assign", row="n3")
+        operator.do("Remove", row="n2")
+        operator.sees("Staged")
+        operator.examine("cluster")
+        operator.do("Apply")
+        cluster[0].wait_until_moved()
+        operator.go("Status")
+        operator.sees("The cluster is safe")
+        assert len(new.blocks()) == 20
+
+
+def test_console_for_other_computers_uses_https(log_in):
+    options = ["--https", f"127.0.0.1:{free_port()}", "--console", f"0.0.0.0:{free_port()}"]
+    with Home.start(options=options) as home, home.without_restarts():
+        assert home.ready["console"].startswith("https://")
+        wait_until(lambda: home.trousseau("certificate", "authority").returncode == 0, 30, "there is an authority")
+        home.put("picture", b'<svg xmlns="http://www.w3.org/2000/svg" width="7"/>', ContentType="image/svg+xml")
+        person = log_in(home)
+        person.go("Buckets", "home", "picture")
+        expect(person.main.get_by_alt_text("Preview")).to_have_js_property("naturalWidth", 7)
+        assert person.main.get_by_alt_text("Preview").get_attribute("src").startswith(home.ready["https"])
+
+
+def test_every_text_has_its_french_one():
+    used = {text for file in SITE.rglob("*.js") for text in re.findall(r'\bt\("([^"]+)"', file.read_text())}
+    french = dict(re.findall(r'"([^"]+)":\s+"([^"]+)"', (SITE / "french.js").read_text()))
+    assert used and used - french.keys() == set()
+    assert [text for text in used if text.count("{}") != french[text].count("{}")] == []

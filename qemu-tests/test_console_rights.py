@@ -1,0 +1,77 @@
+"""The console gives nothing without a signature, and to each key only what it may have."""
+
+import re
+
+import pytest
+
+from console import command, console_options, fetch, scrape, send, sign
+from home import REPOSITORY, Home
+
+SITE = REPOSITORY / "services/store/pages/site"
+VERBS = [
+    re.findall(r'"([^"]+)"', words)
+    for words in re.findall(r"form\(\s*&\[([^]]+)\]", (REPOSITORY / "protocol/src/verbs.rs").read_text())
+]
+
+
+@pytest.fixture(scope="module")
+def home():
+    with Home.start(options=console_options()) as home, home.without_restarts():
+        home.put("secret", b"x")
+        yield home
+
+
+def test_without_a_signature_there_are_only_the_files_of_the_source(home):
+    for file in SITE.rglob("*.*"):
+        path = f"/{file.relative_to(SITE)}".removesuffix("index.html")
+        assert fetch(home, path) == (200, file.read_text().replace("{S3}", home.url))
+    for path in ("/home/secret", "/../Cargo.toml", "/command", "/views/"):
+        assert fetch(home, path)[0] == 404
+    assert fetch(home, "/metrics")[0] == 401
+    for body in (b"\xff", b" " * 40_000):
+        assert fetch(home, "/command", body, x_signature="00")[0] == 400
+    assert not any(home.ask("caps", "--can", "pages", to)["can"] for to in ("metadata", "block-store", "network"))
+
+
+def test_every_command_is_denied_to_wrong_keys_and_to_strangers(home):
+    wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.ask("key", "create", "stranger")]
+    assert len(VERBS) > 50
+    for key in (home.ready | one for one in wrong):
+        assert scrape(home, key)[0] == 401
+        for words in VERBS:
+            for rest in ([], ["home"], ["home/secret"], ["home", "on"]):
+                assert command(home, key, *words, *rest).keys() == {"denied"}, words
+
+
+def test_signature_counts_once_and_for_its_words(home):
+    body, signature = sign(home, home.ready, "status")
+    assert "denied" in send(home, body.replace(b"status", b"members"), signature)
+    assert send(home, body, signature)["done"]["ready"]
+    assert send(home, body, signature.upper()) == {"denied": "this signature was used already"}
+
+
+def test_role_decides_from_the_next_command_on(home):
+    key = home.ask("key", "create", "watch")
+    for role, reads, changes in (("inspect", True, False), ("admin", True, True), ("none", False, False)):
+        home.ask("key", "role", "watch", role)
+        assert (scrape(home, key)[0] == 200, "done" in command(home, key, "first-key")) == (reads, changes)
+
+
+def test_owner_manages_the_own_bucket_only(home, tmp_path):
+    owner = home.ask("key", "create", "owner", "--create-buckets")
+    home.client(owner).create_bucket(Bucket="own")
+    friend = command(home, owner, "bucket", "key", "add", "own", "root", "--write")["done"]
+    assert friend["name"] == "own:root"
+    home.client(friend).put_object(Bucket="own", Key="gift")
+    assert command(home, friend, "bucket", "info", "own")["done"]["objects"] == 1
+    for key, words in (
+        (friend, "bucket public own on"), (friend, "bucket key add own more"), (friend, "explain own/gift"),
+        (owner, "bucket quota own --none"), (owner, "bucket key add home own"), (owner, "explain s3://home/secret"),
+    ):
+        assert "denied" in command(home, key, *words.split()), words
+    home.ask("key", "allow", "own:root", "--bucket", "home", "--read")
+    assert "further rights" in command(home, owner, "bucket", "key", "remove", "own", "root")["failed"]
+    policy = tmp_path / "policy.json"
+    policy.write_text('{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}')
+    home.ask("key", "policy", "owner", "--file", policy)
+    assert "denied" in command(home, owner, "bucket", "public", "own", "on"), "a policy replaces its rights"

@@ -1,0 +1,155 @@
+"""An operator's year with three nodes, by the words of the manual and of `status`: an upgrade, a
+full disk, a stolen node, another upgrade, a fire. Clients with their default settings see no failed
+request until the fire."""
+
+import re
+import shutil
+import subprocess
+import time
+from contextlib import contextmanager
+
+import pytest
+from botocore.exceptions import ClientError
+
+from cluster import Cluster, Writers
+from home import Home, free_port, program, wait_until
+from samples import MIB, bytes_of
+from small_disk import small_disk
+from test_upgrade import default_client, install, with_own_program
+
+WITHIN = 300
+
+
+class Year(Cluster):
+    def __init__(self):
+        super().__init__()
+        self.kept = {}
+
+    def new_home(self):
+        return with_own_program(Home())
+
+    @contextmanager
+    def event(self, name, homes, report):
+        """Clients of `homes` write and read during the block."""
+        clients, began = [default_client(home) for home in homes], time.monotonic()
+
+        def write(number, turn):
+            key = f"{name}/{number}/{turn}"
+            body = bytes_of([100, 20_000, 70_000][turn % 3], key)
+            clients[number].put_object(Bucket="home", Key=key, Body=body)
+            self.kept[key] = body
+            assert clients[number - 1].get_object(Bucket="home", Key=key)["Body"].read() == body, key
+            time.sleep(0.1)
+
+        with Writers(len(homes), write) as writers:
+            yield
+        report(f"{name}: {time.monotonic() - began:.0f} s, {sum(writers.done)} objects meanwhile")
+
+    def status(self):
+        return self[0].trousseau("status").stdout
+
+    def advice(self, finding):
+        return wait_until(lambda: re.search(f"{finding}.*\n  -> (.*)", self.status()), WITHIN, self.status)[1]
+
+    def paste(self, command):
+        done = subprocess.run(f"{self[0].own}/{command}", shell=True, capture_output=True, text=True)
+        assert done.returncode == 0, done
+        return done.stdout
+
+    def wait_until_safe(self):
+        wait_until(lambda: self.status().startswith("The cluster is safe"), WITHIN, self.status)
+
+    def upgrade(self, homes):
+        former = [home.pid("init") for home in homes]
+        for home in homes:
+            install(home, program())
+
+        def begins():
+            done = self[0].trousseau("upgrade")
+            # The cluster may still be distributing its voters; the refusal names the reason.
+            assert done.returncode == 0 or "shard" in done.stderr, done.stderr
+            return done.returncode == 0
+
+        def is_over(home):
+            done = home.trousseau("status", "--json")
+            return done.returncode == 0 and not re.search('"upgrade"|"rolling_restart"', done.stdout)
+
+        wait_until(begins, WITHIN, "the upgrade begins")
+        wait_until(lambda: all(map(is_over, homes)), WITHIN, self.status)
+        for home, pid in zip(homes, former, strict=True):
+            assert home.pid("init") != pid, f"{home.name} was not started anew"
+            assert not any(home.restarts().values()), f"services of {home.name} were restarted once more"
+
+    def fill_and_free(self, disk):
+        """Another program takes most of the disk, and a film the rest."""
+        room = shutil.disk_usage(disk)
+        subprocess.run(["fallocate", "-l", str(room.free - room.total // 8 - 150 * MIB), disk / "other"], check=True)
+        self[0].put("film", bytes_of(160 * MIB))
+        assert self.advice("The disk of n2 has").startswith("Delete objects")
+        self[0].s3.delete_object(Bucket="home", Key="film")
+        wait_until(lambda: "The disk of n2" not in self.status() or time.sleep(1), WITHIN, self.status)
+        self.wait_until_safe()
+
+    def replace_stolen(self, stolen):
+        stolen.kill_tree()
+        advice = self.advice("n2 in zone z2 does not answer").partition(". Or ")[0]
+        revoke, invite, *layout = advice.split("`")[1::2]
+        self.paste(revoke)
+        self.invitation = lambda: self.paste(invite).split()[0]
+        new = self.add("z2")
+        for command in layout:
+            self.paste(command.replace("NEW-NODE", new.name))
+        self[0].wait_until_moved(WITHIN)
+        self.wait_until_safe()
+        return new
+
+
+def test_operators_year(tmp_path, report):
+    (tmp_path / "passphrase").write_text("known by heart")
+    backup = [tmp_path / "usb", "--passphrase-file", tmp_path / "passphrase"]
+    with small_disk() as disk, Year() as year:
+        first, second, third = year.add("z0"), year.add("z1"), year.add("z2", data=disk / "data")
+        year.apply_layout(3)
+        first.s3.create_bucket(Bucket="home")
+        forgotten = first.ask("invite", "--for", "1m")
+        with year.event("upgrade", year.homes, report):
+            year.upgrade(year.homes)
+        with year.event("full disk", [first, second], report):
+            year.fill_and_free(disk)
+        with year.event("stolen node", [first, second], report):
+            homes = [first, second, year.replace_stolen(third)]
+            check_thief(third)
+        with year.event("second upgrade", homes, report):
+            year.upgrade(homes)
+        check_expired(forgotten)
+        saved = dict(year.kept)
+        with year.event("backup", homes, report):
+            second.ask("backup", *backup)
+
+    began = time.monotonic()
+    with Cluster.of(3) as rebuilt:
+        rebuilt[0].ask("restore", *backup)
+        report(f"new cluster and restore of {len(saved)} objects: {time.monotonic() - began:.0f} s")
+        client = rebuilt[1].client(first.ready, retries={"mode": "standard"})
+        for key, body in saved.items():
+            assert client.get_object(Bucket="home", Key=key)["Body"].read() == body, key
+
+
+def check_thief(stolen):
+    """The node runs again, and gets nothing from the others."""
+    stolen.run(await_ready=False)
+
+    def status():
+        return stolen.trousseau("status").stdout
+
+    wait_until(lambda: re.match(".*revoked", status()), WITHIN, status)
+    with pytest.raises(ClientError):
+        stolen.client().get_object(Bucket="home", Key="upgrade/0/0")
+    stolen.kill_tree()
+
+
+def check_expired(invitation):
+    time.sleep(max(0, invitation["expires_ms"] / 1000 + 1 - time.time()))
+    with Home(options=["--join", invitation["token"], "--mesh", f"127.0.0.1:{free_port()}"]) as late:
+        assert late.run(await_ready=False).launcher.wait(60) == 1
+        assert "expired" in late.log().splitlines()[-1]

@@ -1,0 +1,78 @@
+//! A file of numbered slots of one size, each with one value: bounded storage in a single descriptor.
+//!
+//! A slot is 8 bytes of the BLAKE3 hash of its rest, then the value in postcard, then zeros. A torn
+//! or damaged slot reads as an empty one, and affects no other.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
+
+const HASH_BYTES: usize = 8;
+
+/// Slots of `BYTES` bytes.
+pub struct Slots<const BYTES: usize>(Option<File>);
+
+impl<const BYTES: usize> Slots<BYTES> {
+    /// Without a file, all slots are empty and writes fail.
+    pub fn new(file: Option<OwnedFd>) -> Self {
+        Self(file.map(File::from))
+    }
+
+    /// The value in a slot, if it has one.
+    pub fn read<T: DeserializeOwned>(&self, slot: u64) -> Option<T> {
+        let mut bytes = [0; BYTES];
+        self.0
+            .as_ref()?
+            .read_exact_at(&mut bytes, slot * BYTES as u64)
+            .ok()?;
+        let (hash, value) = bytes.split_at(HASH_BYTES);
+        let is_whole = blake3::hash(value).as_bytes().starts_with(hash);
+        is_whole.then(|| postcard::from_bytes(value).ok())?
+    }
+
+    /// Replaces the value in a slot.
+    ///
+    /// # Errors
+    /// Those of the disk; the value does not fit.
+    pub fn write(&self, slot: u64, value: &impl Serialize) -> io::Result<()> {
+        let mut bytes = [0; BYTES];
+        let (hash, rest) = bytes.split_at_mut(HASH_BYTES);
+        postcard::to_slice(value, rest).map_err(io::Error::other)?;
+        hash.copy_from_slice(blake3::hash(rest).as_bytes().split_at(HASH_BYTES).0);
+        self.file()?.write_all_at(&bytes, slot * BYTES as u64)
+    }
+
+    /// Makes all writes durable.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file()?.sync_data()
+    }
+
+    fn file(&self) -> io::Result<&File> {
+        let missing = || io::Error::other("its file could not be opened when the node started");
+        self.0.as_ref().ok_or_else(missing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_damaged_byte_empties_its_slot_and_no_other() {
+        let file = tempfile::tempfile().unwrap();
+        let slots = Slots::<32>::new(Some(file.try_clone().unwrap().into()));
+        slots.write(1, &"second").unwrap();
+        for at in 0..32 {
+            slots.write(0, &"first").unwrap();
+            let mut byte = [0];
+            file.read_exact_at(&mut byte, at).unwrap();
+            file.write_all_at(&[!byte[0]], at).unwrap();
+            assert_eq!(slots.read::<String>(0), None);
+        }
+        assert!(slots.write(1, &"x".repeat(24)).is_err());
+        assert_eq!(slots.read::<String>(1).unwrap(), "second");
+    }
+}

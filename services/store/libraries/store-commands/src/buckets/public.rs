@@ -1,0 +1,147 @@
+//! `bucket public`: one statement in the policy of a bucket lets everybody read its objects.
+
+use super::find;
+use super::settings::{get, set};
+use console::Console;
+use console::report::{Answer, CommandError, Report};
+use protocol::metadata::Bucket;
+use protocol::settings::{SettingKind, SettingKinds};
+use s3_wire::policy::{Policy, PolicyOwner};
+use s3_wire::settings::PublicAccessBlock;
+use serde_json::{Value, json};
+
+/// The name of the policy statement that allows public reads.
+const SID: &str = "TrousseauPublicWebsite";
+
+/// `bucket public NAME on|off`.
+pub(super) async fn switch(console: &Console, name: &str, on: bool) -> Answer {
+    let (bucket, kinds) = find(console, name).await?;
+    let facts = json!({"bucket": bucket.name, "public": on});
+    if on {
+        make_public(console, &bucket, kinds).await?;
+        return Ok(Report::Done(
+            format!("everybody may read the objects of bucket {name}"),
+            facts,
+        ));
+    }
+    change_policy(console, &bucket, kinds, false).await?;
+    if is_public(console, &bucket, kinds).await? {
+        return Err(CommandError::Failed(format!(
+            "bucket {name} is still public by another statement of its policy: `trousseau explain {name}/KEY` names it, `aws s3api put-bucket-policy` changes it"
+        )));
+    }
+    Ok(Report::Done(
+        format!("the policy of bucket {name} makes nothing public"),
+        facts,
+    ))
+}
+
+/// Whether the bucket's policy allows something to everybody.
+pub(super) async fn is_public(
+    console: &Console,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+) -> Result<bool, CommandError> {
+    let text = get(console, bucket, kinds, SettingKind::Policy).await?;
+    let policy = text.and_then(|text| Policy::parse(&text, PolicyOwner::Bucket(&bucket.name)).ok());
+    Ok(policy.is_some_and(|policy| policy.is_public()))
+}
+
+/// Adds a statement to the bucket's policy that lets everybody read its objects.
+pub(super) async fn make_public(
+    console: &Console,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+) -> Result<(), CommandError> {
+    let block = get(console, bucket, kinds, SettingKind::PublicAccessBlock).await?;
+    let blocked = block.is_some_and(|block| {
+        PublicAccessBlock::parse(&block).map_or(true, |block| {
+            block.block_public_policy || block.restrict_public_buckets
+        })
+    });
+    if blocked {
+        return Err(CommandError::Failed(format!(
+            "bucket {} has a PublicAccessBlock, which forbids public policies; remove it first with `aws s3api delete-public-access-block`",
+            bucket.name
+        )));
+    }
+    change_policy(console, bucket, kinds, true).await
+}
+
+async fn change_policy(
+    console: &Console,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+    is_public: bool,
+) -> Result<(), CommandError> {
+    let before = get(console, bucket, kinds, SettingKind::Policy).await?;
+    let policy = with_statement(before.as_deref(), &bucket.name, is_public)?;
+    set(console, bucket, SettingKind::Policy, policy).await
+}
+
+/// The bucket's policy with or without the statement for public reads; `None` if it has no other.
+fn with_statement(
+    before: Option<&[u8]>,
+    bucket: &str,
+    is_public: bool,
+) -> Result<Option<String>, CommandError> {
+    let unreadable = || {
+        CommandError::Failed(format!(
+            "the policy of bucket {bucket} is damaged; replace it with `aws s3api put-bucket-policy`"
+        ))
+    };
+    let mut policy: Value = match before {
+        Some(text) => serde_json::from_slice(text).map_err(|_| unreadable())?,
+        None => json!({"Version": "2012-10-17"}),
+    };
+    let document = policy.as_object_mut().ok_or_else(unreadable)?;
+    let mut statements = match document.remove("Statement") {
+        Some(Value::Array(statements)) => statements,
+        Some(one) => vec![one],
+        None => Vec::new(),
+    };
+    statements.retain(|statement| statement.get("Sid").and_then(Value::as_str) != Some(SID));
+    if is_public {
+        statements.push(json!({
+            "Sid": SID, "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+            "Resource": format!("arn:aws:s3:::{bucket}/*"),
+        }));
+    } else if statements.is_empty() {
+        return Ok(None);
+    }
+    document.insert("Statement".into(), statements.into());
+    let text = policy.to_string();
+    Policy::parse(text.as_bytes(), PolicyOwner::Bucket(bucket))
+        .map_err(|error| CommandError::Failed(error.message))?;
+    Ok(Some(text))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(
+        clippy::unwrap_used,
+        clippy::indexing_slicing,
+        reason = "a test that fails may panic"
+    )]
+    use super::*;
+
+    #[test]
+    fn policy_keeps_its_statements_and_gets_one_more_once() {
+        let text = |answer: Result<Option<String>, CommandError>| {
+            answer.map_err(|_| "refused").unwrap().unwrap()
+        };
+        let first = text(with_statement(None, "site", true));
+        let own = r#"{"Version":"2012-10-17","Statement":{"Sid":"mine","Effect":"Deny","Principal":"*","Action":"s3:DeleteObject","Resource":"arn:aws:s3:::site/*"}}"#;
+        let second = text(with_statement(Some(own.as_bytes()), "site", true));
+        for again in [&first, &second] {
+            assert_eq!(
+                &text(with_statement(Some(again.as_bytes()), "site", true)),
+                again
+            );
+        }
+        let second: Value = serde_json::from_str(&second).unwrap();
+        assert_eq!(second["Statement"][0]["Sid"], "mine");
+        assert_eq!(second["Statement"][1]["Effect"], "Allow");
+        assert!(with_statement(Some(b"[]"), "site", true).is_err());
+    }
+}

@@ -1,0 +1,203 @@
+//! `explain`: who can read the current version of an object, and by which rule.
+//!
+//! It follows the decision of S3 (`object-http/src/access.rs`) without a request, so conditions such
+//! as the client's address stay open. `qemu-tests/test_explain.py` compares the two.
+
+use crate::authorization::Authorization;
+use crate::{access_keys, buckets};
+use console::report::{Answer, CommandError, Report};
+use console::{Console, no_answer};
+use protocol::metadata::{
+    ACCESS_LIST, Bucket, Metadata, MetadataError, Operation, Reply, scope, stored_header,
+};
+use protocol::settings::SettingKind;
+use s3_wire::acl::{AccessList, Permission};
+use s3_wire::policy::{Context, EXISTING_TAG, Policy, PolicyOwner, Principal, Question};
+use s3_wire::settings::PublicAccessBlock;
+use s3_wire::tags::Tag;
+use serde_json::{Value, json};
+
+/// An object, which need not exist.
+struct Object<'a> {
+    bucket: &'a str,
+    key: &'a str,
+    tags: Vec<Tag>,
+    list: Option<AccessList>,
+}
+
+/// A rule that concerns one caller.
+struct Rule {
+    allows: bool,
+    /// Whether it applies to every request.
+    is_certain: bool,
+    text: String,
+}
+
+/// `explain BUCKET/KEY`. The row `everybody` also stands for the keys that have none.
+pub(crate) async fn explain(console: &Console, path: &str) -> Answer {
+    let path = path.strip_prefix("s3://").unwrap_or(path);
+    let parts = path.split_once('/').filter(|(_, key)| !key.is_empty());
+    let (bucket, key) =
+        parts.ok_or_else(|| CommandError::Usage("usage: explain BUCKET/KEY".into()))?;
+    let (bucket, _) = buckets::find(console, bucket).await?;
+    let object = read(console, &bucket, key).await?;
+    let anonymous = Authorization::of(console, None, Some(&bucket.name)).await?;
+    let of_everybody = rules(&anonymous, &object);
+    let mut rows = vec![row("everybody", None, &of_everybody)];
+    for (key, _) in access_keys::all_keys(console).await? {
+        let caller = Authorization::of(console, Some(&key.access_key), Some(&bucket.name)).await?;
+        let own = rules(&caller, &object);
+        // A key with the rules of everybody says nothing new, and is no business of an owner.
+        if !own
+            .iter()
+            .map(|rule| &rule.text)
+            .eq(of_everybody.iter().map(|rule| &rule.text))
+        {
+            rows.push(row(&key.name, Some(&key.access_key), &own));
+        }
+    }
+    Ok(Report::Table(&["who", "can_read", "because"], rows))
+}
+
+async fn read<'a>(
+    console: &Console,
+    bucket: &'a Bucket,
+    key: &'a str,
+) -> Result<Object<'a>, CommandError> {
+    let call = Operation::GetObject {
+        bucket: bucket.id,
+        key: key.into(),
+        version: None,
+    };
+    let link = console.link::<Metadata>("metadata", scope::PUBLIC_OBJECTS);
+    let answered = link.repeat(&call.into()).await;
+    let (answer, _) = answered.map_err(|error| no_answer("metadata", &error))?;
+    let (tags, list) = match answer.result {
+        Ok(Reply::Object(object)) => {
+            let list = stored_header(&object.headers, ACCESS_LIST).and_then(AccessList::from_text);
+            (
+                object.attributes.tags,
+                list.or_else(|| Some(AccessList::private(&bucket.owner))),
+            )
+        }
+        Err(error @ MetadataError::Unavailable(_)) => {
+            return Err(CommandError::Failed(error.to_string()));
+        }
+        _ => (Vec::new(), None),
+    };
+    Ok(Object {
+        bucket: &bucket.name,
+        key,
+        tags,
+        list,
+    })
+}
+
+fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
+    let Authorization {
+        key,
+        rights,
+        documents,
+    } = caller;
+    let principal = key.as_ref().map(|key| Principal {
+        access_key: &key.access_key,
+        name: &key.name,
+    });
+    let question = Question {
+        principal,
+        action: "s3:GetObject",
+        resource: (object.bucket, Some(object.key)),
+        context: &Known {
+            principal,
+            tags: &object.tags,
+        },
+    };
+    let parse = |text: &str, owner| {
+        Policy::parse(text.as_bytes(), owner).unwrap_or_else(|_| Policy::deny_all())
+    };
+    let block = documents.public_access_block.as_ref();
+    let block = block
+        .map(|text| PublicAccessBlock::parse(text.as_bytes()).unwrap_or(PublicAccessBlock::ALL));
+    let block = block.unwrap_or_default();
+    let allows = |text: &str| Rule {
+        allows: true,
+        is_certain: true,
+        text: text.into(),
+    };
+    let mut rules = match (&documents.key_policy, key) {
+        (Some(text), _) => of_policy(&parse(text, PolicyOwner::Key), "key", &question),
+        (None, Some(key)) if key.root => vec![allows("it is a root key")],
+        (None, Some(_)) if rights.read => vec![allows("the key has the right to read the bucket")],
+        _ => Vec::new(),
+    };
+    if let Some(text) = &documents.bucket_policy {
+        let policy = parse(text, PolicyOwner::Bucket(object.bucket));
+        let is_blocked = key.is_none() && block.restrict_public_buckets && policy.is_public();
+        let own = of_policy(&policy, "bucket", &question).into_iter();
+        rules.extend(own.filter(|rule| !(rule.allows && is_blocked)));
+    }
+    if let (Some(list), true) = (&object.list, documents.kinds.has(SettingKind::AccessLists)) {
+        let id = principal.map(|one| one.access_key);
+        if id == Some(&list.owner) || list.allows(id, Permission::Read, !block.ignore_public_acls) {
+            rules.push(allows("the object's access control list allows it"));
+        }
+    }
+    rules
+}
+
+fn of_policy(policy: &Policy, owner: &str, question: &Question<'_>) -> Vec<Rule> {
+    let rulings = policy.rulings(question).into_iter();
+    let rules = rulings.map(|ruling| {
+        let effect = if ruling.allows { "allows" } else { "denies" };
+        let mut text = format!(
+            "statement {} of the {owner}'s policy {effect} it",
+            ruling.statement
+        );
+        let is_certain = ruling.depends_on.is_empty();
+        if !is_certain {
+            text += &format!(", depending on {}", ruling.depends_on.join(" and "));
+        }
+        Rule {
+            allows: ruling.allows,
+            is_certain,
+            text,
+        }
+    });
+    rules.collect()
+}
+
+fn row(who: &str, access_key: Option<&str>, rules: &[Rule]) -> Value {
+    // `None`: no rule has this effect; otherwise whether one is certain.
+    let strongest = |allows| {
+        let rules = rules.iter().filter(|rule| rule.allows == allows);
+        rules.map(|rule| rule.is_certain).max()
+    };
+    let can_read = match (strongest(true), strongest(false)) {
+        (None, _) | (_, Some(true)) => "no",
+        (Some(true), None) => "yes",
+        _ => "sometimes",
+    };
+    let mut texts: Vec<&str> = rules.iter().map(|rule| rule.text.as_str()).collect();
+    if strongest(true).is_none() {
+        texts.push("no rule allows it");
+    }
+    json!({"who": who, "access_key": access_key, "can_read": can_read, "because": texts.join("; ")})
+}
+
+/// The values of conditions that need no request.
+struct Known<'a> {
+    principal: Option<Principal<'a>>,
+    tags: &'a [Tag],
+}
+
+impl Context for Known<'_> {
+    fn values(&self, key: &str) -> Vec<String> {
+        let tags = self
+            .tags
+            .iter()
+            .filter(|(tag, _)| key.strip_prefix(EXISTING_TAG) == Some(tag));
+        tags.map(|(_, value)| value.clone())
+            .chain(Principal::value(self.principal, key))
+            .collect()
+    }
+}

@@ -1,0 +1,194 @@
+//! `metrics --history`: requests, errors, latency, traffic and disk of this node over an hour, a day
+//! and a month. Each period is a ring of slots in the record `history`; a step's time chooses its
+//! slot.
+
+use crate::{disk, requests};
+use console::Console;
+use console::report::{Answer, CommandError, Report};
+use console::slots::Slots;
+use protocol::traffic::Counts;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const SAMPLE_EVERY: Duration = Duration::from_secs(15);
+/// The steps of each period.
+const STEPS: u64 = 120;
+/// The periods, with the length of a step in milliseconds.
+const PERIODS: [(&str, u64); 3] = [
+    ("hour", 30_000),
+    ("day", 12 * 60_000),
+    ("month", 6 * 3_600_000),
+];
+
+type History = Slots<128>;
+static HISTORY: OnceLock<History> = OnceLock::new();
+
+/// Requests, those with a status from 500, microseconds, received bytes, sent bytes.
+type Sums = [u64; 5];
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Step {
+    /// Its begin, in milliseconds since 1970.
+    at_ms: u64,
+    sums: Sums,
+    used_bytes: Option<u64>,
+}
+
+/// Takes the file, once.
+pub(crate) fn open(file: Option<OwnedFd>) {
+    let _ = HISTORY.set(History::new(file));
+}
+
+/// Adds samples for ever.
+pub(crate) async fn record(console: Rc<Console>) {
+    let Some(history) = HISTORY.get() else { return };
+    let began_ms = runtime::unix_ms();
+    let (mut last, mut has_failed) = (BTreeMap::new(), false);
+    loop {
+        let mut added = Sums::default();
+        for (service, counts) in requests::counts(&console).await {
+            let now = sums_of(&counts);
+            let before = match last.insert(service, (counts.since_ms, now)) {
+                Some((since_ms, before)) if since_ms == counts.since_ms => before,
+                // The former console has counted these.
+                None if counts.since_ms < began_ms => now,
+                _ => Sums::default(),
+            };
+            added = combine(
+                added,
+                combine(now, before, u64::saturating_sub),
+                u64::saturating_add,
+            );
+        }
+        let usage = timeout(requests::ANSWER_WITHIN, disk::usage(&console)).await;
+        let usage = usage.ok().and_then(Result::ok);
+        let used = usage.map(|usage| usage.capacity_bytes.saturating_sub(usage.free_bytes));
+        let written = add(history, runtime::unix_ms(), added, used);
+        if let (Err(error), false) = (&written, has_failed) {
+            runtime::warn!("the history of metrics is not kept: {error}");
+        }
+        has_failed = written.is_err();
+        sleep(SAMPLE_EVERY).await;
+    }
+}
+
+fn sums_of(counts: &Counts) -> Sums {
+    counts
+        .operations
+        .iter()
+        .fold(Sums::default(), |sums, (_, one)| {
+            let from = |status| one.statuses.range(status..).map(|(_, count)| count).sum();
+            let own = [
+                from(0),
+                from(500),
+                one.duration_us,
+                one.received_bytes,
+                one.sent_bytes,
+            ];
+            combine(sums, own, u64::saturating_add)
+        })
+}
+
+fn combine(mut sums: Sums, others: Sums, by: fn(u64, u64) -> u64) -> Sums {
+    for (sum, other) in sums.iter_mut().zip(others) {
+        *sum = by(*sum, other);
+    }
+    sums
+}
+
+fn add(history: &History, now_ms: u64, sums: Sums, used_bytes: Option<u64>) -> std::io::Result<()> {
+    for (ring, (_, step_ms)) in (0..).zip(PERIODS) {
+        let (slot, at_ms) = (
+            ring * STEPS + now_ms / step_ms % STEPS,
+            now_ms / step_ms * step_ms,
+        );
+        let before = history
+            .read::<Step>(slot)
+            .filter(|step| step.at_ms == at_ms);
+        let before = before.unwrap_or_default();
+        let step = Step {
+            at_ms,
+            sums: combine(before.sums, sums, u64::saturating_add),
+            used_bytes: used_bytes.or(before.used_bytes),
+        };
+        history.write(slot, &step)?;
+    }
+    Ok(())
+}
+
+/// The steps of a period in which the node ran, the oldest first. `None`: no such period.
+fn steps(history: &History, period: &str, now_ms: u64) -> Option<Vec<Step>> {
+    let (ring, (_, step_ms)) = (0..).zip(PERIODS).find(|(_, (name, _))| *name == period)?;
+    let last = now_ms / step_ms;
+    let read = |number: u64| {
+        let step = history.read::<Step>(ring * STEPS + number % STEPS);
+        step.filter(|step| step.at_ms == number * step_ms)
+    };
+    Some(
+        (last.saturating_sub(STEPS - 1)..=last)
+            .filter_map(read)
+            .collect(),
+    )
+}
+
+/// `metrics --history hour|day|month`.
+pub(crate) fn show(words: &[&str]) -> Answer {
+    let found = match (words, HISTORY.get()) {
+        ([period], Some(history)) => steps(history, period, runtime::unix_ms()),
+        _ => None,
+    };
+    let usage = || CommandError::Usage("usage: metrics --history hour|day|month".into());
+    let rows = found.ok_or_else(usage)?.into_iter().map(|step| {
+        let [requests, errors, duration_us, received, sent] = step.sums;
+        json!({
+            "at_ms": step.at_ms, "requests": requests, "errors": errors,
+            "mean_us": duration_us.checked_div(requests),
+            "received_bytes": received, "sent_bytes": sent, "used_bytes": step.used_bytes,
+        })
+    });
+    let columns = &[
+        "at_ms",
+        "requests",
+        "errors",
+        "mean_us",
+        "received_bytes",
+        "sent_bytes",
+        "used_bytes",
+    ];
+    Ok(Report::Table(columns, rows.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_period_has_the_sums_of_its_time_and_nothing_older() {
+        let history = History::new(Some(tempfile::tempfile().unwrap().into()));
+        let minutes = 3 * 24 * 60;
+        for minute in 0..minutes {
+            add(
+                &history,
+                minute * 60_000,
+                [1, 0, u64::MAX, 0, 0],
+                Some(minute),
+            )
+            .unwrap();
+        }
+        let requests = |period, minute: u64| -> u64 {
+            let steps = steps(&history, period, minute * 60_000 - 1).unwrap();
+            steps.iter().map(|step| step.sums[0]).sum()
+        };
+        assert_eq!(requests("hour", minutes), 60);
+        assert_eq!(requests("day", minutes), 24 * 60);
+        assert_eq!(requests("month", minutes), minutes);
+        assert_eq!(requests("hour", minutes + 45), 15, "the node was off");
+        assert_eq!(steps(&history, "year", 0), None);
+    }
+}

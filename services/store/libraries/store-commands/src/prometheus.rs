@@ -1,0 +1,206 @@
+//! `metrics --prometheus`: the metrics of this node in the text format of Prometheus. A service that
+//! does not answer has none.
+//!
+//! Source: <https://prometheus.io/docs/instrumenting/exposition_formats/>
+
+use crate::requests::{self, ANSWER_WITHIN};
+use crate::{disk, status};
+use console::Console;
+use console::report::{Answer, Report};
+use protocol::metadata::{Operation, Reply};
+use protocol::traffic::{Counts, DURATIONS_US};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use tokio::time::timeout;
+
+const DURATION: &str = "request_duration_seconds";
+
+/// The metrics and their meaning. Those that end in `_total` are counters.
+#[rustfmt::skip]
+const METRICS: &[(&str, &str)] = &[
+    ("requests_total", "Answered requests."),
+    (DURATION, "From the headers of a request to the last piece of its answer."),
+    ("received_bytes_total", "Bodies of successful requests."),
+    ("sent_bytes_total", "Bodies of answers."),
+    ("connections", "Open connections of clients."),
+    ("uptime_seconds", "Time since the start of the node."),
+    ("ready", "1 if the node or the service is in order."),
+    ("restarts_total", "Restarts of a service."),
+    ("denied_system_calls_total", "Calls outside of the profile of a service."),
+    ("processor_seconds_total", "Processor time of a process."),
+    ("memory_resident_bytes", "Resident memory of a process."),
+    ("memory_proportional_bytes", "The same, with a share of the pages that processes share."),
+    ("threads", "Threads of a process."),
+    ("descriptors", "Open descriptors of a process."),
+    ("disk_capacity_bytes", "Size of the disk."),
+    ("disk_free_bytes", "Free space on the disk."),
+    ("disk_inodes", "Files that the disk can hold."),
+    ("disk_free_inodes", "Further files that the disk can hold."),
+    ("block_files", "Blocks in files of their own."),
+    ("block_packs", "Files with small blocks."),
+    ("blocks_damaged", "Blocks that were found damaged."),
+    ("blocks_to_copy", "The queue of copies for other nodes."),
+    ("blocks_behind", "Blocks that a node of the cluster lacks."),
+    ("shard_leader", "1 if this node leads the shard."),
+    ("shard_term", "Raft's term of the shard; each election raises it."),
+    ("service_leases", "Nodes that have a lease to run a placed service."),
+    ("findings", "Sentences of `trousseau status`, by their level."),
+    ("last_backup_timestamp_seconds", "The end of the last backup."),
+];
+
+/// The lines of each metric.
+#[derive(Default)]
+struct Samples(BTreeMap<String, Vec<String>>);
+
+impl Samples {
+    fn add(&mut self, name: &str, labels: &[(&str, &dyn Display)], value: impl Display) {
+        let labels = labels
+            .iter()
+            .map(|(name, value)| format!("{name}={:?}", value.to_string()));
+        let labels = labels.collect::<Vec<_>>().join(",");
+        let metric = if name.starts_with(DURATION) {
+            DURATION
+        } else {
+            name
+        };
+        let lines = self.0.entry(metric.into()).or_default();
+        lines.push(format!("trousseau_{name}{{{labels}}} {value}"));
+    }
+
+    /// Adds a row of `metrics`, with the unit and the ending that Prometheus expects.
+    fn add_row(&mut self, row: &Value) -> Option<()> {
+        let (of, value) = (row.get("of")?.as_str()?, row.get("value")?.as_f64()?);
+        let (name, value) = match row.get("metric")?.as_str()? {
+            "uptime_ms" => ("uptime_seconds", value / 1e3),
+            "processor_ms" => ("processor_seconds_total", value / 1e3),
+            "restarts" => ("restarts_total", value),
+            "denied_system_calls" => ("denied_system_calls_total", value),
+            name => (name, value),
+        };
+        self.add(name, &[("of", &of)], value);
+        Some(())
+    }
+
+    fn add_requests(&mut self, service: &str, counts: &Counts) {
+        let of: (&str, &dyn Display) = ("of", &service);
+        self.add("connections", &[of], counts.connections);
+        for (operation, counts) in &counts.operations {
+            let operation: (&str, &dyn Display) = ("operation", operation);
+            for (status, count) in &counts.statuses {
+                self.add(
+                    "requests_total",
+                    &[of, operation, ("status", status)],
+                    count,
+                );
+            }
+            let (class, mut faster) = (format!("{DURATION}_bucket"), 0);
+            for (end_us, count) in DURATIONS_US.into_iter().zip(counts.durations) {
+                faster += count;
+                self.add(
+                    &class,
+                    &[of, operation, ("le", &(end_us as f64 / 1e6))],
+                    faster,
+                );
+            }
+            let (all, labels): (u64, _) = (counts.statuses.values().sum(), &[of, operation]);
+            self.add(&class, &[of, operation, ("le", &"+Inf")], all);
+            self.add(
+                &format!("{DURATION}_sum"),
+                labels,
+                counts.duration_us as f64 / 1e6,
+            );
+            self.add(&format!("{DURATION}_count"), labels, all);
+            self.add("received_bytes_total", labels, counts.received_bytes);
+            self.add("sent_bytes_total", labels, counts.sent_bytes);
+        }
+    }
+
+    /// Adds the facts of `status --json`, so that both always agree.
+    fn add_status(&mut self, status: &Value) {
+        let list = |path| {
+            status
+                .pointer(path)
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten()
+        };
+        // Without facts about its cluster, a node must not report that there are no findings.
+        let is_unknown = status.pointer("/cluster/unknown").is_some();
+        for level in [
+            "note",
+            "not known yet",
+            "degraded",
+            "at risk",
+            "out of reach",
+        ] {
+            let findings = list("/findings").chain(list("/cluster/findings"));
+            let count = findings
+                .filter(|one| one.get("level").is_some_and(|own| own == level))
+                .count();
+            let count = count + usize::from(is_unknown && level == "degraded");
+            self.add("findings", &[("level", &level)], count);
+        }
+        for node in list("/cluster/nodes") {
+            if let (Some(Value::String(name)), Some(Value::Number(behind))) =
+                (node.get("node"), node.get("behind"))
+            {
+                self.add("blocks_behind", &[("node", name)], behind);
+            }
+        }
+        if let Some(at_ms) = status.get("last_backup_ms").and_then(Value::as_u64) {
+            self.add("last_backup_timestamp_seconds", &[], at_ms / 1_000);
+        }
+    }
+
+    fn into_lines(self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (name, samples) in self.0 {
+            let kind = match name.as_str() {
+                DURATION => "histogram",
+                name if name.ends_with("_total") => "counter",
+                _ => "gauge",
+            };
+            let about = METRICS.iter().find(|(known, _)| *known == name);
+            lines.extend(about.map(|(_, about)| format!("# HELP trousseau_{name} {about}")));
+            lines.push(format!("# TYPE trousseau_{name} {kind}"));
+            lines.extend(samples);
+        }
+        lines
+    }
+}
+
+/// `metrics --prometheus`.
+pub(crate) async fn metrics(console: &Console) -> Answer {
+    let (rows, counts, status, shards, schedule) = tokio::join!(
+        disk::metric_rows(console),
+        requests::counts(console),
+        status::status(console),
+        timeout(ANSWER_WITHIN, console.read(Operation::Shards)),
+        timeout(ANSWER_WITHIN, console.read(Operation::Schedule)),
+    );
+    let mut samples = Samples::default();
+    for row in rows? {
+        samples.add_row(&row);
+    }
+    for (service, counts) in counts {
+        samples.add_requests(service, &counts);
+    }
+    samples.add_status(&status?.facts());
+    if let Ok(Ok(Reply::Shards(shards))) = shards {
+        for shard in shards {
+            samples.add(
+                "shard_leader",
+                &[("shard", &shard.number)],
+                u8::from(shard.leader),
+            );
+            samples.add("shard_term", &[("shard", &shard.number)], shard.term);
+        }
+    }
+    if let Ok(Ok(Reply::Schedule(schedule))) = schedule {
+        for (service, nodes) in schedule.services {
+            samples.add("service_leases", &[("of", &service)], nodes.len());
+        }
+    }
+    Ok(Report::Lines(samples.into_lines()))
+}

@@ -1,0 +1,162 @@
+//! Verifies commands that an access key has signed ([`protocol::signed`]), and runs them with the
+//! rights of that key.
+
+mod challenges;
+
+use crate::authorization::Authorization;
+use crate::{access_keys, random, roles};
+use challenges::Challenges;
+use console::Console;
+use console::report::{Answer, CommandError, Report};
+use hmac::{Hmac, Mac};
+use protocol::inspect::{SIGNED, Verb};
+use protocol::metadata::{AccessKey, MetadataError};
+use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
+use protocol::verbs::{self, Role};
+use serde_json::{Value, json};
+use sha2::Sha256;
+use std::cell::RefCell;
+
+/// The same for an unknown key and a wrong secret.
+const WRONG_KEY: &str = "the access key or the secret key is wrong";
+
+thread_local! {
+    static CHALLENGES: RefCell<Challenges> = RefCell::default();
+}
+
+/// A key whose signature is verified.
+struct Caller {
+    key: AccessKey,
+    role: Option<Role>,
+    /// A policy replaces the rights of a key, and says nothing about commands.
+    has_policy: bool,
+}
+
+/// `signed [SIGNATURE ADDRESS]`.
+pub(crate) async fn run(console: &Console, words: &[&str], input: Option<&str>) -> Answer {
+    let mut fresh = [0; 16];
+    random::fill(&mut fresh)?;
+    let now_ms = runtime::since_boot_ms();
+    let challenge = CHALLENGES.with_borrow_mut(|all| all.current(now_ms, hex::encode(fresh)));
+    let text = input.unwrap_or_default();
+    let command = serde_json::from_str::<SignedCommand>(text).ok();
+    let command = command.filter(|one| CHALLENGES.with_borrow(|all| all.is_valid(&one.challenge)));
+    let answer = match (words, command) {
+        ([signature, address], Some(command)) => {
+            match verify(console, &command, text, signature).await? {
+                Ok(caller) => caller.run(console, command.words, address).await?,
+                Err(why) => SignedAnswer::Denied(why.into()),
+            }
+        }
+        _ => SignedAnswer::Challenge(challenge),
+    };
+    Ok(Report::Facts(json!(answer)))
+}
+
+/// The key that has signed `text`, or why the command is denied.
+async fn verify(
+    console: &Console,
+    command: &SignedCommand,
+    text: &str,
+    signature: &str,
+) -> Result<Result<Caller, &'static str>, CommandError> {
+    let found = match Authorization::of(console, Some(&command.access_key), None).await {
+        Err(CommandError::Failed(why)) if why == MetadataError::NoSuchAccessKey.to_string() => {
+            return Ok(Err(WRONG_KEY));
+        }
+        found => found?,
+    };
+    let signature = hex::decode(signature).unwrap_or_default();
+    let has_signed = |key: &AccessKey| {
+        let mac =
+            Hmac::<Sha256>::new_from_slice(format!("{KEY_PREFIX}{}", key.secret_key).as_bytes());
+        mac.is_ok_and(|mac| mac.chain_update(text).verify_slice(&signature).is_ok())
+    };
+    let Some(key) = found.key.filter(has_signed) else {
+        return Ok(Err(WRONG_KEY));
+    };
+    let spent =
+        CHALLENGES.with_borrow_mut(|all| all.spend(&command.challenge, &key.access_key, signature));
+    if let Err(why) = spent {
+        return Ok(Err(why));
+    }
+    let has_policy = found.documents.key_policy.is_some();
+    let role = match key.root {
+        true => (!has_policy).then_some(Role::Admin),
+        // A cluster with nodes of the first release has no vault.
+        false => roles::all(console)
+            .await
+            .unwrap_or_default()
+            .remove(&key.access_key),
+    };
+    Ok(Ok(Caller {
+        key,
+        role,
+        has_policy,
+    }))
+}
+
+impl Caller {
+    async fn run(
+        &self,
+        console: &Console,
+        words: Vec<String>,
+        address: &str,
+    ) -> Result<SignedAnswer<Value>, CommandError> {
+        let borrowed: Vec<&str> = words.iter().map(String::as_str).collect();
+        if borrowed == ["whoami"] {
+            return self.facts(console).await.map(SignedAnswer::Done);
+        }
+        if !self.may(console, &borrowed).await? {
+            let why = "this key may not use this command; `trousseau key role` gives it a role";
+            return Ok(SignedAnswer::Denied(why.into()));
+        }
+        let caller = format!(
+            "key {} ({}) from {address}",
+            self.key.name, self.key.access_key
+        );
+        let command = Verb {
+            words,
+            json: true,
+            input: None,
+            role: Role::Admin,
+        };
+        Ok(match console.answer(&caller, &command).await {
+            Ok(report) => SignedAnswer::Done(report.facts()),
+            Err(error) => SignedAnswer::Failed(error.reason()),
+        })
+    }
+
+    /// Whether its role includes the command, or its rights on the bucket that the command names.
+    /// An owner gains nothing by these commands that the bucket's policy could not give.
+    async fn may(&self, console: &Console, words: &[&str]) -> Result<bool, CommandError> {
+        let form = verbs::find(words).filter(|form| form.words != [SIGNED]);
+        if form.is_some_and(|form| Some(form.role) <= self.role) {
+            return Ok(true);
+        }
+        let (bucket, needs_owner) = match words {
+            _ if self.has_policy => return Ok(false),
+            ["bucket", "info", bucket] => (*bucket, false),
+            ["bucket", "public" | "website", bucket, ..] | ["bucket", "key", _, bucket, ..] => {
+                (*bucket, true)
+            }
+            ["explain", path] => (path.split('/').next().unwrap_or_default(), true),
+            _ => return Ok(false),
+        };
+        let found = Authorization::of(console, Some(&self.key.access_key), Some(bucket)).await;
+        let rights = found?.rights;
+        Ok(rights.owner || (!needs_owner && (rights.read || rights.write)))
+    }
+
+    /// `whoami`: what the pages offer to this key.
+    async fn facts(&self, console: &Console) -> Result<Value, CommandError> {
+        let (key, rights) = access_keys::find(console, &self.key.access_key).await?;
+        let node = console::node::node(console).await?;
+        Ok(json!({
+            "name": key.name, "role": self.role.map(Role::as_str), "root": key.root,
+            "create_buckets": key.create_buckets, "has_policy": self.has_policy, "rights": rights,
+            "node": node.name, "version": node.version, "region": node.region,
+            "public_s3": crate::publish::s3_url(),
+        }))
+    }
+}

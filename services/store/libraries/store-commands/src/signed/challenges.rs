@@ -1,0 +1,91 @@
+//! Protection against replays: a signed command names a recent challenge of this process, and its
+//! signature counts once. No clock of a client matters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A challenge is handed out for this long, and valid for twice as long.
+const PERIOD_MS: u64 = 60_000;
+/// The most commands of one key with one challenge.
+const COMMANDS_MAX: usize = 600;
+
+/// The valid challenges, the oldest first.
+#[derive(Default)]
+pub(super) struct Challenges(Vec<Challenge>);
+
+struct Challenge {
+    text: String,
+    made_ms: u64,
+    /// Signatures by access key.
+    spent: BTreeMap<String, BTreeSet<Vec<u8>>>,
+}
+
+impl Challenges {
+    /// Ends old challenges, and returns the one to hand out: the random `fresh`, if a new one is due.
+    pub(super) fn current(&mut self, now_ms: u64, fresh: String) -> String {
+        self.0.retain(|one| now_ms < one.made_ms + 2 * PERIOD_MS);
+        if let Some(last) = self
+            .0
+            .last()
+            .filter(|last| now_ms < last.made_ms + PERIOD_MS)
+        {
+            return last.text.clone();
+        }
+        self.0.push(Challenge {
+            text: fresh.clone(),
+            made_ms: now_ms,
+            spent: BTreeMap::new(),
+        });
+        fresh
+    }
+
+    pub(super) fn is_valid(&self, challenge: &str) -> bool {
+        self.0.iter().any(|one| one.text == challenge)
+    }
+
+    /// Uses up a verified signature.
+    pub(super) fn spend(
+        &mut self,
+        challenge: &str,
+        access_key: &str,
+        signature: Vec<u8>,
+    ) -> Result<(), &'static str> {
+        let found = self.0.iter_mut().find(|one| one.text == challenge);
+        let found = found.ok_or("the command has waited for too long: repeat it")?;
+        let spent = found.spent.entry(access_key.into()).or_default();
+        if spent.len() >= COMMANDS_MAX {
+            return Err("this key has sent too many commands: wait for two minutes");
+        }
+        spent
+            .insert(signature)
+            .then_some(())
+            .ok_or("this signature was used already")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_counts_once_and_for_two_minutes() {
+        let mut all = Challenges::default();
+        assert_eq!(all.current(0, "a".into()), "a");
+        assert_eq!(all.spend("a", "key", vec![1]), Ok(()));
+        assert_eq!(all.current(59_999, "b".into()), "a");
+        assert_eq!(all.current(60_000, "c".into()), "c");
+        assert!(all.spend("a", "key", vec![1]).is_err());
+        assert_eq!(all.spend("a", "key", vec![2]), Ok(()));
+        all.current(120_000, "d".into());
+        assert!(all.spend("a", "key", vec![3]).is_err() && all.is_valid("c"));
+    }
+
+    #[test]
+    fn a_key_that_floods_locks_out_no_other() {
+        let mut all = Challenges::default();
+        all.current(0, "a".into());
+        let accepted =
+            (0..1_000_u32).filter(|n| all.spend("a", "flood", n.to_le_bytes().into()).is_ok());
+        assert_eq!(accepted.count(), COMMANDS_MAX);
+        assert_eq!(all.spend("a", "other", vec![1]), Ok(()));
+    }
+}

@@ -1,0 +1,134 @@
+// The parts of which views consist. A text always becomes a text node, and never markup.
+
+import french from "./french.js";
+import {command} from "./session.js";
+
+const root = document.documentElement;
+const SVG = ["svg", "g", "rect", "line", "text"];
+
+/** A text in the visitor's language, with `values` in the places of `{}`. */
+export const t = (text, ...values) =>
+  (root.lang === "fr" && Object.hasOwn(french, text) ? french[text] : text).replaceAll("{}", () => values.shift());
+
+const shown = children => children.flat(Infinity).filter(child => child || child === 0);
+export const fill = (element, ...children) => element.replaceChildren(...shown(children));
+
+/** An element. Attributes that are functions are listeners; `false` leaves out an attribute or a child. */
+export function h(tag, attributes, ...children) {
+  const element = SVG.includes(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (typeof value === "function") element[name] = value;
+    else if (value !== false && value !== undefined) element.setAttribute(name, value);
+  }
+  fill(element, children);
+  return element;
+}
+
+export const number = value => value.toLocaleString(root.lang, {maximumFractionDigits: 1});
+export const date = time => new Date(time).toLocaleString(root.lang, {dateStyle: "medium", timeStyle: "medium"});
+export function size(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${number(bytes / 1024 ** power)}\u00a0${["", "Ki", "Mi", "Gi", "Ti"][power]}${t("B")}`;
+}
+
+export const address = (view, parameters = {}) => `#${new URLSearchParams({view, ...parameters})}`;
+export const link = (label, view, parameters) => h("a", {href: address(view, parameters)}, label);
+export const section = (title, ...children) => h("section", {}, h("h2", {}, title), children);
+export const button = (label, onclick) => h("button", {type: "button", onclick}, label);
+export const row = (...children) => h("div", {class: "row"}, children);
+export const problem = error => h("p", {class: "bad", role: "alert"}, error.message);
+/** A sentence of the node, whose commands stand in backticks. */
+export const sentence = text => h("span", {lang: "en"}, text.split("`").map((part, at) => at % 2 ? h("code", {}, part) : part));
+
+export function table(heads, rows) {
+  if (!rows.length) return h("p", {}, h("small", {}, t("Nothing here.")));
+  return h("div", {class: "scroll", tabindex: 0}, h("table", {},
+    h("thead", {}, h("tr", {}, heads.map(head => h("th", {}, head)))),
+    h("tbody", {}, rows.map(cells => h("tr", {}, heads.map((head, at) => h("td", {"data-head": head}, cells[at])))))));
+}
+
+/** Links of which one is the present page: [label, address, whether it is]. */
+export const tabs = (label, links) => h("nav", {"aria-label": label},
+  links.map(([name, href, isCurrent]) => h("a", {href, "aria-current": isCurrent && "page"}, name)));
+
+export const field = (label, name, attributes = {}) =>
+  h("label", {}, label, h("input", {name, required: true, autocapitalize: "none", spellcheck: "false", ...attributes}));
+/** A choice among [value, label]. */
+export const choice = (label, name, options, chosen) => h("label", {}, label,
+  h("select", {name}, options.map(([value, text]) => h("option", {value, selected: value === chosen}, text))));
+
+/** Builds the present view again. */
+export const refresh = () => dispatchEvent(new Event("refresh"));
+
+export function announce(text) {
+  const status = document.querySelector("footer p");
+  status.textContent = text;
+  setTimeout(() => status.textContent === text && fill(status), 4000);
+}
+
+/** Calls `load` again and again while its result is on the page. */
+export async function live(seconds, load) {
+  const box = h("div", {}, await load());
+  const again = async () => {
+    if (!box.isConnected) return;
+    const isInUse = box.contains(document.activeElement) || (box.contains(getSelection().anchorNode) && !getSelection().isCollapsed);
+    if (!document.hidden && !isInUse) fill(box, await load().catch(problem));
+    setTimeout(again, seconds * 1000);
+  };
+  setTimeout(again, seconds * 1000);
+  return box;
+}
+
+const quoted = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+
+/** A form that shows its command. `words` makes the command from the values of the fields. The node
+ * runs it, unless there is `run`. `finish` gets the result. */
+export function form(label, {fields, words, run, finish}) {
+  const code = h("code", {}), error = h("p", {class: "bad", role: "alert"});
+  const submit = h("button", {type: "submit"}, label), element = h("form", {}, fields, submit, code, error);
+  const values = () => Object.fromEntries([...new FormData(element)].map(([name, value]) => [name, value.trim()]));
+  const typed = () => shown(words?.(values()) ?? []).map(String);
+  element.oninput = () => fill(code, typed().map(quoted).join(" "));
+  element.oninput();
+  element.onsubmit = async event => {
+    event.preventDefault();
+    submit.disabled = true;
+    fill(error);
+    try {
+      finish(await (run ? run(values()) : command(...typed().slice(1))));
+    } catch (failure) {
+      fill(error, sentence(failure.message));
+    }
+    submit.disabled = false;
+  };
+  return element;
+}
+
+/** A button that opens such a form in a dialog. `result` makes what the dialog shows afterwards. */
+export function action(label, {about, result, ...options}) {
+  return button(label, () => {
+    const content = h("div", {"aria-live": "polite"}), close = button(t("Close"), () => dialog.close());
+    const dialog = h("dialog", {"aria-label": label, onclose: () => dialog.remove()}, h("h2", {}, label), content, close);
+    const finish = answer => {
+      refresh();
+      if (result) {
+        fill(content, result(answer));
+        close.focus();
+      } else {
+        dialog.close();
+        announce(t("{}: done", label));
+      }
+    };
+    fill(content, about && h("p", {}, about), form(label, {...options, fields: options.fields?.(), finish}));
+    document.body.append(dialog);
+    dialog.showModal();
+  });
+}
+
+export const toCopy = (label, value) => h("p", {},
+  field(label, "", {value, readonly: true, onfocus: event => event.target.select()}));
+
+export const newKey = key => [
+  toCopy(t("Access key"), key.access_key), toCopy(t("Secret key"), key.secret_key),
+  h("p", {}, t("The secret key is not shown again.")),
+];

@@ -1,0 +1,44 @@
+// The key of this tab, and the commands that it signs (protocol/src/signed.rs). The secret is kept as
+// keys of WebCrypto that no script can read back, and ends with the tab.
+
+export const session = {accessKey: "", commandKey: null, s3Key: null, me: null};
+let challenge = "";
+
+const bytes = data => typeof data === "string" ? new TextEncoder().encode(data) : data;
+export const hex = buffer => Array.from(new Uint8Array(buffer), byte => byte.toString(16).padStart(2, "0")).join("");
+export const sha256 = data => crypto.subtle.digest("SHA-256", bytes(data));
+export const hmac = (key, text) => crypto.subtle.sign("HMAC", key, bytes(text));
+export const keyOf = data => crypto.subtle.importKey("raw", bytes(data), {name: "HMAC", hash: "SHA-256"}, false, ["sign"]);
+
+export async function logIn(accessKey, secret) {
+  session.accessKey = accessKey;
+  session.commandKey = await keyOf(`trousseau-console:${secret}`);
+  session.s3Key = await keyOf(`AWS4${secret}`);
+  session.me = await command("whoami");
+}
+
+/** Runs `trousseau WORDS… --json`. */
+export async function command(...words) {
+  for (;;) {
+    const body = JSON.stringify({access_key: session.accessKey, challenge, nonce: crypto.randomUUID(), words});
+    const headers = {"x-signature": hex(await hmac(session.commandKey, body))};
+    const response = await fetch("/command", {method: "POST", headers, body});
+    if (!response.ok) throw new Error(await response.text());
+    const answer = await response.json();
+    if ("done" in answer) return answer.done;
+    if (!answer.challenge || body.includes(answer.challenge)) throw new Error(answer.failed ?? answer.denied ?? body);
+    challenge = answer.challenge;
+  }
+}
+
+export const isAdmin = () => session.me.role === "admin";
+
+/** Whether to offer what needs this right. Only the store can judge a key that has a policy. */
+export function may(bucket, right) {
+  const {root, has_policy, rights} = session.me;
+  if (has_policy) return right !== "owner";
+  return root || rights.some(([name, held]) => name === bucket && held[right]);
+}
+
+/** Whether the key may use the commands about a bucket. */
+export const manages = bucket => isAdmin() || may(bucket, "owner");

@@ -1,0 +1,60 @@
+// Uploads. A large file goes in parts; the next upload of it leaves out the parts that have arrived.
+
+import {all, base64, s3, text} from "./s3.js";
+import {sha256} from "./session.js";
+
+const PART_BYTES = 8 << 20, PARTS_MAX = 10_000;
+
+/** Stores a file; `progress` gets the number of its bytes that are done. */
+export async function upload(bucket, key, file, progress) {
+  const resource = `${bucket}/${key}`, type = {"content-type": file.type || "application/octet-stream"};
+  if (file.size <= PART_BYTES) return s3("PUT", resource, {}, await file.arrayBuffer(), type);
+  const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
+  const part = number => file.slice((number - 1) * size, number * size).arrayBuffer();
+  const {uploadId, arrived} = await interrupted(bucket, key, base64(await sha256(await part(1)))) ?? await begin(resource, type);
+  let parts = "";
+  for (let number = 1; (number - 1) * size < file.size; number++) {
+    const data = await part(number), sum = base64(await sha256(data));
+    const etag = arrived.get(`${number} ${sum}`)
+      ?? (await s3("PUT", resource, {uploadId, partNumber: number}, data)).header("etag");
+    parts += `<Part><PartNumber>${number}</PartNumber><ETag>${etag}</ETag><ChecksumSHA256>${sum}</ChecksumSHA256></Part>`;
+    progress(number * size);
+  }
+  return s3("POST", resource, {uploadId}, `<CompleteMultipartUpload>${parts}</CompleteMultipartUpload>`);
+}
+
+async function begin(resource, type) {
+  const {xml} = await s3("POST", resource, {uploads: ""}, undefined, {...type, "x-amz-checksum-algorithm": "SHA256"});
+  return {uploadId: text(xml, "UploadId"), arrived: new Map()};
+}
+
+/** An upload of this key whose first part has this checksum, with its ETags by number and checksum. */
+async function interrupted(bucket, key, firstSum) {
+  const listed = await s3("GET", bucket, {uploads: "", prefix: key}).catch(() => null); // a policy may forbid it
+  for (const one of listed ? all(listed.xml, "Upload").filter(one => text(one, "Key") === key) : []) {
+    const uploadId = text(one, "UploadId"), arrived = new Map();
+    for (let marker = "0"; marker;) {
+      const {xml} = await s3("GET", `${bucket}/${key}`, {uploadId, "part-number-marker": marker});
+      for (const part of all(xml, "Part")) {
+        arrived.set(`${text(part, "PartNumber")} ${text(part, "ChecksumSHA256")}`, text(part, "ETag"));
+      }
+      marker = text(xml, "IsTruncated") === "true" && text(xml, "NextPartNumberMarker");
+    }
+    if (arrived.has(`1 ${firstSum}`)) return {uploadId, arrived};
+  }
+}
+
+/** The dropped files as [path, file], with all files of dropped folders. */
+export async function dropped(transfer) {
+  const entries = [...transfer.items].map(item => item.webkitGetAsEntry()).filter(Boolean), files = [];
+  if (!entries.length) return [...transfer.files].map(file => [file.name, file]);
+  for (const entry of entries) {
+    if (entry.isFile) {
+      files.push([entry.fullPath.slice(1), await new Promise(entry.file.bind(entry))]);
+      continue;
+    }
+    const reader = entry.createReader();
+    for (let some; (some = await new Promise(reader.readEntries.bind(reader))).length;) entries.push(...some);
+  }
+  return files;
+}

@@ -1,0 +1,35 @@
+// All access keys, their rights and their roles.
+
+import {action, choice, field, h, newKey, row, t, table} from "../elements.js";
+import {command, session} from "../session.js";
+
+export default async function () {
+  const cells = key => [key.name, h("small", {}, key.access_key), key.root ? "root" : key.role, key.may, actions(key)];
+  return [
+    h("h1", {}, t("Keys")),
+    h("section", {},
+      action(t("New key"), {
+        fields: () => [
+          field(t("Name"), "name"), choice(t("May create buckets"), "creates", [["", t("no")], ["--create-buckets", t("yes")]]),
+        ],
+        words: ({name, creates}) => ["trousseau", "key", "create", name, creates],
+        result: newKey,
+      }),
+      table([t("Name"), t("Access key"), t("Role"), t("Rights"), t("Actions")], (await command("key", "list")).map(cells))),
+  ];
+}
+
+function actions({access_key, root, role}) {
+  const rights = [["--read", t("read")], ["--read --write", t("read and write")], ["--read --write --owner", t("owner")]];
+  const roles = [["none", t("none")], ["inspect", t("inspect: sees the state and the logs")], ["admin", t("admin: may do everything")]];
+  return row(
+    !root && action(t("Give access"), {
+      fields: () => [field(t("Bucket"), "bucket"), choice(t("Rights"), "given", rights)],
+      words: ({bucket, given}) => ["trousseau", "key", "allow", access_key, "--bucket", bucket, given.split(" ")],
+    }),
+    !root && action(t("Set role"), {
+      fields: () => choice(t("Role"), "next", roles, role),
+      words: ({next}) => ["trousseau", "key", "role", access_key, next],
+    }),
+    access_key !== session.accessKey && action(t("Delete"), {words: () => ["trousseau", "key", "delete", access_key]}));
+}

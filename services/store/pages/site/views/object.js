@@ -1,0 +1,80 @@
+// One object: its preview, links to it, its versions, and who can read it.
+
+import {action, choice, date, h, problem, row, section, sentence, size, t, table, toCopy} from "../elements.js";
+import {all, decoded, endpoint, pathOf, presign, s3, text} from "../s3.js";
+import {command, manages, may, session} from "../session.js";
+import {heading} from "./files.js";
+
+const HOUR_S = 3600, TEXT_BYTES_MAX = 1 << 20;
+
+export default async function ({bucket, key}) {
+  return [
+    heading(bucket, key),
+    h("section", {}, await current(bucket, `${bucket}/${key}`).catch(problem)),
+    manages(bucket) && section(t("Who can read this?"), await readers(`${bucket}/${key}`).catch(problem)),
+    section(t("Versions"), await versions(bucket, key).catch(problem)),
+  ];
+}
+
+const download = async (resource, versionId) => h("a", {
+  href: await presign(resource, HOUR_S, {versionId, "response-content-disposition": "attachment"}), target: "_blank",
+}, t("Download"));
+
+async function current(bucket, resource) {
+  const {header} = await s3("HEAD", resource), type = header("content-type") ?? "", bytes = Number(header("content-length"));
+  const origin = session.me.public_s3 ?? endpoint;
+  const ends = [[168 * HOUR_S, t("Week")], [24 * HOUR_S, t("Day")], [HOUR_S, t("Hour")]];
+  return [
+    row(
+      await download(resource),
+      action(t("Share link"), {
+        about: t("Anybody with the link can read the file until the link ends, or your key is deleted."),
+        fields: () => choice(t("Valid for one"), "seconds", ends),
+        words: ({seconds}) => ["aws", "s3", "presign", `s3://${resource}`, "--expires-in", seconds],
+        run: ({seconds}) => presign(resource, seconds, {}, origin),
+        result: url => [
+          toCopy(t("Link"), url),
+          /\/\/(127\.|localhost)/.test(origin) && h("p", {class: "warn"}, t("This address works on this computer only.")),
+        ],
+      }),
+      may(bucket, "write") && action(t("Delete"), {
+        about: t("A bucket keeps deleted files only while it keeps versions."),
+        words: () => ["aws", "s3", "rm", `s3://${resource}`],
+        run: () => s3("DELETE", resource).then(() => document.querySelector("main nav a").click()),
+      })),
+    h("p", {}, h("small", {}, `${size(bytes)} · ${type} · ${date(header("last-modified"))}`)),
+    await preview(resource, type, bytes),
+  ];
+}
+
+/** The content comes from the origin of S3, and runs no script. */
+async function preview(resource, type, bytes) {
+  const [kind] = type.split("/"), src = await presign(resource, HOUR_S), title = t("Preview");
+  if (kind === "image") return h("img", {src, alt: title});
+  if (kind === "video" || kind === "audio") return h(kind, {src, controls: true, preload: "metadata"});
+  const asText = {"response-content-type": "text/plain; charset=utf-8", "response-content-disposition": "inline"};
+  return /^text\/|[/+](json|xml)\b/.test(type) && bytes <= TEXT_BYTES_MAX
+    && h("iframe", {sandbox: "", title, src: await presign(resource, HOUR_S, asText)});
+}
+
+async function readers(resource) {
+  const answers = {yes: t("yes"), no: t("no"), sometimes: t("sometimes")};
+  const rows = (await command("explain", resource))
+    .map(one => [one.access_key ? one.who : h("em", {}, t("everybody")), answers[one.can_read], sentence(one.because)]);
+  return [table([t("Who"), t("Reads"), t("Rule")], rows), h("small", {}, t("A share link has the rights of the key that has made it."))];
+}
+
+async function versions(bucket, key) {
+  const resource = `${bucket}/${key}`, {xml} = await s3("GET", bucket, {versions: "", prefix: key, "encoding-type": "url"});
+  const cells = async one => {
+    const id = text(one, "VersionId"), time = date(text(one, "LastModified")), source = `${pathOf(resource)}?versionId=${id}`;
+    if (one.localName === "DeleteMarker") return [time, t("Deleted"), ""];
+    const restore = text(one, "IsLatest") !== "true" && may(bucket, "write") && action(t("Restore"), {
+      words: () => ["aws", "s3api", "copy-object", "--bucket", bucket, "--key", key, "--copy-source", `${resource}?versionId=${id}`],
+      run: () => s3("PUT", resource, {}, undefined, {"x-amz-copy-source": source}),
+    });
+    return [time, size(text(one, "Size")), row(await download(resource, id), restore)];
+  };
+  const own = all(xml, "Version, DeleteMarker").filter(one => decoded(one, "Key") === key);
+  return table([t("Time"), t("Size"), t("Actions")], await Promise.all(own.map(cells)));
+}

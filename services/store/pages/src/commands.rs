@@ -1,0 +1,135 @@
+//! Passes signed commands to the console ([`protocol::signed`]).
+
+use crate::{TEXT, with};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hmac::{Hmac, Mac};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use object_http::answer::{self, Answer};
+use protocol::inspect::{INPUT_BYTES_MAX, Outcome, SIGNED, Verb};
+use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
+use protocol::verbs::Role;
+use runtime::Bus;
+use serde_json::json;
+use sha2::Sha256;
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+const BODY_WITHIN: Duration = Duration::from_secs(10);
+/// The commands that run at a time: few, so that the console keeps room for ssh.
+static RUNNING: Semaphore = Semaphore::const_new(6);
+
+/// The sender of a request. The errors of its methods say why the console has no answer.
+pub(crate) struct Visitor<'a> {
+    pub(crate) bus: &'a Bus,
+    pub(crate) address: IpAddr,
+}
+
+impl Visitor<'_> {
+    /// `POST /command`, with the signature in the header `x-signature`.
+    pub(crate) async fn command(
+        &self,
+        headers: &HeaderMap,
+        body: Incoming,
+    ) -> Result<Answer, String> {
+        let body = timeout(BODY_WITHIN, Limited::new(body, INPUT_BYTES_MAX).collect()).await;
+        let text = body
+            .ok()
+            .and_then(|body| String::from_utf8(body.ok()?.to_bytes().into()).ok());
+        let signature = headers
+            .get("x-signature")
+            .and_then(|value| value.to_str().ok());
+        let (Some(text), Some(signature)) = (text, signature) else {
+            let why = format!("send a text of at most {INPUT_BYTES_MAX} bytes, and x-signature\n");
+            return Ok(with(StatusCode::BAD_REQUEST, TEXT, why));
+        };
+        Ok(with(
+            StatusCode::OK,
+            "application/json",
+            self.ask(signature, text).await?,
+        ))
+    }
+
+    /// `GET /metrics`. Prometheus cannot sign, so it sends its key as user and password.
+    pub(crate) async fn metrics(
+        &self,
+        headers: &HeaderMap,
+        request_id: &str,
+    ) -> Result<Answer, String> {
+        let Some((access_key, secret)) = basic_login(headers) else {
+            return Ok(unauthorized(
+                "log in with an access key that has a role, and its secret key",
+            ));
+        };
+        let mut command = SignedCommand {
+            access_key,
+            challenge: String::new(),
+            nonce: request_id.into(),
+            words: vec!["metrics".into(), "--prometheus".into()],
+        };
+        let mac = Hmac::<Sha256>::new_from_slice(format!("{KEY_PREFIX}{secret}").as_bytes());
+        let mac = mac.map_err(|error| error.to_string())?;
+        for _ in 0..2 {
+            let text = json!(command).to_string();
+            let signature = hex::encode(mac.clone().chain_update(&text).finalize().into_bytes());
+            let answer = serde_json::from_str::<SignedAnswer<Vec<String>>>(
+                &self.ask(&signature, text).await?,
+            );
+            match answer.map_err(|error| error.to_string())? {
+                SignedAnswer::Challenge(challenge) => command.challenge = challenge,
+                SignedAnswer::Denied(why) => return Ok(unauthorized(&why)),
+                SignedAnswer::Failed(why) => return Err(why),
+                SignedAnswer::Done(lines) => {
+                    return Ok(with(
+                        StatusCode::OK,
+                        "text/plain; version=0.0.4",
+                        lines.join("\n") + "\n",
+                    ));
+                }
+            }
+        }
+        Err("the console has restarted: try again\n".into())
+    }
+
+    async fn ask(&self, signature: &str, text: String) -> Result<String, String> {
+        let verb = Verb {
+            words: vec![SIGNED.into(), signature.into(), self.address.to_string()],
+            json: true,
+            input: Some(text),
+            role: Role::Inspect,
+        };
+        let (permit, bus) = (RUNNING.acquire().await, self.bus.clone());
+        // The console goes on if the visitor leaves, so the command keeps its permit.
+        let running = tokio::task::spawn_local(async move {
+            let (_permit, mut status, mut text) = (permit, 0, String::new());
+            let add = async |piece: Outcome| {
+                status = piece.status;
+                text += &piece.text;
+            };
+            runtime::ask_console(&bus, SIGNED, verb, add).await?;
+            if status == 0 { Ok(text) } else { Err(text) }
+        });
+        running.await.map_err(|error| error.to_string())?
+    }
+}
+
+/// User and password (RFC 7617).
+fn basic_login(headers: &HeaderMap) -> Option<(String, String)> {
+    let encoded = headers
+        .get(AUTHORIZATION)?
+        .as_bytes()
+        .strip_prefix(b"Basic ")?;
+    let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
+    let (user, password) = text.split_once(':')?;
+    Some((user.into(), password.into()))
+}
+
+fn unauthorized(why: &str) -> Answer {
+    let mut answer = with(StatusCode::UNAUTHORIZED, TEXT, format!("{why}\n"));
+    answer::set(&mut answer, "www-authenticate", "Basic realm=\"metrics\"");
+    answer
+}

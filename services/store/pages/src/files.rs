@@ -1,0 +1,80 @@
+//! The files of the console, and the headers that confine them in the browser.
+
+use crate::{TEXT, with};
+use http::header::HOST;
+use http::uri::Authority;
+use http::{HeaderMap, StatusCode};
+use object_http::answer::{self, Answer};
+use std::net::SocketAddr;
+
+macro_rules! files {
+    ($($path:literal)*) => { &[$(($path, include_str!(concat!("../site", $path))),)*] };
+}
+
+const PAGE: &str = include_str!("../site/index.html");
+const FILES: &[(&str, &str)] = files!(
+    "/style.css" "/app.js" "/elements.js" "/french.js" "/s3.js" "/session.js" "/upload.js"
+    "/views/buckets.js" "/views/cluster.js" "/views/files.js" "/views/keys.js" "/views/logs.js"
+    "/views/object.js" "/views/processes.js" "/views/settings.js" "/views/status.js"
+);
+
+/// The file at `path`. `s3` is the [`origin`] of S3.
+pub(crate) fn file(path: &str, s3: &str) -> Answer {
+    let kind = if path.ends_with(".css") {
+        "text/css"
+    } else {
+        "text/javascript"
+    };
+    match FILES.iter().find(|(name, _)| *name == path) {
+        Some((_, text)) => with(StatusCode::OK, kind, *text),
+        None if path == "/" => with(StatusCode::OK, "text/html", PAGE.replace("{S3}", s3)),
+        None => with(StatusCode::NOT_FOUND, TEXT, "no such page\n"),
+    }
+}
+
+/// The origin at which the sender of these headers reaches `listener`. It has no character with a
+/// meaning in HTML or in a policy.
+pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) -> String {
+    let named = headers
+        .get(HOST)
+        .and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let is_plain = |host: &&str| {
+        host.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte))
+    };
+    match named.as_ref().map(Authority::host).filter(is_plain) {
+        // With TLS, the name is the one whose certificate the browser has accepted.
+        Some(host) if listener.ip().is_unspecified() || scheme == "https" => {
+            format!("{scheme}://{host}:{}", listener.port())
+        }
+        _ => format!("{scheme}://{listener}"),
+    }
+}
+
+/// Lets a page use its own files and S3, and nothing else. Trusted Types without a policy forbid
+/// every way to turn a text into markup.
+pub(crate) fn protect(answer: &mut Answer, s3: &str) {
+    let policy = format!(
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {s3}; \
+         img-src data: {s3}; media-src {s3}; frame-src {s3}; base-uri 'none'; form-action 'none'; \
+         frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+    );
+    answer::set(answer, "content-security-policy", &policy);
+    answer::set(answer, "cross-origin-opener-policy", "same-origin");
+    answer::set(answer, "x-content-type-options", "nosniff");
+    answer::set(answer, "cache-control", "no-store");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn no_host_becomes_markup_or_policy(host in "[a:\\[\\];'\"<*& ,@]{0,6}") {
+            let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
+            let origin = origin("http", "[::]:3900".parse().unwrap(), &headers);
+            assert!(origin.ends_with(":3900") && !origin.contains([';', '\'', '"', '<', '*', '&', ' ', ',']));
+        }
+    }
+}

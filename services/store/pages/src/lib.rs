@@ -1,0 +1,93 @@
+//! pages: serves the console to browsers, and the metrics to Prometheus.
+//!
+//! Given: `console` (a listening socket, unless `https` has it), `door`, `bus`. Serves: HTTP. Calls:
+//! the console, with commands that a visitor has signed. Absent: stored keys, sessions, objects. The
+//! browser sends its S3 requests to the frontend itself.
+//!
+//! How to read it: [`files`] serves the folder `site`, which begins at `site/app.js`; [`commands`]
+//! answers `/command` and `/metrics`.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod commands;
+mod files;
+
+use http::{Method, Request, StatusCode};
+use hyper::body::{Bytes, Incoming};
+pub use object_http::Error;
+use object_http::answer::{self, Answer, AnswerBody, Chunk};
+use object_http::client::Peer;
+use object_http::limits::ConnectionLimits;
+use object_http::server::Handler;
+use object_http::thread_pool::ThreadPool;
+use object_http::worker::{Settings, Worker};
+use runtime::Given;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+const LIMITS: ConnectionLimits = ConnectionLimits {
+    connections: 512,
+    active_max: 128,
+};
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// Takes the descriptors, and serves until the supervisor stops the process.
+///
+/// # Errors
+/// See [`Error`]; the supervisor restarts the process.
+pub fn run(mut given: Given) -> Result<(), Error> {
+    let listener = given.optional_listener("console")?;
+    let (door, bus) = (given.channel("door")?, given.channel("bus")?);
+    let pages = Pages {
+        s3: given.parsed("s3")?,
+        https: given.setting("https")?.parse().ok(),
+    };
+    let supervisor = given.finish()?;
+    let pool = ThreadPool::start_with(1, LIMITS, &Settings::default(), pages)?;
+    pool.serve(listener, (door, bus), &supervisor)
+}
+
+/// The request handler, with the addresses of S3.
+#[derive(Clone, Copy)]
+struct Pages {
+    s3: SocketAddr,
+    https: Option<SocketAddr>,
+}
+
+impl Handler for Pages {
+    async fn answer(
+        self,
+        worker: Rc<Worker>,
+        peer: Peer,
+        request: Request<Incoming>,
+        request_id: &str,
+    ) -> Answer {
+        let (head, body) = request.into_parts();
+        let visitor = commands::Visitor {
+            bus: &worker.bus,
+            address: peer.address.to_canonical(),
+        };
+        let s3 = match self.https.filter(|_| peer.uses_tls) {
+            Some(https) => files::origin("https", https, &head.headers),
+            None => files::origin("http", self.s3, &head.headers),
+        };
+        let answered = match (&head.method, head.uri.path()) {
+            (&Method::POST, "/command") => visitor.command(&head.headers, body).await,
+            (&Method::GET, "/metrics") => visitor.metrics(&head.headers, request_id).await,
+            (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &s3)),
+            _ => Ok(with(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),
+        };
+        let mut answer =
+            answered.unwrap_or_else(|why| with(StatusCode::SERVICE_UNAVAILABLE, TEXT, why));
+        files::protect(&mut answer, &s3);
+        answer
+    }
+}
+
+/// An answer with this body.
+fn with(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Answer {
+    let mut answer = Answer::new(AnswerBody::of(Chunk::Bytes(body.into())));
+    *answer.status_mut() = status;
+    answer::set(&mut answer, "content-type", content_type);
+    answer
+}
