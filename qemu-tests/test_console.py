@@ -93,7 +93,7 @@ def test_owner_makes_a_bucket_shares_undeletes_and_publishes(home, log_in):
     friend = log_in(home, {"access_key": access, "secret_key": secret})
     friend.go("scores", "index.html")
     expect(friend.main.get_by_role("button")).to_have_text(["Share link"])
-    owner.do("Take back", row="scores:friend")
+    owner.do("Take back", row="friend")
     friend.go("Files")
     friend.sees("the access key or the secret key is wrong")
     assert owner.page.context.storage_state() == {"cookies": [], "origins": []}

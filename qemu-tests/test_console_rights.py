@@ -61,7 +61,7 @@ def test_owner_manages_the_own_bucket_only(home, tmp_path):
     owner = home.ask("key", "create", "owner", "--create-buckets")
     home.client(owner).create_bucket(Bucket="own")
     friend = command(home, owner, "bucket", "key", "add", "own", "root", "--write")["done"]
-    assert friend["name"] == "own:root"
+    assert re.fullmatch("@own:root:[0-9a-f]{8}", friend["name"])
     home.client(friend).put_object(Bucket="own", Key="gift")
     assert command(home, friend, "bucket", "info", "own")["done"]["objects"] == 1
     for key, words in (
@@ -69,7 +69,7 @@ def test_owner_manages_the_own_bucket_only(home, tmp_path):
         (owner, "bucket quota own --none"), (owner, "bucket key add home own"), (owner, "explain s3://home/secret"),
     ):
         assert "denied" in command(home, key, *words.split()), words
-    home.ask("key", "allow", "own:root", "--bucket", "home", "--read")
+    home.ask("key", "allow", friend["name"], "--bucket", "home", "--read")
     assert "further rights" in command(home, owner, "bucket", "key", "remove", "own", "root")["failed"]
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}')

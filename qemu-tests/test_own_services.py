@@ -85,6 +85,7 @@ def test_service_in_c_keeps_its_data_and_runs_until_it_is_stopped(own_home):
     home.run()
     assert visit(port) == "3\n"
     home.ask("stop", "counter")
+    assert "note stop counter" in home.trousseau("logs", "--audit").stdout
     assert "counter" not in home.services() and (home.data / "counter/count").exists()
     with pytest.raises(OSError, match="refused"):
         visit(port)
@@ -92,12 +93,12 @@ def test_service_in_c_keeps_its_data_and_runs_until_it_is_stopped(own_home):
 
 def test_all_mistakes_are_named_and_change_nothing(home, tmp_path):
     manifest, port = counter_in(tmp_path)
-    text = manifest.read_text().replace("root =", "rot =").replace(f"127.0.0.1:{port}", "here")
+    text = manifest.read_text().replace("root =", 'rot = 1\nroot = "seed" #').replace(f"127.0.0.1:{port}", "here")
     manifest.write_text(text.replace("open_files = 16", "open_files = 1"))
     init = home.pid("init")
     done = home.trousseau("run", manifest)
     assert done.returncode == 1
-    for mistake in (":6: unknown field `rot`", ':16: "here" is no address', "open_files of at least 16"):
+    for mistake in (":6: unknown field `rot`", ':17: "here" is no address', "at least 16", "belongs to the node"):
         assert mistake in done.stderr
     assert home.trousseau("stop", "metadata").returncode == 1
     assert home.trousseau("run").returncode == 2

@@ -13,7 +13,7 @@ from botocore.exceptions import ClientError
 
 from cluster import Cluster, Writers
 from home import Home, free_port, program, wait_until
-from samples import MIB, bytes_of
+from samples import MIB, bytes_of, refused
 from small_disk import small_disk
 from test_upgrade import default_client, install, with_own_program
 
@@ -119,6 +119,7 @@ def test_operators_year(tmp_path, report):
         with year.event("stolen node", [first, second], report):
             homes = [first, second, year.replace_stolen(third)]
             check_thief(third)
+        replace_root_key(homes)
         with year.event("second upgrade", homes, report):
             year.upgrade(homes)
         check_expired(forgotten)
@@ -146,6 +147,17 @@ def check_thief(stolen):
     with pytest.raises(ClientError):
         stolen.client().get_object(Bucket="home", Key="upgrade/0/0")
     stolen.kill_tree()
+
+
+def replace_root_key(homes):
+    """The stolen disk has its secret."""
+    thief = default_client(homes[1])
+    key = homes[0].ask("key", "create", "next-root", "--root")
+    homes[0].ask("key", "delete", "root")
+    with refused("InvalidAccessKeyId"):
+        thief.list_buckets()
+    for home in homes:
+        home.ready |= key
 
 
 def check_expired(invitation):

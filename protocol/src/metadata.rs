@@ -42,7 +42,8 @@ pub use snapshots::{
     is_snapshot_name,
 };
 pub use vault::{
-    VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry, VaultSecret,
+    ROLE_PREFIX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry,
+    VaultSecret,
 };
 pub use versions::{
     AfterVersion, AttributeChange, Attributes, Conditions, ObjectLock, Retention, RetentionMode,

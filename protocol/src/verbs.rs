@@ -237,7 +237,7 @@ pub static VERBS: &[Form] = {
         form(&["node"], "", "", Admin),
         form(
             &["key", "create"],
-            "NAME [--create-buckets]",
+            "NAME [--create-buckets | --root]",
             "create an access key",
             Admin,
         ),
@@ -442,6 +442,7 @@ pub static VERBS: &[Form] = {
             "stop all processes of this node in order, and start them again; clients wait",
             Admin,
         ),
+        form(&["note"], "TEXT", "add a line to the audit log", Admin),
         form(&["restart"], "SERVICE", "restart a service", Admin),
         form(
             &["reboot"],

@@ -97,6 +97,10 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
             if let Some(flag) = of_up.find(|flag| *flag != "--service" || !needs_manifests) {
                 return usage(&format!("{flag} is an option of `up`, not of `{first}`"));
             }
+            if let ["restore" | "run" | "stop", _, ..] = verb.as_slice() {
+                // These change the node without its console. If none answers, they report that themselves.
+                let _ = control::call(&line.data, &["note".into(), verb.join(" ")], false, None);
+            }
             match verb.as_slice() {
                 ["caps", "--can", from, to] => match extra_services::read(&line.services) {
                     Ok((mut services, mut policy)) => {

@@ -1,6 +1,6 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
-use super::{Change, Operation};
+use super::{Change, Operation, ROLE_PREFIX};
 use crate::settings::SettingKind;
 
 /// Everything that the S3 API needs.
@@ -108,6 +108,8 @@ impl Change {
             | Self::SetQuota { .. }
             | Self::TakeSnapshot { .. }
             | Self::DropSnapshot { .. } => &[BUCKETS, BACKUP],
+            Self::PutVaultEntry(entry) if entry.name.starts_with(ROLE_PREFIX) => &[KEYS, BACKUP],
+            Self::DeleteVaultEntry { name, .. } if name.starts_with(ROLE_PREFIX) => &[KEYS],
             Self::PutVaultEntry(_) => &[VAULT, BACKUP],
             Self::DeleteVaultEntry { .. } => &[VAULT],
             Self::RemoveAlias { .. } => &[BUCKETS],
@@ -129,7 +131,7 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{BucketId, Metadata};
+    use crate::metadata::{BucketId, Metadata, VaultEntry, VaultSecret};
     use crate::wire::Conversation;
 
     #[test]
@@ -170,5 +172,13 @@ mod tests {
             access_key: "GK1".into(),
         };
         check(delete.into(), &["keys"]);
+        let role = VaultEntry {
+            name: "role/GK1".into(),
+            revision: 0,
+            value: "admin".into(),
+            due_ms: None,
+            secret: VaultSecret::Hidden,
+        };
+        check(Change::PutVaultEntry(role).into(), &["keys", "backup"]);
     }
 }

@@ -12,6 +12,9 @@ pub const VAULT_VALUE_BYTES_MAX: usize = 40 * 1024;
 /// The longest secret in bytes.
 pub const VAULT_SECRET_BYTES_MAX: usize = 16 * 1024;
 
+/// Begins the names of the entries with the roles of access keys. The scope of keys changes them.
+pub const ROLE_PREFIX: &str = "role/";
+
 /// One entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VaultEntry {

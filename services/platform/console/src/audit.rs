@@ -1,4 +1,5 @@
-//! The audit log: who has changed what on this node. It keeps the last commands on the disk.
+//! The audit log: who has changed what on this node. It keeps the last commands on the disk, in one
+//! ring for operators and one for other users, so that these cannot push out the former.
 
 use crate::report::{Report, format_date};
 use crate::slots::Slots;
@@ -7,103 +8,145 @@ use serde_json::json;
 use std::cell::Cell;
 use std::os::fd::OwnedFd;
 
-/// The most commands. The next one replaces the oldest.
-const ENTRIES_MAX: u64 = 8_192;
+/// The most commands in a ring. The next one replaces the oldest.
+pub(crate) const ENTRIES_MAX: u32 = 4_096;
 /// One sector, so that a power cut tears no other entry.
 const ENTRY_BYTES: usize = 512;
-const CALLER_BYTES_MAX: usize = 150;
-const COMMAND_BYTES_MAX: usize = 320;
+const CALLER_BYTES_MAX: usize = 170;
+const COMMAND_BYTES_MAX: usize = 300;
+
+/// Who runs a command, as the log names them.
+#[derive(Clone, Copy)]
+pub enum Caller<'a> {
+    /// Somebody whose role includes the command.
+    Operator(&'a str),
+    /// Somebody whom the application allows this one command.
+    User(&'a str),
+}
 
 /// One command.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Entry {
+    of_user: bool,
     number: u64,
     at_ms: u64,
     caller: String,
     command: String,
-    /// Its exit status; `None`: it runs, or the console has ended meanwhile.
-    status: Option<u8>,
+    /// `None`: it runs, or the console has ended meanwhile.
+    has_succeeded: Option<bool>,
 }
 
 /// The log in its file.
 pub(crate) struct AuditLog {
     slots: Slots<ENTRY_BYTES>,
-    /// The number of the next entry; `None` until the first use.
-    next: Cell<Option<u64>>,
+    /// The number of the next entry of operators, and of users; `None` until the first use.
+    next: (Cell<Option<u64>>, Cell<Option<u64>>),
+}
+
+/// The two rings alternate in the file.
+fn slot(of_user: bool, number: u64) -> u64 {
+    2 * (number % u64::from(ENTRIES_MAX)) + u64::from(of_user)
+}
+
+/// At most `bytes` bytes, with a mark if something is missing.
+fn cut(text: &str, bytes: usize) -> String {
+    match text.len() <= bytes {
+        true => text.into(),
+        false => {
+            text.split_at(text.floor_char_boundary(bytes - '…'.len_utf8()))
+                .0
+                .to_owned()
+                + "…"
+        }
+    }
 }
 
 impl AuditLog {
     pub(crate) fn new(file: Option<OwnedFd>) -> Self {
         Self {
             slots: Slots::new(file),
-            next: Cell::new(None),
+            next: Default::default(),
         }
     }
 
-    fn next(&self) -> u64 {
-        let next = self.next.get().unwrap_or_else(|| {
-            let entries = (0..ENTRIES_MAX).filter_map(|slot| self.slots.read::<Entry>(slot));
+    /// The number of a ring's next entry, which then rises by `step`.
+    fn advance(&self, of_user: bool, step: u64) -> u64 {
+        let known = if of_user { &self.next.1 } else { &self.next.0 };
+        let next = known.get().unwrap_or_else(|| {
+            let read = |number| self.slots.read::<Entry>(slot(of_user, number));
+            let entries = (0..ENTRIES_MAX.into()).filter_map(read);
             entries.map(|entry| entry.number + 1).max().unwrap_or(0)
         });
-        self.next.set(Some(next));
+        known.set(Some(next + step));
         next
     }
 
     /// Adds a command before it runs, because some commands end this process. If the disk fails,
     /// the command still runs: it may be the repair.
-    pub(crate) fn begin(&self, caller: &str, words: &[&str]) -> Entry {
-        let cut = |text: &str, bytes| text.split_at(text.floor_char_boundary(bytes)).0.to_owned();
+    pub(crate) fn begin(&self, caller: Caller<'_>, words: &[&str]) -> Entry {
+        let (Caller::Operator(name) | Caller::User(name)) = caller;
+        let of_user = matches!(caller, Caller::User(_));
+        let mut command = words.join(" ");
+        if command.len() > COMMAND_BYTES_MAX {
+            // Each word keeps its start, so that a long one cannot hide those behind it.
+            let share = COMMAND_BYTES_MAX / words.len() - 1;
+            command = words
+                .iter()
+                .map(|word| cut(word, share))
+                .collect::<Vec<_>>()
+                .join(" ");
+        }
         let entry = Entry {
-            number: self.next(),
+            of_user,
+            number: self.advance(of_user, 1),
             at_ms: runtime::unix_ms(),
-            caller: cut(caller, CALLER_BYTES_MAX),
-            command: cut(&words.join(" "), COMMAND_BYTES_MAX),
-            status: None,
+            caller: cut(name, CALLER_BYTES_MAX),
+            command,
+            has_succeeded: None,
         };
-        self.next.set(Some(entry.number + 1));
-        let written = self.slots.write(entry.number % ENTRIES_MAX, &entry);
+        let written = self.slots.write(slot(of_user, entry.number), &entry);
         if let Err(error) = written.and_then(|()| self.slots.sync()) {
             runtime::error!(
-                "the audit log lacks {:?} by {:?}: {error}",
-                entry.command,
-                entry.caller
+                "the audit log lacks {:?} by {name:?}: {error}",
+                entry.command
             );
         }
         entry
     }
 
-    /// Adds the exit status of a command. If that fails, its result stays unknown.
-    pub(crate) fn end(&self, mut entry: Entry, status: u8) {
-        entry.status = Some(status);
-        let _ = self.slots.write(entry.number % ENTRIES_MAX, &entry);
+    /// Adds the result of a command. If that fails, it stays unknown.
+    pub(crate) fn end(&self, mut entry: Entry, has_succeeded: bool) {
+        entry.has_succeeded = Some(has_succeeded);
+        let _ = self.slots.write(slot(entry.of_user, entry.number), &entry);
     }
 
-    /// `logs --audit`: the last `count` commands, the oldest first.
+    /// `logs --audit`: the last `count` commands of each ring, the oldest first.
     pub(crate) fn last(&self, count: u32) -> Report {
-        let numbers = self.next().saturating_sub(count.into())..self.next();
-        let entries = numbers.filter_map(|number| {
-            let entry = self.slots.read::<Entry>(number % ENTRIES_MAX);
-            entry.filter(|entry| entry.number == number)
-        });
-        let row = |Entry {
-                       at_ms,
-                       caller,
-                       command,
-                       status,
-                       ..
-                   }| {
-            let result = match status {
+        let mut entries = Vec::new();
+        for of_user in [false, true] {
+            let next = self.advance(of_user, 0);
+            entries.extend(
+                (next.saturating_sub(count.into())..next).filter_map(|number| {
+                    let entry = self.slots.read::<Entry>(slot(of_user, number));
+                    entry.filter(|entry| entry.number == number)
+                }),
+            );
+        }
+        entries.sort_by_key(|entry| entry.at_ms);
+        let row = |entry: Entry| {
+            let result = match entry.has_succeeded {
                 None => "unknown",
-                Some(0) => "done",
-                Some(_) => "failed",
+                Some(true) => "done",
+                Some(false) => "failed",
             };
-            let line = format!("{} {caller}: {command:?} {result}", format_date(at_ms));
+            let (at_ms, by, command) = (entry.at_ms, entry.caller, entry.command);
+            let line = format!("{} {by}: {command:?} {result}", format_date(at_ms));
             (
                 line,
-                json!({"at_ms": at_ms, "by": caller, "command": command, "result": result}),
+                json!({"at_ms": at_ms, "by": by, "command": command, "result": result}),
             )
         };
-        let (lines, rows): (_, Vec<_>) = entries.map(row).unzip();
+        let (lines, rows): (_, Vec<_>) = entries.into_iter().map(row).unzip();
         Report::Page(vec![Report::Lines(lines)], rows.into())
     }
 }
@@ -113,20 +156,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_log_continues_in_order_after_a_restart() {
+    fn a_full_ring_continues_after_a_restart_and_spares_the_other() {
         let file = tempfile::tempfile().unwrap();
         let open = || AuditLog::new(Some(file.try_clone().unwrap().into()));
         let (log, long) = (open(), "é".repeat(1_000));
-        log.next.set(Some(ENTRIES_MAX - 1));
-        log.end(log.begin(&long, &[&long]), 0);
-        log.end(log.begin("b", &["sweep"]), 1);
-        open().begin("c", &["poweroff"]);
+        log.end(log.begin(Caller::Operator("a"), &["sweep"]), true);
+        log.advance(true, u64::from(ENTRIES_MAX) - 1);
+        log.end(log.begin(Caller::User(&long), &[&long, "--public"]), true);
+        log.end(
+            log.begin(
+                Caller::User("b"),
+                &[long.as_str(); protocol::inspect::WORDS_MAX],
+            ),
+            false,
+        );
+        open().begin(Caller::User("c"), &["last"]);
         let text = open().last(9).render(false);
         let results: Vec<_> = text
             .lines()
             .filter_map(|line| line.rsplit(' ').next())
             .collect();
-        assert_eq!(results, ["done", "failed", "unknown"]);
+        assert_eq!(results, ["done", "done", "failed", "unknown"]);
+        assert!(text.contains("é… --public"));
         assert_eq!(file.metadata().unwrap().len(), 4 << 20);
     }
 }

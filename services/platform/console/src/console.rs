@@ -2,9 +2,9 @@
 //! from an operator are untrusted: their number and length are bounded, and only the forms below
 //! are accepted.
 
-use crate::audit::AuditLog;
+use crate::audit::{AuditLog, Caller};
 use crate::descriptor_policy::NamedAddresses;
-use crate::report::{Answer, CommandError};
+use crate::report::{Answer, CommandError, Report};
 use crate::{can, cluster, install, logs, metrics, node, schedule, status, trace};
 use manifests::Policy;
 use protocol::inspect::{
@@ -74,11 +74,14 @@ impl Console {
 
     /// Runs a command of `caller`. Returns its exit status and its text.
     pub(crate) async fn run(&self, caller: &str, command: &Verb) -> (u8, String) {
-        CommandError::render(self.answer(caller, command).await, command.json)
+        CommandError::render(
+            self.answer(Caller::Operator(caller), command).await,
+            command.json,
+        )
     }
 
-    /// Runs a command. `caller` names its operator in the audit log.
-    pub async fn answer(&self, caller: &str, command: &Verb) -> Answer {
+    /// Runs a command, and adds it to the audit log if it can change something.
+    pub async fn answer(&self, caller: Caller<'_>, command: &Verb) -> Answer {
         let mut words = command.words.iter();
         if command.words.len() > WORDS_MAX || words.any(|word| word.len() > WORD_BYTES_MAX) {
             let error =
@@ -108,7 +111,7 @@ impl Console {
             None => self.run_own(&words, input).await,
         };
         if let Some(entry) = entry {
-            self.audit.end(entry, answer.is_err().into());
+            self.audit.end(entry, answer.is_ok());
         }
         answer
     }
@@ -126,6 +129,10 @@ impl Console {
             ["fds"] => node::descriptors(self, None).await,
             ["fds", service] => node::descriptors(self, Some(service)).await,
             ["logs", options @ ..] => logs::logs(self, options).await,
+            ["note", _, ..] => Ok(Report::Done(
+                "noted".into(),
+                serde_json::json!({"noted": true}),
+            )),
             ["metrics"] => metrics::metrics(self).await,
             ["trace", service, options @ ..] => trace::trace(self, service, options).await,
             ["restart", "--rolling"] => schedule::restart(self).await,

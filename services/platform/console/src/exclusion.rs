@@ -42,15 +42,22 @@ pub fn from_own_state(node: &Node, members: &[Member]) -> Option<Exclusion> {
 }
 
 /// From the answers of the other nodes to the node with the key `own`: at least one does not know
-/// it, and none answers it.
+/// it or refuses it, and none answers it.
 pub fn from_other_nodes(own: &NodeKey, health: &Health) -> Option<Exclusion> {
-    let unknown = BusError::NotKnownThere.to_string();
     let others = health.nodes.iter().filter(|node| node.key != *own);
     let errors: Vec<Option<&String>> = others.map(|node| node.silent.as_ref()).collect();
-    let is_unknown = |error: &&String| error.contains(&unknown);
-    let none_answers = errors.iter().all(Option::is_some);
-    let one_does_not_know_it = errors.iter().flatten().any(is_unknown);
-    (none_answers && one_does_not_know_it).then_some(UNKNOWN)
+    if errors.contains(&None) {
+        return None;
+    }
+    let one_says = |error: BusError| {
+        errors
+            .iter()
+            .flatten()
+            .any(|one| one.contains(&error.to_string()))
+    };
+    // A bus denies metadata's calls only to a former member.
+    let removed = one_says(BusError::Denied).then_some(REMOVED);
+    removed.or(one_says(BusError::NotKnownThere).then_some(UNKNOWN))
 }
 
 #[cfg(test)]
@@ -105,5 +112,7 @@ mod tests {
         assert_eq!(from_other_nodes(&own, &health), Some(UNKNOWN));
         health.nodes[1].silent = health.nodes[2].silent.clone();
         assert_eq!(from_other_nodes(&own, &health), None, "they are away");
+        health.nodes[1].silent = Some(format!("node n2: {}", BusError::Denied));
+        assert_eq!(from_other_nodes(&own, &health), Some(REMOVED));
     }
 }

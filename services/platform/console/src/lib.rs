@@ -31,6 +31,7 @@ pub mod testing;
 mod tests;
 mod trace;
 
+pub use audit::Caller;
 pub use can::can;
 pub use console::{Commands, Console, Running, no_answer, unexpected_answer};
 

@@ -22,17 +22,18 @@ pub(crate) async fn logs(console: &Console, options: &[&str]) -> Answer {
 
 /// The number of lines that `--lines N` asks for, and the other options.
 pub fn count_in<'a>(options: &[&'a str]) -> Result<(u32, Vec<&'a str>), CommandError> {
+    let max = match options.contains(&"--audit") {
+        true => crate::audit::ENTRIES_MAX,
+        false => LIST_MAX as u32,
+    };
     let (mut count, mut others) = (100, Vec::new());
     let mut options = options.iter().copied();
     while let Some(option) = options.next() {
         match option {
             "--lines" => {
                 let text = options.next().unwrap_or_default();
-                let parsed = text
-                    .parse()
-                    .ok()
-                    .filter(|count| (1..=LIST_MAX as u32).contains(count));
-                let usage = || format!("--lines {text}: use a number from 1 to {LIST_MAX}");
+                let parsed = text.parse().ok().filter(|count| (1..=max).contains(count));
+                let usage = || format!("--lines {text}: use a number from 1 to {max}");
                 count = parsed.ok_or_else(|| CommandError::Usage(usage()))?;
             }
             "--follow" => {

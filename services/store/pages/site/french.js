@@ -151,6 +151,8 @@ export default {
     "Les fichiers restent publics tant que vous ne les rendez pas privés.",
   "The node needs attention": "Le nœud demande votre attention",
   "The node serves": "Le nœud est en service",
+  "The present file is lost, unless the bucket keeps versions now.":
+    "Le fichier actuel sera perdu, sauf si le bucket conserve actuellement les versions.",
   "The secret key is not shown again.": "La clé secrète ne sera plus affichée.",
   "The secret key stays in this tab. Operators get theirs by ":
     "La clé secrète reste dans cet onglet. Les opérateurs obtiennent la leur par ",

@@ -111,8 +111,8 @@ pub struct PeerLinks {
     /// The members of the cluster, with their current names.
     roster: watch::Receiver<Option<Roster>>,
     /// The nodes that could not be reached, with the time until which calls to them fail
-    /// immediately.
-    paused: RefCell<HashMap<String, Instant>>,
+    /// immediately, and the reason.
+    paused: RefCell<HashMap<String, (Instant, String)>>,
     /// The release of each node by its number, according to gossip.
     releases: RefCell<HashMap<u64, u32>>,
     /// The assumed release of a node that gossip has not reported yet.
@@ -239,9 +239,8 @@ impl PeerLinks {
         call: &PeersCall,
         within: Duration,
     ) -> Result<PeersAnswer, PeerLinkError> {
-        let paused = self.paused.borrow().get(node).copied();
-        if paused.is_some_and(|until| Instant::now() < until) {
-            let why = format!("node {node} could not be reached just now");
+        let paused = self.paused.borrow().get(node).cloned();
+        if let Some((_, why)) = paused.filter(|(until, _)| Instant::now() < *until) {
             return Err(PeerLinkError::NotSent(why));
         }
         // Most calls are messages of Raft, which are the same in all releases.
@@ -266,11 +265,14 @@ impl PeerLinks {
                 within.as_millis()
             ))),
             Ok(Err(error)) => {
+                let why = format!("node {node}: {error}");
                 if error != CallError::TooLong {
                     let until = Instant::now() + PAUSE;
-                    self.paused.borrow_mut().insert(node.to_owned(), until);
+                    self.paused
+                        .borrow_mut()
+                        .insert(node.to_owned(), (until, why.clone()));
                 }
-                Err(PeerLinkError::NotSent(format!("node {node}: {error}")))
+                Err(PeerLinkError::NotSent(why))
             }
         }
     }

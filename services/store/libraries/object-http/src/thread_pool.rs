@@ -108,7 +108,7 @@ impl ThreadPool {
         let (end, ended) = mpsc::channel(1);
         let shared = Shared {
             newest_revision: Arc::default(),
-            traffic: TrafficLog::new(),
+            traffic: TrafficLog::default(),
         };
         let mut pool = Self {
             started,

@@ -72,15 +72,17 @@ struct State {
     bytes: usize,
 }
 
-impl TrafficLog {
-    pub(crate) fn new() -> Self {
+impl Default for TrafficLog {
+    fn default() -> Self {
         let since_ms = runtime::unix_ms();
         Self(Arc::new(Mutex::new(State {
             since_ms,
             ..State::default()
         })))
     }
+}
 
+impl TrafficLog {
     fn lock(&self) -> MutexGuard<'_, State> {
         // A panic ends the process.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -192,7 +194,7 @@ mod tests {
 
     #[test]
     fn all_requests_count_and_the_last_ones_fit_a_message() {
-        let log = TrafficLog::new();
+        let log = TrafficLog::default();
         for number in 0..5_000 {
             let mut served = Served::invalid([10, 0, 0, 1].into());
             served.resource.key = Some("k".repeat(1_024));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// The longest name of a key in bytes.
-const KEY_NAME_BYTES_MAX: usize = 64;
+const KEY_NAME_BYTES_MAX: usize = 100;
 
 /// The time between two attempts to make the first key.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
@@ -79,8 +79,9 @@ pub(crate) async fn make_configured(
 /// [--write] [--owner]`.
 pub(crate) async fn key(console: &Console, words: &[&str]) -> Answer {
     match words {
-        ["create", name] => create_key(console, name, false).await,
-        ["create", name, "--create-buckets"] | ["create", "--create-buckets", name] => create_key(console, name, true).await,
+        ["create", name] => create_key(console, new_key(name, false, false)?).await,
+        ["create", name, "--create-buckets"] | ["create", "--create-buckets", name] => create_key(console, new_key(name, false, true)?).await,
+        ["create", name, "--root"] | ["create", "--root", name] => create_key(console, new_key(name, true, true)?).await,
         ["list"] => list_keys(console).await,
         ["delete", key] => {
             let (AccessKey { access_key, name, .. }, _) = find(console, key).await?;
@@ -90,21 +91,14 @@ pub(crate) async fn key(console: &Console, words: &[&str]) -> Answer {
         ["allow", key, options @ ..] => set_rights(console, key, options, true).await,
         ["deny", key, options @ ..] => set_rights(console, key, options, false).await,
         _ => Err(CommandError::Usage(
-            "usage: key create NAME [--create-buckets] | key list | key delete KEY | key allow|deny KEY --bucket B [--read] [--write] [--owner] | key policy KEY [--file F | --none] | key role KEY admin|inspect|none".into(),
+            "usage: key create NAME [--create-buckets | --root] | key list | key delete KEY | key allow|deny KEY --bucket B [--read] [--write] [--owner] | key policy KEY [--file F | --none] | key role KEY admin|inspect|none".into(),
         )),
     }
 }
 
-async fn create_key(console: &Console, name: &str, create_buckets: bool) -> Answer {
-    Ok(created(&create(console, name, create_buckets).await?))
-}
-
-/// Makes a key without rights.
-pub(crate) async fn create(
-    console: &Console,
-    name: &str,
-    create_buckets: bool,
-) -> Result<AccessKey, CommandError> {
+/// Stores a new key, and shows it with its secret.
+pub(crate) async fn create_key(console: &Console, new: AccessKey) -> Answer {
+    let name = new.name.clone();
     let plain = |c: char| !c.is_control();
     if name.is_empty()
         || name.len() > KEY_NAME_BYTES_MAX
@@ -115,16 +109,9 @@ pub(crate) async fn create(
             "{name:?} is not a valid name: use 1 to {KEY_NAME_BYTES_MAX} bytes, no control characters, and no -- at the start"
         )));
     }
-    let new = new_key(name, false, create_buckets)?;
     let Reply::Key(key) = console.change(Change::CreateKey { key: new }).await? else {
         return Err(unexpected_answer("metadata"));
     };
-    Ok(key)
-}
-
-/// Shows a new key with its secret.
-pub(crate) fn created(key: &AccessKey) -> Report {
-    let name = &key.name;
     let sentence = format!(
         "key {name}\n  access key  {}\n  secret key  {}\nThe secret key is not shown again.",
         key.access_key, key.secret_key
@@ -132,7 +119,7 @@ pub(crate) fn created(key: &AccessKey) -> Report {
     let facts = json!({
         "name": key.name, "access_key": key.access_key, "secret_key": key.secret_key, "create_buckets": key.create_buckets,
     });
-    Report::Done(sentence, facts)
+    Ok(Report::Done(sentence, facts))
 }
 
 async fn list_keys(console: &Console) -> Answer {
@@ -278,7 +265,11 @@ async fn set_rights(console: &Console, key: &str, options: &[&str], value: bool)
 /// A random key in the form of AWS: an access key of 20 capital letters and digits, and a secret
 /// key of 40 letters, digits, `-` and `_`. The secret begins with a capital letter or a digit,
 /// because many programs take `-` for the start of an option.
-fn new_key(name: &str, root: bool, create_buckets: bool) -> Result<AccessKey, CommandError> {
+pub(crate) fn new_key(
+    name: &str,
+    root: bool,
+    create_buckets: bool,
+) -> Result<AccessKey, CommandError> {
     const CAPITALS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"; // 32, so that each is equally likely
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"; // 64
     let mut bytes = [0; 58];

@@ -80,10 +80,10 @@ async fn read<'a>(
                 list.or_else(|| Some(AccessList::private(&bucket.owner))),
             )
         }
-        Err(error @ MetadataError::Unavailable(_)) => {
-            return Err(CommandError::Failed(error.to_string()));
+        Ok(_) | Err(MetadataError::NoSuchKey | MetadataError::DeleteMarker { .. }) => {
+            (Vec::new(), None)
         }
-        _ => (Vec::new(), None),
+        Err(error) => return Err(CommandError::Failed(error.to_string())),
     };
     Ok(Object {
         bucket: &bucket.name,

@@ -4,21 +4,18 @@
 use crate::{access_keys, vault};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
-use protocol::metadata::{Change, VaultEntry, VaultSecret};
+use protocol::metadata::{Change, ROLE_PREFIX, VaultEntry, VaultSecret};
 use protocol::verbs::Role;
 use serde_json::json;
 use std::collections::BTreeMap;
-
-/// The access key follows it in the name of an entry.
-const PREFIX: &str = "role/";
 
 /// The given roles, by access key.
 pub(crate) async fn all(console: &Console) -> Result<BTreeMap<String, Role>, CommandError> {
     let role = |entry: VaultEntry| {
         let role = Role::named(std::str::from_utf8(&entry.value).ok()?)?;
-        Some((entry.name.strip_prefix(PREFIX)?.to_owned(), role))
+        Some((entry.name.strip_prefix(ROLE_PREFIX)?.to_owned(), role))
     };
-    Ok(vault::list(console, PREFIX)
+    Ok(vault::list(console, ROLE_PREFIX)
         .await?
         .into_iter()
         .filter_map(role)
@@ -37,7 +34,7 @@ pub(crate) async fn set(console: &Console, key: &str, role: &str) -> Answer {
         let why = "a root key has the role admin, unless it has a policy; `trousseau key create` makes another key";
         return Err(CommandError::Failed(why.into()));
     }
-    let name = format!("{PREFIX}{}", key.access_key);
+    let name = format!("{ROLE_PREFIX}{}", key.access_key);
     let entry = VaultEntry {
         revision: vault::get(console, name.clone())
             .await?

@@ -6,8 +6,8 @@ mod challenges;
 use crate::authorization::Authorization;
 use crate::{access_keys, random, roles};
 use challenges::Challenges;
-use console::Console;
 use console::report::{Answer, CommandError, Report};
+use console::{Caller, Console};
 use hmac::{Hmac, Mac};
 use protocol::inspect::{SIGNED, Verb};
 use protocol::metadata::{AccessKey, MetadataError};
@@ -25,7 +25,7 @@ thread_local! {
 }
 
 /// A key whose signature is verified.
-struct Caller {
+struct Signer {
     key: AccessKey,
     role: Option<Role>,
     /// A policy replaces the rights of a key, and says nothing about commands.
@@ -59,7 +59,7 @@ async fn verify(
     command: &SignedCommand,
     text: &str,
     signature: &str,
-) -> Result<Result<Caller, &'static str>, CommandError> {
+) -> Result<Result<Signer, &'static str>, CommandError> {
     let found = match Authorization::of(console, Some(&command.access_key), None).await {
         Err(CommandError::Failed(why)) if why == MetadataError::NoSuchAccessKey.to_string() => {
             return Ok(Err(WRONG_KEY));
@@ -89,14 +89,14 @@ async fn verify(
             .unwrap_or_default()
             .remove(&key.access_key),
     };
-    Ok(Ok(Caller {
+    Ok(Ok(Signer {
         key,
         role,
         has_policy,
     }))
 }
 
-impl Caller {
+impl Signer {
     async fn run(
         &self,
         console: &Console,
@@ -107,7 +107,10 @@ impl Caller {
         if borrowed == ["whoami"] {
             return self.facts(console).await.map(SignedAnswer::Done);
         }
-        if !self.may(console, &borrowed).await? {
+        // A trace would keep one of the few places of `pages` for a minute.
+        let form = verbs::find(&borrowed).filter(|form| !matches!(form.words, [SIGNED | "trace"]));
+        let has_role = form.is_some_and(|form| Some(form.role) <= self.role);
+        if !has_role && !self.may(console, &borrowed).await? {
             let why = "this key may not use this command; `trousseau key role` gives it a role";
             return Ok(SignedAnswer::Denied(why.into()));
         }
@@ -121,19 +124,19 @@ impl Caller {
             input: None,
             role: Role::Admin,
         };
-        Ok(match console.answer(&caller, &command).await {
+        let caller = match has_role {
+            true => Caller::Operator(&caller),
+            false => Caller::User(&caller),
+        };
+        Ok(match console.answer(caller, &command).await {
             Ok(report) => SignedAnswer::Done(report.facts()),
             Err(error) => SignedAnswer::Failed(error.reason()),
         })
     }
 
-    /// Whether its role includes the command, or its rights on the bucket that the command names.
+    /// Whether its rights on the bucket that the command names are enough.
     /// An owner gains nothing by these commands that the bucket's policy could not give.
     async fn may(&self, console: &Console, words: &[&str]) -> Result<bool, CommandError> {
-        let form = verbs::find(words).filter(|form| form.words != [SIGNED]);
-        if form.is_some_and(|form| Some(form.role) <= self.role) {
-            return Ok(true);
-        }
         let (bucket, needs_owner) = match words {
             _ if self.has_policy => return Ok(false),
             ["bucket", "info", bucket] => (*bucket, false),

@@ -70,6 +70,7 @@ async function versions(bucket, key) {
     const id = text(one, "VersionId"), time = date(text(one, "LastModified")), source = `${pathOf(resource)}?versionId=${id}`;
     if (one.localName === "DeleteMarker") return [time, t("Deleted"), ""];
     const restore = text(one, "IsLatest") !== "true" && may(bucket, "write") && action(t("Restore"), {
+      about: t("The present file is lost, unless the bucket keeps versions now."),
       words: () => ["aws", "s3api", "copy-object", "--bucket", bucket, "--key", key, "--copy-source", `${resource}?versionId=${id}`],
       run: () => s3("PUT", resource, {}, undefined, {"x-amz-copy-source": source}),
     });

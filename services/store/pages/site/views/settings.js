@@ -32,7 +32,7 @@ export default async function ({bucket}) {
 }
 
 async function access(bucket) {
-  const revocation = key => key.name.startsWith(`${bucket}:`)
+  const revocation = key => key.own
     ? about("key", "remove", bucket, key.name)
     : isAdmin() && (() => ["trousseau", "key", "deny", key.access_key, "--bucket", bucket, "--read", "--write", "--owner"]);
   const rights = key => [key.read && t("read"), key.write && t("write"), key.owner && t("owner")].filter(Boolean).join(", ");

@@ -20,6 +20,9 @@ const LISTENERS: [&str; 9] = [
     "backup",
 ];
 
+/// What init keeps in the data directory.
+const OF_INIT: [&str; 7] = ["empty", "lock", "node", "renewal", "roster", "seed", "ssh"];
+
 impl Manifest {
     /// Every rule that the manifest breaks.
     pub(super) fn broken_rules(&self) -> Vec<Broken<'_>> {
@@ -28,6 +31,7 @@ impl Manifest {
         let whole = [
             self.broken_channels(),
             self.broken_program(),
+            self.broken_root(),
             self.broken_placement(),
             self.broken_limits(),
         ];
@@ -124,6 +128,13 @@ impl Manifest {
     fn broken_program(&self) -> Option<String> {
         let starts_another = self.daemon && self.program.is_some();
         starts_another.then(|| "a daemon is built in: init starts no other program".into())
+    }
+
+    fn broken_root(&self) -> Option<String> {
+        let root = self.root.as_deref().filter(|root| OF_INIT.contains(root))?;
+        Some(format!(
+            "root {root:?} belongs to the node: choose another name"
+        ))
     }
 
     fn broken_placement(&self) -> Option<String> {

@@ -1,10 +1,11 @@
 //! `bucket key`: keys for one bucket, which its owners can make for friends and programs.
 //!
-//! Such a key is named `BUCKET:NAME`. Policies grant by the names of keys, so an owner must not be
-//! able to choose the name that the policy of another bucket trusts.
+//! Such a key is named `@BUCKET:NAME:RANDOM`. Policies grant by the names of keys, also by their
+//! start or their end, so an owner must not choose what the policy of another bucket trusts.
 
 use super::find;
-use crate::{access_keys, roles};
+use crate::authorization::Authorization;
+use crate::{access_keys, random, roles};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
 use protocol::metadata::{Change, Rights};
@@ -12,6 +13,14 @@ use serde_json::json;
 
 /// The most such keys of one bucket.
 const KEYS_MAX: usize = 100;
+/// A cluster with so many keys gets no further one in this way, because commands read all of them.
+const ALL_KEYS_MAX: usize = 5_000;
+
+/// The NAME in the whole name of such a key.
+fn own_name<'a>(whole: &'a str, bucket: &str) -> Option<&'a str> {
+    let rest = whole.strip_prefix(&format!("@{bucket}:"))?;
+    Some(rest.rsplit_once(':')?.0)
+}
 
 /// `bucket key list BUCKET`: all keys with rights on it.
 pub(super) async fn list(console: &Console, bucket: &str) -> Answer {
@@ -19,13 +28,14 @@ pub(super) async fn list(console: &Console, bucket: &str) -> Answer {
     let keys = access_keys::all_keys(console).await?.into_iter();
     let rows = keys.filter_map(|(key, rights)| {
         let (_, rights) = rights.into_iter().find(|(name, _)| *name == bucket.name)?;
+        let own = own_name(&key.name, &bucket.name);
         Some(json!({
-            "name": key.name, "access_key": key.access_key,
+            "name": own.unwrap_or(&key.name), "own": own.is_some(), "access_key": key.access_key,
             "read": rights.read, "write": rights.write, "owner": rights.owner,
         }))
     });
     Ok(Report::Table(
-        &["name", "access_key", "read", "write", "owner"],
+        &["name", "access_key", "read", "write", "owner", "own"],
         rows.collect(),
     ))
 }
@@ -38,21 +48,30 @@ pub(super) async fn add(console: &Console, bucket: &str, name: &str, write: bool
         ));
     }
     let bucket = find(console, bucket).await?.0.name;
-    let (prefix, name) = (format!("{bucket}:"), format!("{bucket}:{name}"));
-    let mut keys = access_keys::all_keys(console).await?;
-    keys.retain(|(key, _)| key.name.starts_with(&prefix));
-    if keys.iter().any(|(key, _)| key.name == name) {
+    let keys = access_keys::all_keys(console).await?;
+    let own: Vec<&str> = keys
+        .iter()
+        .filter_map(|(key, _)| own_name(&key.name, &bucket))
+        .collect();
+    if own.contains(&name) {
         return Err(CommandError::Failed(format!(
-            "a key {name} exists: choose another name"
+            "bucket {bucket} has a key {name}: choose another name"
         )));
     }
-    if keys.len() >= KEYS_MAX {
+    if own.len() >= KEYS_MAX || keys.len() >= ALL_KEYS_MAX {
         return Err(CommandError::Failed(format!(
-            "bucket {bucket} has {KEYS_MAX} keys: remove one first"
+            "the bucket has {KEYS_MAX} keys, or the cluster {ALL_KEYS_MAX}: remove one first"
         )));
     }
-    let key = access_keys::create(console, &name, false).await?;
+    let mut end = [0; 4];
+    random::fill(&mut end)?;
+    let key = access_keys::new_key(
+        &format!("@{bucket}:{name}:{}", hex::encode(end)),
+        false,
+        false,
+    )?;
     let access_key = key.access_key.clone();
+    let created = access_keys::create_key(console, key).await?;
     let rights = Rights {
         read: true,
         write,
@@ -65,22 +84,27 @@ pub(super) async fn add(console: &Console, bucket: &str, name: &str, write: bool
             rights,
         })
         .await?;
-    Ok(access_keys::created(&key))
+    Ok(created)
 }
 
 /// `bucket key remove BUCKET NAME`.
 pub(super) async fn remove(console: &Console, bucket: &str, name: &str) -> Answer {
     let bucket = find(console, bucket).await?.0.name;
-    let prefix = format!("{bucket}:");
-    let name = format!("{prefix}{}", name.strip_prefix(&prefix).unwrap_or(name));
-    let (key, rights) = access_keys::find(console, &name).await?;
-    let has_role = roles::all(console)
-        .await
-        .is_ok_and(|roles| roles.contains_key(&key.access_key));
-    if key.root
-        || key.create_buckets
-        || has_role
+    let mut keys = access_keys::all_keys(console).await?.into_iter();
+    let found = keys.find(|(key, _)| own_name(&key.name, &bucket) == Some(name));
+    let missing = || {
+        CommandError::Failed(format!(
+            "`bucket key add` has made no key {name} for {bucket}"
+        ))
+    };
+    let (key, rights) = found.ok_or_else(missing)?;
+    let documents = Authorization::of(console, Some(&key.access_key), None)
+        .await?
+        .documents;
+    if key.create_buckets
+        || documents.key_policy.is_some()
         || rights.iter().any(|(other, _)| *other != bucket)
+        || roles::all(console).await?.contains_key(&key.access_key)
     {
         return Err(CommandError::Failed(format!(
             "key {name} has further rights: an operator removes it by `trousseau key delete`"
