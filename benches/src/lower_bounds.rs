@@ -9,16 +9,18 @@ use crate::load::{self, difference};
 use crate::nginx::Nginx;
 use crate::node::{Node, Target};
 use crate::options::Options;
-use crate::{process_tree, report};
-use md5::{Digest, Md5};
+use crate::{comparison, process_tree, report};
+use md5_lanes::Md5;
 use nix::time::{ClockId, clock_gettime};
+use object_http::answer;
+use object_http::traffic::{Served, TrafficLog};
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::hint::black_box;
 use std::io::Write;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Names, sizes and repetitions; the names are those of the main report.
 const SIZES: [(&str, usize, usize); 4] = [
@@ -32,8 +34,13 @@ const EMPTY_REQUESTS: usize = 8000;
 
 /// Runs the main measurements, then the lower bounds.
 pub(crate) fn run(options: &Options, node: &Node) -> Result<String, Error> {
-    let measured = load::run(options, node.target(), node.root_pid())?;
-    let mut out = report::markdown(options, &measured);
+    let mut out = match &options.garage {
+        Some(program) => comparison::run(options, node, program)?,
+        None => report::markdown(
+            options,
+            &load::run(options, node.target(), node.root_pid())?,
+        ),
+    };
     let directory = options
         .data
         .join(format!("trousseau-lower-bounds-{}", std::process::id()));
@@ -44,6 +51,11 @@ pub(crate) fn run(options: &Options, node: &Node) -> Result<String, Error> {
     for (name, cpu_us) in bounds? {
         let _ = writeln!(out, "| {name} | {cpu_us:.0} |");
     }
+    let _ = writeln!(
+        out,
+        "\nCounting and logging a request: {:.2} µs.",
+        logging()
+    );
     Ok(out)
 }
 
@@ -101,7 +113,9 @@ fn put(directory: &Path, bytes: usize, count: usize) -> Result<f64, Error> {
             *first = number.to_le_bytes();
         }
         let before = thread_cpu();
-        black_box(Md5::digest(&data));
+        let mut md5 = Md5::default();
+        md5.update(&data);
+        black_box(md5.finish());
         black_box(blake3::keyed_hash(&[1; 32], &data));
         let mut file = File::create(&path).map_err(Error::io("a file"))?;
         file.write_all(&data).map_err(Error::io("a file"))?;
@@ -111,6 +125,24 @@ fn put(directory: &Path, bytes: usize, count: usize) -> Result<f64, Error> {
         fs::remove_file(&path).map_err(Error::io("a file"))?;
     }
     Ok(used.as_secs_f64() * 1e6 / float(count))
+}
+
+/// This thread's CPU time to count one request and to add it to a full log.
+fn logging() -> f64 {
+    let (log, count, before) = (TrafficLog::default(), 500_000, thread_cpu());
+    for _ in 0..count {
+        let mut served = Served::invalid([127, 0, 0, 1].into());
+        served.caller = Some("laptop".into());
+        served.resource.bucket = Some("photos".into());
+        served.resource.key = Some("holidays/IMG_0001.jpg".into());
+        log.add(
+            served,
+            "0123456789ABCDEF",
+            Instant::now(),
+            &mut answer::empty(Default::default()),
+        );
+    }
+    thread_cpu().saturating_sub(before).as_secs_f64() * 1e6 / float(count)
 }
 
 fn thread_cpu() -> Duration {

@@ -11,8 +11,10 @@
 )]
 
 mod client;
+mod comparison;
 mod connections;
 mod error;
+mod garage;
 mod geo;
 mod load;
 mod lower_bounds;

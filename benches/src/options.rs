@@ -32,6 +32,7 @@ usage: benches --binary PATH [options]
   --tls               the visitors use TLS, each with a whole handshake
   --floors            instead: lower bounds: hashes and a synced write, nginx (if installed) with the
                       same bytes as files, and a signed request without effect
+  --garage PATH       with --floors: beside this program of Garage, with 1, 16 and 32 connections
   --geo               instead: five nodes in three zones with 100 ms between them: round trips of each operation,
                       and a large object over slow uplinks; needs root
   --plot FILE         where --geo draws (geo.svg)
@@ -100,6 +101,8 @@ pub(crate) struct Options {
     pub(crate) payload: Payload,
     pub(crate) only: Option<Vec<String>>,
     pub(crate) by_process: bool,
+    /// The program of the peer.
+    pub(crate) garage: Option<PathBuf>,
     /// The visitors use TLS.
     pub(crate) tls: bool,
     pub(crate) json: bool,
@@ -125,6 +128,7 @@ impl Options {
             payload: Payload::Signed,
             only: None,
             by_process: false,
+            garage: None,
             tls: false,
             json: false,
             plot: PathBuf::from("geo.svg"),
@@ -153,6 +157,7 @@ impl Options {
                 "--idle" => idle = Some(number(&name, &value()?)?),
                 "--slow" => slow = Some(number(&name, &value()?)?),
                 "--visitors" => visitors = Some(number::<usize>(&name, &value()?)?.max(1)),
+                "--garage" => options.garage = Some(PathBuf::from(value()?)),
                 "--floors" => floors = true,
                 "--geo" => geo = true,
                 "--plot" => options.plot = PathBuf::from(value()?),
@@ -185,6 +190,9 @@ impl Options {
                 return Err(Error::Usage(reason.to_owned()));
             }
         };
+        if options.garage.is_some() && !floors {
+            return Err(Error::Usage("--garage needs --floors".to_owned()));
+        }
         if options.tls && visitors.is_none() {
             return Err(Error::Usage("--tls needs --visitors".to_owned()));
         }

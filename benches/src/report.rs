@@ -9,7 +9,7 @@ use std::fmt::Write;
 const MIB: f64 = 1_048_576.0;
 
 /// The median; `None` without values.
-fn median(values: &[f64]) -> Option<f64> {
+pub(crate) fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let upper = sorted.get(sorted.len() / 2)?;
@@ -22,7 +22,7 @@ fn median(values: &[f64]) -> Option<f64> {
 }
 
 /// A quantile (in thousandths) of sorted latencies, in microseconds.
-fn quantile_us(sorted_ns: &[u64], thousandths: usize) -> Option<f64> {
+pub(crate) fn quantile_us(sorted_ns: &[u64], thousandths: usize) -> Option<f64> {
     let index = sorted_ns.len().saturating_mul(thousandths) / 1000;
     let value = sorted_ns.get(index.min(sorted_ns.len().saturating_sub(1)))?;
     #[allow(
@@ -32,7 +32,7 @@ fn quantile_us(sorted_ns: &[u64], thousandths: usize) -> Option<f64> {
     Some(*value as f64 / 1000.0)
 }
 
-fn mib(bytes: u64) -> f64 {
+pub(crate) fn mib(bytes: u64) -> f64 {
     #[allow(clippy::cast_precision_loss, reason = "memory is far below 2^52 bytes")]
     let bytes = bytes as f64;
     bytes / MIB
@@ -43,7 +43,7 @@ fn size_mib(bytes: usize) -> f64 {
 }
 
 /// A number with a useful precision, or a dash.
-fn shown(value: Option<f64>) -> String {
+pub(crate) fn shown(value: Option<f64>) -> String {
     match value {
         None => "–".to_owned(),
         Some(value) if value.abs() < 10.0 => format!("{value:.1}"),
@@ -52,7 +52,7 @@ fn shown(value: Option<f64>) -> String {
 }
 
 /// The sums of RSS and PSS over the processes.
-fn totals(list: &[Memory]) -> (u64, u64) {
+pub(crate) fn totals(list: &[Memory]) -> (u64, u64) {
     list.iter().fold((0, 0), |(rss, pss), memory| {
         (rss + memory.rss_bytes, pss + memory.pss_bytes)
     })
@@ -67,7 +67,7 @@ fn cpu_us_per_mib(case: &Case) -> Option<f64> {
 }
 
 /// The machine's description, because figures of different machines are not comparable.
-fn machine() -> String {
+pub(crate) fn machine() -> String {
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu
         .lines()

@@ -3,15 +3,15 @@
 use crate::checksum::{Algorithm, Checksum, Expected, Hasher};
 use crate::error::{ErrorCode, S3Error};
 use crate::sigv4::PayloadHash;
-use md5::Md5;
-use sha2::{Digest, Sha256};
+use md5_lanes::Md5;
+use ring::digest::{Context, SHA256};
 
 /// The running digests of one body. Pass the decoded data in order, then call
 /// [`BodyChecks::finish`].
 ///
 /// MD5 costs the most CPU time by far (about 1.5 µs per KiB). It is needed because ETags are MD5s
 /// and clients compare them.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct BodyChecks {
     expected: Expected,
     /// The hash that the signature covers, if any.
@@ -21,7 +21,7 @@ pub struct BodyChecks {
     /// The checksum to store. Its SHA-256 also serves the signature.
     checksum: Option<Hasher>,
     /// For the signature, if `checksum` uses another algorithm.
-    sha256: Option<Sha256>,
+    sha256: Option<Context>,
 }
 
 /// The result for a complete body that passed all checks.
@@ -49,24 +49,30 @@ impl BodyChecks {
             expected,
             signed_sha256,
             bytes: 0,
-            md5: Md5::new(),
+            md5: Md5::default(),
             checksum: algorithm.map(Hasher::new),
-            sha256: own_sha256.then(Sha256::new),
+            sha256: own_sha256.then(|| Context::new(&SHA256)),
         }
     }
 
     /// Adds data.
     pub fn update(&mut self, data: &[u8]) {
+        self.update_except_md5(data).update(data);
+    }
+
+    /// Adds data to all digests but the returned one, to which the caller must add it.
+    #[must_use]
+    pub fn update_except_md5(&mut self, data: &[u8]) -> &mut Md5 {
         self.bytes = self
             .bytes
             .saturating_add(u64::try_from(data.len()).unwrap_or(u64::MAX));
-        self.md5.update(data);
         if let Some(checksum) = &mut self.checksum {
             checksum.update(data);
         }
         if let Some(sha256) = &mut self.sha256 {
             sha256.update(data);
         }
+        &mut self.md5
     }
 
     /// The bytes so far.
@@ -83,7 +89,7 @@ impl BodyChecks {
         let computed = self.checksum.map(Hasher::finish);
         if let Some(client) = self.signed_sha256 {
             let server: Option<[u8; 32]> = match self.sha256 {
-                Some(sha256) => Some(sha256.finalize().into()),
+                Some(sha256) => sha256.finish().as_ref().try_into().ok(),
                 None => computed.and_then(|checksum| checksum.bytes().try_into().ok()),
             };
             if server != Some(client) {
@@ -95,7 +101,7 @@ impl BodyChecks {
                     ));
             }
         }
-        let md5: [u8; 16] = self.md5.finalize().into();
+        let md5 = self.md5.finish();
         if self
             .expected
             .content_md5
@@ -137,6 +143,8 @@ mod tests {
     )]
     use super::*;
     use crate::checksum::of;
+    use md5::Md5;
+    use sha2::{Digest, Sha256};
 
     const DATA: &[u8] = b"the body";
 

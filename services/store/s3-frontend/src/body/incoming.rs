@@ -1,6 +1,7 @@
 //! Receives the body of a request: decodes it, counts its bytes, verifies all digests that the
 //! client sent, and limits the time that it may take.
 
+use super::lane::Lane;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -19,6 +20,7 @@ pub(crate) struct Upload<'a> {
     body: &'a mut Incoming,
     decoder: Option<Decoder>,
     checks: BodyChecks,
+    lane: Lane,
     /// The announced number of decoded bytes.
     length: u64,
     /// Received and not yet decoded.
@@ -81,6 +83,7 @@ impl<'a> Upload<'a> {
             decoder,
             checks: BodyChecks::new(digests, payload, default),
             length,
+            lane: Lane::new(),
             undecoded: Bytes::new(),
             pace: Pace::default(),
         })
@@ -102,7 +105,8 @@ impl<'a> Upload<'a> {
                 None => Some(std::mem::take(&mut self.undecoded)).filter(|rest| !rest.is_empty()),
             };
             if let Some(piece) = piece {
-                self.checks.update(&piece);
+                let md5 = self.checks.update_except_md5(&piece);
+                self.lane.update(md5, &piece).await;
                 if self.checks.bytes() > self.length {
                     return Err(ErrorCode::IncompleteBody.into());
                 }

@@ -1,0 +1,64 @@
+//! `--garage`: the node and a peer in alternation, with few and with many connections.
+
+use crate::error::Error;
+use crate::garage::Garage;
+use crate::load::{self, Case, Measured};
+use crate::node::Node;
+use crate::options::Options;
+use crate::report::{machine, median, mib, quantile_us, shown, totals};
+use std::path::Path;
+
+const CONNECTIONS: [usize; 3] = [1, 16, 32];
+
+/// One table, whose cells have the node's value and the peer's.
+pub(crate) fn run(options: &Options, node: &Node, program: &Path) -> Result<String, Error> {
+    let mut rows = Vec::new();
+    let mut memory = String::new();
+    for connections in CONNECTIONS {
+        let options = Options {
+            connections,
+            ..options.clone()
+        };
+        let own = load::run(&options, node.target(), node.root_pid())?;
+        // A new one each time, so that its work in the background does not slow the node.
+        let garage = Garage::start(program, &options.data)?;
+        let peer = load::run(&options, &garage.target, garage.pid())?;
+        let pairs = own.cases.iter().zip(&peer.cases);
+        rows.extend(
+            pairs
+                .map(|(own, peer)| row(connections, own, peer))
+                .enumerate(),
+        );
+        let after = |measured: &Measured| mib(totals(&measured.memory_after).1);
+        memory += &format!(
+            "| memory afterwards, MiB | {connections} | {:.0} / {:.0} | | | | |\n",
+            after(&own),
+            after(&peer)
+        );
+    }
+    rows.sort_by_key(|(case, _)| *case);
+    let rows: String = rows.into_iter().map(|(_, row)| row).collect();
+    Ok(format!(
+        "{}; {} passes, {} payload. Trousseau / Garage:\n\n\
+         | operation | connections | CPU µs | ratio | p50 ms | p99 ms | per second |\n\
+         |---|---:|---:|---:|---:|---:|---:|\n{rows}{memory}",
+        machine(),
+        options.passes,
+        options.payload.name(),
+    ))
+}
+
+fn row(connections: usize, own: &Case, peer: &Case) -> String {
+    let both =
+        |value: fn(&Case) -> Option<f64>| format!("{} / {}", shown(value(own)), shown(value(peer)));
+    let ratio = median(&peer.cpu_us).zip(median(&own.cpu_us));
+    format!(
+        "| {} | {connections} | {} | {} | {} | {} | {} |\n",
+        own.name,
+        both(|case| median(&case.cpu_us)),
+        shown(ratio.map(|(peer, own)| peer / own)),
+        both(|case| Some(quantile_us(&case.latency_ns, 500)? / 1e3)),
+        both(|case| Some(quantile_us(&case.latency_ns, 990)? / 1e3)),
+        both(|case| median(&case.rate)),
+    )
+}

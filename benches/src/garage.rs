@@ -1,0 +1,84 @@
+//! One node of Garage, with its defaults, as a peer to compare with.
+
+use crate::error::Error;
+use crate::node::{Target, end, free_address};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// Attempts to reach a server that starts, a tenth of a second apart.
+const ATTEMPTS_MAX: usize = 100;
+
+/// A running server. Its directory ends with it.
+pub(crate) struct Garage {
+    child: Child,
+    directory: PathBuf,
+    pub(crate) target: Target,
+}
+
+impl Garage {
+    /// Starts `program` on a new directory below `data`, with a layout and a key.
+    pub(crate) fn start(program: &Path, data: &Path) -> Result<Self, Error> {
+        let directory = data.join(format!("garage-bench-{}", std::process::id()));
+        let (address, rpc) = (free_address()?, free_address()?);
+        let (key, secret) = (format!("GK{}", "1".repeat(24)), "2".repeat(64));
+        let (place, config) = (directory.display(), directory.join("garage.toml"));
+        let text = format!(
+            "metadata_dir = '{place}/meta'\ndata_dir = '{place}/data'\nreplication_factor = 1\n\
+             rpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\nrpc_secret = '{secret}'\n\
+             [s3_api]\ns3_region = 'garage'\napi_bind_addr = '{address}'\n"
+        );
+        let written = fs::create_dir(&directory).and_then(|()| fs::write(&config, text));
+        written.map_err(Error::io(place.to_string()))?;
+        let command = |words: &str| {
+            let mut command = Command::new(program);
+            command
+                .arg("-c")
+                .arg(&config)
+                .args(words.split_whitespace())
+                .env("RUST_LOG", "error");
+            command
+        };
+        let ask = |words: &str| {
+            for _ in 0..ATTEMPTS_MAX {
+                let done = command(words).output().map_err(Error::io("garage"))?;
+                if done.status.success() {
+                    return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
+                }
+                std::thread::sleep(Duration::from_millis(100));
+            }
+            Err(Error::Node(format!("`garage {words}` fails")))
+        };
+        let child = command("server").stdout(Stdio::null()).spawn();
+        let garage = Self {
+            child: child.map_err(Error::io(program.display().to_string()))?,
+            directory,
+            target: Target {
+                address,
+                access_key: key.clone(),
+                secret_key: secret.clone(),
+                region: "garage".into(),
+            },
+        };
+        ask(&format!(
+            "layout assign -z home -c 100G {:.16}",
+            ask("node id -q")?
+        ))?;
+        ask("layout apply --version 1")?;
+        ask(&format!("key import --yes {key} {secret}"))?;
+        ask(&format!("key allow --create-bucket {key}"))?;
+        Ok(garage)
+    }
+
+    pub(crate) fn pid(&self) -> Option<i32> {
+        self.child.id().try_into().ok()
+    }
+}
+
+impl Drop for Garage {
+    fn drop(&mut self) {
+        end(&mut self.child);
+        let _ = fs::remove_dir_all(&self.directory);
+    }
+}

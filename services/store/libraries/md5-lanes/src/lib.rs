@@ -1,0 +1,126 @@
+//! MD5 of several streams at once. S3's ETag is the MD5 of an object, and the largest cost of an
+//! upload.
+//!
+//! Each step of MD5 waits for the one before, so one stream leaves most of a core idle. Eight streams
+//! in the lanes of vector registers take about twice as long as one. This needs only SSE2, which
+//! every x86-64 processor has. Absent: I/O, and any choice by the kind of processor.
+//!
+//! Source: RFC 1321.
+#![forbid(unsafe_code)]
+
+mod rounds;
+
+use rounds::{BLOCK_BYTES, Block, LANES, State};
+
+/// The digest of one stream so far.
+#[derive(Clone, Copy, Debug)]
+pub struct Md5 {
+    state: State,
+    bytes: u64,
+    /// Begins with the bytes behind the last whole block.
+    partial: Block,
+}
+
+impl Default for Md5 {
+    fn default() -> Self {
+        Self {
+            state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476],
+            bytes: 0,
+            partial: [0; BLOCK_BYTES],
+        }
+    }
+}
+
+impl Md5 {
+    /// Adds data.
+    pub fn update(&mut self, data: &[u8]) {
+        let blocks = self.take(data);
+        rounds::alone(&mut self.state, blocks);
+    }
+
+    /// Adds data to each stream, with the result of [`Md5::update`].
+    pub fn update_all<'a>(streams: impl IntoIterator<Item = (&'a mut Self, &'a [u8])>) {
+        let mut waiting = streams.into_iter().map(|(md5, data)| {
+            let blocks = md5.take(data);
+            (&mut md5.state, blocks)
+        });
+        let mut lanes = Vec::with_capacity(LANES);
+        loop {
+            lanes.extend(waiting.by_ref().take(LANES - lanes.len()));
+            match lanes.as_mut_slice() {
+                [] => return,
+                [(state, blocks)] => return rounds::alone(state, blocks),
+                several => rounds::together(several),
+            }
+            lanes.retain(|(_, blocks)| !blocks.is_empty());
+        }
+    }
+
+    /// The digest.
+    pub fn finish(mut self) -> [u8; 16] {
+        let bits = self.bytes.wrapping_mul(8).to_le_bytes();
+        self.update(&[0x80]);
+        let zeros = (2 * BLOCK_BYTES - bits.len() - self.filled()) % BLOCK_BYTES;
+        self.update([0; BLOCK_BYTES].split_at(zeros).0);
+        self.update(&bits);
+        let mut digest = [0; 16];
+        digest.copy_from_slice(self.state.map(u32::to_le_bytes).as_flattened());
+        digest
+    }
+
+    fn filled(&self) -> usize {
+        (self.bytes % BLOCK_BYTES as u64) as usize
+    }
+
+    /// Takes both ends of `data`. Returns the whole blocks between them, which the caller must add.
+    fn take<'a>(&mut self, data: &'a [u8]) -> &'a [Block] {
+        let filled = self.filled();
+        let (head, rest) = data.split_at(data.len().min((BLOCK_BYTES - filled) % BLOCK_BYTES));
+        self.keep(filled, head);
+        if filled + head.len() == BLOCK_BYTES {
+            rounds::alone(&mut self.state, &[self.partial]);
+        }
+        let (blocks, tail) = rest.as_chunks();
+        self.keep(0, tail);
+        self.bytes += data.len() as u64;
+        blocks
+    }
+
+    fn keep(&mut self, at: usize, bytes: &[u8]) {
+        for (place, byte) in self.partial.iter_mut().skip(at).zip(bytes) {
+            *place = *byte;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use md5::Digest;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    #[test]
+    fn every_length_of_the_last_block_is_padded() {
+        for length in 0..200 {
+            let (mut own, data) = (Md5::default(), vec![7; length]);
+            own.update(&data);
+            assert_eq!(own.finish(), *md5::Md5::digest(data));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_streams_in_any_pieces_get_the_digests_of_rust_crypto(
+            streams in vec(vec(vec(any::<u8>(), 0..400), 3), 0..20),
+        ) {
+            let mut all = vec![Md5::default(); streams.len()];
+            for turn in 0..3 {
+                Md5::update_all(all.iter_mut().zip(streams.iter().map(|one| &*one[turn])));
+            }
+            for (own, pieces) in all.iter().zip(streams) {
+                assert_eq!(own.finish(), *md5::Md5::digest(pieces.concat()));
+            }
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The compression function of MD5 (RFC 1321, 3.4), for one word or for a vector of words.
+#![allow(clippy::indexing_slicing, reason = "no index depends on the data")]
+
+use std::array::from_fn;
+use std::ops::{BitAnd, BitOr, BitXor, Not};
+use wide::u32x4;
+
+pub(crate) const BLOCK_BYTES: usize = 64;
+/// The streams of two vectors, whose steps the processor overlaps.
+pub(crate) const LANES: usize = 8;
+pub(crate) type Block = [u8; BLOCK_BYTES];
+pub(crate) type State = [u32; 4];
+
+/// The integer part of 2^32 times |sin(step + 1)|.
+#[rustfmt::skip]
+const SINES: [u32; 64] = [
+    0xd76a_a478, 0xe8c7_b756, 0x2420_70db, 0xc1bd_ceee,
+    0xf57c_0faf, 0x4787_c62a, 0xa830_4613, 0xfd46_9501,
+    0x6980_98d8, 0x8b44_f7af, 0xffff_5bb1, 0x895c_d7be,
+    0x6b90_1122, 0xfd98_7193, 0xa679_438e, 0x49b4_0821,
+    0xf61e_2562, 0xc040_b340, 0x265e_5a51, 0xe9b6_c7aa,
+    0xd62f_105d, 0x0244_1453, 0xd8a1_e681, 0xe7d3_fbc8,
+    0x21e1_cde6, 0xc337_07d6, 0xf4d5_0d87, 0x455a_14ed,
+    0xa9e3_e905, 0xfcef_a3f8, 0x676f_02d9, 0x8d2a_4c8a,
+    0xfffa_3942, 0x8771_f681, 0x6d9d_6122, 0xfde5_380c,
+    0xa4be_ea44, 0x4bde_cfa9, 0xf6bb_4b60, 0xbebf_bc70,
+    0x289b_7ec6, 0xeaa1_27fa, 0xd4ef_3085, 0x0488_1d05,
+    0xd9d4_d039, 0xe6db_99e5, 0x1fa2_7cf8, 0xc4ac_5665,
+    0xf429_2244, 0x432a_ff97, 0xab94_23a7, 0xfc93_a039,
+    0x655b_59c3, 0x8f0c_cc92, 0xffef_f47d, 0x8584_5dd1,
+    0x6fa8_7e4f, 0xfe2c_e6e0, 0xa301_4314, 0x4e08_11a1,
+    0xf753_7e82, 0xbd3a_f235, 0x2ad7_d2bb, 0xeb86_d391,
+];
+const ROTATIONS: [[u32; 4]; 4] = [
+    [7, 12, 17, 22],
+    [5, 9, 14, 20],
+    [4, 11, 16, 23],
+    [6, 10, 15, 21],
+];
+
+trait Word:
+    Copy
+    + From<u32>
+    + BitAnd<Output = Self>
+    + BitOr<Output = Self>
+    + BitXor<Output = Self>
+    + Not<Output = Self>
+{
+    fn plus(self, other: Self) -> Self;
+    fn rotated(self, bits: u32) -> Self;
+}
+
+impl Word for u32 {
+    fn plus(self, other: Self) -> Self {
+        self.wrapping_add(other)
+    }
+
+    fn rotated(self, bits: u32) -> Self {
+        self.rotate_left(bits)
+    }
+}
+
+impl Word for u32x4 {
+    #[inline(always)]
+    fn plus(self, other: Self) -> Self {
+        self + other
+    }
+
+    #[inline(always)]
+    fn rotated(self, bits: u32) -> Self {
+        (self << bits) | (self >> (32 - bits))
+    }
+}
+
+#[inline(always)]
+fn step<W: Word>(number: usize, [a, b, c, d]: [W; 4], words: &[W; 16], sines: &[W; 64]) -> [W; 4] {
+    let early = |word: usize| a.plus(words[word % 16]).plus(sines[number]);
+    let sum = match number / 16 {
+        0 => early(number).plus(d ^ (b & (c ^ d))),
+        1 => early(5 * number + 1).plus(c & !d).plus(b & d),
+        2 => early(3 * number + 5).plus(b ^ (c ^ d)),
+        _ => early(7 * number).plus(c ^ (b | !d)),
+    };
+    [
+        d,
+        b.plus(sum.rotated(ROTATIONS[number / 16][number % 4])),
+        b,
+        c,
+    ]
+}
+
+/// Adds `count` blocks to each of `N` states. `words` gives a block by its number and its state.
+#[inline(always)]
+fn compress<W: Word, const N: usize>(
+    mut states: [[W; 4]; N],
+    count: usize,
+    words: impl Fn(usize, usize) -> [W; 16],
+) -> [[W; 4]; N] {
+    // The compiler would add a known constant last, where the next step waits for it.
+    let sines = SINES.map(W::from);
+    for block in 0..count {
+        let sines = std::hint::black_box(&sines);
+        let words: [[W; 16]; N] = from_fn(|at| words(block, at));
+        let mut now = states;
+        macro_rules! steps {
+            ($($number:literal)*) => {$(
+                for at in 0..N {
+                    now[at] = step($number, now[at], &words[at], sines);
+                }
+            )*};
+        }
+        steps!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
+        steps!(16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31);
+        steps!(32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47);
+        steps!(48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63);
+        states = from_fn(|at| from_fn(|word| states[at][word].plus(now[at][word])));
+    }
+    states
+}
+
+#[inline(always)]
+fn word_of(block: &Block, word: usize) -> u32 {
+    u32::from_le_bytes(block.as_chunks().0[word])
+}
+
+/// Adds blocks to one stream.
+pub(crate) fn alone(state: &mut State, blocks: &[Block]) {
+    [*state] = compress([*state], blocks.len(), |block, _| {
+        from_fn(|word| word_of(&blocks[block], word))
+    });
+}
+
+/// Adds as many blocks as the shortest has to each of 1 to [`LANES`] streams, and takes them off.
+pub(crate) fn together(streams: &mut [(&mut State, &[Block])]) {
+    match streams.len() {
+        ..=4 => in_vectors::<1>(streams),
+        _ => in_vectors::<2>(streams),
+    }
+}
+
+fn in_vectors<const N: usize>(streams: &mut [(&mut State, &[Block])]) {
+    let count = streams
+        .iter()
+        .map(|(_, blocks)| blocks.len())
+        .min()
+        .unwrap_or(0);
+    // Spare lanes repeat other streams.
+    let lanes: [[_; 4]; N] =
+        from_fn(|at| from_fn(|lane| &streams[(4 * at + lane) % streams.len()]));
+    let states =
+        lanes.map(|four| u32x4::transpose(four.map(|(state, _)| u32x4::from_array(**state))));
+    let states = compress(states, count, |block, at| {
+        let mut words = [u32x4::default(); 16];
+        for (quarter, words) in words.as_chunks_mut().0.iter_mut().enumerate() {
+            let row = |lane: usize| {
+                u32x4::from_array(from_fn(|word| {
+                    word_of(&lanes[at][lane].1[block], 4 * quarter + word)
+                }))
+            };
+            *words = u32x4::transpose([row(0), row(1), row(2), row(3)]);
+        }
+        words
+    });
+    for ((state, blocks), new) in streams
+        .iter_mut()
+        .zip(states.into_iter().flat_map(u32x4::transpose))
+    {
+        (**state, *blocks) = (new.to_array(), &blocks[count..]);
+    }
+}
