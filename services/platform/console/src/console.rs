@@ -16,6 +16,7 @@ use protocol::{Conversation, verbs};
 use runtime::{Bus, CallError, Link};
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
+use tokio::sync::RwLock;
 
 /// The commands of the application that runs on the platform: given the words and the file that
 /// they name. `None`: not one of them. They are tried before the platform's own commands, so that
@@ -47,6 +48,8 @@ pub struct Console {
     /// Where processes may be connected to outside of the cluster.
     pub(crate) addresses: NamedAddresses,
     pub(crate) audit: AuditLog,
+    /// Each command holds it for reading until its answer is sent.
+    pub(crate) answering: RwLock<()>,
     application: Commands,
 }
 
@@ -68,6 +71,7 @@ impl Console {
             policy,
             addresses,
             audit,
+            answering: RwLock::default(),
             application,
         }
     }

@@ -42,6 +42,9 @@ use runtime::Given;
 use std::fmt;
 use std::rc::Rc;
 
+/// How long running commands may go on after the order to stop.
+const FINISH_WITHIN: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Why the console ends.
 #[derive(Debug)]
 pub enum Error {
@@ -103,7 +106,10 @@ pub fn run(
         tokio::select! {
             ended = runtime::supervise(&supervisor, || true) => ended.map_err(Error::Runtime),
             ended = control.serve(console.clone()) => ended.map_err(Error::Socket),
-            ended = door.serve(console) => ended.map_err(Error::Door),
-        }
+            ended = door.serve(console.clone()) => ended.map_err(Error::Door),
+        }?;
+        // One of the commands may have ordered this stop.
+        let _ = tokio::time::timeout(FINISH_WITHIN, console.answering.write()).await;
+        Ok(())
     })
 }

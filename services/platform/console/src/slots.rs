@@ -1,4 +1,4 @@
-//! A file of numbered slots of one size, each with one value: bounded storage in a single descriptor.
+//! A file of numbered slots of one size, each with one value: bounded storage in one descriptor.
 //!
 //! A slot is 8 bytes of the BLAKE3 hash of its rest, then the value in postcard, then zeros. A torn
 //! or damaged slot reads as an empty one, and affects no other.

@@ -110,7 +110,10 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         tokio::select! {
             ended = runtime::supervise(&supervisor, || true) => ended.map_err(Error::Runtime),
             ended = server::serve(listener, config, server) => ended.map_err(Error::Listener),
-        }
+        }?;
+        // A session may have ordered this stop, and still waits for its answer.
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        Ok(())
     })
 }
 

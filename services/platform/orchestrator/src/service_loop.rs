@@ -52,7 +52,7 @@ impl ServiceLoop {
                     self.start(service)?;
                 }
             }
-            self.wait(supervisor, &services, heartbeat)?;
+            self.wait(supervisor, &services, heartbeat, stopping)?;
             while let Some((order, _)) = supervisor.order(&mut buffer)? {
                 stopping |= order == SupervisorMessage::Stop;
             }
@@ -110,11 +110,13 @@ impl ServiceLoop {
         supervisor: &Supervisor,
         services: &[ManagedService],
         heartbeat: Instant,
+        stopping: bool,
     ) -> Result<(), Error> {
         let processes = services.iter().map(|service| &service.process);
         let descriptors = [supervisor.as_fd(), self.bus.as_fd()]
             .into_iter()
-            .chain(self.doorway.descriptors())
+            // The cluster's orders stay unread during a stop, and would end each wait at once.
+            .chain(self.doorway.descriptors().filter(|_| !stopping))
             .chain(processes.flat_map(|process| process.descriptors()));
         let (now, now_ms) = (Instant::now(), runtime::since_boot_ms());
         let deadline = services

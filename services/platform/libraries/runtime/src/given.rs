@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::TcpListener;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 
 /// The descriptors and settings that the service has not taken yet.
 pub struct Given {
@@ -187,7 +188,7 @@ impl Given {
             .collect();
         if left.is_empty() {
             Ok(Supervisor {
-                channel: self.supervisor,
+                channel: self.supervisor.into(),
             })
         } else {
             Err(Error::Unused(left))
@@ -198,7 +199,7 @@ impl Given {
 /// The channel to the supervisor after the start.
 #[derive(Debug)]
 pub struct Supervisor {
-    channel: Channel,
+    pub(crate) channel: Arc<Channel>,
 }
 
 impl Supervisor {

@@ -210,14 +210,22 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
 /// order. For services without a door. [`serve`] calls it itself.
 pub async fn supervise(supervisor: &Supervisor, turning: impl Fn() -> bool) -> Result<(), Error> {
     let mut beat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
+    let orders = crate::sys::watch_shared(supervisor.channel.clone()).map_err(Error::Loop)?;
     loop {
-        beat.tick().await;
-        if turning() {
-            supervisor.alive()?;
-        }
-        let order = BUFFER.with_borrow_mut(|buffer| supervisor.order(buffer))?;
-        if let Some((SupervisorMessage::Stop, _)) = order {
-            return Ok(());
+        let mut ready = tokio::select! {
+            biased;
+            ready = orders.readable() => ready.map_err(Error::Loop)?,
+            _ = beat.tick() => {
+                if turning() {
+                    supervisor.alive()?;
+                }
+                continue;
+            }
+        };
+        match BUFFER.with_borrow_mut(|buffer| supervisor.order(buffer))? {
+            Some((SupervisorMessage::Stop, _)) => return Ok(()),
+            Some(_) => {}
+            None => ready.clear_ready(),
         }
     }
 }

@@ -8,9 +8,11 @@
 use crate::channel::Transport;
 use crate::stream::Control;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, TlsGetRecordType, recvmsg};
+use protocol::Channel;
 use rustix::io::Errno;
 use std::io::IoSliceMut;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -29,8 +31,8 @@ pub(crate) fn start_channel() -> Option<OwnedFd> {
 }
 
 /// tokio only registers types that expose their descriptor's number, which
-/// [`Channel`](protocol::Channel) does not do on purpose.
-pub(crate) struct Watchable(pub(crate) Transport);
+/// [`Channel`] does not do on purpose.
+pub(crate) struct Watchable<T = Transport>(pub(crate) T);
 
 impl AsFd for Watchable {
     fn as_fd(&self) -> BorrowedFd<'_> {
@@ -38,7 +40,7 @@ impl AsFd for Watchable {
     }
 }
 
-impl AsRawFd for Watchable {
+impl<T: AsFd> AsRawFd for Watchable<T> {
     fn as_raw_fd(&self) -> RawFd {
         self.0.as_fd().as_raw_fd()
     }
@@ -54,6 +56,15 @@ pub(crate) fn watch(transport: Transport) -> std::io::Result<AsyncFd<Watchable>>
     // its socket, never replaces it, and is moved into the registration, which drops it only after
     // deregistering.
     unsafe { AsyncFd::register_with_interest(Watchable(transport), interest) }.map_err(Into::into)
+}
+
+/// Registers a channel that has other users, too, for reading.
+pub(crate) fn watch_shared(
+    channel: Arc<Channel>,
+) -> std::io::Result<AsyncFd<Watchable<Arc<Channel>>>> {
+    // SAFETY: as in `watch`. The `Arc` keeps the socket open, and lets nobody replace it.
+    unsafe { AsyncFd::register_with_interest(Watchable(channel), Interest::READABLE) }
+        .map_err(Into::into)
 }
 
 /// Receives the next record after a plain receive has failed with `EIO`, which means that it is not
