@@ -138,7 +138,7 @@ class Machine(Store):
         self.disk = Path(disk)
         self.bus, self.card, self.write_log = bus, card, write_log
         self.memory_mb, self.processors, self.devices = memory_mb, processors, list(devices)
-        self.port, self.ssh_port, self.https_port = free_port(), free_port(), free_port()
+        self.port, self.ssh_port, self.https_port, self.pages_port = (free_port() for _ in range(4))
         self.console_path = self.own / "console"
         self.process = None
         self._s3 = None
@@ -155,7 +155,7 @@ class Machine(Store):
             block += f",log.driver=file,log.filename={self.write_log},log.cache.no-flush=on"
         else:
             block = f"driver=raw,node-name=disk,file.driver={drive.replace(',', ',file.')}"
-        ports = {self.port: 3900, self.ssh_port: 22, self.https_port: 443}
+        ports = {self.port: 3900, self.ssh_port: 22, self.https_port: 443, self.pages_port: 3909}
         forwards = ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{inside}" for port, inside in ports.items())
         settings = self.own / "settings"
         # QEMU truncates this file, but not immediately: a reader must not find the output of the

@@ -147,7 +147,11 @@ def test_operator_finds_what_fills_the_disk_and_who_did_what(home, log_in, repor
     operator.examine("logs")
 
     operator.go("Processes")
-    for pair, answer in ((("pages", "metadata"), "pages can never reach metadata"), (("bus", "web"), "bus can reach")):
+    for pair, answer in {
+        ("pages", "metadata"): "pages can never reach metadata",
+        ("pages", "console"): "pages can reach console:signed",
+        ("web", "metadata"): "web calls metadata for public-objects",
+    }.items():
         for name in pair:
             operator.main.get_by_role("button", name=name, exact=True).press("Enter")
         operator.sees(answer)

@@ -14,6 +14,7 @@ from email.utils import parsedate_to_datetime
 
 import pytest
 
+from browser import browse
 from cable import DhcpCable
 from damage import crash, hang
 from home import s3_client, wait_until
@@ -49,6 +50,7 @@ def hook():
 def image(time_server, hook):
     # QEMU forwards 10.0.2.2 to the loopback interface of this host.
     tables = f'[webhooks]\nhook = "{hook.url.replace("127.0.0.1", "10.0.2.2")}"\n[https]\nlisten = "[::]:443"\n'
+    tables += '[console]\nlisten = "[::]:3909"\n'
     image = Image(node_toml(admin=[public(ssh_key())], clock=[time_server.address], more=tables))
     yield image
     image.remove()
@@ -164,6 +166,8 @@ def test_kernel_encrypts_https(machine, tmp_path):
     client = s3_client(f"https://localhost:{machine.https_port}", ACCESS_KEY, SECRET_KEY, "us-east-1", verify=str(root))
     for key, body in BODIES.items():
         assert client.get_object(Bucket="home", Key=key)["Body"].read() == body, key
+    assert b"<title>Trousseau" in browse(machine.pages_port, "localhost", root)[1]
+    assert ask(machine, "note seen") and ask(machine, "logs --audit")[-1]["command"] == "note seen"
     assert "the kernel encrypts connections" in machine.ssh(ssh_key(), "logs", "--service", "https").stdout
 
 

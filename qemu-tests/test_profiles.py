@@ -47,7 +47,7 @@ def learner():
     """The directory of the debug build. It is built here, because no other test needs it."""
     done = subprocess.run(
         [
-            "cargo", "build", "--quiet", "--workspace", "--features",
+            "qemu-tests/linting-cargo", "build", "--quiet", "--workspace", "--features",
             "sandbox-profiles/learn", "--bin", "trousseau", "--example", "learn",
         ],
         cwd=REPOSITORY,

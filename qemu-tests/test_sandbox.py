@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from console import console_options
 from home import REPOSITORY, USERS, Home, free_port, wait_until
 from router import Router
 from ssh import Keys, SshHome
@@ -36,6 +37,7 @@ def home(request, tmp_path_factory):
     webhooks = ["hook=http://hook.example.test/"]
     options = ["--nameserver", f"127.0.0.1:{free_port()}"]
     options += [word for flag in ("--https", "--http") for word in (flag, f"127.0.0.1:{free_port()}")]
+    options += console_options()
     with SshHome.start(
         user=request.param,
         keys=Keys(tmp_path_factory.mktemp("keys")),
@@ -174,7 +176,8 @@ def test_no_descriptor_is_outside_the_data_directory(home):
             kernel = re.match(r"(socket|pipe|anon_inode|net|/memfd)[:\[]", what) or what.startswith("/memfd:")
             # The block-store lends files of blocks, and nothing else, to these two.
             lent = name in ("s3-frontend", "web") and what.startswith("/")
-            assert inside or kernel or lent, (name, what)
+            record = re.fullmatch(rf"{home.data}/{name}\.\w+\.record", what)
+            assert inside or kernel or lent or record, (name, what)
 
 
 def test_services_have_no_child_processes(home):
@@ -215,7 +218,8 @@ def test_caps_show_declared_and_actual_descriptors(home):
         reported = caps[name]
         assert set(reported["declared"]) == granted | dials | calls | reached
         if name in SERVICES:
-            assert set(reported["given"]) == granted
+            # On the loopback interface, `pages` has this listener.
+            assert set(reported["given"]) == granted - ({"console:listener"} if name == "https" else set())
         assert (reported["unexplained"], reported["alarm"]) == ([], False), reported
         assert reported["seccomp"] == 2 and reported["no_new_privs"] is True
         assert reported["system_calls"] and reported["allowed_calls"] == len(reported["system_calls"])

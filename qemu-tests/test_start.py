@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from home import NOBODY, REPOSITORY, USERS, DidNotStart, Home, is_alive, program, wait_until
+from home import NOBODY, REPOSITORY, USERS, DidNotStart, Home, hostile_manifest, is_alive, program, wait_until
 from samples import MIB, bytes_of
 
 BODIES = {
@@ -84,8 +84,9 @@ def test_services_stop_in_order_despite_idle_clients(own_home):
     assert "SIGKILL" not in own_home.log()
 
 
-def test_too_many_services_are_refused_before_the_start():
-    with Home(services=["service.toml"] * 25) as home:
+def test_too_many_services_are_refused_before_the_start(tmp_path):
+    manifests = [hostile_manifest(tmp_path, f"s{number}", number, "fork", "guest") for number in range(25)]
+    with Home(services=manifests) as home:
         with pytest.raises(DidNotStart) as caught:
             home.run()
         assert "at most 24" in caught.value.log

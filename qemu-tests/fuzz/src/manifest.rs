@@ -24,6 +24,11 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
             let _ = policy.can(from, to);
         }
     }
+    // A second service of a built-in name is refused, and reading all the others again takes long.
+    let path = format!("{}/manifest.toml", manifest.name);
+    if BUILT_IN.iter().any(|(file, _)| file.ends_with(&path)) {
+        return true;
+    }
     let own = [("service:fuzz".to_owned(), text.to_owned())];
     if let Ok(policy) = Policy::with_extra(&own) {
         let _ = policy.can(&manifest.name, "metadata");

@@ -69,7 +69,7 @@ pub struct Manifest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Placement {
-    /// 1 to [`protocol::schedule::COUNT_MAX`]. If fewer nodes have its manifest, it runs on all of those.
+    /// 1 to [`protocol::schedule::COUNT_MAX`]. If fewer nodes have its manifest, it runs on all.
     pub count: u8,
     /// The rule for their zones.
     pub zones: ZoneRule,

@@ -18,7 +18,8 @@ use std::rc::Rc;
 use tokio::sync::oneshot;
 
 /// The largest pack in bytes.
-const PACK_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Simulated clusters keep hundreds of packs in memory, so theirs are smaller.
+const PACK_BYTES_MAX: u64 = if cfg!(test) { 4 } else { 64 } * 1024 * 1024;
 /// The smallest useful pack in bytes. With less free space the disk counts as full.
 const PACK_BYTES_MIN: u64 = 512 * 1024;
 /// A pack takes at most this share of the file system …

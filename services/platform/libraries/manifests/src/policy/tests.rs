@@ -9,7 +9,7 @@ fn built_in() -> Policy {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 12);
+    assert_eq!(policy.services().len(), 13);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
@@ -55,7 +55,7 @@ fn each_client_has_its_own_conversations_of_the_store() {
         ("notifier", &["events"], &[]),
         (
             "console",
-            &["keys", "buckets", "cluster", "vault"],
+            &["keys", "buckets", "cluster", "vault", "public-objects"],
             &["room"],
         ),
         ("certificates", &["vault", "public-objects"], &[]),
@@ -79,6 +79,9 @@ fn each_client_has_its_own_conversations_of_the_store() {
         ("debug-ssh", "metadata:backup", false),
         ("debug-ssh", "metadata:keys", true),
         ("web", "block-store:object-blocks", false),
+        ("pages", "console:signed", true),
+        ("pages", "console:operator", false),
+        ("pages", "metadata", false),
         ("https", "metadata:vault", false),
         ("https", "metadata:objects", false),
         ("https", "outside:authority", false),
