@@ -160,7 +160,7 @@ pub enum InspectCall {
         /// The BLAKE3 hash of the file.
         hash: [u8; 32],
     },
-    /// To `init`: stops all processes in order, and starts the node again → [`InspectAnswer::Done`],
+    /// To `init`: stops the node in order, and starts it again → [`InspectAnswer::Done`],
     /// or [`InspectAnswer::Refused`] if nothing would start it.
     RestartNode,
 }

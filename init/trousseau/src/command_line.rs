@@ -98,7 +98,7 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
                 return usage(&format!("{flag} is an option of `up`, not of `{first}`"));
             }
             if let ["restore" | "run" | "stop", _, ..] = verb.as_slice() {
-                // These change the node without its console. If none answers, they report that themselves.
+                // These change the node without its console. They report a missing node.
                 let _ = control::call(&line.data, &["note".into(), verb.join(" ")], false, None);
             }
             match verb.as_slice() {

@@ -25,7 +25,8 @@ export function h(tag, attributes, ...children) {
 }
 
 export const number = value => value.toLocaleString(root.lang, {maximumFractionDigits: 1});
-export const date = time => new Date(time).toLocaleString(root.lang, {dateStyle: "medium", timeStyle: "medium"});
+/** In local time, in the order of ISO 8601 (which Swedish uses), with hyphens at which no line breaks. */
+export const date = time => new Date(time).toLocaleString("sv").replaceAll("-", "\u2011");
 export function size(bytes) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
   return `${number(bytes / 1024 ** power)}\u00a0${["", "Ki", "Mi", "Gi", "Ti"][power]}${t("B")}`;

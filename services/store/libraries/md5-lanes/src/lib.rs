@@ -1,7 +1,7 @@
 //! MD5 of several streams at once. S3's ETag is the MD5 of an object, and the largest cost of an
 //! upload.
 //!
-//! Each step of MD5 waits for the one before, so one stream leaves most of a core idle. Eight streams
+//! Each step of MD5 waits for the one before, so one stream leaves a core half idle. Eight streams
 //! in the lanes of vector registers take about twice as long as one. This needs only SSE2, which
 //! every x86-64 processor has. Absent: I/O, and any choice by the kind of processor.
 //!

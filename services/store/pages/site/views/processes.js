@@ -3,11 +3,9 @@
 import {field, fill, form, h, live, problem, section, sentence, t, table} from "../elements.js";
 import {command} from "../session.js";
 
-const WIDTH = 860, HEIGHT = 520;
-
 export default async function () {
   let processes = await command("caps"), chosen = [];
-  const answer = h("div", {"aria-live": "polite"}), picture = h("div", {class: "scroll"}), finish = reach => fill(answer, proof(reach));
+  const answer = h("div", {"aria-live": "polite"}), picture = h("div", {}), finish = reach => fill(answer, proof(reach));
   const draw = () => {
     const focused = picture.contains(document.activeElement) && document.activeElement.textContent;
     fill(picture, graph(processes, chosen, choose));
@@ -40,9 +38,11 @@ export default async function () {
 }
 
 function graph(processes, chosen, choose) {
+  const isNarrow = innerWidth < 640, [width, height] = isNarrow ? [320, 25 * processes.length + 25] : [860, 520];
   const places = new Map(processes.map(({name}, at) => {
+    if (isNarrow) return [name, [at % 2 ? width - 58 : 58, 25 + 25 * at]];
     const angle = 2 * Math.PI * at / processes.length;
-    return [name, [WIDTH / 2 + (WIDTH / 2 - 60) * Math.sin(angle), HEIGHT / 2 - (HEIGHT / 2 - 22) * Math.cos(angle)]];
+    return [name, [width / 2 + (width / 2 - 60) * Math.sin(angle), height / 2 - (height / 2 - 22) * Math.cos(angle)]];
   }));
   const lines = ({name, calls}) => calls.map(call => places.get(call.split(":")[0])).filter(Boolean).map(([x2, y2]) => {
     const [x1, y1] = places.get(name);
@@ -58,7 +58,7 @@ function graph(processes, chosen, choose) {
       choose(process);
     },
   }, h("rect", {x: -52, y: -17, width: 104, height: 34, rx: 8}), h("text", {y: 5}, process.name));
-  return h("svg", {class: "graph", viewBox: `0 0 ${WIDTH} ${HEIGHT}`}, processes.map(lines), processes.map(box));
+  return h("svg", {class: "graph", viewBox: `0 0 ${width} ${height}`}, processes.map(lines), processes.map(box));
 }
 
 const holdings = ({name, declared, calls, outside, actual}) => [
@@ -67,6 +67,11 @@ const holdings = ({name, declared, calls, outside, actual}) => [
     .map(([label, list]) => h("p", {}, h("strong", {}, label), " ", h("code", {}, list.join(", ") || t("nothing")))),
 ];
 
-const proof = ({from, to, can, path, reachable}) => can
-  ? [h("h3", {}, t("{} can reach {}", from, to)), h("ol", {}, path.map(step => h("li", {}, sentence(step))))]
-  : [h("h3", {}, t("{} can never reach {}", from, to)), h("p", {}, t("All that it can reach: "), h("code", {}, reachable.join(", ")))];
+function proof({from, to, can, path, reachable}) {
+  if (can) return [h("h3", {}, t("{} can reach {}", from, to)), h("ol", {}, path.map(step => h("li", {}, sentence(step))))];
+  const contained = reachable.filter(one => one.startsWith(`${to}:`)).join(", ");
+  return [
+    h("h3", {}, contained ? t("{} can reach {}", from, contained) : t("{} can never reach {}", from, to)),
+    h("p", {}, t("All that it can reach: "), h("code", {}, reachable.join(", "))),
+  ];
+}

@@ -20,7 +20,7 @@ struct Challenge {
 }
 
 impl Challenges {
-    /// Ends old challenges, and returns the one to hand out: the random `fresh`, if a new one is due.
+    /// Ends old challenges, and returns the one to hand out: the random `fresh`, if one is due.
     pub(super) fn current(&mut self, now_ms: u64, fresh: String) -> String {
         self.0.retain(|one| now_ms < one.made_ms + 2 * PERIOD_MS);
         if let Some(last) = self
