@@ -371,8 +371,8 @@ mod tests {
         const MIB: u64 = 1 << 20;
         let cases = [
             // capacity, free, pack
-            (1 << 40, 1 << 39, Some(64 * MIB)),
-            (1 << 30, 1 << 29, Some(4 * MIB)),
+            (1 << 40, 1 << 39, Some(PACK_BYTES_MAX)),
+            (768 * MIB, 1 << 29, Some(3 * MIB)),
             (1 << 30, 8 * MIB, Some(2 * MIB)),
             (64 * MIB, 32 * MIB, Some(MIB / 2)),
             (64 * MIB, MIB / 2, Some(MIB / 2)),
