@@ -1,26 +1,32 @@
-"""A certificate authority that speaks ACME (Debian's `pebble`), on the loopback interface.
+"""A certificate authority that speaks ACME (Debian's `pebble`), behind a front that adds what this
+version lacks: profiles, advice on renewals (ARI), and refusals.
 
     with Outside() as outside, Authority(outside, http=80, https=443) as authority:
         Home.start(options=[*outside.options, *authority.options, …])
 """
 
+import base64
 import json
 import os
+import socket
 import subprocess
 import tempfile
 import urllib.request
+from contextlib import closing, suppress
+from http.client import HTTPSConnection
 from pathlib import Path
 
 from clients import need
 from home import free_port, wait_until
-from outside import DOMAIN
+from outside import DOMAIN, WebServer
 
 
 class Authority:
     HOST = f"ca.{DOMAIN}"
 
-    def __init__(self, outside, http, https):
-        """`http`, `https`: the ports at which it looks for the hosts of an order."""
+    def __init__(self, outside, http, https, address="127.0.0.1", valid_s=90 * 86_400):
+        """`http`, `https`: the ports at which it looks for the hosts of an order. `valid_s`: the
+        life of its certificates."""
         need("pebble")
         self._outside = outside
         self._directory = tempfile.TemporaryDirectory()
@@ -34,12 +40,23 @@ class Authority:
             "privateKey": str(own / "key.pem"),
             "httpPort": http,
             "tlsPort": https,
+            "certificateValidityPeriod": valid_s,
         }
         (own / "config.json").write_text(json.dumps({"pebble": config}))
         self._management = f"https://localhost:{management}"
         self._log = own / "log"
         self._running = None
-        self.options = ["--acme", f"https://{self.HOST}:{port}/dir"]
+        self._port, self._tls = port, outside.client_tls()
+        self._tls.check_hostname = False
+        self.front = WebServer(address, outside.tls(self.HOST), self._answer)
+        self._url = f"https://{self.HOST}:{self.front.server_port}"
+        self.options = ["--acme", f"{self._url}/dir"]
+        self.asked = []
+        """The bodies of all new orders."""
+        self.refuse = lambda order: None
+        """Returns the status, the type and the headers of a refusal."""
+        self.renew_now = 0
+        """So many times, it advises to replace a certificate at once."""
         self.root = own / "root.pem"
         """The root of the certificates that it makes."""
 
@@ -53,17 +70,44 @@ class Authority:
                 env=os.environ | {"PEBBLE_VA_NOSLEEP": "1"},
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log,
             )
-        wait_until(lambda: "Listening on" in self.log(), 30, self.log)
-        context = self._outside.client_tls()
-        context.check_hostname = False
-        with urllib.request.urlopen(f"{self._management}/roots/0", context=context, timeout=30) as answer:
-            self.root.write_bytes(answer.read())
+
+        def root():
+            with suppress(OSError), socket.create_connection(("127.0.0.1", self._port)):
+                return urllib.request.urlopen(f"{self._management}/roots/0", context=self._tls, timeout=30).read()
+
+        self.root.write_bytes(wait_until(root, 30, self.log))
         return self
 
     def __exit__(self, *_):
+        self.front.__exit__()
         self._running.kill()
         self._running.wait()
         self._directory.cleanup()
+
+    def _answer(self, request, body):
+        if request.path.startswith("/ari/"):
+            if not self.renew_now:
+                return 404, {}, b"{}"
+            self.renew_now -= 1
+            window = {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}
+            return 200, {"Retry-After": "3600"}, json.dumps({"suggestedWindow": window}).encode()
+        added = {}
+        if request.path == "/dir":
+            added = {"renewalInfo": f"{self._url}/ari", "meta": {"profiles": {"shortlived": "For addresses."}}}
+        elif request.path == "/order-plz":
+            order = json.loads(base64.urlsafe_b64decode(json.loads(body)["payload"] + "=="))
+            self.asked.append(order)
+            added = {"replaces": order.get("replaces")}
+            if refusal := self.refuse(order):
+                status, kind, headers = refusal
+                problem = {"status": status, "type": f"urn:ietf:params:acme:error:{kind}", "detail": "not now"}
+                return status, headers, json.dumps(problem).encode()
+        with closing(HTTPSConnection("127.0.0.1", self._port, context=self._tls, timeout=60)) as pebble:
+            pebble.request(request.command, request.path, body, dict(request.headers))
+            answer = pebble.getresponse()
+            body = json.dumps(json.load(answer) | added).encode() if added else answer.read()
+            kept = {name: answer.headers[name] for name in ("Location", "Replay-Nonce") if name in answer.headers}
+            return answer.status, kept, body
 
     def log(self):
         return self._log.read_text(errors="replace")

@@ -12,6 +12,7 @@ import tempfile
 import threading
 from contextlib import suppress
 from email import message_from_bytes, policy
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import trustme
@@ -37,10 +38,10 @@ class Outside:
         self.asked = []
         """The names that the name server was asked for."""
 
-    def tls(self, host=f"*.{DOMAIN}"):
+    def tls(self, host=f"*.{DOMAIN}", **validity):
         """The context of a server with a certificate for this host."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._authority.issue_cert(host).configure_cert(context)
+        self._authority.issue_cert(host, **validity).configure_cert(context)
         return context
 
     def write_certificate(self, host, chain, key):
@@ -81,6 +82,41 @@ class Outside:
         header = question[:2] + struct.pack(">HHHHH", 0x8180 | (0 if exists else 3), 1, has_address, 0, 0)
         address = struct.pack(">HHHIH", 0xC00C, 1, 1, 60, 4) + bytes([127, 0, 0, 1]) if has_address else b""
         return header + question[12 : end + 5] + address
+
+
+class WebServer(ThreadingHTTPServer):
+    """Answers over TLS by `answer(request, body)`, which returns status, headers and body. Without
+    `tls` it hangs up."""
+
+    def __init__(self, address, tls, answer):
+        class Handler(BaseHTTPRequestHandler):
+            def respond(self):
+                status, headers, body = answer(self, self.rfile.read(int(self.headers.get("Content-Length", 0))))
+                self.send_response_only(status)
+                for header in {**headers, "Content-Length": len(body)}.items():
+                    self.send_header(*header)
+                self.end_headers()
+                self.wfile.write(body)
+
+            do_GET = do_HEAD = do_POST = respond
+
+        super().__init__((address, 0), Handler)
+        self.tls = tls
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
+
+    def server_bind(self):
+        """As that of the library, without a question to the host's name server."""
+        self.socket.bind(self.server_address)
+        self.server_port = self.socket.getsockname()[1]
+
+    def finish_request(self, request, client):
+        if self.tls:
+            with suppress(OSError), self.tls.wrap_socket(request, server_side=True) as stream:
+                super().finish_request(stream, client)
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
 
 
 class MailRelay:

@@ -1,106 +1,74 @@
-"""The router of a home, in network namespaces of the test's own: MiniUPnPd, as in many bought ones.
+"""The router of a home: MiniUPnPd, as in many bought ones, with the home's network behind it.
 
-    with Router() as router, Home(inside=router.inside, options=["--open-ports", …]) as home:
-        home.run()
-        router.fetch(f"https://{PUBLIC}/")
+    with Internet() as internet, Router(internet) as router:
+        Home.start(inside=router.lan.inside, options=["--open-ports", …])
 
-The node is at 192.168.9.20 in the home's network. `wan` is the cable to the provider. The
-namespaces end with the processes that hold them.
+The networks of the homes also reach each other without translation, as by a VPN, for the mesh.
 """
 
-import subprocess
-import tempfile
-from pathlib import Path
-
-from home import TARGET
+from home import TARGET, wait_until
+from internet import SERVERS, SERVERS_V6, Network
 
 DAEMON = TARGET / "qemu-tests" / "miniupnpd" / "usr" / "sbin" / "miniupnpd"
-PUBLIC = "9.9.0.7"
-HOME, LAN = "192.168.9.20", "192.168.9.1"
-TABLES = """table inet filter {
+TABLES = """flush ruleset
+table inet filter {
     chain miniupnpd { }
     chain prerouting_miniupnpd { type nat hook prerouting priority -100; }
     chain postrouting_miniupnpd { type nat hook postrouting priority 100; }
-}"""
+    chain out { type nat hook postrouting priority 101; oif wan ip daddr != 192.168.0.0/16 masquerade; }
+    chain provider { type filter hook prerouting priority -300; }
+    chain firewall {
+        type filter hook forward priority 0;
+        jump miniupnpd; iif wan meta nfproto ipv6 meta l4proto tcp ct state new reject with tcp reset;
+    }
+}
+"""
 
 
-class Router:
-    def __init__(self, public=PUBLIC, port_control=True, upnp=True):
-        """`public`: its address at the provider. `port_control`: it speaks PCP and NAT-PMP."""
-        self.public, self.port_control, self.upnp = public, port_control, upnp
-        self.processes, self.daemon = [], None
+class Router(Network):
+    def __init__(self, internet, number=7, public=None, port_control=True, upnp=True):
+        """`number`: in all its addresses. `public`: another address at the provider.
+        `port_control`: it speaks PCP and NAT-PMP."""
+        super().__init__()
+        self.internet, self.number, self.port_control, self.upnp = internet, number, port_control, upnp
+        self.lan, self.daemon = self.enter_context(Network()), None
+        self.node, self.node_v6 = f"192.168.{number}.20", f"2a01:9:{number}::20"
+        self.ip(
+            f"link add lan type veth peer name lan netns {self.lan.pid}", "link set lan up",
+            f"link add wan type veth peer name line{number} netns {internet.pid}", "link set wan up",
+            f"address add 192.168.{number}.1/24 dev lan", "address add fe80::1/64 dev lan nodad",
+            f"address add 2a01:9:{number}::1/64 dev lan nodad", f"address add 2a01:9::{number}/64 dev wan nodad",
+            f"route add ::/0 via {SERVERS_V6}",
+        )
+        self.lan.ip(
+            "link set lan up", f"address add {self.node}/24 dev lan", f"route add default via 192.168.{number}.1",
+            f"address add {self.node_v6}/64 dev lan nodad", "route add ::/0 via fe80::1 dev lan",
+        )
+        internet.ip(f"link set line{number} master net up", f"route replace 2a01:9:{number}::/64 via 2a01:9::{number}")
+        self.restart(public or f"9.9.0.{number}")
 
-    def __enter__(self):
-        self.directory = tempfile.TemporaryDirectory()
-        try:
-            home, router, internet = (self._namespace() for _ in range(3))
-            self.inside = ["nsenter", f"--net=/proc/{home}/ns/net"]
-            self.router = ["nsenter", f"--net=/proc/{router}/ns/net"]
-            self.internet = ["nsenter", f"--net=/proc/{internet}/ns/net"]
-            self._cable(self.inside, "lan", f"{HOME}/24", router, self.router, f"{LAN}/24")
-            self._cable(self.internet, "wan", "9.9.0.1/24", router, self.router, f"{self.public}/24")
-            self._run(self.inside, "ip", "route", "add", "default", "via", LAN)
-            self._run(self.router, "sysctl", "-qw", "net.ipv4.ip_forward=1")
-            self.start()
-        except BaseException:
-            self.__exit__()
-            raise
-        return self
-
-    def __exit__(self, *_):
-        self.stop()
-        for process in self.processes:
-            process.kill()
-            process.wait()
-        self.directory.cleanup()
-
-    def start(self):
-        """Starts the daemon without any open port, as a router starts."""
-        self._run(self.router, "nft", "-f", "-", text=f"flush ruleset\n{TABLES}\n")
+    def restart(self, public=None):
+        """Starts without any open port, and perhaps with another address."""
+        if self.daemon:
+            self.daemon.kill()
+            self.daemon.wait()
+        if public:
+            self.public = public
+            self.run("ip", "-4", "address", "flush", "dev", "wan")
+            self.ip(f"address add {public}/24 dev wan", f"route replace default via {SERVERS} dev wan onlink")
+            self.internet.ip(f"route replace 192.168.{self.number}.0/24 via {public}")
+        self.run("nft", "-f", "-", text=TABLES)
         settings = {
-            "ext_ifname": "wan", "listening_ip": "lan", "http_port": 5555, "secure_mode": "yes",
+            "ext_ifname": "wan", "listening_ip": "lan", "http_port": 5555, "secure_mode": "yes", "ipv6_disable": "no",
             "enable_natpmp": "yes" if self.port_control else "no", "enable_upnp": "yes" if self.upnp else "no",
         }
-        lines = [f"{name}={value}" for name, value in settings.items()]
-        lines += ["allow 1-65535 192.168.9.0/24 1-65535", "deny 0-65535 0.0.0.0/0 0-65535", ""]
-        configuration = Path(self.directory.name, "miniupnpd.conf")
-        configuration.write_text("\n".join(lines))
-        self.daemon = subprocess.Popen(
-            [*self.router, DAEMON, "-d", "-f", configuration, "-P", configuration.with_name("pid")],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=configuration.with_name("log").open("w"),
-        )
+        (self.own / "conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        if self.port_control or self.upnp:
+            self.daemon = self.start(DAEMON, "-d", "-f", self.own / "conf", "-P", self.own / "pid")
+            port = ":5351" if self.port_control else ":1900"
+            wait_until(lambda: port in self.run("ss", "-uln"), 30, (self.own / "log").read_text)
 
-    def stop(self):
-        if self.daemon:
-            self.daemon.terminate()
-            self.daemon.wait()
-            self.daemon = None
-
-    def fetch(self, *words):
-        """What curl prints in the internet; None if it fails."""
-        done = subprocess.run(
-            [*self.internet, "curl", "-sS", "--max-time", "5", *words], capture_output=True, text=True
-        )
-        return done.stdout if done.returncode == 0 else None
-
-    def _namespace(self):
-        """The pid of a process that holds a new network namespace."""
-        holder = subprocess.Popen(
-            ["unshare", "--net", "sh", "-c", "ip link set lo up; echo ready; exec sleep infinity"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
-        )
-        self.processes.append(holder)
-        assert holder.stdout.readline() == "ready\n"
-        return holder.pid
-
-    def _cable(self, here, name, address, other, there, other_address):
-        """Connects two namespaces by a pair of devices of one name."""
-        self._run(here, "ip", "link", "add", name, "type", "veth", "peer", "name", name, "netns", other)
-        for inside, one in ((here, address), (there, other_address)):
-            self._run(inside, "ip", "address", "add", one, "dev", name)
-            self._run(inside, "ip", "link", "set", name, "up")
-
-    @staticmethod
-    def _run(inside, *words, text=None):
-        done = subprocess.run([*inside, *map(str, words)], input=text, capture_output=True, text=True)
-        assert done.returncode == 0, (words, done.stderr)
+    def block(self, *ports):
+        """The provider drops connections to these ports, and to no others."""
+        rules = "".join(f"add rule inet filter provider iif wan tcp dport {port} drop\n" for port in ports)
+        self.run("nft", "-f", "-", text=f"flush chain inet filter provider\n{rules}")

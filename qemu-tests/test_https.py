@@ -7,7 +7,8 @@ import socket
 import ssl
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from botocore.exceptions import SSLError
@@ -238,7 +239,7 @@ def test_authority_certifies_hosts_that_lead_here():
             assert set(listed(home)) == {s3_host, host, f"club.{DOMAIN}"}
             # A renewal at the wish of the operator.
             serial = home.serial(host, authority.root)
-            home.ask("certificate", "order", host)
+            home.ask("certificate", "renew", host)
             wait_until(lambda: home.log().count(f"{host} is valid until") == 2, 60, home.log)
             assert authority.orders() == 4
             home.ask("restart", "https")
@@ -261,7 +262,7 @@ def test_closed_port_is_named_and_the_other_one_is_used():
             assert "did not find this cluster on port 80" in problem
             status = home.trousseau("status").stdout
             assert f"{host} has no certificate: the authority did not find this cluster on port 80" in status
-            assert f" certificate order {host}`" in status
+            assert f" certificate renew {host}`" in status
             refused = home.trousseau("publish", "photos", within=120)
             assert refused.returncode == 1
             assert "is not public yet: the authority did not find this cluster on port 80" in refused.stderr
@@ -270,9 +271,70 @@ def test_closed_port_is_named_and_the_other_one_is_used():
             trusting = ssl._create_unverified_context()
             home.connect(host, trusting).close()
             # The next attempt uses port 443.
-            home.ask("certificate", "order", host)
+            home.ask("certificate", "renew", host)
             wait_until(lambda: listed(home)[host]["valid_until"], 60, home.log)
             assert listed(home)[host]["problem"] is None
+
+
+@contextmanager
+def node_with_authority(**options):
+    """The node does not run yet."""
+    with (
+        Outside() as outside,
+        HttpsHome(options=outside.options) as home,
+        Authority(outside, home.http_port, home.https_port, **options) as authority,
+    ):
+        home.arguments += ["--domain", DOMAIN, *authority.options]
+        yield home, authority, outside
+
+
+def wait_until_told(home, what, todo):
+    def status():
+        found = home.ask("status")
+        return any(what in one["what"] and todo in one["do"] for one in found.get("findings", [])) and found
+
+    found = wait_until(status, 90, lambda: home.trousseau("status").stdout)
+    assert not any(host["reachable"] for host in found.get("public_hosts", []))
+    return found
+
+
+def test_wrong_clock_and_the_limit_of_the_authority_are_named():
+    with node_with_authority() as (home, authority, outside):
+        host, right = f"s3.{DOMAIN}", authority.front.tls
+        # To the node, this is the same as a clock that is a year behind.
+        authority.front.tls = outside.tls(not_before=datetime.now(UTC) + timedelta(days=365))
+        home.run()
+        wait_until_told(home, "not valid at the time of this node's clock", "Set the clock")
+        authority.front.tls, authority.refuse = right, lambda _: (429, "rateLimited", {"Retry-After": 3 * 86_400})
+        home.ask("certificate", "renew", host)
+        status = wait_until_told(home, "rateLimited", "The limit of the authority is reached")
+        assert status["certificates_next_try_ms"] / 1000 > (datetime.now(UTC) + timedelta(days=2)).timestamp()
+        assert "trousseau_certificates_failing{} 1" in home.ask("metrics", "--prometheus")
+        assert "accepts the next order in" in home.trousseau("certificate", "renew", host).stderr
+        # A name that leads nowhere costs nothing of the limit.
+        assert "www.elsewhere.org has no address" in home.trousseau("publish", "www.elsewhere.org", within=120).stderr
+        assert len(authority.asked) == 1
+
+
+def test_renewal_follows_the_advice_and_survives_a_conflict():
+    with node_with_authority() as (home, authority, _):
+        authority.renew_now = 2  # after the order, and before its renewal
+        authority.refuse = lambda order: "replaces" in order and (409, "alreadyReplaced", {})
+        home.run()
+        wait_until(lambda: authority.orders() == 2, 90, home.log)
+        assert ["replaces" in order for order in authority.asked].count(True) == 1
+
+
+def test_authority_stays_away_until_the_certificate_ends():
+    with node_with_authority(valid_s=20) as (home, authority, _):
+        host = f"s3.{DOMAIN}"
+        home.run()
+        wait_until(lambda: listed(home).get(host, {}).get("valid_until"), 60, home.log)
+        tls, authority.front.tls = authority.front.tls, None
+        wait_until_told(home, "has ended: the authority cannot be asked", "--acme URL")
+        authority.front.tls = tls
+        home.ask("certificate", "renew", host)
+        wait_until(lambda: not home.ask("certificate", "show", host)["problem"], 60, home.log)
 
 
 def test_nodes_share_certificates_and_answer_for_each_other():

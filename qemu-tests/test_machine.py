@@ -8,8 +8,11 @@ order: the fixture `machine` starts the machine again if it is off.
 import json
 import os
 import re
+import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from email.utils import parsedate_to_datetime
 
 import pytest
@@ -17,7 +20,7 @@ import pytest
 from browser import browse
 from cable import DhcpCable
 from damage import crash, hang
-from home import s3_client, wait_until
+from home import free_port, s3_client, wait_until
 from machine import ACCESS_KEY, SECRET_KEY, Image, Machine, make_image, node_toml, public, ssh_key
 from time_server import TimeServer
 from webhook import Receiver, notification_to
@@ -30,6 +33,12 @@ BODIES = {f"size/{size}": bytes(number * 7 % 251 for number in range(size)) for 
 WATCHDOG = ["-device", "i6300esb"]
 KEYBOARD = ["-device", "qemu-xhci,id=usb", "-device", "usb-kbd,bus=usb.0"]
 GROWN_BYTES = 3 << 30
+STRANGER, STRANGER_PORTS = "9.9.1.2", {22: free_port(), 443: free_port()}
+"""QEMU gives this address to connections at these ports, on a card of their own."""
+STRANGER_CARD = [
+    "-device", "virtio-net-pci,netdev=far,romfile=", "-netdev", "user,id=far,net=9.9.1.0/24,ipv6=off,restrict=on,"
+    + ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{inside}" for inside, port in STRANGER_PORTS.items()),
+]
 AHEAD_S = 300
 """The time server is ahead by this time. It is less than the difference at which requests of
 clients with a correct clock are refused."""
@@ -65,7 +74,7 @@ def cable(tmp_path_factory):
 def first_boot(image, cable):
     """A computer after its first boot, with some objects."""
     disk = image.copy()
-    with Machine.start(disk, devices=[*WATCHDOG, *KEYBOARD, *cable.devices]) as machine:
+    with Machine.start(disk, devices=[*WATCHDOG, *KEYBOARD, *cable.devices, *STRANGER_CARD]) as machine:
         for key, body in BODIES.items():
             machine.put(key, body)
         yield machine
@@ -164,20 +173,42 @@ def test_kernel_encrypts_https(machine, tmp_path):
     root = tmp_path / "root.pem"
     root.write_text(machine.ssh(ssh_key(), "certificate", "authority").stdout)
     client = s3_client(f"https://localhost:{machine.https_port}", ACCESS_KEY, SECRET_KEY, "us-east-1", verify=str(root))
-    for key, body in BODIES.items():
-        assert client.get_object(Bucket="home", Key=key)["Body"].read() == body, key
+    with ThreadPoolExecutor() as pool:
+        trace = pool.submit(machine.ssh, ssh_key(), "trace", "s3-frontend")
+        while not trace.done():
+            for key, body in BODIES.items():
+                assert client.get_object(Bucket="home", Key=key)["Body"].read() == body, key
+    assert "sendfile" in trace.result().stdout
     assert b"<title>Trousseau" in browse(machine.pages_port, "localhost", root)[1]
     assert ask(machine, "note seen") and ask(machine, "logs --audit")[-1]["command"] == "note seen"
     assert "the kernel encrypts connections" in machine.ssh(ssh_key(), "logs", "--service", "https").stdout
 
 
+def test_abuse_is_blocked_and_the_operator_never_is(machine):
+    def is_answered(port):
+        with suppress(OSError), socket.create_connection(("127.0.0.1", STRANGER_PORTS[port]), timeout=3) as client:
+            client.sendall(b"GET /")
+            return client.recv(100)
+
+    for port, other, reason in ((443, 22, "probes"), (22, 443, "failed-logins")):
+        wait_until(lambda: is_answered(other), 60, "the stranger is served")
+        [ban] = wait_until(lambda: not is_answered(port) and ask(machine, "ban list"), 120, "the stranger is blocked")
+        assert (ban["address"], ban["reason"]) == (STRANGER, reason) and 0 < ban["seconds"] <= 600
+        assert not is_answered(other)
+        ask(machine, f"ban remove {STRANGER}")
+    assert ask(machine, "ban add 2a01::7 --minutes 5")[0]["address"] == "2a01::/64"
+    assert "an operator has logged in" in machine.ssh(ssh_key(), "ban", "add", "10.0.2.2").stderr
+    assert not [one["name"] for one in ask(machine, "caps") if one["alarm"]]
+
+
 def test_only_init_is_unconfined_and_no_file_can_be_executed(machine):
     said = machine.console()
     privileges = re.findall(r"trousseau: capabilities (.*); \d+ processes have none and are filtered", said)[-1]
-    # These configure interfaces, set the clock, and start services: each has a filter besides its
-    # capabilities.
+    # These configure interfaces, set the clock, block addresses, and start services: each has a
+    # filter besides its capabilities.
     assert (
-        re.sub(r"=[0-9a-f]+", "", privileges) == "init,unfiltered network,filtered clock,filtered orchestrator,filtered"
+        re.sub(r"=[0-9a-f]+", "", privileges)
+        == "init,unfiltered network,filtered clock,filtered netfilter,filtered orchestrator,filtered"
     )
     assert "trousseau: no file can be executed in any file system" in said
 

@@ -26,10 +26,10 @@ from crash_load import Load
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
 from machine import Image, Machine, node_toml
 from outside import DOMAIN, Outside
-from router import Router
+from public_homes import public_homes
 from samples import KIB, MIB, PART_MIN, bytes_of
 from ssh import Keys, SshHome
-from test_router import node_behind, router_of
+from test_publish import home_behind_carrier_nat
 from time_server import TimeServer
 from webhook import Receiver, notification_to
 
@@ -121,7 +121,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
             "the scrub has begun, a minute after the block-store's start",
         )
         assert home.stop(60) == 0
-        reports += home.log() + exercise_routers(learner) + exercise_machine_daemons(learner, tmp_path)
+        reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
         # `guest` is for the programs of others.
         command = [learner / "examples/learn", "guest", f"orchestrator={home.own / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
@@ -181,20 +181,20 @@ def is_there(home, key, body):
         return False
 
 
-def exercise_routers(learner):
-    """A router for each kind of protocol opens ports. Returns the logs of the two nodes."""
-    logs = ""
-    for speaks in ({"upnp": False}, {"port_control": False}):
-        with Router(**speaks) as router, node_behind(router, built=learner / "trousseau") as home:
-            assert all(port["open"] for port in router_of(home))
-            assert home.stop(60) == 0
-            logs += home.log()
-    return logs
+def exercise_public_homes(learner):
+    """Ports, records, tests from outside, and a visitor that is passed on. Returns the logs."""
+    with public_homes(learner / "trousseau") as homes:
+        home, _ = home_behind_carrier_nat(homes)
+        home.router.port_control = False
+        home.router.restart()
+        homes.internet.set_records("long", *(f"10.0.0.{last}" for last in range(60)))
+        home.ask("reach", f"long.{DOMAIN}")
+        assert [one.stop(60) for one in homes] == [0, 0]
+        return "".join(one.log() for one in homes)
 
 
 def exercise_machine_daemons(learner, directory):
-    """Network and clock have work only where Trousseau is the whole machine. Returns its console
-    output."""
+    """These have work only where Trousseau is the whole machine. Returns its console output."""
     cable, server = DhcpCable(directory), TimeServer(ahead_s=60)
     image = Image(node_toml(clock=[server.address]), directory=directory, built=learner / "trousseau")
     with Machine.start(image.path, devices=cable.devices, memory_mb=1024) as machine:

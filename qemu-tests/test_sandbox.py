@@ -10,9 +10,8 @@ import pytest
 
 from console import console_options
 from home import REPOSITORY, USERS, Home, free_port, wait_until
-from router import Router
+from public_homes import RFC_2136, public_homes
 from ssh import Keys, SshHome
-from test_router import node_behind, router_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root may look into confined processes")
 
@@ -22,10 +21,11 @@ MANIFESTS = {
         tomllib.loads(path.read_text())
         for path in [*REPOSITORY.glob("services/*/*/manifest.toml"), REPOSITORY / "init/manifest.toml"]
     )
-    if manifest["name"] not in ("network", "clock")  # These run only on a machine that boots the image.
+    if manifest["name"] not in ("network", "clock", "netfilter")  # These run only on a machine of its own.
 }
-RUNNING = set(MANIFESTS) - {"portmap"}
-"""Portmap would ask the router of the host on which the tests run, so it has a test of its own."""
+PUBLIC = {"portmap", "names", "reach"}
+"""These would use the network of the host on which the tests run, so they have their own test."""
+RUNNING = set(MANIFESTS) - PUBLIC
 SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
@@ -133,16 +133,17 @@ def test_kernel_enforces_the_limits_of_the_manifest(home, name):
     assert limits["Max core file size"] == "0"
 
 
-def test_portmap_is_confined_as_the_others():
-    with Router() as router, node_behind(router) as home:
-        router_of(home)
+def test_services_of_a_public_node_are_confined_as_the_others():
+    with public_homes() as homes:
+        home = homes.add_home("a", RFC_2136)
         for check in (
             test_processes_have_a_filter_and_no_new_privileges, test_processes_have_no_capability,
             test_root_is_empty_or_the_data_directory, test_environment_is_empty, test_program_is_a_sealed_memory_file,
             test_kernel_enforces_the_limits_of_the_manifest,
         ):
-            check(home, "portmap")
-        assert status_of(home, "portmap")["Uid"] != status_of(home, "s3-frontend")["Uid"]
+            for name in PUBLIC:
+                check(home, name)
+        assert len({status_of(home, name)["Uid"] for name in {*PUBLIC, "s3-frontend"}}) == 4
 
 
 def test_each_service_has_its_own_user(home):

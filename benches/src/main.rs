@@ -24,8 +24,8 @@ mod objects;
 mod options;
 mod process_tree;
 mod report;
+mod sites;
 mod tls;
-
 mod visitors;
 
 use error::Error;
@@ -67,7 +67,7 @@ fn run(options: &Options) -> Result<(), Error> {
         Mode::Objects(count) => Some(objects::run(options, &mut node, count)),
         Mode::Connections { idle, slow } => Some(connections::run(&node, idle, slow)),
         Mode::LowerBounds => Some(lower_bounds::run(options, &node)),
-        Mode::Visitors(count) => Some(visitors::run(options, &node, count)),
+        Mode::Visitors(count) => Some(visitors::run(options, &mut node, count)),
     };
     if let Some(report) = special {
         let stopped = node.stop();

@@ -42,7 +42,8 @@ struct Started {
     binary: PathBuf,
     /// The address of `web`, if enabled.
     web: Option<String>,
-    certificate: Option<Certificate>,
+    /// The address of `https`, and the certificate of [`SITE`].
+    https: Option<(String, Certificate)>,
     /// Deleted at the end; contains the node's log until then.
     directory: PathBuf,
 }
@@ -84,9 +85,31 @@ impl Node {
         self.started.as_ref()?.web.as_deref()
     }
 
-    /// The certificate of the site [`SITE`]; only with `--tls`.
-    pub(crate) fn certificate(&self) -> Option<&Certificate> {
-        self.started.as_ref()?.certificate.as_ref()
+    /// The address with TLS, and the certificate of the site [`SITE`]; only with `--tls`.
+    pub(crate) fn https(&self) -> Option<&(String, Certificate)> {
+        self.started.as_ref()?.https.as_ref()
+    }
+
+    /// Runs a command of the operator, and returns its output.
+    pub(crate) fn command(&self, words: &[&str]) -> Result<String, Error> {
+        let started = self
+            .started
+            .as_ref()
+            .ok_or(Error::Node("it was not started by us".into()))?;
+        let done = Command::new(&started.binary)
+            .arg("--data")
+            .args(self.data())
+            .args(words)
+            .output();
+        let done = done.map_err(Error::io(words.join(" ")))?;
+        match done.status.success() {
+            true => Ok(String::from_utf8_lossy(&done.stdout).into()),
+            false => Err(Error::Node(format!(
+                "{}{}",
+                String::from_utf8_lossy(&done.stderr),
+                self.log_end()
+            ))),
+        }
     }
 
     fn start(options: &Options, binary: PathBuf) -> Result<Node, Error> {
@@ -100,15 +123,15 @@ impl Node {
             Mode::Visitors(_) => Some(free_address()?),
             _ => None,
         };
-        let certificate = match options.tls {
-            true => Some(Certificate::make(SITE, &directory)?),
+        let https = match options.tls {
+            true => Some((free_address()?, Certificate::make(SITE, &directory)?)),
             false => None,
         };
         let mut child = spawn(
             Command::new(&binary),
             &directory,
             &address,
-            words_for(web.as_deref(), certificate.as_ref()),
+            words_for(web.as_deref(), https.as_ref()),
         )?;
         let root_pid = i32::try_from(child.id()).ok();
         let line = first_line(&mut child);
@@ -119,7 +142,7 @@ impl Node {
                 child,
                 binary,
                 web,
-                certificate,
+                https,
                 directory,
             }),
         };
@@ -167,7 +190,7 @@ impl Node {
             Command::new(&started.binary),
             &started.directory,
             &self.target.address,
-            words_for(started.web.as_deref(), started.certificate.as_ref()),
+            words_for(started.web.as_deref(), started.https.as_ref()),
         );
         let begun = begun.map(|child| started.child = child);
         self.root_pid = i32::try_from(started.child.id()).ok();
@@ -215,17 +238,15 @@ pub(crate) fn log_end(directory: &Path) -> String {
 }
 
 /// The options of `up` for web sites.
-fn words_for<'a>(web: Option<&'a str>, certificate: Option<&'a Certificate>) -> Vec<&'a str> {
-    match (web, certificate) {
-        (None, _) => Vec::new(),
-        (Some(web), None) => vec!["--web", web],
-        (Some(web), Some(Certificate { chain, key, .. })) => {
-            let (chain, key) = (chain.to_str(), key.to_str());
-            let files = [chain.unwrap_or_default(), key.unwrap_or_default()];
-            let files = files.into_iter().flat_map(|file| ["--certificate", file]);
-            ["--https", web].into_iter().chain(files).collect()
+fn words_for<'a>(web: Option<&'a str>, https: Option<&'a (String, Certificate)>) -> Vec<&'a str> {
+    let mut words = web.map_or(Vec::new(), |web| vec!["--web", web]);
+    if let Some((address, Certificate { chain, key, .. })) = https {
+        words.extend(["--https", address]);
+        for file in [chain, key] {
+            words.extend(["--certificate", file.to_str().unwrap_or_default()]);
         }
     }
+    words
 }
 
 /// Starts a node on `directory`. `command` is the program without arguments; `more` are the

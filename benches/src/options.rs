@@ -29,7 +29,9 @@ usage: benches --binary PATH [options]
   --slow M            … and M that send one byte of a request every five seconds
   --visitors N        instead: N concurrent visitors of a web site, each fetching the 8 files of a page on a
                       connection of its own; from `web`, and from nginx (if installed)
-  --tls               the visitors use TLS, each with a whole handshake
+  --tls               also with TLS, where each visitor makes a whole handshake
+  --sites N           with --tls: start, handshakes and memory with 10 and with N sites, each a
+                      bucket with an alias and a certificate
   --floors            instead: lower bounds: hashes and a synced write, nginx (if installed) with the
                       same bytes as files, and a signed request without effect
   --garage PATH       with --floors: beside this program of Garage, with 1, 16 and 32 connections
@@ -105,6 +107,7 @@ pub(crate) struct Options {
     pub(crate) garage: Option<PathBuf>,
     /// The visitors use TLS.
     pub(crate) tls: bool,
+    pub(crate) sites: Option<usize>,
     pub(crate) json: bool,
     /// The path of the plot of [`Mode::Geo`].
     pub(crate) plot: PathBuf,
@@ -130,6 +133,7 @@ impl Options {
             by_process: false,
             garage: None,
             tls: false,
+            sites: None,
             json: false,
             plot: PathBuf::from("geo.svg"),
         };
@@ -158,6 +162,7 @@ impl Options {
                 "--slow" => slow = Some(number(&name, &value()?)?),
                 "--visitors" => visitors = Some(number::<usize>(&name, &value()?)?.max(1)),
                 "--garage" => options.garage = Some(PathBuf::from(value()?)),
+                "--sites" => options.sites = Some(number(&name, &value()?)?),
                 "--floors" => floors = true,
                 "--geo" => geo = true,
                 "--plot" => options.plot = PathBuf::from(value()?),
@@ -192,6 +197,9 @@ impl Options {
         };
         if options.garage.is_some() && !floors {
             return Err(Error::Usage("--garage needs --floors".to_owned()));
+        }
+        if options.sites.is_some() && !options.tls {
+            return Err(Error::Usage("--sites needs --tls".to_owned()));
         }
         if options.tls && visitors.is_none() {
             return Err(Error::Usage("--tls needs --visitors".to_owned()));

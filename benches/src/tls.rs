@@ -2,6 +2,7 @@
 //! handshake is whole.
 
 use crate::error::Error;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -17,16 +18,20 @@ pub(crate) struct Certificate {
     pub(crate) chain: PathBuf,
     pub(crate) key: PathBuf,
     client: Arc<ClientConfig>,
+    authority: Arc<CertifiedIssuer<'static, KeyPair>>,
 }
 
 impl Certificate {
     /// Writes a new certificate for `host` (ECDSA, P-256) to `directory`.
     pub(crate) fn make(host: &str, directory: &Path) -> Result<Self, Error> {
         let failed = |error: String| Error::Node(format!("a certificate: {error}"));
-        let made = rcgen::generate_simple_self_signed([host.to_owned()]);
-        let made = made.map_err(|error| failed(error.to_string()))?;
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let authority =
+            KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
+        let authority = Arc::new(authority.map_err(|error| failed(error.to_string()))?);
         let mut roots = RootCertStore::empty();
-        let added = roots.add(made.cert.der().clone());
+        let added = roots.add(authority.der().clone());
         added.map_err(|error| failed(error.to_string()))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let client =
@@ -35,13 +40,31 @@ impl Certificate {
         let mut client = client.with_root_certificates(roots).with_no_client_auth();
         client.resumption = Resumption::disabled();
         let (chain, key) = (directory.join("chain.pem"), directory.join("key.pem"));
-        fs::write(&chain, made.cert.pem()).map_err(Error::io("chain.pem"))?;
-        fs::write(&key, made.signing_key.serialize_pem()).map_err(Error::io("key.pem"))?;
-        Ok(Self {
+        let made = Self {
             chain,
             key,
             client: Arc::new(client),
-        })
+            authority,
+        };
+        let [chain, key] = made.sibling(host)?;
+        fs::write(&made.chain, chain).map_err(Error::io("chain.pem"))?;
+        fs::write(&made.key, key).map_err(Error::io("key.pem"))?;
+        Ok(made)
+    }
+
+    /// Another certificate that the client accepts, and its key, in PEM.
+    pub(crate) fn sibling(&self, host: &str) -> Result<[String; 2], Error> {
+        let made = KeyPair::generate().and_then(|key| {
+            let mut params = CertificateParams::new([host.to_owned()])?;
+            params
+                .distinguished_name
+                .push(rcgen::DnType::CommonName, host);
+            Ok([
+                params.signed_by(&key, &self.authority)?.pem(),
+                key.serialize_pem(),
+            ])
+        });
+        made.map_err(|error| Error::Node(format!("a certificate: {error}")))
     }
 
     /// Begins TLS with `host` on a connection. The handshake follows with the first bytes.

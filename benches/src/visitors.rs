@@ -66,29 +66,49 @@ struct Round {
 }
 
 /// Publishes the page, runs the visitors, and returns the report.
-pub(crate) fn run(options: &Options, node: &Node, visitors: usize) -> Result<String, Error> {
+pub(crate) fn run(options: &Options, node: &mut Node, visitors: usize) -> Result<String, Error> {
     let web = node.web().ok_or_else(|| Error::Node("no web".to_owned()))?;
+    let mut ways = vec![(web.to_owned(), None)];
+    ways.extend(
+        node.https()
+            .cloned()
+            .map(|(address, certificate)| (address, Some(certificate))),
+    );
     publish(node)?;
     let directory = options
         .data
         .join(format!("trousseau-visitors-{}", std::process::id()));
     fs::create_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
-    let ours = Server {
-        name: "web",
-        address: web.to_owned(),
-        host: SITE.to_owned(),
-        root: node.root_pid().unwrap_or(0),
-        certificate: node.certificate().cloned(),
+    let measure = || {
+        let mut report = String::new();
+        for (address, certificate) in ways {
+            report += if certificate.is_some() {
+                "\nWith TLS: "
+            } else {
+                ""
+            };
+            let ours = Server {
+                name: "web",
+                address,
+                host: SITE.to_owned(),
+                root: node.root_pid().unwrap_or(0),
+                certificate,
+            };
+            let begin = Instant::now();
+            // Until then, it has a certificate of its own authority.
+            while check(&ours).is_err() && begin.elapsed() < CERTIFIED_WITHIN {
+                std::thread::sleep(Duration::from_millis(500));
+            }
+            report += &table(&compare_with_nginx(ours, &directory, visitors)?, visitors);
+        }
+        if let Some(count) = options.sites {
+            report += &crate::sites::run(node, count, visitors, &directory)?;
+        }
+        Ok(report)
     };
-    let begin = Instant::now();
-    // Until then, it has a certificate of its own authority.
-    while ours.certificate.is_some() && check(&ours).is_err() && begin.elapsed() < CERTIFIED_WITHIN
-    {
-        std::thread::sleep(Duration::from_millis(500));
-    }
-    let measured = compare_with_nginx(ours, &directory, visitors);
+    let report = measure();
     fs::remove_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
-    Ok(table(&measured?, visitors))
+    report
 }
 
 /// Makes the bucket a public web site.

@@ -22,16 +22,19 @@ use supervision::{
 };
 
 /// All daemons in the order of their starts.
-const DAEMONS: [&str; 6] = [
+const DAEMONS: [&str; 7] = [
     "network",
     "clock",
     "membership",
     "bus",
+    "netfilter",
     "orchestrator",
     "debug-ssh",
 ];
 /// These run only where the node has a machine of its own.
-const MACHINE_DAEMONS: [&str; 2] = ["network", "clock"];
+const MACHINE_DAEMONS: [&str; 3] = ["network", "clock", "netfilter"];
+/// These hold listeners or channels of the bus, so they end and start with it.
+const CLIENTS_OF_BUS: [&str; 3] = ["netfilter", "orchestrator", "debug-ssh"];
 
 /// The orchestrator has this long to stop all services.
 const STOP_SERVICES_WITHIN: Duration = Duration::from_secs(60);
@@ -125,12 +128,11 @@ impl Daemons {
     fn may_start(&self, daemon: &str) -> bool {
         match daemon {
             "network" | "clock" | "membership" => true,
-            // Both hold listeners of the previous bus.
             "bus" => {
-                let held = self.is_running("orchestrator") || self.is_running("debug-ssh");
+                let held = CLIENTS_OF_BUS.iter().any(|name| self.is_running(name));
                 !held && self.services_have_ended()
             }
-            "debug-ssh" => self.is_running("bus"),
+            "debug-ssh" | "netfilter" => self.is_running("bus"),
             _ => self.is_running("bus") && self.services_have_ended(),
         }
     }
@@ -234,7 +236,7 @@ impl Daemons {
                         bus_has_ended |= name == "bus";
                         match (reason, name.as_str()) {
                             // Without it the node still serves.
-                            (Reason::Failed(_), "debug-ssh") => {}
+                            (Reason::Failed(_), "debug-ssh" | "netfilter") => {}
                             // Its sockets were open before, so the obstacle is temporary: a hanging
                             // membership still has one, or an interface is down.
                             (Reason::Failed(_), "bus") if daemon.restarts() > 0 => {
@@ -255,10 +257,9 @@ impl Daemons {
         news
     }
 
-    /// These hold listeners of the ended bus, and a new bus can start only without them.
     fn kill_clients_of_bus(&mut self) {
         for daemon in &mut self.daemons {
-            if matches!(daemon.name(), "orchestrator" | "debug-ssh") {
+            if CLIENTS_OF_BUS.contains(&daemon.name()) {
                 daemon.kill(Reason::Restarted);
             }
         }

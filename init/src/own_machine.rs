@@ -6,7 +6,7 @@ use machine::systems::{self, SYSTEM_BYTES_MAX, Systems};
 use machine::{Buttons, Console, Watchdog};
 use protocol::inspect::Upgrade;
 use rustix::io::Errno;
-use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -167,6 +167,15 @@ pub(crate) fn sockets_of(daemon: &str) -> Result<Vec<(&'static str, OwnedFd)>, E
     Ok(match daemon {
         "network" => vec![("routes", route_socket(LINKS)?), ("dhcp", dhcp_socket()?)],
         "clock" => vec![("ntp", ntp_socket()?)],
+        "netfilter" => vec![(
+            "tables",
+            socket_with(
+                AddressFamily::NETLINK,
+                SocketType::RAW,
+                FLAGS,
+                Some(NETFILTER),
+            )?,
+        )],
         _ => Vec::new(),
     })
 }

@@ -53,6 +53,14 @@ pub(crate) fn of_node(
     let hosts = node.s3.hosts.iter().flatten().chain(&s3_names);
     let hosts: Vec<&str> = hosts.map(String::as_str).collect();
     let authority = https.authority();
+    let dns = node.dns.clone().unwrap_or_default();
+    // Only RFC 2136 can write the proof that a wildcard needs.
+    let wildcards = https
+        .domains
+        .iter()
+        .chain(&s3_names)
+        .map(|name| format!("*.{name}"));
+    let wildcards = words(wildcards.filter(|_| dns.server.is_some())).to_ascii_lowercase();
     let mut settings = vec![
         ("node", identity.name.clone()),
         ("node_key", keys.node_key.to_string()),
@@ -106,8 +114,22 @@ pub(crate) fn of_node(
         ("console", text(node.console.address())),
         ("console-plain", text(node.console_without_tls())),
         ("console-tls", text(node.console_with_tls())),
-        ("domains", s3_names.join(" ")),
-        ("site_domains", https.domains.join(" ")),
+        ("domains", s3_names.join(" ").to_ascii_lowercase()),
+        ("site_domains", https.domains.join(" ").to_ascii_lowercase()),
+        ("wildcards", wildcards),
+        ("public", text(https.is_public().then_some("yes"))),
+        ("public_addresses", words(&https.public_addresses)),
+        (
+            "dns_provider",
+            text(dns.destination().map(|at| format!("dns={at}"))),
+        ),
+        ("dns_login", text(dns.login())),
+        ("dns_url", text(dns.url)),
+        ("dns_zone", text(dns.zone)),
+        (
+            "netfilter",
+            text((config.platform == Platform::Machine).then_some("yes")),
+        ),
         ("acme", text(authority.as_ref().map(AcmeDirectory::as_str))),
         (
             "authority",

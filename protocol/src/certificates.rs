@@ -47,6 +47,10 @@ pub enum CertificatesCall {
 pub enum CertificatesAnswer {
     /// A certificate with its key.
     Certificate(CertifiedKey),
+    /// One of the local authority, for a public host whose own is still to come.
+    Provisional(CertifiedKey),
+    /// The host leads to nothing here.
+    Absent,
     /// The body of a response.
     Text(String),
 }

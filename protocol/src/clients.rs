@@ -17,7 +17,7 @@ impl Conversation for Clients {
     const VERSION: u8 = 1;
 }
 
-/// One connection. It comes with one descriptor: the TCP socket. The answer means that the service
+/// One connection. It comes with one descriptor: a stream socket. The answer means that the service
 /// has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandedOver {

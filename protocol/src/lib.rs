@@ -9,6 +9,8 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod addresses;
+pub mod bans;
 pub mod block;
 pub mod bus;
 mod bytes;
@@ -24,9 +26,12 @@ pub mod membership;
 pub mod mesh;
 pub mod metadata;
 pub mod names;
+pub mod passage;
 pub mod peers;
 pub mod placement;
 pub mod ports;
+pub mod reach;
+pub mod records;
 pub mod relay;
 pub mod release;
 pub mod schedule;

@@ -1,4 +1,4 @@
-//! The conversation of the bus with the resolver: the addresses of a host that the operator has
+//! The conversation with the resolver: the addresses of a host that the operator has
 //! named.
 
 use crate::wire::Conversation;

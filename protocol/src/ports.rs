@@ -1,4 +1,4 @@
-//! The conversation of the console with `portmap`: the ports that the router of the home leads to
+//! The conversation with `portmap`: the ports that the router of the home leads to
 //! this node.
 
 use crate::wire::Conversation;
@@ -20,17 +20,25 @@ impl Conversation for Ports {
 
 /// Asks for all ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListPorts;
+pub enum ListPorts {
+    /// As the router has answered last.
+    Last,
+    /// After a new request to the router.
+    Fresh,
+}
 
 /// One port that the node wants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouterPort {
     /// The port of the router.
     pub port: u16,
-    /// The router's address on its other side, if it has told one.
+    /// The router's address on its other side, if it has told one. For a port in its firewall of
+    /// IPv6: the address of this host.
     pub public: Option<IpAddr>,
     /// `None`: the port is open.
     pub problem: Option<PortProblem>,
+    /// The router has lost the port within the last hour, and has opened it again.
+    pub was_forgotten: bool,
 }
 
 /// Why nobody in the internet reaches a port.

@@ -285,8 +285,8 @@ fn no_service_has_the_calls_of_its_supervisor() {
         for rule in profile.allow.iter().chain(profile.start) {
             let bus = profile.name == "bus"
                 && ["bind", "connect", "listen", "socket", "socketpair"].contains(&rule.syscall);
-            // Between its own threads, before Ready.
-            let frontend = ["s3-frontend", "web", "pages"].contains(&profile.name)
+            // Between its own threads, before Ready; in https, for clients of other nodes.
+            let frontend = ["s3-frontend", "web", "pages", "https"].contains(&profile.name)
                 && rule.syscall == "socketpair";
             assert!(
                 bus || frontend || !forbidden.contains(&rule.syscall),

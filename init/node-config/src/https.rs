@@ -1,16 +1,16 @@
 //! `[https]`: TLS with clients, and certificates.
 
+use crate::dns::https_destination;
 use crate::{BrokenRule, is_host, list};
+use protocol::addresses::is_public_address;
 use serde::Deserialize;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 /// The most domains.
 const DOMAINS_MAX: usize = 16;
 /// The most files with certificates.
 const FILES_MAX: usize = 64;
-/// The longest address of an authority in bytes.
-const URL_BYTES_MAX: usize = 256;
 const HTTPS_PORT: u16 = 443;
 const HTTP_PORT: u16 = 80;
 
@@ -29,6 +29,9 @@ pub struct Https {
     pub acme: Option<AcmeDirectory>,
     /// Asks the router of the home to lead the usual ports to these two addresses; `None`: no.
     pub open_ports: Option<bool>,
+    /// Addresses in the internet whose ports 443 and 80 lead here. Empty: those of the router and
+    /// of this host.
+    pub public_addresses: Vec<IpAddr>,
     /// Files with certificates and keys of the operator; for [`crate::Platform::Host`] only.
     pub certificates: Vec<PathBuf>,
 }
@@ -49,25 +52,9 @@ impl AcmeDirectory {
         &self.0
     }
 
-    /// Its host and port.
-    fn host(&self) -> Option<(&str, u16)> {
-        let host = self.0.strip_prefix("https://")?.split('/').next()?;
-        match host.rsplit_once(':').filter(|_| !host.ends_with(']')) {
-            Some((host, port)) => Some((host, port.parse().ok()?)),
-            None => Some((host, HTTPS_PORT)),
-        }
-    }
-
     /// The host and port for the bus.
     pub fn destination(&self) -> String {
-        let found = self.host();
-        found.map_or_else(String::new, |(host, port)| format!("{host}:{port}"))
-    }
-
-    /// Whether a name server must be asked for its address.
-    pub fn has_host_name(&self) -> bool {
-        let host = self.host().map(|(host, _)| host.trim_matches(['[', ']']));
-        host.is_some_and(|host| host.parse::<std::net::IpAddr>().is_err())
+        https_destination(&self.0).unwrap_or_default()
     }
 }
 
@@ -76,13 +63,7 @@ impl TryFrom<String> for AcmeDirectory {
 
     fn try_from(text: String) -> Result<Self, String> {
         let directory = Self(text);
-        let is_plain = directory.0.len() <= URL_BYTES_MAX
-            && directory.0.bytes().all(|byte| byte.is_ascii_graphic());
-        let is_right = |(host, port): (&str, u16)| {
-            let host = host.trim_matches(['[', ']']);
-            port != 0 && (is_host(host) || host.parse::<std::net::IpAddr>().is_ok())
-        };
-        match directory.0 == "none" || is_plain && directory.host().is_some_and(is_right) {
+        match directory.0 == "none" || https_destination(&directory.0).is_some() {
             true => Ok(directory),
             false => Err(format!(
                 "{:?}: expected https://HOST[:PORT]/PATH, or none",
@@ -93,11 +74,19 @@ impl TryFrom<String> for AcmeDirectory {
 }
 
 impl Https {
+    /// Whether the operator wants visitors from the internet.
+    pub fn is_public(&self) -> bool {
+        !self.domains.is_empty()
+            || self.open_ports == Some(true)
+            || !self.public_addresses.is_empty()
+    }
+
     /// The authority from which the node orders certificates.
     pub fn authority(&self) -> Option<AcmeDirectory> {
-        let is_wanted = self.listen.is_some() && !self.domains.is_empty();
         let authority = || self.acme.clone().unwrap_or_else(AcmeDirectory::usual);
-        is_wanted.then(authority).filter(|acme| acme.0 != "none")
+        self.is_public()
+            .then(authority)
+            .filter(|acme| acme.0 != "none")
     }
 
     /// `PORT=IP:PORT` for each port that the router shall open, separated by spaces: its port, and
@@ -118,6 +107,7 @@ impl Https {
             domains: list(overrides.domains, self.domains),
             acme: overrides.acme.or(self.acme),
             open_ports: overrides.open_ports.or(self.open_ports),
+            public_addresses: list(overrides.public_addresses, self.public_addresses),
             certificates: list(overrides.certificates, self.certificates),
         }
     }
@@ -136,6 +126,7 @@ impl Https {
         let others = [
             ("open_ports", self.open_ports == Some(true)),
             ("http", self.http.is_some()),
+            ("public_addresses", !self.public_addresses.is_empty()),
             ("domains", !self.domains.is_empty()),
             ("certificates", !self.certificates.is_empty()),
         ];
@@ -151,6 +142,10 @@ impl Https {
             let what = format!("at most {DOMAINS_MAX} domains and {FILES_MAX} files");
             return broken("domains", what);
         }
+        let addresses = &self.public_addresses;
+        if addresses.len() > 2 || !addresses.iter().all(|one| is_public_address(*one)) {
+            return broken("public_addresses", "public_addresses: one or two addresses in the internet, none of the home's network".into());
+        }
         let wrong = self.domains.iter().find(|name| !is_host(name))?;
         broken("domains", format!("{wrong:?} is not a host name"))
     }
@@ -163,15 +158,14 @@ mod tests {
 
     #[test]
     fn the_authority_has_a_host() {
-        let check = |text: &str, destination: &str, has_name: bool| {
+        let check = |text: &str, destination: &str| {
             let directory = AcmeDirectory::try_from(text.to_owned()).unwrap();
             assert_eq!(directory.destination(), destination, "{text}");
-            assert_eq!(directory.has_host_name(), has_name, "{text}");
         };
-        check("https://ca.example.org/dir", "ca.example.org:443", true);
-        check("https://127.0.0.1:14000/dir", "127.0.0.1:14000", false);
-        check("https://[::1]:14000/dir", "[::1]:14000", false);
-        check("none", "", false);
+        check("https://ca.example.org/dir", "ca.example.org:443");
+        check("https://127.0.0.1:14000/dir", "127.0.0.1:14000");
+        check("https://[::1]:14000/dir", "[::1]:14000");
+        check("none", "");
         for wrong in [
             "http://ca.example.org/",
             "ca.example.org",
@@ -185,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_ordered_for_domains_only() {
+    fn certificates_are_ordered_for_public_nodes_only() {
         let https = |domains: &[&str], acme: Option<&str>| Https {
             listen: Some("0.0.0.0:443".parse().unwrap()),
             domains: domains.iter().map(|name| (*name).to_owned()).collect(),

@@ -4,56 +4,12 @@
 //! `trousseau up`. Each layer overrides the one before ([`NodeConfig::overridden_by`]). Absent on
 //! purpose: I/O.
 //!
-//! ```toml
-//! name = "attic"                # absent: generated at the first start
-//! zone = "home"
-//! trusted_proxies = ["127.0.0.1"] # absent: none
-//! alerts = ["phone"]            # webhooks that receive alerts; absent: none
-//! nameservers = ["192.168.1.1"] # for webhooks with host names; absent: the host's, or public ones
-//! authorities = """…"""         # certificates of your own authorities (PEM); absent: none
-//! [network]                     # own machine only; absent: DHCP, and IPv6 autoconfiguration
-//! addresses = ["192.168.1.20/24", "2001:db8::20/64"]
-//! gateways = ["192.168.1.1"]
-//! interface = "eth0"            # absent: the first wired one
-//! [clock]                       # own machine only
-//! servers = ["192.168.1.1", "[2001:db8::1]:123"]
-//! [s3]
-//! listen = "[::]:3900"
-//! region = "us-east-1"
-//! hosts = ["s3.example.org"]    # virtual-host style: BUCKET.s3.example.org
-//! object_ownership = "ObjectWriter" # new buckets have access control lists; absent: they have none
-//! access_key = "…"              # absent: generated; `trousseau first-key` shows it
-//! secret_key = "…"
-//! [web]                         # absent: no web sites
-//! listen = "[::]:3902"
-//! domains = ["web.example.org"] # web sites at BUCKET.web.example.org
-//! [https]                       # absent: no TLS
-//! listen = "[::]:443"
-//! http = "[::]:80"              # leads to https
-//! open_ports = true             # the router of the home leads its ports here
-//! domains = ["example.org"]     # S3 at s3.example.org, web sites at BUCKET.example.org
-//! acme = "https://…/directory"  # the authority; absent: Let's Encrypt
-//! certificates = ["/etc/…/fullchain.pem", "/etc/…/privkey.pem"] # on a host: your own
-//! [console]                     # in the browser
-//! listen = "[::]:3909"
-//! [webhooks]                    # receivers of bucket events, each under a name of your choice
-//! orders = "http://user:password@192.168.1.30:8080/events"
-//! phone = "https://hooks.example.org/trousseau"
-//! mail = "smtps://user:password@mail.example.org/me@example.org" # for alerts
-//! [cluster]                     # absent: a single node
-//! mesh = "192.168.1.20:3901"    # address of this node for the other nodes: buses use TCP, gossip uses UDP
-//! gossip = "192.168.1.20:3902"  # absent: the same as mesh
-//! join = "…"                    # token of `trousseau invite`; absent at the first start: a new cluster
-//! capacity = "500GB"            # absent: the whole disk; "0": a gateway, which stores nothing
-//! [ssh]
-//! listen = "[::]:22"
-//! admin = ["ssh-ed25519 AAAA… me@laptop"]
-//! inspect = ["ssh-ed25519 AAAA… watch@monitor"]
-//! ```
+//! `docs/reference/node-toml.md` has all keys, with an example.
 
 mod authorities;
 mod cluster;
 mod console;
+mod dns;
 mod https;
 mod values;
 mod webhooks;
@@ -61,6 +17,7 @@ mod webhooks;
 pub use authorities::Authorities;
 pub use cluster::{Capacity, Cluster, Copies, Invitation, Reachable};
 pub use console::{Console, ConsoleAddress};
+pub use dns::Dns;
 pub use https::{AcmeDirectory, Https};
 pub use values::{
     Address, Name, NameServer, ObjectOwnership, Proxies, PublicKey, SSH_KEY_KINDS, TimeServer,
@@ -127,6 +84,8 @@ pub struct NodeConfig {
     pub web: Web,
     /// TLS with clients.
     pub https: Https,
+    /// The provider of the domains; `None`: the operator keeps their records.
+    pub dns: Option<Dns>,
     /// The console in the browser.
     pub console: Console,
     /// The receivers of bucket events.
@@ -288,6 +247,7 @@ impl NodeConfig {
                 domains: list(overrides.web.domains, self.web.domains),
             },
             https: self.https.overridden_by(overrides.https),
+            dns: overrides.dns.or(self.dns),
             console: Console {
                 listen: overrides.console.listen.or(self.console.listen),
             },
@@ -350,16 +310,18 @@ impl NodeConfig {
             config.ssh.inspect = keys.take(LIST_MAX).collect();
             return config;
         };
-        let webhooks = table.get("webhooks").cloned();
-        for (section, value) in table {
-            if section == "ssh" {
-                config.ssh = Ssh::salvage(&value);
-                continue;
-            }
-            // They name webhooks.
-            let named = webhooks.clone().filter(|_| section == "alerts");
+        for (section, value) in table.clone() {
+            let refers_to = match section.as_str() {
+                "ssh" => {
+                    config.ssh = Ssh::salvage(&value);
+                    continue;
+                }
+                "alerts" => table.get_key_value("webhooks"),
+                "dns" => table.get_key_value("https"),
+                _ => None,
+            };
             let mut alone = toml::Table::from_iter([(section, value)]);
-            alone.extend(named.map(|webhooks| ("webhooks".to_owned(), webhooks)));
+            alone.extend(refers_to.map(|(name, value)| (name.clone(), value.clone())));
             let valid = toml::to_string(&alone)
                 .ok()
                 .and_then(|text| Self::parse(&text).ok());
@@ -418,16 +380,16 @@ impl NodeConfig {
         let services = network.or_else(|| self.s3.broken_rule());
         let services = services.or_else(|| self.web.broken_rule(self.https.listen.is_some()));
         let services = services.or_else(|| self.https.broken_rule());
+        let services = services.or_else(|| self.dns.as_ref()?.broken_rule(&self.https));
         let services = services.or_else(|| self.shared_address());
         services.or_else(|| self.cluster.broken_rule())
     }
 }
 
 impl NodeConfig {
-    /// Whether the node has to ask name servers: a server outside of the cluster has a name.
+    /// Whether the node has to ask name servers: for a webhook, or for public https.
     pub fn uses_host_names(&self) -> bool {
-        let authority = self.https.authority();
-        self.webhooks.have_host_names() || authority.is_some_and(|acme| acme.has_host_name())
+        self.webhooks.have_host_names() || self.https.is_public()
     }
 
     /// Two services with the same address.

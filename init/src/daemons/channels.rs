@@ -9,11 +9,13 @@ use std::os::fd::AsFd;
 use supervision::SupervisedProcess;
 
 /// Each pair: the grant name of the bus's end, the other daemon, and the grant name of its end.
-const PAIRS: [(&str, &str, &str); 4] = [
+const PAIRS: [(&str, &str, &str); 6] = [
     ("door:membership", "membership", "door"),
     ("door:orchestrator", "orchestrator", "door"),
     ("supply", "orchestrator", "supply"),
     ("client:debug-ssh", "debug-ssh", "bus"),
+    ("door:netfilter", "netfilter", "door"),
+    ("client:netfilter", "netfilter", "bus"),
 ];
 
 /// The ends for daemons that do not run yet, whose peer runs already: by daemon and grant name.
@@ -32,6 +34,9 @@ impl Channels {
     ) -> Result<Vec<(&'static str, Channel)>, Errno> {
         let mut ends = Vec::new();
         for (bus_name, other, other_name) in PAIRS {
+            if !processes.iter().any(|process| process.name() == other) {
+                continue;
+            }
             let (own, peer) = match daemon {
                 "bus" => (bus_name, (other, other_name)),
                 _ if daemon == other => (other_name, ("bus", bus_name)),

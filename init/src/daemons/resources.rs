@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use supervision::{Cgroups, Spawner};
 
 /// The node's settings that the orchestrator needs for its services.
-const SETTINGS_OF_SERVICES: [&str; 33] = [
+const SETTINGS_OF_SERVICES: &[&str] = &[
     "node",
     "node_key",
     "founder",
@@ -30,6 +30,14 @@ const SETTINGS_OF_SERVICES: [&str; 33] = [
     "http",
     "domains",
     "site_domains",
+    "wildcards",
+    "public",
+    "public_addresses",
+    "dns_provider",
+    "dns_login",
+    "dns_url",
+    "dns_zone",
+    "netfilter",
     "acme",
     "authority",
     "challenges",
@@ -176,7 +184,8 @@ impl DaemonResources {
         };
         let mut settings = match daemon {
             "membership" => return chosen(&settings::OF_MEMBERSHIP, ""),
-            "debug-ssh" => return chosen(&["node"], ""),
+            "debug-ssh" => return chosen(&["node", "netfilter"], ""),
+            "netfilter" => return chosen(&["proxies"], ""),
             "network" => return chosen(&["node", "addresses", "gateways", "interface"], ""),
             "clock" => return chosen(&["servers"], ""),
             "bus" => chosen(
@@ -190,6 +199,7 @@ impl DaemonResources {
                     "http",
                     "console-plain",
                     "console-tls",
+                    "dns_provider",
                     "authority",
                     "webhooks",
                     "nameservers",
@@ -197,7 +207,7 @@ impl DaemonResources {
                 "",
             ),
             _ => {
-                let mut settings = chosen(&SETTINGS_OF_SERVICES, "node:");
+                let mut settings = chosen(SETTINGS_OF_SERVICES, "node:");
                 let first_user = self.spawner.first_user.to_string();
                 settings.push(("first_user".into(), first_user));
                 settings.extend(chosen(&["restarted", "refused"], ""));

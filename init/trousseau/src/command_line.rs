@@ -175,7 +175,7 @@ impl CommandLine {
                 "--s3" | "--s3-domain" | "--object-ownership" | "--ssh" | "--trusted-proxy"
                 | "--web" | "--web-domain" | "--webhook" | "--alert" | "--nameserver"
                 | "--authorities" | "--https" | "--http" | "--domain" | "--certificate"
-                | "--acme" | "--console" | "--nodes" | "--zones" => {
+                | "--acme" | "--public-address" | "--console" | "--nodes" | "--zones" => {
                     let value = value()?;
                     line.set(argument, value)?;
                 }
@@ -216,6 +216,12 @@ impl CommandLine {
                 node.console = Console::at(Some(address(&value, CONSOLE_PORT).map_err(wrong)?))
             }
             "--domain" => node.https.domains.push(value.to_ascii_lowercase()),
+            "--public-address" => {
+                let address = value
+                    .parse()
+                    .map_err(|_| format!("{value:?} is not an IP address"));
+                node.https.public_addresses.push(address.map_err(wrong)?);
+            }
             "--certificate" => node.https.certificates.push(value.into()),
             "--acme" => node.https.acme = Some(value.try_into().map_err(wrong)?),
             "--s3-domain" => {

@@ -9,7 +9,8 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: trousseau [up] [--config FILE] [--data DIR] [--s3 ADDRESS:PORT] [--ssh ADDRESS:PORT] [--web ADDRESS:PORT]
                       [--s3-domain NAME]... [--web-domain NAME]... [--trusted-proxy ADDRESS]... [--object-ownership O]
-                      [--https ADDRESS:PORT [--http ADDRESS:PORT] [--domain NAME]... [--certificate FILE]... [--acme URL] [--open-ports]]
+                      [--https ADDRESS:PORT [--http ADDRESS:PORT] [--domain NAME]... [--certificate FILE]... [--acme URL]
+                       [--open-ports] [--public-address IP]...]
                       [--webhook NAME=URL]... [--alert NAME]... [--nameserver ADDRESS]... [--authorities FILE]
                       [--console ADDRESS:PORT] [--json] [--service MANIFEST]...
                       [--nodes N [--zones Z]]
@@ -40,6 +41,7 @@ const OPTIONS: &str = "
   --https ADDRESS:PORT   address of S3 and web sites with TLS (default: none; [::]:443 is usual)
   --http ADDRESS:PORT    address that leads browsers to https (default: none; [::]:80 is usual)
   --open-ports           have the router of the home lead its ports 443 and 80 to these two (PCP, NAT-PMP or UPnP)
+  --public-address IP    an address in the internet whose ports 443 and 80 lead here (default: those of router and host)
   --domain NAME          your domain: S3 at s3.NAME, web sites at BUCKET.NAME, with certificates of Let's Encrypt, whose terms
                          you accept by this option
   --certificate FILE     a certificate or key of your own (PEM), read again when the file changes

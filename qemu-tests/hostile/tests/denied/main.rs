@@ -16,6 +16,7 @@ use supervisor::{Ended, Settings};
 /// Attempts that these profiles allow, because they are the purpose of the process.
 const RIGHTS: &[(&str, &str)] = &[
     ("bus", "socketpair"),
+    ("https", "socketpair"),
     ("bus", "socket-inet"),
     ("bus", "socket-inet6"),
     ("bus", "socket-datagram"),

@@ -7,8 +7,8 @@ use crate::doors::Doors;
 use crate::host_names::{HostNames, RESOLVER};
 use crate::remote_nodes::{RELAY, RemoteNodes};
 use crate::remote_services::RemoteServices;
-use crate::sockets::{self, Sockets};
-use manifests::{Destination, Kind, Outside, Policy};
+use crate::sockets::Sockets;
+use manifests::{Kind, Policy};
 use protocol::Channel;
 use protocol::bus::{
     Accept, BusError, CONNECT_WAIT_MS, CONNECTIONS_MAX, Connect, ConnectAnswer, ConnectCall, Door,
@@ -25,7 +25,6 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
@@ -70,7 +69,7 @@ impl Broker {
     pub(crate) fn new(
         policy: Policy,
         sockets: Sockets,
-        daemons: [(&str, Channel); 3],
+        daemons: Vec<(&str, Channel)>,
         supply: Channel,
         clients: Vec<(&str, Channel)>,
         remote_nodes: Option<RemoteNodes>,
@@ -405,62 +404,6 @@ impl Broker {
             None => self.refuse(client, id, BusError::Unknown),
             Some(Err(errno)) => self.refuse(client, id, BusError::System(errno.raw_os_error())),
             Some(Ok(end)) => self.answer(client, id, Ok(ConnectAnswer::Opened), Some(&end)),
-        }
-    }
-
-    /// Dials an address outside the node that the operator has configured.
-    fn dial(&mut self, client: &str, id: u32, kind: &str, name: &str) {
-        let manifest = self.policy.get(client);
-        let Some(outside) = manifest.and_then(|manifest| manifest.dials(kind)) else {
-            runtime::warn!("{client} asked to dial the {kind:?} {name:?}: denied by the manifests");
-            return self.refuse(client, id, BusError::Denied);
-        };
-        if self.is_at_quota(client) {
-            return self.refuse(client, id, BusError::Quota);
-        }
-        if outside == Outside::Router {
-            let router = self.sockets.router.as_ref().ok_or(Errno::HOSTUNREACH);
-            let dialled = router.and_then(|router| router.dial(name));
-            return self.answer_dial(client, id, dialled);
-        }
-        let Some(destination) = self.sockets.outside(outside, name).cloned() else {
-            return self.refuse(client, id, BusError::Unknown);
-        };
-        match (outside, destination) {
-            (Outside::Nameserver, Destination::Address(address)) => {
-                let dialled = sockets::dial_datagram(address);
-                self.answer_dial(client, id, dialled);
-            }
-            (_, Destination::Address(address)) => self.dial_first(client, id, [address]),
-            (_, Destination::Host { name, port }) => self.dial_host(client, id, &name, port),
-        }
-    }
-
-    /// Connects a client to the first address to which the kernel has a route.
-    pub(crate) fn dial_first(
-        &mut self,
-        client: &str,
-        id: u32,
-        addresses: impl IntoIterator<Item = SocketAddr>,
-    ) {
-        let mut dialled = Err(Errno::ADDRNOTAVAIL);
-        for address in addresses {
-            dialled = sockets::dial(address);
-            if dialled.is_ok() {
-                break;
-            }
-        }
-        self.answer_dial(client, id, dialled);
-    }
-
-    fn answer_dial(&mut self, client: &str, id: u32, dialled: Result<OwnedFd, Errno>) {
-        let dialled = dialled.and_then(|socket| {
-            self.connections.keep(client, socket.as_fd())?;
-            Ok(Channel::from(socket))
-        });
-        match dialled {
-            Ok(end) => self.answer(client, id, Ok(ConnectAnswer::Opened), Some(&end)),
-            Err(errno) => self.refuse(client, id, BusError::System(errno.raw_os_error())),
         }
     }
 

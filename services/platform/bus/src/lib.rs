@@ -10,13 +10,14 @@
 //!
 //! Never carries data between processes. It keeps a duplicate of each connection for `shutdown(2)`,
 //! and neither reads nor writes it. Outside the node it connects only to addresses that the
-//! operator configured before the start, to nodes in the roster, and to the node of the token with
-//! which this node was started.
+//! operator configured before the start, to the classes of addresses that a manifest names, to nodes
+//! in the roster, and to the node of the token with which this node was started.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod broker;
 mod connections;
+mod dials;
 mod doors;
 mod host_names;
 mod mesh;
@@ -27,7 +28,7 @@ mod sockets;
 #[cfg(test)]
 mod tests;
 
-use manifests::{ManifestError, Policy};
+use manifests::{ManifestError, Outside, Policy};
 use runtime::Given;
 use rustix::io::Errno;
 use std::fmt;
@@ -116,28 +117,50 @@ const ROUTES: &str = "routes";
 /// Takes the descriptors, opens the sockets, ends the start, and serves until the supervisor hangs
 /// up.
 pub fn run(mut given: Given) -> Result<(), Error> {
-    let doors = [
+    let mut doors = vec![
         ("init", given.channel("door:init")?),
         ("membership", given.channel("door:membership")?),
         ("orchestrator", given.channel("door:orchestrator")?),
     ];
     let supply = given.channel("supply")?;
     let seed = given.descriptor("identity")?;
-    let clients = vec![("debug-ssh", given.channel("client:debug-ssh")?)];
+    let mut clients = Vec::new();
+    // Not every node has these two daemons.
+    clients.extend(
+        given
+            .channel("client:debug-ssh")
+            .map(|end| ("debug-ssh", end)),
+    );
+    doors.extend(
+        given
+            .channel("door:netfilter")
+            .map(|door| ("netfilter", door)),
+    );
+    clients.extend(
+        given
+            .channel("client:netfilter")
+            .map(|end| ("netfilter", end)),
+    );
+    let s3 = given.setting("s3")?;
+    let mut outside = Vec::new();
+    for kind in Outside::CONFIGURED {
+        outside.push(match kind {
+            Outside::S3 => (kind, s3.clone()),
+            _ => (kind, given.setting(kind.setting())?),
+        });
+    }
     let mut optional = Vec::new();
     for name in sockets::OPTIONAL {
         optional.push((name, given.setting(name)?));
     }
     optional.retain(|(_, address)| !address.is_empty());
     let addresses = sockets::Addresses {
-        s3: given.setting("s3")?,
+        s3,
         gossip: given.setting("gossip")?,
         control: sockets::CONTROL.into(),
         backup: sockets::BACKUP.into(),
         optional,
-        authority: given.setting("authority")?,
-        webhooks: given.setting("webhooks")?,
-        nameservers: given.setting("nameservers")?,
+        outside,
         mesh: Some(given.setting("mesh")?).filter(|address| !address.is_empty()),
     };
     let kept = given.descriptors_named(LISTENER).into_iter();

@@ -1,19 +1,17 @@
 //! The router of the home: the gateway of the kernel's default route.
 
-use crate::sockets;
-use manifests::is_home_address;
+use crate::sockets::{self, INTERNET_V4, INTERNET_V6};
 use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use protocol::addresses::is_home_address;
 use rustix::io::{Errno, IoSlice, IoSliceMut};
 use rustix::net::{
-    RecvAncillaryBuffer, RecvFlags, SendAncillaryBuffer, SendFlags, recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvFlags, SendAncillaryBuffer, SendFlags, connect, recvmsg, sendmsg,
 };
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
 
-/// An address that no home has (RFC 5737), so that packets to it go to the router.
-const IN_THE_INTERNET: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// The answer has one route.
 const ANSWER_BYTES_MAX: usize = 4096;
 /// PCP and NAT-PMP.
@@ -29,12 +27,19 @@ impl Router {
         Self(routes)
     }
 
-    /// Connects to a service of the router: `port-control`, `search`, or `http:PORT`, since UPnP
-    /// has no fixed port.
+    /// Connects to a service of the router: `port-control`, `port-control:6`, `search`, or
+    /// `http:PORT`, since UPnP has no fixed port.
     pub(crate) fn dial(&self, service: &str) -> Result<OwnedFd, Errno> {
-        let at = |port| Ok(SocketAddr::new(self.address()?, port));
+        let at = |port| self.address(INTERNET_V4.ip(), port);
         match service {
             "port-control" => sockets::dial_datagram(at(PORT_CONTROL_PORT)?),
+            "port-control:6" => {
+                // The router opens its firewall for the sender. So that must be the public address,
+                // which the socket keeps from its first connect(2), and not that of the link.
+                let socket = sockets::dial_datagram(INTERNET_V6)?;
+                connect(&socket, &self.address(INTERNET_V6.ip(), PORT_CONTROL_PORT)?)?;
+                Ok(socket)
+            }
             "search" => sockets::dial_datagram(at(SEARCH_PORT)?),
             _ => {
                 let port = service.strip_prefix("http:").map(str::parse);
@@ -45,13 +50,18 @@ impl Router {
     }
 
     /// The router's address in the home. A gateway with a public address is none of a home.
-    fn address(&self) -> Result<IpAddr, Errno> {
+    fn address(&self, towards: IpAddr, port: u16) -> Result<SocketAddr, Errno> {
         // The answer to an earlier question would stand in the way.
         while self.receive().is_ok() {}
         let mut question = RouteMessage::default();
-        question.header.address_family = AddressFamily::Inet;
-        question.header.destination_prefix_length = 32;
-        let destination = RouteAddress::Inet(IN_THE_INTERNET);
+        (
+            question.header.address_family,
+            question.header.destination_prefix_length,
+        ) = match towards {
+            IpAddr::V4(_) => (AddressFamily::Inet, 32),
+            IpAddr::V6(_) => (AddressFamily::Inet6, 128),
+        };
+        let destination = RouteAddress::from(towards);
         question.attributes = vec![RouteAttribute::Destination(destination)];
         let mut header = NetlinkHeader::default();
         header.flags = NLM_F_REQUEST;
@@ -64,8 +74,8 @@ impl Router {
         let sent = [IoSlice::new(&bytes)];
         sendmsg(&self.0, &sent, &mut no_descriptors, SendFlags::empty())?;
         // The kernel answers before it returns from the call.
-        let found = gateway(&self.receive()?);
-        let found = found.map(IpAddr::V4).filter(|ip| is_home_address(*ip));
+        let found = gateway(&self.receive()?, port);
+        let found = found.filter(|at| is_home_address(at.ip()));
         found.ok_or(Errno::HOSTUNREACH)
     }
 
@@ -80,16 +90,26 @@ impl Router {
 }
 
 /// The gateway of the route in an answer.
-fn gateway(answer: &[u8]) -> Option<Ipv4Addr> {
+fn gateway(answer: &[u8], port: u16) -> Option<SocketAddr> {
     let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(answer).ok()?;
     let NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) = message.payload else {
         return None;
     };
+    let interface = route
+        .attributes
+        .iter()
+        .find_map(|attribute| match attribute {
+            RouteAttribute::Oif(index) => Some(*index),
+            _ => None,
+        });
     route
         .attributes
         .iter()
         .find_map(|attribute| match attribute {
-            RouteAttribute::Gateway(RouteAddress::Inet(gateway)) => Some(*gateway),
+            RouteAttribute::Gateway(RouteAddress::Inet(gateway)) => Some((*gateway, port).into()),
+            RouteAttribute::Gateway(RouteAddress::Inet6(gateway)) => {
+                Some(SocketAddrV6::new(*gateway, port, 0, interface?).into())
+            }
             _ => None,
         })
 }

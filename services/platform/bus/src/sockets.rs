@@ -2,7 +2,8 @@
 
 use crate::Error;
 use crate::router::Router;
-use manifests::{Destination, Manifest, Outside, Policy};
+use manifests::{Destination, Destinations, Manifest, Outside, Policy, WEB_PORTS};
+use protocol::addresses::is_public_address;
 use protocol::bus::BusError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::Mode;
@@ -12,10 +13,17 @@ use rustix::net::{
     getsockname, listen, socket_with, sockopt,
 };
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
+/// Addresses that nobody has (RFC 5737, 3849). The routes to them are those to the internet.
+pub(crate) const INTERNET_V4: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 443);
+pub(crate) const INTERNET_V6: SocketAddr = SocketAddr::new(
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+    443,
+);
 /// The queue length of each listener.
 const BACKLOG: i32 = 1_024;
 /// The time within which a peer node must acknowledge data, in milliseconds. After that the
@@ -59,12 +67,8 @@ pub(crate) struct Addresses {
     pub(crate) backup: String,
     /// Those of [`OPTIONAL`] that the node has, by name.
     pub(crate) optional: Vec<(&'static str, String)>,
-    /// See [`Outside::addresses`].
-    pub(crate) webhooks: String,
-    /// The same for name servers.
-    pub(crate) nameservers: String,
-    /// The same for the authority that certifies host names.
-    pub(crate) authority: String,
+    /// The settings with addresses outside of the node.
+    pub(crate) outside: Vec<(Outside, String)>,
     /// The address for the buses of other nodes.
     pub(crate) mesh: Option<String>,
 }
@@ -78,11 +82,7 @@ pub(crate) struct Sockets {
     gossip: OwnedFd,
     optional: BTreeMap<&'static str, OwnedFd>,
     mesh: Option<OwnedFd>,
-    /// The addresses outside of the node, by the operator's names.
-    webhooks: BTreeMap<String, Destination>,
-    nameservers: BTreeMap<String, Destination>,
-    authority: BTreeMap<String, Destination>,
-    own_s3: BTreeMap<String, Destination>,
+    outside: Destinations,
     /// The addresses that belong to one service alone, with the reason if there is no listener.
     of_services: BTreeMap<SocketAddr, Result<OwnedFd, String>>,
     /// `None`: the operator lets nobody ask it.
@@ -104,10 +104,11 @@ impl Sockets {
                 errno,
             }
         };
-        let outside = |name, all: &str| {
-            let parsed = Outside::addresses(all).ok_or(Errno::INVAL);
-            parsed.map_err(fails(name, all))
-        };
+        let mut outside = Destinations::default();
+        for (kind, setting) in &addresses.outside {
+            let added = outside.add(*kind, setting).ok_or(Errno::INVAL);
+            added.map_err(fails(kind.setting(), setting))?;
+        }
         let mut tcp = |name, at: &str| match kept.remove(name) {
             Some(listener) => Ok(listener),
             None => tcp_listener(at).map_err(fails(name, at)),
@@ -129,10 +130,7 @@ impl Sockets {
             backup: owners_listener(&addresses.backup)
                 .map_err(fails("backup", &addresses.backup))?,
             gossip: udp_socket(&addresses.gossip).map_err(fails("gossip", &addresses.gossip))?,
-            webhooks: outside("webhooks", &addresses.webhooks)?,
-            nameservers: outside("nameservers", &addresses.nameservers)?,
-            authority: outside("authority", &addresses.authority)?,
-            own_s3: Outside::own_s3(&addresses.s3).unwrap_or_default(),
+            outside,
             of_services: BTreeMap::new(),
             router: None,
         })
@@ -153,13 +151,8 @@ impl Sockets {
 
     /// The address outside the node with the operator's name `name`.
     pub(crate) fn outside(&self, kind: Outside, name: &str) -> Option<&Destination> {
-        match kind {
-            Outside::Webhook => self.webhooks.get(name),
-            Outside::Nameserver => self.nameservers.get(name),
-            Outside::Authority => self.authority.get(name),
-            Outside::S3 => self.own_s3.get(name),
-            Outside::Router => None, // see `router`
-        }
+        let found = self.outside.of(kind).find(|(one, _)| *one == name);
+        found.map(|(_, at)| at)
     }
 
     /// The listener with this name, as used in manifests.
@@ -227,6 +220,17 @@ pub(crate) fn dial_datagram(address: SocketAddr) -> Result<OwnedFd, Errno> {
     let socket = inet_socket(&address, SocketType::DGRAM)?;
     connect(&socket, &address)?;
     Ok(socket)
+}
+
+/// Connects to `IP:PORT` of a web server in the internet. `source:4` and `source:6` are UDP sockets
+/// that lead to nobody, and have the address from which this host reaches the internet.
+pub(crate) fn dial_public_web(name: &str) -> Result<OwnedFd, Errno> {
+    let is_allowed = |at: &SocketAddr| is_public_address(at.ip()) && WEB_PORTS.contains(&at.port());
+    match name {
+        "source:4" => dial_datagram(INTERNET_V4),
+        "source:6" => dial_datagram(INTERNET_V6),
+        _ => dial(name.parse().ok().filter(is_allowed).ok_or(Errno::ACCESS)?),
+    }
 }
 
 /// Accepts a connection at the mesh listener. Returns the configured socket and the peer's address.
@@ -351,6 +355,15 @@ fn owners_listener(path: &str) -> Result<OwnedFd, Errno> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
+
+    #[test]
+    fn public_web_excludes_this_host() {
+        let own = tcp_listener("127.0.0.1:0").unwrap();
+        assert_eq!(
+            dial_public_web(&address_of(own.as_fd())).err(),
+            Some(Errno::ACCESS)
+        );
+    }
 
     #[test]
     fn udp_address_of_the_former_bus_is_waited_for() {

@@ -68,10 +68,11 @@ impl Home {
             control: control.to_str().unwrap().into(),
             backup: backup.to_str().unwrap().into(),
             optional: vec![("ssh", "127.0.0.1:0".into())],
-            webhooks: webhooks.into(),
-            nameservers: "1=127.0.0.1:53".into(),
+            outside: vec![
+                (manifests::Outside::Webhook, webhooks.into()),
+                (manifests::Outside::Nameserver, "1=127.0.0.1:53".into()),
+            ],
             mesh: seed.map(|_| "127.0.0.1:0".into()),
-            ..Addresses::default()
         };
         let sockets = Sockets::open(&addresses, BTreeMap::new()).unwrap();
         let manifests = BUILT_IN.iter().chain(extra).copied();
@@ -95,7 +96,7 @@ impl Home {
         let thread = std::thread::spawn(move || {
             let supervisor = Given::over(theirs).unwrap().finish().unwrap();
             let [first, second] = doors;
-            let doors = [first, second, ("membership", bus_membership)];
+            let doors = vec![first, second, ("membership", bus_membership)];
             let remote_nodes = seed.map(|seed| {
                 let identity = Identity::from_seed(&seed).unwrap();
                 RemoteNodes::new(identity, Records::detect())
@@ -550,8 +551,10 @@ fn invalid_addresses_prevent_the_start() {
             gossip: "127.0.0.1:0".into(),
             control: control.to_str().unwrap().into(),
             backup: backup.to_str().unwrap().into(),
-            webhooks: webhooks.into(),
-            nameservers: "1=127.0.0.1:53".into(),
+            outside: vec![
+                (manifests::Outside::Webhook, webhooks.into()),
+                (manifests::Outside::Nameserver, "1=127.0.0.1:53".into()),
+            ],
             ..Addresses::default()
         };
         Sockets::open(&addresses, BTreeMap::new())

@@ -3,9 +3,9 @@
 //! are accepted.
 
 use crate::audit::{AuditLog, Caller};
-use crate::descriptor_policy::NamedAddresses;
 use crate::report::{Answer, CommandError, Report};
-use crate::{can, cluster, install, logs, metrics, node, schedule, status, trace};
+use crate::{bans, can, cluster, install, logs, metrics, node, schedule, status, trace};
+use manifests::Destinations;
 use manifests::Policy;
 use protocol::inspect::{
     INPUT_BYTES_MAX, Inspect, InspectAnswer, InspectCall, Power, Verb, WORD_BYTES_MAX, WORDS_MAX,
@@ -13,7 +13,7 @@ use protocol::inspect::{
 use protocol::membership::{self, Membership};
 use protocol::metadata::{Call, Metadata, Operation, Reply, scope};
 use protocol::{Conversation, verbs};
-use runtime::{Bus, CallError, Link};
+use runtime::{AbuseReports, Bus, CallError, Link};
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use tokio::sync::RwLock;
@@ -46,8 +46,10 @@ pub struct Console {
     /// The manifests of this node.
     pub(crate) policy: Policy,
     /// Where processes may be connected to outside of the cluster.
-    pub(crate) addresses: NamedAddresses,
+    pub(crate) addresses: Destinations,
     pub(crate) audit: AuditLog,
+    /// For logins that the application checks.
+    pub abuse: AbuseReports,
     /// Each command holds it for reading until its answer is sent.
     pub(crate) answering: RwLock<()>,
     application: Commands,
@@ -57,7 +59,7 @@ impl Console {
     pub(crate) fn new(
         bus: Bus,
         policy: Policy,
-        addresses: NamedAddresses,
+        addresses: Destinations,
         audit: AuditLog,
         application: Commands,
     ) -> Self {
@@ -71,6 +73,7 @@ impl Console {
             policy,
             addresses,
             audit,
+            abuse: AbuseReports::default(),
             answering: RwLock::default(),
             application,
         }
@@ -127,6 +130,7 @@ impl Console {
             ["members"] => cluster::members(self).await,
             ["invite", options @ ..] => cluster::invite(self, options).await,
             ["node", words @ ..] => cluster::node(self, words).await,
+            ["ban", words @ ..] => bans::ban(self, words).await,
             ["services"] => node::services(self).await,
             ["caps"] => node::caps(self).await,
             ["caps", "--can", from, to] => can::reach(&self.policy, from, to),

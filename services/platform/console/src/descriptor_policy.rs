@@ -1,58 +1,16 @@
 //! Checks the open descriptors of each process against the manifests. A descriptor that no manifest
 //! accounts for is an alarm.
 
-use manifests::{Destination, Kind, Manifest, Outside, Policy, is_home_address};
+use manifests::{Destination, Destinations, Kind, Manifest, Outside, Policy, WEB_PORTS};
+use protocol::addresses::{is_home_address, is_public_address};
 use protocol::block::scope::{OBJECT_BLOCKS, PUBLIC_BLOCKS};
 use protocol::inspect::{Process, SocketEnd};
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-
-/// The addresses outside of the cluster that the operator has configured, by the kind that
-/// manifests name.
-#[derive(Debug, Default)]
-pub(crate) struct NamedAddresses {
-    webhooks: BTreeMap<String, Destination>,
-    nameservers: BTreeMap<String, Destination>,
-    authority: BTreeMap<String, Destination>,
-    own_s3: BTreeMap<String, Destination>,
-}
-
-impl NamedAddresses {
-    /// Parses the settings of these names. A damaged setting gives no address, so that every
-    /// connection to the outside is an alarm.
-    pub(crate) fn parse(webhooks: &str, nameservers: &str, authority: &str, s3: &str) -> Self {
-        let parse = |setting| Outside::addresses(setting).unwrap_or_default();
-        Self {
-            webhooks: parse(webhooks),
-            nameservers: parse(nameservers),
-            authority: parse(authority),
-            own_s3: Outside::own_s3(s3).unwrap_or_default(),
-        }
-    }
-
-    /// The names and addresses to which a process with `manifest` may be connected.
-    pub(crate) fn of<'a>(
-        &'a self,
-        manifest: &'a Manifest,
-    ) -> impl Iterator<Item = (&'a String, &'a Destination)> {
-        let dials = manifest.dials.iter();
-        dials.flat_map(|dial| match dial.kind {
-            Outside::Webhook => &self.webhooks,
-            Outside::Nameserver => &self.nameservers,
-            Outside::Authority => &self.authority,
-            Outside::S3 => &self.own_s3,
-            // It has no fixed address: see `may_be_router`.
-            Outside::Router => &NONE,
-        })
-    }
-}
-
-static NONE: BTreeMap<String, Destination> = BTreeMap::new();
 
 /// The other ends that a connection out of the node may have.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KnownPeers<'a> {
-    pub(crate) named: &'a NamedAddresses,
+    pub(crate) named: &'a Destinations,
     /// The addresses of the other nodes of the cluster.
     pub(crate) nodes: &'a [IpAddr],
 }
@@ -133,8 +91,10 @@ fn may_have_peer(
             grants.any(|grant| grant.kind == Kind::Datagram)
                 || listens(manifest, |address| address != "control")
                 || peer.is_some_and(|peer| {
-                    known.named.of(manifest).any(|(_, at)| may_be(at, peer))
-                        || may_be_router(manifest, peer)
+                    manifest
+                        .dials
+                        .iter()
+                        .any(|dial| is_of_kind(known.named, dial.kind, peer))
                 })
         }
         SocketEnd::Unix(peers) => peers.iter().all(|peer| {
@@ -162,9 +122,13 @@ fn may_be(configured: &Destination, peer: SocketAddr) -> bool {
     }
 }
 
-/// Whether the manifest lets a service ask the home's router, and `peer` can be one.
-fn may_be_router(manifest: &Manifest, peer: SocketAddr) -> bool {
-    manifest.dials(Outside::Router.as_str()).is_some() && is_home_address(peer.ip())
+/// Whether `peer` can be an address of this kind.
+fn is_of_kind(named: &Destinations, kind: Outside, peer: SocketAddr) -> bool {
+    match kind {
+        Outside::Router => is_home_address(peer.ip()),
+        Outside::PublicWeb => is_public_address(peer.ip()) && WEB_PORTS.contains(&peer.port()),
+        _ => named.of(kind).any(|(_, at)| may_be(at, peer)),
+    }
 }
 
 /// Whether the manifest lets a service exchange messages with other nodes.
@@ -209,11 +173,10 @@ mod tests {
             sockets: end.map(|end| (number, end)).into_iter().collect(),
             ..Process::default()
         };
-        let named = NamedAddresses::parse(
+        let mut named = Destinations::default();
+        named.add(
+            Outside::Webhook,
             "a=10.0.0.5:80 b=[2001:db8::5]:8080 c=example.org:443",
-            "",
-            "",
-            "[::]:3900",
         );
         let known = KnownPeers {
             named: &named,

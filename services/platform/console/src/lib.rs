@@ -11,6 +11,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod audit;
+mod bans;
 mod can;
 pub mod cluster;
 mod console;
@@ -35,7 +36,7 @@ pub use audit::Caller;
 pub use can::can;
 pub use console::{Commands, Console, Running, no_answer, unexpected_answer};
 
-use descriptor_policy::NamedAddresses;
+use manifests::Destinations;
 use manifests::{ManifestError, Policy};
 use protocol::channel::MessageError;
 use runtime::Given;
@@ -88,17 +89,19 @@ pub fn run(
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
     let audit = audit::AuditLog::new(given.descriptor("audit").ok());
-    let addresses = NamedAddresses::parse(
-        &given.setting("webhooks")?,
-        &given.setting("nameservers")?,
-        &given.setting("authority")?,
-        &given.setting("s3")?,
-    );
+    let mut addresses = Destinations::default();
+    for kind in manifests::Outside::CONFIGURED {
+        // A damaged setting gives no address, so that every connection of its kind is an alarm.
+        addresses.add(kind, &given.setting(kind.setting())?);
+    }
+    let has_netfilter = given.is_set("netfilter")?;
     let policy = Policy::with_extra(&given.settings_named(manifests::SETTING_PREFIX));
     let policy = policy.map_err(Error::Manifest)?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
-        let console = Rc::new(Console::new(bus, policy, addresses, audit, application));
+        let mut console = Console::new(bus.clone(), policy, addresses, audit, application);
+        console.abuse = runtime::AbuseReports::new(has_netfilter, &bus, protocol::bans::BANS);
+        let console = Rc::new(console);
         let control = sessions::ControlSocket::new(control).map_err(Error::Socket)?;
         let door = sessions::Door::new(door).map_err(Error::Socket)?;
         prepare(&console).await;

@@ -325,9 +325,18 @@ fn declared(manifest: &Manifest) -> Vec<String> {
 /// The addresses outside of the cluster to which the bus may connect a service, by the operator's
 /// names.
 fn outside(console: &Console, manifest: &Manifest) -> Vec<String> {
-    let named = console.addresses.of(manifest);
-    named
-        .map(|(name, address)| format!("{name}={address}"))
+    let each = |kind: manifests::Outside| match manifests::Outside::CONFIGURED.contains(&kind) {
+        true => console
+            .addresses
+            .of(kind)
+            .map(|(name, address)| format!("{name}={address}"))
+            .collect(),
+        false => vec![kind.as_str().to_owned()],
+    };
+    manifest
+        .dials
+        .iter()
+        .flat_map(|dial| each(dial.kind))
         .collect()
 }
 

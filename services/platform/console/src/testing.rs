@@ -9,7 +9,7 @@
 
 use crate::audit::AuditLog;
 use crate::console::{Commands, Console};
-use crate::descriptor_policy::NamedAddresses;
+use manifests::Destinations;
 use manifests::{BUILT_IN, Policy};
 use protocol::Channel;
 use protocol::block::{BlockAnswer, BlockCall, BlockError, Blocks, Inodes, Usage};
@@ -47,7 +47,7 @@ pub fn run(test: impl Future<Output = ()>) {
 /// A console with these commands, connected to the stand-ins.
 pub fn console(mock: &Rc<MockNode>, application: Commands) -> Rc<Console> {
     let policy = Policy::parse(BUILT_IN.iter().copied()).unwrap();
-    let addresses = NamedAddresses::default();
+    let addresses = Destinations::default();
     Rc::new(Console::new(
         mock.bus(),
         policy,

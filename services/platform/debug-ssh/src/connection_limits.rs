@@ -4,8 +4,11 @@
 //! unauthenticated clients only, first from those of its own address. Each slot is free again when
 //! the time for a login is over. Clients that are logged in are not affected.
 
+use protocol::addresses::subscriber;
+use protocol::bans::Reason;
+use runtime::AbuseReports;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -29,6 +32,7 @@ const ADDRESSES_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionLimits {
     counts: Mutex<Counts>,
+    abuse: AbuseReports,
 }
 
 #[derive(Debug, Default)]
@@ -70,13 +74,20 @@ pub(crate) struct ConnectionSlot {
 }
 
 impl ConnectionLimits {
+    pub(crate) fn new(abuse: AbuseReports) -> Self {
+        Self {
+            counts: Mutex::default(),
+            abuse,
+        }
+    }
+
     /// Takes a slot for a connection from `address`.
     pub(crate) fn acquire(
         self: &Arc<Self>,
         address: IpAddr,
         now: Instant,
     ) -> Result<ConnectionSlot, Refused> {
-        let address = network(address);
+        let address = subscriber(address);
         let mut counts = self.counts();
         counts.make_room(address);
         let connections = counts.connections;
@@ -146,6 +157,7 @@ impl ConnectionSlot {
     /// The client has logged in: its connection no longer counts as unauthenticated.
     pub(crate) fn logged_in(&mut self) {
         if !std::mem::replace(&mut self.logged_in, true) {
+            self.limits.abuse.logged_in(self.address);
             self.limits
                 .counts()
                 .release_unauthenticated(self.address, false);
@@ -158,19 +170,9 @@ impl Drop for ConnectionSlot {
         let mut counts = self.limits.counts();
         counts.connections = counts.connections.saturating_sub(1);
         if !self.logged_in {
+            self.limits.abuse.count(self.address, Reason::FailedLogins);
             counts.release_unauthenticated(self.address, true);
         }
-    }
-}
-
-/// The address by which connections are counted: all of IPv4, the first 64 bits of IPv6.
-fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => {
-            let first = address.to_bits() >> 64 << 64;
-            IpAddr::V6(Ipv6Addr::from_bits(first))
-        }
-        v4 => v4,
     }
 }
 

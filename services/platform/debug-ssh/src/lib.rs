@@ -3,7 +3,7 @@
 //!
 //! Given: `bus`, `authorized-keys`, `host-key` (sealed memory files, read once); the listener `ssh`
 //! comes from the bus. Serves: SSH clients. Calls: the console, which executes every verb. An
-//! attacker who controls this process can send verbs to the console and do nothing else.
+//! attacker who controls this process can send verbs to the console and reports to netfilter.
 //!
 //! One process serves all connections, for two reasons: the limits on unauthenticated connections
 //! need one common count, and with a process for each connection, clients without a key could make
@@ -32,7 +32,7 @@ mod tests;
 use connection_limits::ConnectionLimits;
 use console::Console;
 use keys::AuthorizedKeys;
-use runtime::{CallError, Given};
+use runtime::{AbuseReports, CallError, Given};
 use server::Server;
 use std::fmt;
 use std::io;
@@ -85,6 +85,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let authorized = read(given.descriptor("authorized-keys")?)?;
     let host_key = read(given.descriptor("host-key")?)?;
     let node = given.setting("node")?;
+    let has_netfilter = given.is_set("netfilter")?;
     let supervisor = given.finish()?;
 
     let (authorized_keys, mistakes) = AuthorizedKeys::read(&String::from_utf8_lossy(&authorized));
@@ -99,12 +100,13 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         let listener = TcpListener::from(listener);
         listener.set_nonblocking(true).map_err(Error::Listener)?;
         let listener = tokio::net::TcpListener::from_std(listener).map_err(Error::Listener)?;
+        let abuse = AbuseReports::new(has_netfilter, &bus, protocol::bans::LOGINS);
         let count = authorized_keys.len();
         let server = Arc::new(Server {
             node,
             authorized_keys,
             console: Console::new(bus),
-            limits: Arc::new(ConnectionLimits::default()),
+            limits: Arc::new(ConnectionLimits::new(abuse)),
         });
         supervisor.ready(format!("host key {fingerprint}, {count} authorised keys"))?;
         tokio::select! {

@@ -1,7 +1,7 @@
 //! network: configures the machine's addresses, by DHCP or with the fixed addresses in node.toml.
 //!
 //! Given: `routes` (a route socket), `dhcp` (a UDP socket on the DHCP client port). Serves and
-//! calls nobody. A single-threaded poll loop. It is the only process besides `init` that has
+//! calls nobody. A single-threaded poll loop. Like `netfilter`, it has
 //! CAP_NET_ADMIN. Absent: the creation of sockets, and IPv6 autoconfiguration, which the kernel
 //! performs.
 #![forbid(unsafe_code)]

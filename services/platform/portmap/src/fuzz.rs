@@ -9,7 +9,7 @@ pub(crate) const PORT: Port = Port {
     inner: 8443,
 };
 const PCP: Pcp = Pcp {
-    own: Ipv4Addr::new(192, 168, 1, 20),
+    own: std::net::IpAddr::V4(Ipv4Addr::new(192, 168, 1, 20)),
     nonce: [7; 12],
     port: PORT,
 };

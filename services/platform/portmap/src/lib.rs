@@ -4,8 +4,8 @@
 //! Given: `door` (the console asks what is open) and `bus` (restricted to sockets to the router).
 //! Serves: `protocol::ports`. It is a process of its own, because the router's answers come from
 //! outside. It speaks PCP, NAT-PMP and UPnP, in this order. Absent: a library for these, because
-//! each of them opens sockets itself; IPv6, whose addresses need no port of the router, only its
-//! firewall; the removal of ports at the end, because a node that restarts needs them again, and the
+//! each of them opens sockets itself; the firewall of IPv6 by UPnP, which takes calls over IPv6
+//! only; the removal of ports at the end, because a node that restarts needs them again, and the
 //! router forgets them by itself.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -16,15 +16,17 @@ mod port_control;
 mod router;
 mod upnp;
 
+use protocol::addresses::is_home_address;
 use protocol::bus::Accept;
 use protocol::ports::{ListPorts, PortProblem, Ports, RouterPort};
 use router::Router;
 use runtime::{Given, Serve};
 use std::cell::RefCell;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 /// How long the router keeps a port without another request.
@@ -46,7 +48,7 @@ struct Port {
 struct Opened {
     outer: u16,
     /// The router's address in the internet; unspecified if it has not told one.
-    public: Ipv4Addr,
+    public: IpAddr,
 }
 
 /// Why a port is not open.
@@ -74,31 +76,35 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
     let text = given.setting("open_ports")?;
-    let wanted: Option<Vec<Port>> = text.split_whitespace().map(parse).collect();
+    let wanted: Option<Vec<_>> = text.split_whitespace().map(parse).collect();
     let wanted =
         wanted.ok_or_else(|| runtime::Error::Setting("open_ports".into(), text.clone()))?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         supervisor.ready(&text)?;
-        let state = Rc::new(State::default());
-        tokio::task::spawn_local(keep_open(Router::new(bus), wanted, state.clone()));
+        let state = Rc::new(State {
+            router: Mutex::new(Router::new(bus)),
+            wanted,
+            last: RefCell::default(),
+        });
+        tokio::task::spawn_local(state.clone().keep_open());
         runtime::serve::<Ports, _>(door, supervisor, state).await
     })
 }
 
 /// Parses `PORT=IP:PORT`.
-fn parse(word: &str) -> Option<Port> {
+fn parse(word: &str) -> Option<(u16, SocketAddr)> {
     let (outer, listener) = word.split_once('=')?;
-    let listener: SocketAddr = listener.parse().ok()?;
-    Some(Port {
-        outer: outer.parse().ok()?,
-        inner: listener.port(),
-    })
+    outer.parse().ok().zip(listener.parse().ok())
 }
 
-/// The result of the last request for each port.
-#[derive(Default)]
-struct State(RefCell<Vec<RouterPort>>);
+struct State {
+    router: Mutex<Router>,
+    /// Each port of the router, with its listener.
+    wanted: Vec<(u16, SocketAddr)>,
+    /// The result of the last request for each port.
+    last: RefCell<Vec<RouterPort>>,
+}
 
 impl Serve<Ports> for State {
     type Session = ();
@@ -108,33 +114,54 @@ impl Serve<Ports> for State {
     async fn answer(
         &self,
         _: &(),
-        _: ListPorts,
+        call: ListPorts,
         _: Vec<OwnedFd>,
     ) -> (Vec<RouterPort>, Vec<OwnedFd>) {
-        (self.0.borrow().clone(), Vec::new())
+        if call == ListPorts::Fresh {
+            self.renew().await;
+        }
+        (self.last.borrow().clone(), Vec::new())
     }
 }
 
-async fn keep_open(router: Router, wanted: Vec<Port>, state: Rc<State>) {
-    loop {
+impl State {
+    async fn keep_open(self: Rc<Self>) {
+        loop {
+            self.renew().await;
+            let is_open = self.last.borrow().iter().all(|port| port.problem.is_none());
+            sleep(if is_open { RENEW_EVERY } else { RETRY_AFTER }).await;
+        }
+    }
+
+    async fn renew(&self) {
+        let router = self.router.lock().await;
         let mut all = Vec::new();
-        for port in &wanted {
-            all.push(described(port.outer, router.open(*port).await));
-        }
-        let is_open = all.iter().all(|port| port.problem.is_none());
-        if *state.0.borrow() != all {
-            for port in &all {
-                match (&port.problem, port.public) {
-                    (Some(problem), _) => runtime::warn!("port {}: {problem}", port.port),
-                    (None, Some(public)) => {
-                        runtime::info!("port {} of {public} leads to this node", port.port);
-                    }
-                    (None, None) => runtime::info!("port {} leads to this node", port.port),
-                }
+        for (outer, listener) in &self.wanted {
+            let port = Port {
+                outer: *outer,
+                inner: listener.port(),
+            };
+            let mut opened = described(port.outer, router.open(port).await);
+            opened.was_forgotten = opened.problem.is_none() && router.has_forgotten();
+            all.push(opened);
+            // A firewall changes no port. Many routers have none, so a failure says nothing.
+            if listener.is_ipv6()
+                && port.outer == port.inner
+                && let Ok(opened) = router.open_firewall(port).await
+            {
+                all.push(described(port.outer, Ok(opened)));
             }
-            *state.0.borrow_mut() = all;
         }
-        sleep(if is_open { RENEW_EVERY } else { RETRY_AFTER }).await;
+        let before = self.last.replace(all.clone());
+        for port in all.iter().filter(|port| !before.contains(port)) {
+            match (&port.problem, port.public) {
+                (Some(problem), _) => runtime::warn!("port {}: {problem}", port.port),
+                (None, Some(public)) => {
+                    runtime::info!("port {} of {public} leads to this node", port.port)
+                }
+                (None, None) => runtime::info!("port {} leads to this node", port.port),
+            }
+        }
     }
 }
 
@@ -142,9 +169,9 @@ fn described(port: u16, result: Result<Opened, Refused>) -> RouterPort {
     let (public, problem) = match result {
         Ok(Opened { public, .. }) if public.is_unspecified() => (None, None),
         Ok(Opened { public, .. }) => {
-            let is_shared = manifests::is_home_address(public.into());
+            let is_shared = is_home_address(public);
             (
-                Some(public.into()),
+                Some(public),
                 is_shared.then_some(PortProblem::SharedAddress),
             )
         }
@@ -158,6 +185,7 @@ fn described(port: u16, result: Result<Opened, Refused>) -> RouterPort {
         port,
         public,
         problem,
+        was_forgotten: false,
     }
 }
 
@@ -193,13 +221,7 @@ mod tests {
 
     #[test]
     fn ports_are_read_from_the_setting() {
-        assert_eq!(
-            parse("443=[::]:8443"),
-            Some(Port {
-                outer: 443,
-                inner: 8443
-            })
-        );
+        assert_eq!(parse("443=[::]:8443"), Some((443, ([0; 8], 8443).into())));
         for wrong in ["443", "443=", "x=0.0.0.0:1", "443=0.0.0.0"] {
             assert_eq!(parse(wrong), None, "{wrong}");
         }

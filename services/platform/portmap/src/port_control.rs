@@ -2,7 +2,7 @@
 //! NAT-PMP (RFC 6886). Both use the router's port 5351.
 
 use crate::{Opened, Port, Refused};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// TCP, as both protocols number it for a mapping.
 const PCP_TCP: u8 = 6;
@@ -14,12 +14,22 @@ const NAT_PMP_MAP_TCP: u8 = 2;
 /// Set in the operation of an answer.
 const ANSWER: u8 = 0x80;
 
+/// The seconds for which the router has kept its ports, from an answer of either protocol.
+pub(crate) fn epoch_s(answer: &[u8]) -> Option<u32> {
+    let at = if *answer.first()? == PCP_VERSION {
+        8
+    } else {
+        4
+    };
+    Some(u32::from_be_bytes(*answer.get(at..)?.first_chunk()?))
+}
+
 /// A request of PCP for one port.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pcp {
     /// The address of this host in the router's network. The router compares it with the sender of
     /// the datagram, and so notices another router between the two.
-    pub(crate) own: Ipv4Addr,
+    pub(crate) own: IpAddr,
     /// Only who knows it can change the mapping.
     pub(crate) nonce: [u8; 12],
     pub(crate) port: Port,
@@ -29,15 +39,19 @@ impl Pcp {
     /// Asks for the port for this time; zero returns it.
     pub(crate) fn encode(&self, seconds: u32) -> [u8; 60] {
         let mut datagram = [0; 60];
+        let (own, any) = match self.own {
+            IpAddr::V4(own) => (own.to_ipv6_mapped(), Ipv4Addr::UNSPECIFIED.to_ipv6_mapped()),
+            IpAddr::V6(own) => (own, Ipv6Addr::UNSPECIFIED),
+        };
         let fields: [(usize, &[u8]); 8] = [
             (0, &[PCP_VERSION, PCP_MAP]),
             (4, &seconds.to_be_bytes()),
-            (8, &self.own.to_ipv6_mapped().octets()),
+            (8, &own.octets()),
             (24, &self.nonce),
             (36, &[PCP_TCP]),
             (40, &self.port.inner.to_be_bytes()),
             (42, &self.port.outer.to_be_bytes()),
-            (44, &Ipv4Addr::UNSPECIFIED.to_ipv6_mapped().octets()),
+            (44, &any.octets()),
         ];
         for (at, bytes) in fields {
             if let Some(field) = datagram.get_mut(at..at + bytes.len()) {
@@ -65,11 +79,11 @@ impl Pcp {
         let why = match code {
             0 => {
                 let port = u16::from_be_bytes(rest.get(38..40)?.try_into().ok()?);
-                let address: [u8; 4] = rest.get(52..56)?.try_into().ok()?;
+                let address: [u8; 16] = rest.get(40..56)?.try_into().ok()?;
                 let is_ours = rest.get(20..32)? == self.nonce;
                 return is_ours.then_some(Ok(Opened {
                     outer: port,
-                    public: address.into(),
+                    public: Ipv6Addr::from(address).to_canonical(),
                 }));
             }
             2 => "does not allow it",
@@ -153,7 +167,7 @@ mod tests {
     use crate::fuzz::{self, PORT};
 
     const PCP: Pcp = Pcp {
-        own: Ipv4Addr::new(192, 168, 9, 20),
+        own: IpAddr::V4(Ipv4Addr::new(192, 168, 9, 20)),
         nonce: [
             0xbd, 0x35, 0x95, 0x15, 0xf9, 0xc1, 0xa8, 0x27, 0x4b, 0xcc, 0x54, 0xe3,
         ],
@@ -177,7 +191,7 @@ mod tests {
     fn answers_of_a_router_are_read() {
         let opened = Opened {
             outer: 80,
-            public: Ipv4Addr::new(9, 9, 0, 7),
+            public: [9, 9, 0, 7].into(),
         };
         assert_eq!(PCP.decode(&bytes(OPENED)), Some(Ok(opened)));
         let other = Pcp {

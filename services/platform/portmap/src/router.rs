@@ -1,22 +1,25 @@
 //! The conversation with the router, over sockets of the bus.
 
-use crate::port_control::{NatPmp, Pcp};
+use crate::port_control::{NatPmp, Pcp, epoch_s};
 use crate::upnp::{self, Control, Url};
 use crate::{LEASE_S, Opened, Port, Refused};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use manifests::is_home_address;
+use http_body_util::Full;
 use outside::{OutsideDatagrams, OutsideStream};
+use protocol::addresses::is_home_address;
 use runtime::Bus;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// The kind of address in the manifest's `dials` section, and the names of the router's services.
 const KIND: &str = "router";
 const PORT_CONTROL: &str = "port-control";
+const PORT_CONTROL_V6: &str = "port-control:6";
 const SEARCH: &str = "search";
 const HTTP: &str = "http:";
 /// The time for an answer, which doubles with each repetition (RFC 6886, 3.1).
@@ -24,6 +27,8 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 const ATTEMPTS: u32 = 4;
 /// The time limit for one document.
 const DOCUMENT_WITHIN: Duration = Duration::from_secs(5);
+/// For this time the operator is told that the router has lost its ports.
+const FORGOTTEN_FOR: Duration = Duration::from_secs(3_600);
 /// The longest document.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 /// The longest datagram: PCP's limit is 1,100 bytes, and a search has one packet.
@@ -34,6 +39,11 @@ pub(crate) struct Router {
     bus: Bus,
     /// Proves to PCP that a later request comes from the same process.
     nonce: [u8; 12],
+    /// The last epoch of the router, and when it arrived.
+    epoch: Cell<Option<(u32, Instant)>>,
+    /// The ports that are open by UPnP, which has no epoch.
+    by_upnp: RefCell<BTreeSet<u16>>,
+    forgotten: Cell<Option<Instant>>,
 }
 
 impl Router {
@@ -41,7 +51,50 @@ impl Router {
         let mut nonce = [0; 12];
         // Without random numbers, other hosts of the home can guess it, and UPnP has none at all.
         let _ = getrandom::fill(&mut nonce);
-        Self { bus, nonce }
+        Self {
+            bus,
+            nonce,
+            epoch: Cell::default(),
+            by_upnp: RefCell::default(),
+            forgotten: Cell::default(),
+        }
+    }
+
+    /// Whether the router has lost its ports lately, usually by a restart.
+    pub(crate) fn has_forgotten(&self) -> bool {
+        self.forgotten
+            .get()
+            .is_some_and(|at| at.elapsed() < FORGOTTEN_FOR)
+    }
+
+    /// Notices an epoch that is behind the time, with the tolerance of RFC 6886, 3.6.
+    fn note_epoch(&self, answer: &[u8]) {
+        let Some(epoch_s) = epoch_s(answer) else {
+            return;
+        };
+        let before = self.epoch.replace(Some((epoch_s, Instant::now())));
+        let expected_s = before.map_or(0, |(then, at)| {
+            u64::from(then) + at.elapsed().as_secs() * 7 / 8
+        });
+        if u64::from(epoch_s) + 2 < expected_s {
+            self.forgotten.set(Some(Instant::now()));
+        }
+    }
+
+    /// Opens a port of this host's IPv6 address in the router's firewall, by PCP.
+    pub(crate) async fn open_firewall(&self, port: Port) -> Result<Opened, Refused> {
+        let socket = self.datagrams(PORT_CONTROL_V6).await?;
+        let own = socket.local_addr().map_err(|_| Refused::NoRouter)?.ip();
+        let pcp = Pcp {
+            own,
+            nonce: self.nonce,
+            port,
+        };
+        let opened = ask(&socket, &pcp.encode(LEASE_S), |got| pcp.decode(got)).await?;
+        Ok(Opened {
+            public: own,
+            ..opened
+        })
     }
 
     /// Opens a port for [`LEASE_S`], or prolongs it.
@@ -61,8 +114,13 @@ impl Router {
         let socket = self.datagrams(PORT_CONTROL).await?;
         let own = own_address(&socket)?;
         let nonce = self.nonce;
-        let pcp = Pcp { own, nonce, port };
-        let opened = match ask(&socket, &pcp.encode(LEASE_S), |got| pcp.decode(got)).await {
+        let pcp = Pcp {
+            own: own.into(),
+            nonce,
+            port,
+        };
+        let read = |got: &[u8]| pcp.decode(got).inspect(|_| self.note_epoch(got));
+        let opened = match ask(&socket, &pcp.encode(LEASE_S), read).await {
             Ok(opened) => {
                 if opened.outer != port.outer {
                     ask(&socket, &pcp.encode(0), |got| pcp.decode(got)).await?;
@@ -78,7 +136,7 @@ impl Router {
                 if let Refused::Says(_) = refused {
                     return Err(refused);
                 }
-                let public = public?;
+                let public = public?.into();
                 let nat_pmp = NatPmp(port);
                 let request = nat_pmp.encode(LEASE_S);
                 let outer = ask(&socket, &request, |got| nat_pmp.decode(got)).await?;
@@ -109,6 +167,16 @@ impl Router {
         let public = address.and_then(|text| text.parse().ok());
         let public = public.unwrap_or(Ipv4Addr::UNSPECIFIED);
         has_public_address(public)?;
+        let was_open = self.by_upnp.borrow_mut().remove(&port.outer);
+        let named = upnp::port(port.outer);
+        if was_open
+            && self
+                .call(&control, "GetSpecificPortMappingEntry", &named)
+                .await
+                == Ok(Err(upnp::NO_SUCH_PORT))
+        {
+            self.forgotten.set(Some(Instant::now()));
+        }
         let add = async |seconds| {
             let arguments = upnp::mapping(port, own, seconds);
             self.call(&control, "AddPortMapping", &arguments).await
@@ -118,10 +186,13 @@ impl Router {
             added = add(0).await?;
         }
         match added {
-            Ok(_) => Ok(Opened {
-                outer: port.outer,
-                public,
-            }),
+            Ok(_) => {
+                self.by_upnp.borrow_mut().insert(port.outer);
+                Ok(Opened {
+                    outer: port.outer,
+                    public: public.into(),
+                })
+            }
             Err(upnp::CONFLICT) => Err(Refused::Taken),
             // MiniUPnPd opens nothing without a public address, and tells none then.
             Err(_) if public.is_unspecified() => Err(Refused::Behind),
@@ -155,7 +226,7 @@ impl Router {
             let stream = OutsideStream::connect(&self.bus, KIND, &service)
                 .await
                 .ok()?;
-            let (mut sender, _) = stream.speak_http().await.ok()?;
+
             let request = Request::builder().uri(&url.path).header(HOST, &url.host);
             let request = match call {
                 None => request.body(Full::default()),
@@ -165,13 +236,10 @@ impl Router {
                     .header("SOAPAction", action)
                     .body(Full::new(Bytes::from(body))),
             };
-            let response = sender.send_request(request.ok()?).await.ok()?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, DOCUMENT_BYTES_MAX)
-                .collect()
+            stream
+                .ask_http(request.ok()?, DOCUMENT_BYTES_MAX)
                 .await
-                .ok()?;
-            Some((head.status, body.to_bytes()))
+                .ok()
         };
         let got = timeout(DOCUMENT_WITHIN, got).await;
         got.ok().flatten().ok_or(Refused::Silent)

@@ -10,6 +10,8 @@ use std::net::Ipv4Addr;
 /// answers at its own address (1.3.2).
 pub(crate) const SEARCH: &str = "M-SEARCH * HTTP/1.1\r\nHOST: 239.255.255.250:1900\r\nMAN: \"ssdp:discover\"\r\nMX: 1\r\n\
                                  ST: urn:schemas-upnp-org:device:InternetGatewayDevice:1\r\n\r\n";
+/// The router does not have the port.
+pub(crate) const NO_SUCH_PORT: u16 = 714;
 /// Another device of the home has the port.
 pub(crate) const CONFLICT: u16 = 718;
 /// The router keeps ports until they are removed.
@@ -105,12 +107,18 @@ impl Control {
     }
 }
 
+/// The arguments that name a port of the router.
+pub(crate) fn port(outer: u16) -> String {
+    format!(
+        "<NewRemoteHost></NewRemoteHost><NewExternalPort>{outer}</NewExternalPort><NewProtocol>TCP</NewProtocol>"
+    )
+}
+
 /// The arguments of `AddPortMapping`. A time of zero means for ever.
 pub(crate) fn mapping(port: Port, own: Ipv4Addr, seconds: u32) -> String {
-    let Port { outer, inner } = port;
+    let (outer, inner) = (self::port(port.outer), port.inner);
     format!(
-        "<NewRemoteHost></NewRemoteHost><NewExternalPort>{outer}</NewExternalPort><NewProtocol>TCP</NewProtocol>\
-         <NewInternalPort>{inner}</NewInternalPort><NewInternalClient>{own}</NewInternalClient><NewEnabled>1</NewEnabled>\
+        "{outer}<NewInternalPort>{inner}</NewInternalPort><NewInternalClient>{own}</NewInternalClient><NewEnabled>1</NewEnabled>\
          <NewPortMappingDescription>trousseau</NewPortMappingDescription><NewLeaseDuration>{seconds}</NewLeaseDuration>"
     )
 }

@@ -1,11 +1,10 @@
 //! resolver: asks name servers for the addresses of the hosts that the operator has named.
 //!
-//! Given: `door` (the bus asks it) and `bus` (restricted to sockets to the configured name
+//! Given: `door` (for questions) and `bus` (restricted to sockets to the configured name
 //! servers). Serves: `protocol::names`. It is a process of its own, because the answers of name
 //! servers come from outside, and the bus can reach everything. What it says decides only where the
 //! bus connects a service; a certificate proves who is there. Absent: a cache, because a service
-//! asks once for a connection that it keeps, and name servers have caches; TCP, because the
-//! addresses of a host fit a datagram.
+//! asks once for a connection that it keeps, and name servers have caches.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -13,16 +12,16 @@
 pub mod fuzz;
 mod question;
 
-use outside::OutsideDatagrams;
+use outside::{OutsideDatagrams, OutsideStream};
 use protocol::bus::Accept;
 use protocol::names::{Names, Resolve};
-use question::{Answer, Family, Question};
+use question::{Answer, Family, Question, TRUNCATED};
 use runtime::{Bus, Given, Serve};
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The kind of address in the manifest's `dials` section.
 const KIND: &str = "nameserver";
@@ -93,6 +92,11 @@ impl Resolver {
         Err(failed)
     }
 
+    async fn ask_over_tcp(&self, server: &str, question: &Question<'_>) -> Option<Answer> {
+        let stream = OutsideStream::connect(&self.bus, KIND, &format!("tcp:{server}")).await;
+        question.decode(&stream.ok()?.ask_dns(&question.encode()?).await.ok()?)
+    }
+
     /// Asks one server for the addresses of both families. IPv4 comes first, because it is missing
     /// less often where the kernel has a route.
     async fn ask(&self, server: &str, host: &str) -> Answer {
@@ -120,6 +124,14 @@ impl Resolver {
                 *answer = answer
                     .take()
                     .or(question.decode(received.unwrap_or_default()));
+            }
+        }
+        for (question, answer) in &mut asked {
+            if matches!(answer, Some(Err(why)) if why == TRUNCATED) {
+                *answer = timeout(ANSWER_WITHIN, self.ask_over_tcp(server, question))
+                    .await
+                    .ok()
+                    .flatten();
             }
         }
         combine(

@@ -5,6 +5,9 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question as Wanted, RCODE, TYPE};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+/// The error after which a question is repeated over TCP.
+pub(crate) const TRUNCATED: &str = "has an answer that is longer than a datagram";
+
 /// The type of the addresses that a question asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
@@ -65,7 +68,7 @@ impl Question<'_> {
         });
         let addresses: Vec<IpAddr> = addresses.take(ADDRESSES_MAX / 2).collect();
         match addresses.is_empty() && packet.has_flags(PacketFlag::TRUNCATION) {
-            true => Some(Err("its answer is longer than a datagram".into())),
+            true => Some(Err(TRUNCATED.into())),
             false => Some(Ok(addresses)),
         }
     }

@@ -11,9 +11,12 @@ use instant_acme::{
 use outside::Tls;
 use protocol::certificates::CertifiedKey;
 use protocol::metadata::{VaultEntry, VaultSecret};
+use protocol::records::{PROOFS, Records, RecordsCall};
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
-use runtime::Bus;
+use runtime::{Bus, Link};
 use rustls_pki_types::CertificateDer;
+use std::cell::Cell;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use stored_certificates::{Source, StoredCertificate};
@@ -30,6 +33,10 @@ const PATIENCE: RetryPolicy = RetryPolicy::new()
     .timeout(Duration::from_secs(90));
 /// The status of an order for a certificate that was replaced already (RFC 9773, 5).
 const CONFLICT: u16 = 409;
+/// The time in which a proof reaches the secondary name servers. It grows with each failed order.
+const SPREADS_WITHIN: Duration = Duration::from_secs(5);
+/// The only profile of Let's Encrypt that certifies addresses.
+const SHORT_LIVED: &str = "shortlived";
 
 /// How the authority recognises this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +45,8 @@ pub(crate) enum Challenge {
     Http,
     /// By a certificate on port 443 (RFC 8737).
     Tls,
+    /// By a record of the domain (RFC 8555, 8.4), after this wait. The only way for a wildcard.
+    Dns(Duration),
 }
 
 impl Challenge {
@@ -51,12 +60,13 @@ impl Challenge {
 
     /// A sentence about a failure, with the authority's own words.
     fn not_found(self, detail: Option<String>) -> String {
-        let port = match self {
-            Self::Http => "port 80",
-            Self::Tls => "port 443",
+        let proof = match self {
+            Self::Http => "this cluster on port 80",
+            Self::Tls => "this cluster on port 443",
+            Self::Dns(_) => "the proof in the zone",
         };
         let detail = detail.map_or(String::new(), |detail| format!(": {detail}"));
-        format!("the authority did not find this cluster on {port}{detail}")
+        format!("the authority did not find {proof}{detail}")
     }
 
     /// An error during the challenge as a sentence.
@@ -71,6 +81,7 @@ impl Challenge {
         match self {
             Self::Http => ChallengeType::Http01,
             Self::Tls => ChallengeType::TlsAlpn01,
+            Self::Dns(_) => ChallengeType::Dns01,
         }
     }
 }
@@ -101,6 +112,9 @@ pub(crate) struct Authority {
     outside: (Bus, Tls),
     vault: Rc<Vault>,
     account: OnceCell<Account>,
+    names: Link<Records>,
+    /// Set when the authority refuses a request until a time.
+    pub(crate) not_before_ms: Rc<Cell<u64>>,
 }
 
 impl Authority {
@@ -113,6 +127,8 @@ impl Authority {
         Self {
             directory,
             challenges,
+            names: Link::in_scope(outside.0.clone(), "names", PROOFS),
+            not_before_ms: Rc::default(),
             outside,
             vault,
             account: OnceCell::new(),
@@ -138,7 +154,12 @@ impl Authority {
         let name = self.account_entry();
         let (bus, tls) = &self.outside;
         let builder = || {
-            let client = Client::new(&self.directory, bus.clone(), tls.clone())?;
+            let client = Client::new(
+                &self.directory,
+                bus.clone(),
+                tls.clone(),
+                self.not_before_ms.clone(),
+            )?;
             Ok::<_, String>(Account::builder_with_http(Box::new(client)))
         };
         if self.vault.get(&name).await?.is_none() {
@@ -185,12 +206,18 @@ impl Authority {
         former: Option<&[u8]>,
     ) -> Result<(StoredCertificate, Vec<u8>), String> {
         let count = u32::try_from(self.challenges.len()).unwrap_or(1).max(1);
-        let challenge = self.challenges.get((attempts % count) as usize).copied();
+        let challenge = match host.starts_with("*.") {
+            true => Some(Challenge::Dns(SPREADS_WITHIN * 4_u32.pow(attempts.min(3)))),
+            false => self.challenges.get((attempts % count) as usize).copied(),
+        };
         let challenge = challenge.ok_or("the authority has no way to recognise this cluster")?;
         let mut order = self.begin(host, former).await?;
         let done = self.prove(host, &mut order, challenge).await;
-        if challenge == Challenge::Tls {
-            self.forget_challenge(host).await;
+        // A proof that stays is replaced by the next order.
+        match challenge {
+            Challenge::Http => {}
+            Challenge::Tls => self.forget_challenge(host).await,
+            Challenge::Dns(_) => drop(self.set_record(host, None).await),
         }
         done?;
         let key = order.finalize().await.map_err(told)?;
@@ -213,12 +240,20 @@ impl Authority {
             Ok(address) => Identifier::Ip(address),
             Err(_) => Identifier::Dns(host.to_owned()),
         }];
+        let is_short_lived = stored_certificates::is_address(host)
+            && account
+                .profiles()
+                .any(|profile| profile.name == SHORT_LIVED);
+        let new = || match is_short_lived {
+            true => NewOrder::new(&identifiers).profile(SHORT_LIVED),
+            false => NewOrder::new(&identifiers),
+        };
         let former = former.map(CertificateDer::from);
         let former = former
             .as_ref()
             .and_then(|der| CertificateIdentifier::try_from(der).ok());
         if let Some(former) = former {
-            let renewal = NewOrder::new(&identifiers).replaces(former);
+            let renewal = new().replaces(former);
             match account.new_order(&renewal).await {
                 Ok(order) => return Ok(order),
                 // It was replaced already, or the authority does not know renewals. A new order
@@ -229,7 +264,7 @@ impl Authority {
                 Err(_) => {}
             }
         }
-        let order = account.new_order(&NewOrder::new(&identifiers)).await;
+        let order = account.new_order(&new()).await;
         order.map_err(told)
     }
 
@@ -248,8 +283,14 @@ impl Authority {
             }
             let found = authorization.challenge(challenge.kind());
             let mut found = found.ok_or("the authority does not offer this challenge")?;
-            if challenge == Challenge::Tls {
-                self.publish_challenge(host, &found).await?;
+            match challenge {
+                Challenge::Http => {}
+                Challenge::Tls => self.publish_challenge(host, &found).await?,
+                Challenge::Dns(wait) => {
+                    self.set_record(host, Some(found.key_authorization().dns_value()))
+                        .await?;
+                    tokio::time::sleep(wait).await;
+                }
             }
             found
                 .set_ready()
@@ -290,7 +331,7 @@ impl Authority {
         params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest.as_ref())];
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.self_signed(&key).map_err(failed)?;
-        let name = format!("{CHALLENGE}{host}");
+        let name = challenge_entry(host);
         let revision = self
             .vault
             .get(&name)
@@ -309,10 +350,15 @@ impl Authority {
         }
     }
 
+    async fn set_record(&self, wildcard: &str, text: Option<String>) -> Result<(), String> {
+        let host = wildcard.trim_start_matches("*.").into();
+        let answered = self.names.repeat(&RecordsCall::Proof { host, text }).await;
+        answered.map_err(|error| format!("names: {error}"))?.0
+    }
+
     async fn forget_challenge(&self, host: &str) {
-        let name = format!("{CHALLENGE}{host}");
+        let name = challenge_entry(host);
         if let Ok(Some(entry)) = self.vault.get(&name).await {
-            // One that stays is replaced by the next order.
             let _ = self.vault.delete(name, entry.revision).await;
         }
     }
@@ -340,11 +386,36 @@ impl Authority {
                 // A different moment for each certificate, and the same on every node.
                 let place = leaf.iter().rev().take(4);
                 let place = place.fold(0, |all, byte| all << 8 | u64::from(*byte));
-                start + end.saturating_sub(start) * place / (1 << 32)
+                start + end.saturating_sub(start) * (place >> 16) / (1 << 16)
             }
             Err(_) => usual,
         }
     }
+}
+
+/// The entry of [`Challenge::Tls`], by the name that the authority sends: for an address, its reverse
+/// name (RFC 8738, 6).
+fn challenge_entry(host: &str) -> String {
+    let (labels, ending): (String, _) = match host.parse() {
+        Ok(IpAddr::V4(v4)) => (
+            v4.octets()
+                .iter()
+                .rev()
+                .map(|byte| format!("{byte}."))
+                .collect(),
+            "in-addr.arpa",
+        ),
+        Ok(IpAddr::V6(v6)) => (
+            format!("{:032x}", v6.to_bits())
+                .chars()
+                .rev()
+                .flat_map(|digit| [digit, '.'])
+                .collect(),
+            "ip6.arpa",
+        ),
+        Err(_) => (String::new(), host),
+    };
+    format!("{CHALLENGE}{labels}{ending}")
 }
 
 /// An error of the library as a sentence.
@@ -359,7 +430,7 @@ fn told(error: Error) -> String {
                 .iter()
                 .filter_map(|one| one.detail.clone());
             let more: String = more.map(|detail| format!("; {detail}")).collect();
-            format!("the authority refuses: {detail}{more}")
+            format!("the authority refuses ({kind}): {detail}{more}")
         }
         Error::Other(why) => format!("the authority cannot be asked: {why}"),
         other => format!("the authority: {other}"),

@@ -4,17 +4,19 @@
 //! this process cannot, so a task of their own makes the requests.
 
 use bytes::Bytes;
-use http::header::HOST;
+use http::header::{HOST, RETRY_AFTER};
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderValue, Request, Response, Uri};
+use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use outside::{OutsideStream, Tls};
 use runtime::Bus;
 use rustls::pki_types::ServerName;
+use std::cell::Cell;
 use std::pin::Pin;
-use std::time::Duration;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -23,6 +25,8 @@ const KIND: &str = "authority";
 const NAME: &str = "acme";
 /// The time limit for one request.
 const WITHIN: Duration = Duration::from_secs(30);
+/// The longest wait that an authority can ask for; its limits count for a week.
+const WAIT_S_MAX: u64 = 7 * 24 * 3_600;
 /// The longest body of a response: a chain of certificates needs 10 KiB.
 const BODY_BYTES_MAX: usize = 256 * 1024;
 
@@ -37,21 +41,33 @@ struct Server {
     bus: Bus,
     tls: Tls,
     host: Authority,
+    not_before_ms: Rc<Cell<u64>>,
 }
 
 impl Client {
-    /// A client for the server of the address `directory`.
+    /// A client for the server of the address `directory`. It sets `not_before_ms` when the server
+    /// refuses a request until a time (RFC 8555, 6.6).
     ///
     /// # Errors
     /// A sentence if it is not the address of a server.
-    pub(crate) fn new(directory: &str, bus: Bus, tls: Tls) -> Result<Self, String> {
+    pub(crate) fn new(
+        directory: &str,
+        bus: Bus,
+        tls: Tls,
+        not_before_ms: Rc<Cell<u64>>,
+    ) -> Result<Self, String> {
         let directory: Uri = directory
             .parse()
             .map_err(|error| format!("{directory}: {error}"))?;
         let host = directory.into_parts().authority;
         let host = host.ok_or("the address of the authority has no host")?;
         let (sender, mut requests) = mpsc::unbounded_channel::<(_, oneshot::Sender<Answer>)>();
-        let server = Server { bus, tls, host };
+        let server = Server {
+            bus,
+            tls,
+            host,
+            not_before_ms,
+        };
         tokio::task::spawn_local(async move {
             let mut idle = None;
             while let Some((request, answer)) = requests.recv().await {
@@ -95,6 +111,12 @@ impl Server {
             ));
         }
         let target = parts.path_and_query;
+        // RFC 8555, 6.1
+        let agent = HeaderValue::from_static(concat!("Trousseau/", env!("CARGO_PKG_VERSION")));
+        request
+            .headers_mut()
+            .entry(http::header::USER_AGENT)
+            .or_insert(agent);
         *request.uri_mut() = target.unwrap_or(PathAndQuery::from_static("/")).into();
         let host = HeaderValue::from_str(self.host.as_str());
         request
@@ -112,6 +134,14 @@ impl Server {
         let response = sender.send_request(request).await;
         let response = response.map_err(|error| error.to_string())?;
         let (head, body) = response.into_parts();
+        if matches!(
+            head.status,
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
+        ) && let Some(wait_s) = head.headers.get(RETRY_AFTER).and_then(seconds_until)
+        {
+            self.not_before_ms
+                .set(runtime::unix_ms() + wait_s.min(WAIT_S_MAX) * 1_000);
+        }
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
         let body = body.map_err(|error| error.to_string())?.to_bytes();
         *idle = Some(sender);
@@ -129,4 +159,16 @@ impl Server {
             .map_err(|error| error.to_string())?;
         Ok(sender)
     }
+}
+
+/// `Retry-After` has seconds or a date.
+fn seconds_until(value: &HeaderValue) -> Option<u64> {
+    let text = value.to_str().ok()?;
+    let date = || {
+        httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(SystemTime::now())
+            .ok()
+    };
+    text.parse().ok().or_else(|| Some(date()?.as_secs()))
 }

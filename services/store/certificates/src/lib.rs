@@ -73,7 +73,12 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         s3: list(&given.setting("s3_hosts")?, ','),
         sites: list(&given.setting("web_domains")?, ','),
     };
-    let domains = list(&given.setting("domains")?, ' ');
+    let (domains, wildcards) = (given.words("domains")?, given.words("wildcards")?);
+    let standing = if wildcards.is_empty() {
+        domains
+    } else {
+        wildcards
+    };
     let directory = given.setting("acme")?;
     let challenges = given.setting("challenges")?;
     let challenges: Option<Vec<Challenge>> = challenges
@@ -90,8 +95,15 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         let buckets = Link::in_scope(bus.clone(), "metadata", PUBLIC_OBJECTS);
         let hosts = Rc::new(Hosts::new(known, buckets));
         let orders = (!directory.is_empty()).then(|| {
-            let authority = Authority::new(directory, challenges, (bus, tls), vault.clone());
-            Rc::new(Orders::new(authority, vault.clone(), hosts.clone()))
+            let authority =
+                Authority::new(directory, challenges, (bus.clone(), tls), vault.clone());
+            Rc::new(Orders::new(
+                authority,
+                vault.clone(),
+                hosts.clone(),
+                bus,
+                standing,
+            ))
         });
         let service = Rc::new(Service {
             local: LocalAuthority::new(vault.clone()).map_err(Error::Crypto)?,
@@ -109,7 +121,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             }
         });
         if let Some(orders) = orders {
-            tokio::task::spawn_local(async move { orders.run(domains).await });
+            tokio::task::spawn_local(orders.clone().renew());
+            tokio::task::spawn_local(orders.follow_wishes());
         }
         Ok(runtime::serve::<Certificates, _>(door, supervisor, service).await?)
     })

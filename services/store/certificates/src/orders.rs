@@ -8,11 +8,14 @@ use crate::service::Hosts;
 use crate::vault::Vault;
 use protocol::certificates::CertifiedKey;
 use protocol::metadata::{VaultEntry, VaultSecret};
-use runtime::unix_ms;
+use protocol::reach::{LEADS, Reach, ReachAnswer, ReachCall};
+use runtime::{Bus, Link, unix_ms};
 use s3_wire::dates::LogDate;
 use std::rc::Rc;
 use std::time::Duration;
-use stored_certificates::{Failure, PREFIX, Source, StoredCertificate, entry_name, entry_names};
+use stored_certificates::{
+    Failure, PREFIX, Source, StoredCertificate, WANTED, entry_name, entry_names, is_address,
+};
 use tokio::time::{Instant, sleep};
 
 const MINUTE_MS: u64 = 60_000;
@@ -25,8 +28,12 @@ const RETRY_MS: u64 = 15 * MINUTE_MS;
 const RETRY_MS_MAX: u64 = 12 * 60 * MINUTE_MS;
 /// A certificate is looked at this often, because an authority may want it replaced early.
 const LOOK_MS: u64 = 24 * 60 * MINUTE_MS;
+/// The time before the next look at a name that leads elsewhere. The authority is not asked.
+const ELSEWHERE_MS: u64 = 5 * MINUTE_MS;
 /// The shortest time between two searches for entries that are due.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
+/// The time between two looks at the wishes of the operator.
+const WISHES_EVERY: Duration = Duration::from_secs(1);
 /// After a search, the pause takes this many times as long, because with many thousand entries a
 /// search costs much.
 const PAUSE_PER_SEARCH: u32 = 200;
@@ -39,14 +46,25 @@ pub(crate) struct Orders {
     pub(crate) authority: Authority,
     vault: Rc<Vault>,
     hosts: Rc<Hosts>,
+    reach: Link<Reach>,
+    /// The hosts and wildcards that are ordered before a client comes.
+    standing: Vec<String>,
 }
 
 impl Orders {
-    pub(crate) fn new(authority: Authority, vault: Rc<Vault>, hosts: Rc<Hosts>) -> Self {
+    pub(crate) fn new(
+        authority: Authority,
+        vault: Rc<Vault>,
+        hosts: Rc<Hosts>,
+        bus: Bus,
+        standing: Vec<String>,
+    ) -> Self {
         Self {
             authority,
             vault,
             hosts,
+            reach: Link::in_scope(bus, "reach", LEADS),
+            standing,
         }
     }
 
@@ -55,22 +73,20 @@ impl Orders {
     pub(crate) async fn first(self: &Rc<Self>, host: &str) -> Result<Option<CertifiedKey>, String> {
         let until = Instant::now() + FIRST_WITHIN;
         let name = entry_name(host);
+        // Goes on if the client leaves.
+        let (orders, wanted) = (self.clone(), host.to_owned());
+        tokio::task::spawn_local(async move { orders.order(&wanted).await });
         while Instant::now() < until {
-            match self.vault.get(&name).await? {
-                None => {
-                    // Goes on if the client leaves.
-                    let (orders, host) = (self.clone(), host.to_owned());
-                    tokio::task::spawn_local(async move { orders.order(&host).await });
-                }
-                Some(entry) => {
-                    let Some(stored) = StoredCertificate::of_entry(&entry) else {
-                        return Ok(None);
-                    };
-                    let has_failed = stored.failure.is_some();
-                    let found = stored.certified(entry.secret, unix_ms());
-                    if found.is_some() || has_failed {
-                        return Ok(found);
-                    }
+            if let Some(entry) = self.vault.get(&name).await? {
+                let stored = StoredCertificate::of_entry(&entry);
+                let Some(stored) = stored.filter(|stored| stored.source == Source::Authority)
+                else {
+                    return Ok(None);
+                };
+                let has_failed = stored.failure.is_some();
+                let found = stored.certified(entry.secret, unix_ms());
+                if found.is_some() || has_failed {
+                    return Ok(found);
                 }
             }
             sleep(POLL_EVERY).await;
@@ -78,10 +94,29 @@ impl Orders {
         Ok(None)
     }
 
-    /// Orders the certificates of `domains`, and replaces all certificates in time.
-    pub(crate) async fn run(self: Rc<Self>, domains: Vec<String>) {
+    /// Orders what the operator wants now.
+    pub(crate) async fn follow_wishes(self: Rc<Self>) {
         loop {
-            let searched_for = match self.due(&domains).await {
+            sleep(WISHES_EVERY).await;
+            // `renew` logs a vault that does not answer, and finds these hosts, too.
+            for wish in self.vault.due(WANTED, u64::MAX).await.unwrap_or_default() {
+                let host = wish.name.trim_start_matches(WANTED).to_owned();
+                let is_old = wish
+                    .due_ms
+                    .is_some_and(|at_ms| at_ms + MINUTE_MS < unix_ms());
+                if (is_old || self.is_ours(&host).await == Ok(true))
+                    && self.vault.delete(wish.name, wish.revision).await == Ok(true)
+                {
+                    self.order(&host).await;
+                }
+            }
+        }
+    }
+
+    /// Orders the standing certificates, and replaces all certificates in time.
+    pub(crate) async fn renew(self: Rc<Self>) {
+        loop {
+            let searched_for = match self.due().await {
                 Ok((due, searched_for)) => {
                     for host in due {
                         self.order(&host).await;
@@ -98,9 +133,9 @@ impl Orders {
     }
 
     /// The hosts whose certificates are to be ordered now, and the time of the search.
-    async fn due(&self, domains: &[String]) -> Result<(Vec<String>, Duration), String> {
+    async fn due(&self) -> Result<(Vec<String>, Duration), String> {
         let mut due = Vec::new();
-        for host in domains {
+        for host in &self.standing {
             let mut has_one = false;
             for name in entry_names(host) {
                 has_one |= self.vault.get(&name).await?.is_some();
@@ -110,8 +145,10 @@ impl Orders {
             }
         }
         let begun = Instant::now();
-        let names = self.vault.due(PREFIX, unix_ms()).await?;
-        let hosts = names.iter().filter_map(|name| name.strip_prefix(PREFIX));
+        let entries = self.vault.due(PREFIX, unix_ms()).await?;
+        let hosts = entries
+            .iter()
+            .filter_map(|entry| entry.name.strip_prefix(PREFIX));
         due.extend(hosts.map(str::to_owned));
         Ok((due, begun.elapsed()))
     }
@@ -148,10 +185,24 @@ impl Orders {
         let write = |stored: &StoredCertificate, revision, due_ms, key| {
             stored.to_entry(entry_name(host), revision, due_ms, key)
         };
-        // The site may be gone since.
-        if !self.hosts.lead_here(host).await? {
-            let resting = write(&stored, revision, None, key)?;
-            return self.vault.put(resting).await.map(drop);
+        // Another node has the domain, or the site is gone. Then nobody has claimed it for long.
+        if !self.is_ours(host).await? {
+            let is_left = |entry: &VaultEntry| {
+                entry
+                    .due_ms
+                    .is_some_and(|due_ms| due_ms + RETRY_MS_MAX < now_ms)
+            };
+            return match entry.filter(is_left) {
+                None => Ok(()),
+                Some(entry) if stored.until_ms < now_ms => {
+                    self.vault.delete(entry.name, revision).await.map(drop)
+                }
+                Some(_) => self
+                    .vault
+                    .put(write(&stored, revision, Some(now_ms + LOOK_MS), key)?)
+                    .await
+                    .map(drop),
+            };
         }
         let claim = write(&stored, revision, Some(now_ms + CLAIM_MS), key.clone())?;
         if !self.vault.put(claim).await? {
@@ -166,38 +217,95 @@ impl Orders {
                 return self.vault.put(unchanged).await.map(drop);
             }
         }
-        let attempts = stored
-            .failure
-            .as_ref()
-            .map_or(0, |failure| failure.attempts);
-        let former = stored.chain.first().map(Vec::as_slice);
-        let ordered = self.authority.order(host, attempts, former).await;
+        let ordered = self.ask_authority(host, &stored).await;
         let done = match &ordered {
             Ok((new, key)) => {
                 let due_ms = self.authority.renew_at_ms(new).await.min(now_ms + LOOK_MS);
                 write(new, revision, Some(due_ms), key.clone())?
             }
-            Err(why) => {
+            Err((failure, due_ms)) => {
                 let failed = StoredCertificate {
                     is_wanted_now: false,
-                    failure: Some(Failure {
-                        attempts: attempts + 1,
-                        at_ms: unix_ms(),
-                        why: why.clone(),
-                    }),
+                    failure: Some(failure.clone()),
                     ..stored
                 };
-                let wait_ms = RETRY_MS.saturating_mul(1 << attempts.min(10));
-                let due_ms = unix_ms() + wait_ms.min(RETRY_MS_MAX);
-                write(&failed, revision, Some(due_ms), key)?
+                write(&failed, revision, Some(*due_ms), key)?
             }
         };
-        self.vault.put(done).await?;
-        let (new, _) = ordered?;
+        self.keep(done).await?;
+        let (new, _) = ordered.map_err(|(failure, _)| failure.why)?;
         runtime::info!(
             "the certificate of {host} is valid until {}",
             LogDate::of(new.until_ms / 1000).day("-")
         );
         Ok(())
+    }
+
+    /// Writes the result of an order, also if the operator has wished for one meanwhile.
+    async fn keep(&self, done: VaultEntry) -> Result<(), String> {
+        while let Some(entry) = self.vault.get(&done.name).await?
+            && StoredCertificate::of_entry(&entry)
+                .is_some_and(|now| now.source == Source::Authority)
+            && !self
+                .vault
+                .put(VaultEntry {
+                    revision: entry.revision,
+                    ..done.clone()
+                })
+                .await?
+        {}
+        Ok(())
+    }
+
+    /// The new certificate with its key, or the failure with the time of the next attempt.
+    async fn ask_authority(
+        &self,
+        host: &str,
+        stored: &StoredCertificate,
+    ) -> Result<(StoredCertificate, Vec<u8>), (Failure, u64)> {
+        let attempts = stored
+            .failure
+            .as_ref()
+            .map_or(0, |failure| failure.attempts);
+        let failed = |why, attempts, wait_ms: u64| {
+            let (at_ms, not_before_ms) = (unix_ms(), self.authority.not_before_ms.take());
+            (
+                Failure {
+                    attempts,
+                    at_ms,
+                    why,
+                    not_before_ms,
+                },
+                not_before_ms.max(at_ms + wait_ms),
+            )
+        };
+        if !host.starts_with("*.") {
+            self.leads_here(host)
+                .await
+                .map_err(|why| failed(why, attempts, ELSEWHERE_MS))?;
+        }
+        let wait_ms = RETRY_MS
+            .saturating_mul(1 << attempts.min(10))
+            .min(RETRY_MS_MAX);
+        let former = stored.chain.first().map(Vec::as_slice);
+        let ordered = self.authority.order(host, attempts, former).await;
+        ordered.map_err(|why| failed(why, attempts + 1, wait_ms))
+    }
+
+    /// Whether this node answers requests for a host.
+    async fn is_ours(&self, host: &str) -> Result<bool, String> {
+        match host {
+            _ if host.starts_with("*.") => Ok(self.standing.iter().any(|one| one == host)),
+            _ if is_address(host) => Ok(self.leads_here(host).await.is_ok()),
+            _ => self.hosts.exist(host).await,
+        }
+    }
+
+    async fn leads_here(&self, host: &str) -> Result<(), String> {
+        match self.reach.repeat(&ReachCall::Leads(host.into())).await {
+            Ok((ReachAnswer::Leads(answer), _)) => answer,
+            // The authority finds out, too.
+            _ => Ok(()),
+        }
     }
 }

@@ -4,10 +4,9 @@ use crate::acme;
 use crate::local_authority::LocalAuthority;
 use crate::orders::Orders;
 use crate::vault::Vault;
+use protocol::addresses::is_public_address;
 use protocol::bus::Accept;
-use protocol::certificates::{
-    Certificates, CertificatesAnswer, CertificatesCall, CertifiedKey, TOKEN_BYTES_MAX,
-};
+use protocol::certificates::{Certificates, CertificatesAnswer, CertificatesCall, TOKEN_BYTES_MAX};
 use protocol::metadata::{Call, Metadata, Operation, Reply};
 use protocol::settings::SettingKind;
 use runtime::{Link, Serve};
@@ -30,7 +29,7 @@ impl Hosts {
 
     /// Whether somebody answers requests for this host. So nobody can make the cluster order
     /// certificates for any name.
-    pub(crate) async fn lead_here(&self, host: &str) -> Result<bool, String> {
+    pub(crate) async fn exist(&self, host: &str) -> Result<bool, String> {
         let (bucket, is_site) = match self.known.service_of(host) {
             HostService::S3(None) => return Ok(true),
             HostService::S3(Some(bucket)) => (bucket, false),
@@ -78,10 +77,7 @@ impl Serve<Certificates> for Service {
         _: Vec<OwnedFd>,
     ) -> (Result<CertificatesAnswer, String>, Vec<OwnedFd>) {
         let answer = match call {
-            CertificatesCall::Find { host } => {
-                let found = self.find(&host).await;
-                found.map(CertificatesAnswer::Certificate)
-            }
+            CertificatesCall::Find { host } => self.find(&host).await,
             CertificatesCall::FindChallenge { host } => {
                 let found = acme::challenge_certificate(&self.vault, &host).await;
                 found.map(CertificatesAnswer::Certificate)
@@ -96,7 +92,7 @@ impl Serve<Certificates> for Service {
 }
 
 impl Service {
-    async fn find(&self, host: &str) -> Result<CertifiedKey, String> {
+    async fn find(&self, host: &str) -> Result<CertificatesAnswer, String> {
         for name in entry_names(host) {
             let Some(entry) = self.vault.get(&name).await? else {
                 continue;
@@ -105,19 +101,25 @@ impl Service {
             let valid =
                 stored.and_then(|stored| stored.certified(entry.secret, runtime::unix_ms()));
             if let Some(found) = valid {
-                return Ok(found);
+                return Ok(CertificatesAnswer::Certificate(found));
             }
         }
-        if !self.hosts.lead_here(host).await? {
-            return Err(format!("{host} leads to nothing here"));
+        if !self.hosts.exist(host).await? {
+            return Ok(CertificatesAnswer::Absent);
         }
         if let Some(orders) = &self.orders
             && is_public(host)
             && let Some(ordered) = orders.first(host).await?
         {
-            return Ok(ordered);
+            return Ok(CertificatesAnswer::Certificate(ordered));
         }
-        self.local.certify(host).await
+        let local = self.local.certify(host).await?;
+        Ok(
+            match is_public(host) || host.parse().is_ok_and(is_public_address) {
+                true => CertificatesAnswer::Provisional(local),
+                false => CertificatesAnswer::Certificate(local),
+            },
+        )
     }
 
     /// Every node can answer, because the text depends only on the token and the account.

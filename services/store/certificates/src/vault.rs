@@ -21,9 +21,9 @@ impl Vault {
         }
     }
 
-    /// The names of the entries with a prefix that are due at this time.
-    pub(crate) async fn due(&self, prefix: &str, now_ms: u64) -> Result<Vec<String>, String> {
-        let (mut names, mut after) = (Vec::new(), None);
+    /// The entries with a prefix that are due at this time, without their values.
+    pub(crate) async fn due(&self, prefix: &str, now_ms: u64) -> Result<Vec<VaultEntry>, String> {
+        let (mut due, mut after) = (Vec::new(), None);
         loop {
             let page = Operation::ListVault {
                 prefix: prefix.into(),
@@ -33,10 +33,13 @@ impl Vault {
             let Reply::VaultEntries { entries, next } = self.read(page).await? else {
                 return Err("metadata: unexpected reply".into());
             };
-            names.extend(entries.into_iter().map(|entry| entry.name));
+            due.extend(entries.into_iter().map(|entry| VaultEntry {
+                value: Vec::new(),
+                ..entry
+            }));
             after = next;
             if after.is_none() {
-                return Ok(names);
+                return Ok(due);
             }
         }
     }

@@ -23,8 +23,8 @@ use tokio::time::Instant;
 const HOSTS_MAX: usize = 2_000;
 /// After this time the certificate is asked for again, so that a new one is used.
 const FRESH_FOR: Duration = Duration::from_secs(60);
-/// The same for a host that leads nowhere.
-const ABSENT_FOR: Duration = Duration::from_secs(10);
+/// The same for a host that leads nowhere, or whose certificate is still to come.
+const PROVISIONAL_FOR: Duration = Duration::from_secs(2);
 
 /// Why a client connects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -58,13 +58,14 @@ struct Generations {
 }
 
 impl Generations {
-    fn get(&mut self, host: &str) -> Option<Found> {
+    /// What is known of a host, and whether it is fresh.
+    fn get(&mut self, host: &str) -> Option<(Found, bool)> {
         if !self.young.contains_key(host) {
             let (host, found) = self.old.remove_entry(host)?;
             self.insert(host, found);
         }
         let (until, found) = self.young.get(host)?;
-        (*until > Instant::now()).then(|| found.clone())
+        Some((found.clone(), *until > Instant::now()))
     }
 
     fn insert(&mut self, host: String, found: (Instant, Found)) {
@@ -101,46 +102,52 @@ impl Configs {
         }
     }
 
-    /// The configuration for a host; `None` if there is no certificate for it.
-    pub(crate) async fn find(&self, host: &str, purpose: Purpose) -> Found {
+    /// The configuration for a host. The error says why that is not known at present.
+    pub(crate) async fn find(&self, host: &str, purpose: Purpose) -> Result<Found, String> {
         if purpose == Purpose::Challenge {
-            let host = host.to_owned();
-            return self
-                .ask(CertificatesCall::FindChallenge { host }, purpose)
-                .await;
+            let call = CertificatesCall::FindChallenge { host: host.into() };
+            return Ok(self.ask(call, purpose).await?.0);
         }
         let known = self.recent.borrow_mut().get(host);
-        if let Some(found) = known {
-            return found;
+        if let Some((found, true)) = known {
+            return Ok(found);
         }
-        let call = CertificatesCall::Find { host: host.into() };
-        let found = self.ask(call, purpose).await;
-        let fresh_for = match found {
-            Some(_) => FRESH_FOR,
-            None => ABSENT_FOR,
+        let (found, fresh_for) = match (
+            self.ask(CertificatesCall::Find { host: host.into() }, purpose)
+                .await,
+            known,
+        ) {
+            (Ok(answer), _) => answer,
+            // During an election, the last certificate is better than none.
+            (Err(_), Some((found, _))) => (found, PROVISIONAL_FOR),
+            (Err(why), None) => return Err(why),
         };
-        let entry = (Instant::now() + fresh_for, found.clone());
-        self.recent.borrow_mut().insert(host.to_owned(), entry);
-        found
+        self.recent
+            .borrow_mut()
+            .insert(host.to_owned(), (Instant::now() + fresh_for, found.clone()));
+        Ok(found)
     }
 
-    async fn ask(&self, call: CertificatesCall, purpose: Purpose) -> Found {
+    /// The answer of `certificates`, and how long it counts.
+    async fn ask(
+        &self,
+        call: CertificatesCall,
+        purpose: Purpose,
+    ) -> Result<(Found, Duration), String> {
         let answered = self.certificates.repeat(&call).await;
-        let found = match answered {
-            Ok((Ok(CertificatesAnswer::Certificate(found)), _)) => found,
-            // Anybody can ask for any name, so this is no news.
-            Ok(_) => return None,
-            Err(error) => {
-                runtime::warn!("certificates: {error}");
-                return None;
+        let (found, fresh_for) = match answered.map_err(|error| error.to_string())?.0? {
+            CertificatesAnswer::Certificate(found) => (found, FRESH_FOR),
+            CertificatesAnswer::Provisional(found) => (found, PROVISIONAL_FOR),
+            CertificatesAnswer::Absent | CertificatesAnswer::Text(_) => {
+                return Ok((None, PROVISIONAL_FOR));
             }
         };
-        let config = self.config(found, purpose);
-        config
-            .inspect_err(|error| {
-                runtime::warn!("{call:?}: the certificate cannot be used: {error}")
-            })
-            .ok()
+        let config = self
+            .config(found, purpose)
+            .map_err(|error| error.to_string());
+        let config = config
+            .inspect_err(|why| runtime::warn!("{call:?}: the certificate cannot be used: {why}"))?;
+        Ok((Some(config), fresh_for))
     }
 
     fn config(&self, found: FoundKey, purpose: Purpose) -> Result<Arc<ServerConfig>, Error> {
@@ -189,13 +196,16 @@ mod tests {
         for number in 0..10 * HOSTS_MAX {
             recent.insert(number.to_string(), (later, None));
             assert_eq!(
-                recent.get("in use").map(|found| found.is_some()),
-                Some(false)
+                recent.get("in use").map(|(_, is_fresh)| is_fresh),
+                Some(true)
             );
             assert!(recent.young.len() + recent.old.len() <= 2 * HOSTS_MAX);
         }
         assert!(recent.get("0").is_none());
         recent.insert("late".into(), (Instant::now(), None));
-        assert!(recent.get("late").is_none(), "asked again after its time");
+        assert!(
+            matches!(recent.get("late"), Some((_, false))),
+            "asked again after its time"
+        );
     }
 }

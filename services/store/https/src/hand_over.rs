@@ -20,6 +20,8 @@ pub(crate) enum Port {
     Store,
     /// The console, whose origin must serve no bucket.
     Console,
+    /// That of another node, for S3 and web sites. The socket is one of a pair.
+    OfAnotherNode,
 }
 
 /// The services, and whether the kernel does TLS.
@@ -53,7 +55,11 @@ impl HandOver {
             HostService::S3(_) => &self.s3,
             HostService::Site(_) => &self.web,
         };
-        let keys = match self.give_to_kernel(socket.as_fd(), &done.keys) {
+        let is_in_kernel = match port {
+            Port::OfAnotherNode => Ok(false),
+            _ => self.give_to_kernel(socket.as_fd(), &done.keys),
+        };
+        let keys = match is_in_kernel {
             Ok(true) => None,
             Ok(false) => Some(done.keys),
             Err(()) => return,

@@ -4,11 +4,11 @@
 //! together with the end of the handshake, is still in the socket when the connection is handed over.
 
 use crate::configs::{Configs, Purpose};
+use protocol::passage::PIECE_BYTES_MAX;
 use protocol::tls::{SessionKeys, TlsVersion};
-use rustls::server::Acceptor;
+use rustls::server::{Accepted, Acceptor};
 use rustls::{ProtocolVersion, ServerConnection};
 use std::io;
-use std::net::IpAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -38,44 +38,73 @@ pub(crate) struct Done {
     pub(crate) keys: SessionKeys,
 }
 
-/// Answers a client that has connected to the address `here`. `None` if the connection is over: an
-/// authority has seen its certificate, or the host leads nowhere.
-pub(crate) async fn answer(
-    tcp: &mut TcpStream,
-    here: IpAddr,
-    configs: &Configs,
-) -> io::Result<Option<Done>> {
-    let mut acceptor = Acceptor::default();
+/// The first message of a client, which is not encrypted.
+pub(crate) struct Hello {
+    accepted: Accepted,
+    /// As it has arrived.
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Hello {
+    /// The name of the host; a client that connects to an address sends none.
+    pub(crate) fn name(&self) -> Option<String> {
+        self.accepted
+            .client_hello()
+            .server_name()
+            .map(str::to_ascii_lowercase)
+    }
+}
+
+/// Reads the first message. Fails with `InvalidData` if the client does not speak TLS.
+pub(crate) async fn read_hello(tcp: &mut TcpStream) -> io::Result<Hello> {
+    let (mut acceptor, mut bytes) = (Acceptor::default(), Vec::new());
     let hello = async {
         for _ in 0..RECORDS_MAX {
             let record = read_record(tcp).await?;
-            acceptor.read_tls(&mut record.as_slice())?;
+            bytes.extend(&record);
+            if bytes.len() > PIECE_BYTES_MAX {
+                break;
+            }
+            let mut rest = record.as_slice();
+            while !rest.is_empty() && acceptor.read_tls(&mut rest)? > 0 {}
             match acceptor.accept() {
-                Ok(Some(accepted)) => return Ok(accepted),
+                Ok(Some(accepted)) => return Ok(Hello { accepted, bytes }),
                 Ok(None) => {}
                 Err((error, mut alert)) => {
                     let mut bytes = Vec::new();
                     alert.write_all(&mut bytes)?;
                     tcp.write_all(&bytes).await?;
-                    return Err(io::Error::other(error));
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
             }
         }
         Err(io::ErrorKind::InvalidData.into())
     };
-    let accepted = timeout(WITHIN, hello).await??;
+    timeout(WITHIN, hello).await?
+}
+
+/// Answers a client that wants `host`. `None` if it is an authority, which has seen its certificate.
+/// Fails with `NotFound` if the host leads nowhere.
+pub(crate) async fn answer(
+    tcp: &mut TcpStream,
+    Hello { accepted, .. }: Hello,
+    host: String,
+    configs: &Configs,
+) -> io::Result<Option<Done>> {
     let hello = accepted.client_hello();
-    let name = hello.server_name().map(str::to_ascii_lowercase);
-    let host = name.unwrap_or_else(|| here.to_string());
     let protocols: Vec<&[u8]> = hello.alpn().into_iter().flatten().collect();
     let purpose = match protocols.contains(&ACME_PROTOCOL) {
         true => Purpose::Challenge,
         false => Purpose::Service,
     };
     drop(protocols);
-    let Some(config) = configs.find(&host, purpose).await else {
+    let Some(config) = configs
+        .find(&host, purpose)
+        .await
+        .map_err(io::Error::other)?
+    else {
         tcp.write_all(&NO_SUCH_HOST).await?;
-        return Ok(None);
+        return Err(io::ErrorKind::NotFound.into());
     };
     let mut tls = match accepted.into_connection(config) {
         Ok(tls) => tls,

@@ -8,23 +8,31 @@
 //! way to metadata.
 //!
 //! How to read it: [`handshake`] talks with a client, [`configs`] keeps what it needs for a host,
-//! [`hand_over`] passes the connection on, [`redirect`] answers port 80.
+//! [`hand_over`] passes the connection on, [`redirect`] answers port 80. [`routes`] knows the
+//! domains of other nodes, and [`passage`] carries their clients.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod configs;
 mod hand_over;
 mod handshake;
+mod passage;
 mod redirect;
+mod routes;
 
 use configs::Configs;
 use hand_over::{HandOver, Port};
+use passage::{Arrivals, Passages};
+use protocol::bans::{ABUSE, Reason};
 use protocol::certificates::Certificates;
+use protocol::passage::Passage;
 use redirect::Listeners;
-use runtime::{Given, Link};
+use routes::KnownRoutes;
+use runtime::{AbuseReports, Conversations, Given, Link};
 use s3_wire::hosts::KnownHosts;
 use std::convert::Infallible;
-use std::net::{SocketAddr, TcpListener as StdTcpListener};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr, TcpListener as StdTcpListener};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -40,6 +48,9 @@ struct Shared {
     certificates: Rc<Link<Certificates>>,
     configs: Configs,
     hand_over: HandOver,
+    routes: Rc<KnownRoutes>,
+    passages: Passages,
+    abuse: AbuseReports,
 }
 
 /// Takes the descriptors, and serves clients until the supervisor ends the process.
@@ -50,7 +61,8 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     let https = given.listener("https")?;
     let http = given.optional_listener("http")?;
     let console = given.optional_listener("console")?;
-    let bus = given.channel("bus")?;
+    let (door, bus) = (given.channel("door")?, given.channel("bus")?);
+    let (is_public, has_netfilter) = (given.is_set("public")?, given.is_set("netfilter")?);
     let list = |setting: String| -> Vec<String> {
         let names = setting.split(',').filter(|name| !name.is_empty());
         names.map(str::to_ascii_lowercase).collect()
@@ -73,12 +85,19 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
             configs: Configs::new(certificates.clone()),
             certificates,
             hand_over: HandOver::new(&bus, known),
+            routes: Rc::default(),
+            passages: Passages::new(bus.clone()),
+            abuse: AbuseReports::new(has_netfilter, &bus, ABUSE),
         });
+        if is_public {
+            tokio::task::spawn_local(shared.routes.clone().follow(bus));
+        }
+        let arrivals = Conversations::of::<Passage, _>(Rc::new(Arrivals(shared.clone())));
         let with_tls = |listener, port| {
             let shared = shared.clone();
             accept(listener, move |tcp, client| {
                 let shared = shared.clone();
-                async move { shared.serve(tcp, client, port).await }
+                async move { shared.serve(tcp, client.ip(), port).await }
             })
         };
         let without_tls = accept(http, |tcp, _| {
@@ -89,6 +108,7 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
             error = with_tls(Some(https), Port::Store) => Err(error),
             error = with_tls(console, Port::Console) => Err(error),
             error = without_tls => Err(error),
+            Err(error) = runtime::answer_door(door, arrivals) => Err(error),
             stopped = runtime::supervise(&supervisor, || true) => stopped,
         }
     })
@@ -131,14 +151,38 @@ async fn accept<F: Future<Output = ()> + 'static>(
 }
 
 impl Shared {
-    async fn serve(&self, mut tcp: TcpStream, client: SocketAddr, port: Port) {
-        let Ok(here) = tcp.local_addr() else {
-            return; // the client has left
-        };
-        let here = here.ip().to_canonical();
-        // Clients that leave or speak something else are no news, and anybody could fill the log.
-        if let Ok(Some(done)) = handshake::answer(&mut tcp, here, &self.configs).await {
-            self.hand_over.pass_on(tcp, client.ip(), done, port).await;
+    /// Nothing is logged, because anybody could fill the log.
+    async fn serve(&self, tcp: TcpStream, client: IpAddr, port: Port) {
+        match self
+            .try_serve(tcp, client, port)
+            .await
+            .map_err(|error| error.kind())
+        {
+            // A failure of this node, or a client that does not accept the certificate.
+            Ok(()) | Err(ErrorKind::Other) => {}
+            Err(ErrorKind::InvalidData | ErrorKind::NotFound) => {
+                self.abuse.count(client, Reason::Probes)
+            }
+            Err(_) => self.abuse.count(client, Reason::Flood),
         }
+    }
+
+    async fn try_serve(&self, mut tcp: TcpStream, client: IpAddr, port: Port) -> io::Result<()> {
+        let hello = handshake::read_hello(&mut tcp).await?;
+        let host = match hello.name() {
+            Some(name) => name,
+            None => self
+                .routes
+                .address_for(client, tcp.local_addr()?.ip())
+                .to_string(),
+        };
+        if port == Port::Store
+            && let Some(node) = self.routes.node_of(&host)
+        {
+            self.passages.pass(&node, tcp, client, hello.bytes);
+        } else if let Some(done) = handshake::answer(&mut tcp, hello, host, &self.configs).await? {
+            self.hand_over.pass_on(tcp, client, done, port).await;
+        }
+        Ok(())
     }
 }

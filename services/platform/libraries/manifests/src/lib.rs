@@ -8,10 +8,11 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod manifest;
+mod outside;
 mod policy;
 
 pub use manifest::{
-    Call, Destination, Dial, Grant, Kind, Limits, Manifest, ManifestError, Mistake, OWN_S3,
-    Outside, Placement, Serve, is_home_address,
+    Call, Dial, Grant, Kind, Limits, Manifest, ManifestError, Mistake, Placement, Serve,
 };
+pub use outside::{Destination, Destinations, OWN_S3, Outside, WEB_PORTS};
 pub use policy::{BUILT_IN, ELSEWHERE, Policy, Reach, SERVICE_RANK_MIN, SETTING_PREFIX, STRANGER};

@@ -3,12 +3,12 @@
 
 mod rules;
 
-use protocol::names::HOST_BYTES_MAX;
+use crate::Outside;
 use protocol::schedule::ZoneRule;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The manifest of one process.
@@ -152,6 +152,8 @@ pub enum Kind {
     /// A route socket of a process without privileges, created by init: it can read the routes,
     /// and change nothing.
     Routes,
+    /// A netfilter socket in the machine's network, created by init.
+    Netfilter,
     /// A UDP socket in the machine's network, created by init.
     Datagram,
 }
@@ -176,6 +178,7 @@ impl Kind {
             Self::Record => "record",
             Self::Netlink => "netlink",
             Self::Routes => "routes",
+            Self::Netfilter => "netfilter",
             Self::Datagram => "datagram",
         }
     }
@@ -233,120 +236,6 @@ pub struct Dial {
     pub optional: bool,
     /// The reason, for people.
     pub why: String,
-}
-
-/// A kind of addresses outside of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Outside {
-    /// The receivers of events and alerts: `--webhook`, or `[webhooks]` in node.toml.
-    Webhook,
-    /// The servers that know the addresses of hosts: `--nameserver`, or `nameservers` in node.toml.
-    Nameserver,
-    /// The authority that certifies host names: `--acme`, or `acme` in node.toml.
-    Authority,
-    /// The router of the home, which the kernel's default route names: `--open-ports`, or
-    /// `open_ports` in node.toml.
-    Router,
-    /// The S3 of this node. The service is a client like any other: its access key decides.
-    S3,
-}
-
-/// The name of the only address of the kind [`Outside::S3`].
-pub const OWN_S3: &str = "node";
-
-/// One address outside of the cluster, as the operator has configured it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Destination {
-    /// A numeric address.
-    Address(SocketAddr),
-    /// A host whose address a name server knows.
-    Host {
-        /// Its name.
-        name: String,
-        /// The port.
-        port: u16,
-    },
-}
-
-impl Destination {
-    /// Parses `IP:PORT` or `NAME:PORT`.
-    fn parse(text: &str) -> Option<Self> {
-        if let Ok(address) = text.parse() {
-            return Some(Self::Address(address));
-        }
-        let (name, port) = text.rsplit_once(':')?;
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-        let is_host = (1..=HOST_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain);
-        let (name, port) = (name.to_owned(), port.parse().ok()?);
-        is_host.then_some(Self::Host { name, port })
-    }
-}
-
-impl Outside {
-    /// Its name in a manifest.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Webhook => "webhook",
-            Self::Nameserver => "nameserver",
-            Self::Authority => "authority",
-            Self::Router => "router",
-            Self::S3 => "s3",
-        }
-    }
-
-    /// The node's setting with the addresses, in the format of [`Outside::addresses`]. For the
-    /// router, it has the ports that it shall open.
-    pub fn setting(self) -> &'static str {
-        match self {
-            Self::Webhook => "webhooks",
-            Self::Nameserver => "nameservers",
-            Self::Authority => "authority",
-            Self::Router => "open_ports",
-            Self::S3 => "s3",
-        }
-    }
-
-    /// The address in the setting `s3`, as a client on this node reaches it, by its name.
-    pub fn own_s3(setting: &str) -> Option<BTreeMap<String, Destination>> {
-        let mut address: SocketAddr = setting.parse().ok()?;
-        if address.ip().is_unspecified() {
-            address.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
-        let address = Destination::Address(address);
-        Some(BTreeMap::from([(OWN_S3.to_owned(), address)]))
-    }
-
-    /// Parses the addresses in the other settings: `NAME=HOST:PORT`, separated by spaces. `None` if
-    /// the format is wrong.
-    pub fn addresses(setting: &str) -> Option<BTreeMap<String, Destination>> {
-        let each = |word: &str| {
-            let (name, address) = word.split_once('=')?;
-            Some((name.to_owned(), Destination::parse(address)?))
-        };
-        setting.split_whitespace().map(each).collect()
-    }
-}
-
-impl fmt::Display for Destination {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Address(address) => address.fmt(f),
-            Self::Host { name, port } => write!(f, "{name}:{port}"),
-        }
-    }
-}
-
-/// Whether an address can be one of a home's network (RFC 1918), or one that a provider shares among
-/// its customers (RFC 6598): nobody in the internet reaches it.
-pub fn is_home_address(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(v4) => {
-            let is_shared = matches!(v4.octets(), [100, 64..=127, ..]);
-            v4.is_private() || v4.is_link_local() || is_shared
-        }
-        IpAddr::V6(_) => false,
-    }
 }
 
 /// All mistakes of one manifest, or of several that are checked together.

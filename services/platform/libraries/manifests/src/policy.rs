@@ -15,7 +15,7 @@ macro_rules! built_in {
     };
 }
 
-/// The manifests of the static program: file and text, in order of rank.
+/// The manifests of the static program: file and text.
 pub const BUILT_IN: &[(&str, &str)] = built_in![
     "init",
     "services/platform/membership",
@@ -26,6 +26,9 @@ pub const BUILT_IN: &[(&str, &str)] = built_in![
     "services/store/s3-frontend",
     "services/store/web",
     "services/platform/portmap",
+    "services/platform/names",
+    "services/platform/reach",
+    "services/platform/netfilter",
     "services/platform/console",
     "services/platform/debug-ssh",
     "services/platform/network",
@@ -263,6 +266,7 @@ impl Policy {
             let kind = dial.kind.as_str();
             let to = match dial.kind {
                 Outside::S3 => "this node's S3, as any client is".to_owned(),
+                Outside::PublicWeb => "the ports 443 and 80 of any public address".to_owned(),
                 _ => format!("each {kind} of the operator's"),
             };
             (
@@ -295,6 +299,7 @@ impl Policy {
                 Kind::Record => held(format!("record:{}", grant.name)),
                 Kind::Netlink => held("interfaces".into()),
                 Kind::Routes => held("routes".into()),
+                Kind::Netfilter => held("firewall".into()),
                 Kind::Datagram => held(format!("datagram:{}", grant.name)),
                 Kind::Door | Kind::Bus => None,
             }

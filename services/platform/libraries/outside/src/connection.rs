@@ -1,16 +1,19 @@
 //! A connection that the bus has opened: TCP, or TLS over it.
 
-use hyper::body::Body;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::{Body, Bytes};
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use protocol::bus::BusError;
 use runtime::{Bus, CallError};
 use rustix::net::Shutdown;
 use std::error::Error;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::client::TlsStream;
@@ -43,15 +46,55 @@ impl OutsideStream {
             CallError::Bus(BusError::Unreachable(why)) => format!("no connection: {why}"),
             error => format!("no connection: {error}"),
         })?;
-        let stream = TcpStream::from_std(socket.into()).map_err(failed)?;
-        let dialled = Self(Layer::Tcp(stream));
+        Self::connected(socket).await.map_err(failed)
+    }
+
+    /// Waits until a socket from [`Bus::dial`] is connected.
+    ///
+    /// # Errors
+    /// That of connect(2).
+    pub async fn connected(socket: OwnedFd) -> io::Result<Self> {
+        let dialled = Self(Layer::Tcp(TcpStream::from_std(socket.into())?));
         // connect(2): a nonblocking connect has finished when the socket is writable; SO_ERROR
         // holds its result.
-        dialled.socket().writable().await.map_err(failed)?;
-        match dialled.socket().take_error().map_err(failed)? {
-            None => Ok(dialled),
-            Some(error) => Err(failed(error)),
-        }
+        dialled.socket().writable().await?;
+        dialled.socket().take_error()?.map_or(Ok(dialled), Err)
+    }
+
+    /// Sends one message of DNS, and returns the answer (RFC 1035, 4.2.2).
+    ///
+    /// # Errors
+    /// The connection has ended.
+    pub async fn ask_dns(mut self, message: &[u8]) -> io::Result<Vec<u8>> {
+        let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+        self.write_all(&[&length.to_be_bytes(), message].concat())
+            .await?;
+        let mut answer = vec![0; self.read_u16().await?.into()];
+        self.read_exact(&mut answer).await?;
+        Ok(answer)
+    }
+
+    /// Sends one request of HTTP, and returns the status and the body of its answer.
+    ///
+    /// # Errors
+    /// A sentence, also for a body of more than `bytes_max`.
+    pub async fn ask_http(
+        self,
+        request: Request<Full<Bytes>>,
+        bytes_max: usize,
+    ) -> Result<(StatusCode, Bytes), String> {
+        let failed = |error: hyper::Error| error.to_string();
+        let (mut sender, _) = self.speak_http().await.map_err(failed)?;
+        let (head, body) = sender
+            .send_request(request)
+            .await
+            .map_err(failed)?
+            .into_parts();
+        let body = Limited::new(body, bytes_max).collect().await;
+        Ok((
+            head.status,
+            body.map_err(|error| error.to_string())?.to_bytes(),
+        ))
     }
 
     /// Speaks HTTP/1.1 over the connection, which a task serves until the client or the server ends

@@ -53,6 +53,12 @@ impl Tls {
                 Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
                     "its certificate is of an unknown authority; if that is your own, add it to `authorities` in node.toml".into()
                 }
+                Some(Error::InvalidCertificate(
+                    CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. },
+                )) => {
+                    let now = httpdate::fmt_http_date(std::time::SystemTime::now());
+                    format!("its certificate is not valid at the time of this node's clock, {now}")
+                }
                 Some(Error::InvalidCertificate(why)) => {
                     format!("its certificate does not prove its name: {why}")
                 }

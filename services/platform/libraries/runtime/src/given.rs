@@ -163,6 +163,18 @@ impl Given {
             .ok_or_else(|| Error::Missing(name.into()))
     }
 
+    /// Takes a setting, and tells whether it has a value.
+    pub fn is_set(&mut self, name: &str) -> Result<bool, Error> {
+        Ok(!self.setting(name)?.is_empty())
+    }
+
+    /// Takes a setting that is a list, separated by spaces, and parses each word.
+    pub fn words<T: std::str::FromStr>(&mut self, name: &str) -> Result<Vec<T>, Error> {
+        let text = self.setting(name)?;
+        let words: Result<_, _> = text.split_whitespace().map(str::parse).collect();
+        words.map_err(|_| Error::Setting(name.into(), text))
+    }
+
     /// The value of the setting with this name, parsed.
     pub fn parsed<T: std::str::FromStr>(&mut self, name: &str) -> Result<T, Error> {
         let value = self.setting(name)?;

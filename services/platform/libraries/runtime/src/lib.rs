@@ -11,6 +11,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod abuse;
 mod channel;
 mod client;
 mod clock;
@@ -26,6 +27,7 @@ mod tests;
 pub mod trace;
 mod wait;
 
+pub use abuse::AbuseReports;
 pub use channel::AsyncChannel;
 pub use client::{Bus, CallError, Client, Link};
 pub use clock::{since_boot_ms, unix_ms};

@@ -27,10 +27,12 @@ pub(super) fn list<R: Rows>(
         start.max(rows::next(rows::vault_entry(after)))
     });
     let (mut entries, mut next) = (Vec::new(), None);
-    let mut room = PAGE_BYTES_MAX;
+    let (mut room, mut seen) = (PAGE_BYTES_MAX, 0);
     let mut last: Option<String> = None;
     each(rows, &from, &end, |_, value| {
-        if value.len() > room || entries.len() >= PAGE_MAX as usize {
+        // Entries that are not due count, too, so that one call takes a bounded time.
+        seen += 1;
+        if value.len() > room || seen > PAGE_MAX {
             next = last.clone();
             return Ok(Break(()));
         }

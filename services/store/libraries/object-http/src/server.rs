@@ -103,11 +103,9 @@ pub async fn serve<H: Handler>(
             continue;
         };
         // Without it, a small answer on a reused connection waits 40 ms for the client's delayed
-        // acknowledgement.
-        let stream = socket
-            .set_nodelay(true)
-            .and_then(|()| TcpStream::from_std(socket));
-        let stream = stream.ok();
+        // acknowledgement. It fails for the socket pair of a client that another node passes on.
+        let _ = socket.set_nodelay(true);
+        let stream = TcpStream::from_std(socket).ok();
         let Some(stream) = stream.and_then(|tcp| ClientStream::new(tcp, keys.as_ref())) else {
             continue;
         };

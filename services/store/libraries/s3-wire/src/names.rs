@@ -123,7 +123,7 @@ pub fn split_host(host: &str, suffixes: &[impl AsRef<str>]) -> Option<String> {
 }
 
 /// Whether `name` is `something.suffix`.
-pub(crate) fn is_below(name: &str, suffix: &str) -> bool {
+pub fn is_below(name: &str, suffix: &str) -> bool {
     name.strip_suffix(suffix)
         .is_some_and(|rest| rest.ends_with('.'))
 }

@@ -1,39 +1,35 @@
 //! `certificate`: the certificates of hosts, and the root of the local authority.
 
-use crate::publish::advice;
-use crate::safety::{Finding, Level};
 use crate::vault;
 use console::Console;
 use console::report::{Answer, CommandError, Report, format_duration};
 use protocol::metadata::{Change, VaultEntry, VaultSecret};
 use s3_wire::dates::{self, LogDate};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use stored_certificates::{
-    LOCAL_AUTHORITY, PREFIX, Source, StoredCertificate, entry_name, entry_names, to_pem,
+    LOCAL_AUTHORITY, PREFIX, Source, StoredCertificate, WANTED, entry_name, entry_names, to_pem,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-const USAGE: &str = "usage: certificate list | certificate add --file CHAIN.pem --file KEY.pem | certificate order HOST | \
+const USAGE: &str = "usage: certificate list [BEGINNING] | certificate show HOST | certificate add --file CHAIN.pem --file KEY.pem | certificate renew HOST | \
                      certificate remove HOST | certificate authority";
-const DAY_MS: u64 = 24 * 3_600_000;
-/// From this time before its end on, `status` tells of a certificate that nobody has replaced.
-const LATE_MS: u64 = 10 * DAY_MS;
 /// The time between two looks at a certificate that is ordered.
 const POLL_EVERY: Duration = Duration::from_millis(300);
-/// `status` waits for the certificates no longer than this.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// The most rows of a list.
+const LISTED_MAX: usize = 5_000;
 
 /// All commands that begin with `certificate`. `input`: the files after `--file`.
 pub(crate) async fn certificate(console: &Console, words: &[&str], input: Option<&str>) -> Answer {
     match (words, input) {
-        (["list"], _) => {
-            let all = all(console).await?;
-            let columns = &["host", "source", "valid_until", "next_order", "problem"];
-            Ok(Report::Table(columns, all.iter().map(facts).collect()))
+        (["list"], _) => list(console, "").await,
+        (["list", beginning], _) => list(console, &beginning.to_ascii_lowercase()).await,
+        (["show", host], _) => {
+            let found = of_host(console, &host.to_ascii_lowercase()).await?;
+            Ok(Report::Facts(facts(&found.ok_or_else(|| has_none(host))?)))
         }
         (["add", ..], Some(input)) => add(console, input).await,
-        (["order", host], _) => order(console, &host.to_ascii_lowercase()).await,
+        (["renew", host], _) => order(console, &host.to_ascii_lowercase()).await,
         (["remove", host], _) => remove(console, &host.to_ascii_lowercase()).await,
         (["authority"], _) => {
             let found = vault::get(console, LOCAL_AUTHORITY.into()).await?;
@@ -53,65 +49,92 @@ pub(crate) async fn certificate(console: &Console, words: &[&str], input: Option
 
 /// What became of a wish for a certificate.
 pub(crate) enum Wanted {
-    /// An authority has made it, so it has reached this cluster from outside.
+    /// An authority has made it just now, so it has reached this cluster from outside.
     Ordered,
-    /// The operator has added it.
-    Own,
+    /// It was there before, or is a wildcard.
+    Present,
     /// The authority's reason.
     Failed(String),
-    /// Nothing yet.
-    Late,
 }
 
-/// Orders a certificate for a host, unless it has one, and waits for it.
-pub(crate) async fn wait_for(
-    console: &Console,
-    host: &str,
-    within: Duration,
-) -> Result<Wanted, CommandError> {
-    let until = Instant::now() + within;
-    // A failure from before does not count.
-    let begun_ms = runtime::unix_ms();
-    let mut is_ordered = false;
-    while Instant::now() < until {
-        let mut found = None;
-        for name in entry_names(host) {
-            let entry = vault::get(console, name).await?;
-            found = found.or(entry.as_ref().and_then(StoredCertificate::of_entry));
-        }
-        match found {
-            Some(stored) if !stored.chain.is_empty() && stored.until_ms > begun_ms => {
-                return Ok(match stored.source {
-                    Source::Authority => Wanted::Ordered,
-                    Source::Operator => Wanted::Own,
+/// Orders a certificate for a host, unless it has one, and waits for the result without a limit.
+pub(crate) async fn wait_for(console: &Console, host: &str) -> Result<Wanted, CommandError> {
+    let (begun_ms, mut has_waited) = (runtime::unix_ms(), false);
+    loop {
+        let found = of_host(console, host).await?;
+        let is_under_way = match found {
+            Some((entry, stored)) if stored.until_ms > begun_ms => {
+                let is_new = has_waited && host_of(&entry) == host;
+                return Ok(if is_new {
+                    Wanted::Ordered
+                } else {
+                    Wanted::Present
                 });
             }
-            Some(StoredCertificate {
-                failure: Some(failure),
-                ..
-            }) if failure.at_ms >= begun_ms => return Ok(Wanted::Failed(failure.why)),
-            _ if !is_ordered => {
-                order(console, host).await?;
-                is_ordered = true;
-            }
-            _ => {}
+            Some((_, stored)) => match stored.failure {
+                Some(failure) if failure.at_ms.max(failure.not_before_ms) >= begun_ms => {
+                    return Ok(Wanted::Failed(failure.why));
+                }
+                failure => failure.is_none() && stored.chain.is_empty(),
+            },
+            None => false,
+        };
+        if !has_waited && !is_under_way {
+            order(console, host).await?;
         }
+        has_waited = true;
         sleep(POLL_EVERY).await;
     }
-    Ok(Wanted::Late)
 }
 
-/// All certificates, each with its entry.
-async fn all(console: &Console) -> Result<Vec<(VaultEntry, StoredCertificate)>, CommandError> {
-    let entries = vault::list(console, PREFIX).await?.into_iter();
-    let read = entries.filter_map(|entry| {
-        let stored = StoredCertificate::of_entry(&entry)?;
-        Some((entry, stored))
-    });
-    Ok(read.collect())
+/// A certificate with its entry.
+pub(crate) type Listed = (VaultEntry, StoredCertificate);
+
+pub(crate) fn read(entry: VaultEntry) -> Option<Listed> {
+    StoredCertificate::of_entry(&entry).map(|stored| (entry, stored))
 }
 
-fn host_of(entry: &VaultEntry) -> &str {
+/// The certificate that clients of a host get; if none is valid, the one that is wanted.
+async fn of_host(console: &Console, host: &str) -> Result<Option<Listed>, CommandError> {
+    let mut found = Vec::new();
+    for name in entry_names(host) {
+        found.extend(vault::get(console, name).await?.and_then(read));
+    }
+    Ok(found
+        .into_iter()
+        .min_by_key(|(_, stored)| stored.until_ms <= runtime::unix_ms()))
+}
+
+async fn list(console: &Console, beginning: &str) -> Answer {
+    let (mut rows, mut count) = (Vec::new(), 0);
+    vault::each(console, &entry_name(beginning), |entry| {
+        count += 1;
+        rows.extend(
+            read(entry)
+                .filter(|_| count <= LISTED_MAX)
+                .as_ref()
+                .map(facts),
+        );
+    })
+    .await?;
+    match count <= LISTED_MAX {
+        true => Ok(Report::Table(
+            &["host", "source", "valid_until", "next_order", "problem"],
+            rows,
+        )),
+        false => Err(CommandError::Failed(format!(
+            "{count} certificates are too many for one list: add the beginning of their hosts"
+        ))),
+    }
+}
+
+fn has_none(host: &str) -> CommandError {
+    CommandError::Failed(format!(
+        "{host} has no certificate; see `trousseau certificate list`"
+    ))
+}
+
+pub(crate) fn host_of(entry: &VaultEntry) -> &str {
     entry.name.strip_prefix(PREFIX).unwrap_or_default()
 }
 
@@ -119,7 +142,7 @@ fn day(ms: u64) -> String {
     LogDate::of(ms / 1000).day("-")
 }
 
-fn facts((entry, stored): &(VaultEntry, StoredCertificate)) -> Value {
+fn facts((entry, stored): &Listed) -> Value {
     let problem = stored.failure.as_ref().map(|failure| failure.why.as_str());
     let next_order = entry.due_ms.filter(|_| stored.source == Source::Authority);
     json!({
@@ -184,15 +207,38 @@ async fn order(console: &Console, host: &str) -> Answer {
         }
         _ => (StoredCertificate::wish(host), Vec::new()),
     };
+    let now_ms = runtime::unix_ms();
+    if let Some(failure) = stored
+        .failure
+        .as_ref()
+        .filter(|one| one.not_before_ms > now_ms)
+    {
+        let wait = format_duration(failure.not_before_ms - now_ms);
+        return Err(CommandError::Failed(format!(
+            "{}. It accepts the next order in {wait}, and the node sends it then",
+            failure.why
+        )));
+    }
     let wanted = StoredCertificate {
         is_wanted_now: true,
         ..stored
     };
-    let wanted = wanted.to_entry(entry_name(host), revision, Some(0), key);
+    let wanted = wanted.to_entry(entry_name(host), revision, Some(now_ms), key);
     let wanted = wanted.map_err(CommandError::Failed)?;
     console.change(Change::PutVaultEntry(wanted)).await?;
+    let name = format!("{WANTED}{host}");
+    if vault::get(console, name.clone()).await?.is_none() {
+        let wish = VaultEntry {
+            name,
+            revision: 0,
+            value: Vec::new(),
+            due_ms: Some(now_ms),
+            secret: VaultSecret::Plain(Vec::new()),
+        };
+        console.change(Change::PutVaultEntry(wish)).await?;
+    }
     let sentence = format!(
-        "a certificate for {host} is ordered within a minute; `trousseau certificate list` shows it"
+        "a certificate for {host} is ordered now if a node answers this host; `trousseau certificate show {host}` tells the result"
     );
     Ok(Report::Done(sentence, json!({"ordered": host})))
 }
@@ -201,11 +247,7 @@ async fn order(console: &Console, host: &str) -> Answer {
 async fn remove(console: &Console, host: &str) -> Answer {
     let found = vault::get(console, entry_name(host)).await?;
     let stored = found.as_ref().and_then(StoredCertificate::of_entry);
-    let stored = stored.ok_or_else(|| {
-        CommandError::Failed(format!(
-            "{host} has no certificate; see `trousseau certificate list`"
-        ))
-    })?;
+    let stored = stored.ok_or_else(|| has_none(host))?;
     for name in &stored.names {
         let Some(entry) = vault::get(console, entry_name(name)).await? else {
             continue;
@@ -220,101 +262,4 @@ async fn remove(console: &Console, host: &str) -> Answer {
     let names = stored.names.join(", ");
     let sentence = format!("the certificate of {names} is removed");
     Ok(Report::Done(sentence, json!({"removed": stored.names})))
-}
-
-/// What `status` has to tell of certificates. Nothing if metadata does not answer in time.
-pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
-    let all = timeout(ANSWER_WITHIN, all(console)).await;
-    let Ok(Ok(all)) = all else {
-        return Vec::new();
-    };
-    let now_ms = runtime::unix_ms();
-    all.iter().filter_map(|one| finding(one, now_ms)).collect()
-}
-
-fn finding((entry, stored): &(VaultEntry, StoredCertificate), now_ms: u64) -> Option<Finding> {
-    let host = host_of(entry);
-    // A certificate of several hosts is told once.
-    if stored.names.first().is_some_and(|first| first != host) {
-        return None;
-    }
-    let left_ms = stored.until_ms.saturating_sub(now_ms);
-    let end = match (stored.chain.is_empty(), left_ms) {
-        (true, _) => format!("{host} has no certificate"),
-        (false, 0) => format!("The certificate of {host} has ended"),
-        (false, left_ms) => {
-            format!(
-                "The certificate of {host} ends in {}",
-                format_duration(left_ms)
-            )
-        }
-    };
-    let (what, todo) = match (&stored.failure, stored.source) {
-        (Some(failure), _) if left_ms < LATE_MS => {
-            let again = entry.due_ms.unwrap_or(now_ms).saturating_sub(now_ms);
-            (
-                format!("{end}: {}.", failure.why.trim_end_matches('.')),
-                format!(
-                    "{} It is ordered again in {}; after a repair, `trousseau certificate order {host}` does so at once.",
-                    advice(&failure.why),
-                    format_duration(again)
-                ),
-            )
-        }
-        (None, Source::Operator) if left_ms < LATE_MS => (
-            format!("{end}."),
-            "Add its successor: `trousseau certificate add --file CHAIN.pem --file KEY.pem`."
-                .into(),
-        ),
-        _ => return None,
-    };
-    Some(Finding {
-        level: Level::Note,
-        subject: format!("certificate {host}"),
-        what,
-        todo,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
-    use super::*;
-    use stored_certificates::Failure;
-
-    #[test]
-    fn status_tells_of_certificates_that_end() {
-        let check = |source, days: Option<u64>, failure: Option<&str>, expected: &str| {
-            let now_ms = 1_000 * DAY_MS;
-            let stored = StoredCertificate {
-                source,
-                chain: days.iter().map(|_| vec![1]).collect(),
-                until_ms: days.map_or(0, |days| now_ms + days * DAY_MS),
-                failure: failure.map(|why| Failure {
-                    attempts: 1,
-                    at_ms: now_ms,
-                    why: why.into(),
-                }),
-                ..StoredCertificate::wish("a.org")
-            };
-            let entry = stored.to_entry(entry_name("a.org"), 1, Some(now_ms + 3_600_000), vec![]);
-            let found = finding(&(entry.unwrap(), stored), now_ms);
-            let found = found.map_or(String::new(), |found| found.what);
-            assert_eq!(found, expected);
-        };
-        check(Source::Authority, Some(30), None, "");
-        check(Source::Authority, Some(30), Some("port 80 is closed"), "");
-        let late = "The certificate of a.org ends in 5 d: port 80 is closed.";
-        check(Source::Authority, Some(5), Some("port 80 is closed"), late);
-        let none = "a.org has no certificate: port 80 is closed.";
-        check(Source::Authority, None, Some("port 80 is closed"), none);
-        check(Source::Authority, None, None, "");
-        check(Source::Operator, Some(30), None, "");
-        check(
-            Source::Operator,
-            Some(0),
-            None,
-            "The certificate of a.org has ended.",
-        );
-    }
 }

@@ -10,6 +10,7 @@ mod access_keys;
 mod authorization;
 mod backup_times;
 mod buckets;
+mod certificate_status;
 mod certificates;
 mod disk;
 mod explain;
@@ -22,6 +23,7 @@ mod progress;
 mod prometheus;
 mod publish;
 mod random;
+mod reach;
 mod requests;
 mod roles;
 mod router;
@@ -55,12 +57,18 @@ pub fn run(mut given: Given) -> Result<(), console::Error> {
         web: web.map(|address| address.port()).zip(web_domain),
         https: given.setting("https")?,
         domains: domains.split_whitespace().map(str::to_owned).collect(),
-        opens_ports: !given.setting("open_ports")?.is_empty(),
+        opens_ports: given.is_set("open_ports")?,
+        is_forwarded: given.is_set("public_addresses")?,
+        is_public: given.is_set("public")?,
     };
+    let has_https = !address.https.is_empty();
     let _ = publish::ADDRESS.set(address);
     history::open(given.descriptor("history").ok());
     console::run(given, answer, async |console: &Rc<Console>| {
         tokio::task::spawn_local(history::record(console.clone()));
+        if has_https {
+            tokio::task::spawn_local(certificate_status::Survey::repeat(console.clone()));
+        }
         if access_key.is_empty() {
             let console = console.clone();
             tokio::task::spawn_local(async move { access_keys::make_first(&console).await });
@@ -108,6 +116,8 @@ fn answer<'a>(console: &'a Console, words: &'a [&'a str], input: Option<&'a str>
             ["kms", words @ ..] => kms::kms(console, words).await,
             ["bucket", words @ ..] => buckets::bucket(console, words).await,
             ["certificate", words @ ..] => certificates::certificate(console, words, input).await,
+            ["reach"] => reach::reach(console, None).await,
+            ["reach", host] => reach::reach(console, Some(host)).await,
             ["publish", words @ ..] => publish::publish(console, words).await,
             ["snapshot", words @ ..] => snapshots::snapshot(console, words).await,
             _ => return None,

@@ -47,6 +47,11 @@ const METRICS: &[(&str, &str)] = &[
     ("service_leases", "Nodes that have a lease to run a placed service."),
     ("findings", "Sentences of `trousseau status`, by their level."),
     ("last_backup_timestamp_seconds", "The end of the last backup."),
+    ("certificates", "Certificates of hosts, with those that are ordered."),
+    ("certificates_failing", "Certificates whose last order has failed."),
+    ("certificates_first_end_timestamp_seconds", "The earliest end of a certificate."),
+    ("certificates_next_try_timestamp_seconds", "The next repetition of a failed order."),
+    ("reachable", "1 if a member in another zone has got the host's page within ten minutes."),
 ];
 
 /// The lines of each metric.
@@ -148,8 +153,30 @@ impl Samples {
                 self.add("blocks_behind", &[("node", name)], behind);
             }
         }
-        if let Some(at_ms) = status.get("last_backup_ms").and_then(Value::as_u64) {
-            self.add("last_backup_timestamp_seconds", &[], at_ms / 1_000);
+        for test in list("/public_hosts") {
+            if let (Some(Value::String(host)), Some(Value::Bool(is))) =
+                (test.get("host"), test.get("reachable"))
+            {
+                self.add("reachable", &[("host", host)], u8::from(*is));
+            }
+        }
+        for fact in [
+            "last_backup_ms",
+            "certificates",
+            "certificates_failing",
+            "certificates_first_end_ms",
+            "certificates_next_try_ms",
+        ] {
+            match (
+                status.get(fact).and_then(Value::as_u64),
+                fact.strip_suffix("_ms"),
+            ) {
+                (Some(at_ms), Some(name)) => {
+                    self.add(&format!("{name}_timestamp_seconds"), &[], at_ms / 1_000)
+                }
+                (Some(count), None) => self.add(fact, &[], count),
+                (None, _) => {}
+            }
         }
     }
 

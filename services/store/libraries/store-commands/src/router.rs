@@ -18,7 +18,7 @@ pub(crate) async fn ports(console: &Console) -> Vec<RouterPort> {
         return Vec::new();
     }
     let link = console.link::<Ports>("portmap", "ports");
-    match timeout(ANSWER_WITHIN, link.repeat(&ListPorts)).await {
+    match timeout(ANSWER_WITHIN, link.repeat(&ListPorts::Last)).await {
         Ok(Ok((ports, _))) => ports,
         _ => Vec::new(),
     }
@@ -53,6 +53,11 @@ pub(crate) fn findings(ports: &[RouterPort]) -> Vec<Finding> {
             });
         }
     }
+    if ports.iter().any(|port| port.was_forgotten) {
+        found.push(Finding { level: Level::Note, subject: "forgotten ports".into(),
+what: "The router has forgotten its ports within the last hour, and the node has opened them again.".into(),
+todo: "Each time, visitors wait for up to a minute. If it happens often, forward the ports in the router's settings.".into() });
+    }
     found
 }
 
@@ -68,7 +73,7 @@ fn advice(problem: &PortProblem, numbers: &str) -> String {
             "Remove the forwarding of port {numbers} from the settings of the router, or let it lead to this node."
         ),
         PortProblem::SharedAddress => {
-            "Ask the provider for a public IPv4 address. If a second router of your own is in front, let that one forward the ports to this one.".into()
+            "Ask the provider for a public IPv4 address, or let the names lead to another home of the cluster, which passes visitors on. If a second router of your own is in front, let that one forward the ports to this one.".into()
         }
     }
 }
@@ -82,6 +87,7 @@ mod tests {
         let port = |port, problem: Option<PortProblem>| RouterPort {
             port,
             public: None,
+            was_forgotten: false,
             problem,
         };
         let both = [443, 80].map(|number| port(number, Some(PortProblem::Silent)));

@@ -43,7 +43,15 @@ pub(crate) async fn run(console: &Console, words: &[&str], input: Option<&str>) 
     let command = command.filter(|one| CHALLENGES.with_borrow(|all| all.is_valid(&one.challenge)));
     let answer = match (words, command) {
         ([signature, address], Some(command)) => {
-            match verify(console, &command, text, signature).await? {
+            let verified = verify(console, &command, text, signature).await?;
+            match (&verified, address.parse()) {
+                (Ok(Signer { role: Some(_), .. }), Ok(address)) => console.abuse.logged_in(address),
+                (Err(WRONG_KEY), Ok(address)) => console
+                    .abuse
+                    .count(address, protocol::bans::Reason::FailedLogins),
+                _ => {}
+            }
+            match verified {
                 Ok(caller) => caller.run(console, command.words, address).await?,
                 Err(why) => SignedAnswer::Denied(why.into()),
             }

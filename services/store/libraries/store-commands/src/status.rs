@@ -1,8 +1,9 @@
 //! `status`: how safe the data of the cluster is and what to do, then every node, then this node.
 
 use crate::backup_times;
-use crate::certificates;
+use crate::certificate_status::Survey;
 use crate::disk;
+use crate::reach;
 use crate::router;
 use crate::safety::{self, Assessment, Finding, Level};
 use console::report::{Answer, CommandError, Report, format_bytes, format_duration, format_past};
@@ -70,24 +71,48 @@ async fn membership(console: &Console, status: &mut NodeOwnStatus) -> Membership
     }
 }
 
+/// Facts and findings about backups, certificates, the router and the tests from outside.
+async fn surroundings(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
+    let (backups, survey, ports, tests) = tokio::join!(
+        backup_times::read(console),
+        Survey::recent(console),
+        router::ports(console),
+        reach::recent(console)
+    );
+    let mut facts: Vec<_> = survey.facts().collect();
+    facts.extend(
+        backups
+            .as_ref()
+            .map(|times| ("last_backup_ms", times.last_ms.into())),
+    );
+    facts.extend(router::facts(&ports).map(|ports| ("router", ports)));
+    if !tests.is_empty() {
+        facts.push(("public", tests.iter().map(reach::sentence).collect()));
+        facts.push(("public_hosts", tests.iter().map(reach::facts).collect()));
+    }
+    let overdue = Vec::from_iter(backup_times::overdue(backups, runtime::unix_ms()));
+    (
+        facts,
+        [
+            overdue,
+            survey.findings,
+            router::findings(&ports),
+            reach::findings(&tests),
+        ]
+        .concat(),
+    )
+}
+
 /// `status`.
 pub(crate) async fn status(console: &Console) -> Answer {
-    let (status, disk, backups, certificates, ports) = tokio::join!(
+    let (status, disk, (facts, notes)) = tokio::join!(
         console::status::of_node(console),
         disk::read(console),
-        backup_times::read(console),
-        certificates::findings(console),
-        router::ports(console)
+        surroundings(console)
     );
     let mut status = status?;
-    if let Some(times) = &backups {
-        status.add("last_backup_ms", times.last_ms.into());
-    }
-    let overdue = backup_times::overdue(backups, runtime::unix_ms());
-    let notes = overdue.into_iter().chain(certificates);
-    let notes = notes.chain(router::findings(&ports));
-    if let Some(facts) = router::facts(&ports) {
-        status.add("router", facts);
+    for (name, value) in facts {
+        status.add(name, value);
     }
     let usage = disk.as_ref().ok().map(|(usage, _)| *usage);
     status.add("disk", disk::facts(disk));
@@ -100,7 +125,7 @@ pub(crate) async fn status(console: &Console) -> Answer {
             }
             let findings = assessment.findings.iter().map(facts_of);
             status.add("findings", findings.collect());
-            return Ok(status.report_after(vec![Report::Lines(lines(&assessment))], None));
+            return Ok(status.report_after(vec![Report::Lines(lines(&assessment.findings))], None));
         }
         Membership::Cluster(health) => cluster(
             &health,
@@ -138,13 +163,7 @@ pub(crate) async fn findings(console: &Console) -> Answer {
             todo: "See `trousseau services` on this node.".into(),
         }),
     };
-    let backups = backup_times::read(console).await;
-    let overdue = backup_times::overdue(backups, runtime::unix_ms());
-    let notes = overdue
-        .into_iter()
-        .chain(certificates::findings(console).await)
-        .chain(router::findings(&router::ports(console).await));
-    let assessment = assessment.with_notes(notes);
+    let assessment = assessment.with_notes(surroundings(console).await.1);
     let told = assessment.findings.iter();
     let told = told.filter(|finding| !finding.subject.is_empty());
     let told = told.take(FINDINGS_MAX).map(|finding| {
@@ -187,7 +206,7 @@ fn cluster(health: &Health, members: &[Member], assessment: Assessment) -> (Vec<
         Report::Lines(vec![head, String::new()]),
         Report::Table(COLUMNS, rows.clone()),
     ];
-    let lines = lines(&assessment);
+    let lines = lines(&assessment.findings);
     if !lines.is_empty() {
         parts.push(Report::Lines(lines));
     }
@@ -209,9 +228,8 @@ fn cluster(health: &Health, members: &[Member], assessment: Assessment) -> (Vec<
     (parts, facts)
 }
 
-fn lines(assessment: &Assessment) -> Vec<String> {
-    assessment
-        .findings
+pub(crate) fn lines(findings: &[Finding]) -> Vec<String> {
+    findings
         .iter()
         .flat_map(|finding| {
             let todo = match finding.todo.as_str() {
@@ -225,7 +243,7 @@ fn lines(assessment: &Assessment) -> Vec<String> {
         .collect()
 }
 
-fn facts_of(finding: &Finding) -> Value {
+pub(crate) fn facts_of(finding: &Finding) -> Value {
     let level = match finding.level {
         Level::Note => "note",
         level => level.as_str(),

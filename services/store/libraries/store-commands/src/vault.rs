@@ -17,7 +17,18 @@ pub(crate) async fn get(
 
 /// The entries whose names begin with `prefix`, without their secrets.
 pub(crate) async fn list(console: &Console, prefix: &str) -> Result<Vec<VaultEntry>, CommandError> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    each(console, prefix, |entry| all.push(entry)).await?;
+    Ok(all)
+}
+
+/// As [`list`], with one page in memory at a time.
+pub(crate) async fn each(
+    console: &Console,
+    prefix: &str,
+    mut visit: impl FnMut(VaultEntry),
+) -> Result<(), CommandError> {
+    let mut after = None;
     loop {
         let page = Operation::ListVault {
             prefix: prefix.into(),
@@ -27,9 +38,9 @@ pub(crate) async fn list(console: &Console, prefix: &str) -> Result<Vec<VaultEnt
         let Reply::VaultEntries { entries, next } = console.read(page).await? else {
             return Err(unexpected_answer("metadata"));
         };
-        all.extend(entries);
+        entries.into_iter().for_each(&mut visit);
         if next.is_none() {
-            return Ok(all);
+            return Ok(());
         }
         after = next;
     }

@@ -22,6 +22,9 @@ use x509_parser::prelude::FromDer;
 pub const LOCAL_AUTHORITY: &str = "local-authority";
 /// The prefix of the entries with certificates.
 pub const PREFIX: &str = "certificate/";
+/// The prefix of empty entries that name a host whose order is wanted now. They are found without a
+/// search through all certificates.
+pub const WANTED: &str = "wanted/";
 /// The format of the values. Raise it when an old value decodes to something else.
 const FORMAT: u8 = 1;
 /// The length of a line in PEM (RFC 7468, 2).
@@ -64,6 +67,8 @@ pub struct Failure {
     pub at_ms: u64,
     /// Why, as a sentence.
     pub why: String,
+    /// The authority accepts no order before this time, in milliseconds since 1970; 0: any time.
+    pub not_before_ms: u64,
 }
 
 /// What a certificate says about itself.

@@ -9,7 +9,7 @@ fn built_in() -> Policy {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 13);
+    assert_eq!(policy.services().len(), 15);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
@@ -85,6 +85,11 @@ fn each_client_has_its_own_conversations_of_the_store() {
         ("https", "metadata:vault", false),
         ("https", "metadata:objects", false),
         ("https", "outside:authority", false),
+        ("https", "firewall", false),
+        ("https", "netfilter:bans", false),
+        ("reach", "names:proofs", false),
+        ("reach", "metadata", false),
+        ("certificates", "names:addresses", false),
         ("certificates", "listener:https", false),
         ("certificates", "metadata:objects", false),
     ] {
@@ -101,6 +106,8 @@ fn each_kind_of_outside_addresses_has_one_client() {
         ("nameserver", "resolver"),
         ("authority", "certificates"),
         ("router", "portmap"),
+        ("dns-provider", "names"),
+        ("public-web", "reach"),
     ];
     for (manifest, (kind, client)) in policy
         .all()

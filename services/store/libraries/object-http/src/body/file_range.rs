@@ -81,6 +81,7 @@ impl Placeholders {
             return Some(Err(io::Error::other("placeholder without a file")));
         };
         let mut offset = (at % SLOT_BYTES) as u64;
+        runtime::trace::begin(protocol::trace::Side::Asked, "kernel", &"sendfile").over(0, 0);
         loop {
             let file = file.file.as_ref();
             return Some(

@@ -1,0 +1,174 @@
+//! `[dns]`: the provider at which the node keeps the records of its domains.
+
+use crate::{BrokenRule, Https, is_host};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::Deserialize;
+use std::fmt;
+use std::net::IpAddr;
+
+/// Either `server` and `key` (RFC 2136), or `url`, `user` and `password` (dyndns2).
+#[derive(Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Dns {
+    /// `HOST[:PORT]` of the primary name server.
+    pub server: Option<String>,
+    /// The zone that contains the domains; `None`: each domain is a zone.
+    pub zone: Option<String>,
+    /// `ALGORITHM:NAME:SECRET`, as `nsupdate -y` takes it.
+    key: Option<String>,
+    /// `https://HOST[:PORT]/PATH`.
+    pub url: Option<String>,
+    user: Option<String>,
+    password: Option<String>,
+}
+
+/// Omits the secrets.
+impl fmt::Debug for Dns {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Dns({:?})", self.destination())
+    }
+}
+
+impl Dns {
+    /// `HOST:PORT` for the bus; `None` if it is not valid.
+    pub fn destination(&self) -> Option<String> {
+        match (&self.server, &self.url) {
+            (Some(server), _) => destination(server, 53),
+            (_, url) => https_destination(url.as_ref()?),
+        }
+    }
+
+    /// The key, or `USER:PASSWORD`.
+    pub fn login(&self) -> Option<String> {
+        let basic = || {
+            Some(format!(
+                "{}:{}",
+                self.user.as_ref()?,
+                self.password.as_ref()?
+            ))
+        };
+        self.key.clone().or_else(basic)
+    }
+
+    pub(crate) fn broken_rule(&self, https: &Https) -> Option<BrokenRule> {
+        let broken = |key, what: &str| Some(("dns", key, what.to_owned()));
+        let given = [
+            &self.server,
+            &self.key,
+            &self.zone,
+            &self.url,
+            &self.user,
+            &self.password,
+        ];
+        let (address, form) = match given.map(Option::is_some) {
+            [true, true, _, false, false, false] => ("server", "server: expected HOST[:PORT]"),
+            [false, false, false, true, true, true] => ("url", "url: expected https://HOST/PATH"),
+            _ => {
+                return broken(
+                    "",
+                    "[dns] has `server`, `key` and perhaps `zone`, or `url`, `user` and `password`",
+                );
+            }
+        };
+        if self.destination().is_none() {
+            return broken(address, form);
+        }
+        if self.key.as_ref().is_some_and(|key| !is_key(key)) {
+            return broken(
+                "key",
+                "key: expected hmac-sha256:NAME:SECRET (or sha384, sha512), with SECRET in Base64",
+            );
+        }
+        if https.domains.is_empty() {
+            return broken(
+                "",
+                "[dns] needs a domain: --domain NAME, or `domains` in [https]",
+            );
+        }
+        let zone = format!(".{}", self.zone.as_ref()?.trim_end_matches('.')).to_ascii_lowercase();
+        let is_outside =
+            |domain: &&String| !format!(".{domain}").to_ascii_lowercase().ends_with(&zone);
+        let outside = https.domains.iter().find(is_outside)?;
+        broken(
+            "zone",
+            &format!("zone: it does not contain the domain {outside}"),
+        )
+    }
+}
+
+fn is_key(key: &str) -> bool {
+    match key.split(':').collect::<Vec<_>>().as_slice() {
+        ["hmac-sha256" | "hmac-sha384" | "hmac-sha512", name, secret] => {
+            is_host(&name.replace('_', "-"))
+                && !secret.is_empty()
+                && BASE64_STANDARD.decode(secret).is_ok()
+        }
+        _ => false,
+    }
+}
+
+/// `HOST:PORT` of `https://HOST[:PORT]/PATH`.
+pub(crate) fn https_destination(url: &str) -> Option<String> {
+    let is_plain =
+        url.len() <= crate::URL_BYTES_MAX && url.bytes().all(|byte| byte.is_ascii_graphic());
+    destination(url.strip_prefix("https://")?.split('/').next()?, 443).filter(|_| is_plain)
+}
+
+/// `HOST:PORT` of `HOST[:PORT]`.
+fn destination(text: &str, usual_port: u16) -> Option<String> {
+    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok()?),
+        None => (text, usual_port),
+    };
+    let bracketed = host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let is_v6 = bracketed.is_some_and(|address| matches!(address.parse(), Ok(IpAddr::V6(_))));
+    (port != 0 && (is_host(host) || is_v6)).then(|| format!("{host}:{port}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::NodeConfig;
+
+    #[test]
+    fn mistakes_are_named_without_the_secret() {
+        let key = "key = 'hmac-sha256:home:c2VjcmV0'";
+        for (dns, expected) in [
+            (format!("server = 'ns.a.org'\n{key}\nzone = 'A.org.'"), ""),
+            (
+                "url = 'https://b.org/nic/update'\nuser = 'u'\npassword = 'c2VjcmV0'".into(),
+                "",
+            ),
+            (
+                format!("server = 'ns.a.org'\n{key}\nzone = 'b.org'"),
+                "node.toml:7: zone",
+            ),
+            (format!("server = '::1'\n{key}"), "node.toml:5: server"),
+            (
+                format!("url = 'https://b.org/'\n{key}"),
+                "node.toml:4: [dns] has",
+            ),
+            (
+                "server = '[::1]'\nkey = 'c2VjcmV0'".into(),
+                "node.toml:6: key",
+            ),
+            (
+                "url = 'http://b.org/'\nuser = 'u'\npassword = 'p'".into(),
+                "node.toml:5: url",
+            ),
+        ] {
+            let text = format!("[https]\nlisten = '[::]:443'\ndomains = ['x.a.org']\n[dns]\n{dns}");
+            let read = NodeConfig::parse(&text);
+            assert!(!format!("{read:?}").contains("c2VjcmV0"));
+            let error = read
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default();
+            assert!(
+                error.starts_with(expected) && error.is_empty() == expected.is_empty(),
+                "{dns}: {error}"
+            );
+        }
+    }
+}

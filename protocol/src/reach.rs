@@ -1,0 +1,163 @@
+//! The conversations of `reach`: whether the internet reaches the names of a node. [`Reach`] is for
+//! the services of the node, [`Visits`] for `reach` of other nodes.
+
+use crate::wire::Conversation;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// The scope of [`ReachCall::Routes`].
+pub const ROUTES: &str = "routes";
+/// The scope of [`ReachCall::Leads`].
+pub const LEADS: &str = "leads";
+/// The scope of the other calls.
+pub const TESTS: &str = "tests";
+
+/// Marker of the conversation on one node.
+pub enum Reach {}
+
+impl Conversation for Reach {
+    type Call = ReachCall;
+    type Answer = ReachAnswer;
+    const NAME: &'static str = "reach";
+    const NUMBER: u8 = 35;
+    const VERSION: u8 = 1;
+    const SCOPES: &'static [&'static str] = &[ROUTES, LEADS, TESTS];
+    fn is_in_scope(scope: &str, call: &ReachCall) -> bool {
+        match call {
+            ReachCall::Routes => scope == ROUTES,
+            ReachCall::Leads(_) => scope == LEADS,
+            ReachCall::Last | ReachCall::Test(_) => scope == TESTS,
+        }
+    }
+}
+
+/// A call of a service. Each is harmless to repeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReachCall {
+    /// → [`ReachAnswer::Routes`].
+    Routes,
+    /// Whether a name can lead to this cluster, or an address to this node →
+    /// [`ReachAnswer::Leads`].
+    Leads(String),
+    /// The last tests of the node's own hosts → [`ReachAnswer::Tests`].
+    Last,
+    /// Asks the router, updates the records, and tests a host now; `None`: the node's own hosts →
+    /// [`ReachAnswer::Tests`].
+    Test(Option<String>),
+}
+
+/// An answer to a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReachAnswer {
+    /// Where clients arrive.
+    Routes(Routes),
+    /// The error is a sentence.
+    Leads(Result<(), String>),
+    /// One for each host.
+    Tests(Vec<Test>),
+}
+
+/// What `https` must know of the homes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routes {
+    /// The public addresses of this node.
+    pub own: Vec<IpAddr>,
+    /// The domains of the cluster, each with a node that has it; `None`: this one.
+    pub domains: Vec<(String, Option<String>)>,
+}
+
+/// The result of one test.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Test {
+    /// A name or an address.
+    pub host: String,
+    /// When it began, by the clock that counts from the boot.
+    pub at_ms: u64,
+    /// Where the host leads.
+    pub addresses: Vec<IpAddr>,
+    /// The node that got the page from outside. `None` if any visitors of the host have trouble.
+    pub reached_by: Option<String>,
+    /// What is in the way.
+    pub obstacles: Vec<Obstacle>,
+}
+
+/// Why visitors do not get a page.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The name has no address: a sentence of the resolver.
+    NoAddress(String),
+    /// The name leads to an address that no running home has.
+    WrongRecord(IpAddr),
+    /// The name leads to a former address of this home.
+    FormerAddress(IpAddr),
+    /// The name has no IPv4 address.
+    Ipv6Only,
+    /// Port 443 accepts no connection.
+    PortClosed(IpAddr),
+    /// Port 443 works, and port 80 does not.
+    HttpClosed(IpAddr),
+    /// Port 443 accepts connections, but there is no page, for this reason.
+    NoPage(IpAddr, String),
+    /// The records cannot be changed: a sentence of `names`.
+    NotUpdated(String),
+}
+
+/// Marker of the conversation between nodes.
+pub enum Visits {}
+
+impl Conversation for Visits {
+    type Call = VisitsCall;
+    type Answer = VisitsAnswer;
+    const NAME: &'static str = "visits";
+    const NUMBER: u8 = 36;
+    const VERSION: u8 = 1;
+}
+
+/// A call of another node. Each is harmless to repeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VisitsCall {
+    /// → [`VisitsAnswer::Home`].
+    Home,
+    /// The addresses of a name, as the callee's name servers know them →
+    /// [`VisitsAnswer::Addresses`].
+    Resolve(String),
+    /// Requests the first page of a host at a public address → [`VisitsAnswer::Visited`].
+    Visit(String, IpAddr),
+}
+
+/// An answer to another node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VisitsAnswer {
+    /// The callee.
+    Home(Home),
+    /// The error is a sentence.
+    Addresses(Result<Vec<IpAddr>, String>),
+    /// `None`: the callee has no route to the address.
+    Visited(Option<Visit>),
+}
+
+/// A node as the internet sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Home {
+    /// Its public addresses.
+    pub addresses: Vec<IpAddr>,
+    /// Those of them whose port 443 is known not to lead to the node.
+    pub closed: Vec<IpAddr>,
+    /// Its domains.
+    pub domains: Vec<String>,
+    /// Whether it can change their records.
+    pub updates_records: bool,
+}
+
+/// What a visitor has found, from the best to the worst.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Visit {
+    /// A valid certificate, and an answer that is no error of the server.
+    Page,
+    /// The same, but port 80 accepts no connection.
+    PageWithoutHttp,
+    /// A connection, but no page: a sentence.
+    Failed(String),
+    /// No connection.
+    Closed,
+}

@@ -1,0 +1,48 @@
+//! The conversation with `names`: the records of the operator's domains at their provider.
+
+use crate::wire::Conversation;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// The scope of [`RecordsCall::Addresses`].
+pub const ADDRESSES: &str = "addresses";
+/// The scope of [`RecordsCall::Proof`].
+pub const PROOFS: &str = "proofs";
+
+/// Marker of this conversation.
+pub enum Records {}
+
+impl Conversation for Records {
+    type Call = RecordsCall;
+    /// The error is a sentence for the operator.
+    type Answer = Result<(), String>;
+    const NAME: &'static str = "records";
+    const NUMBER: u8 = 33;
+    const VERSION: u8 = 1;
+    const SCOPES: &'static [&'static str] = &[ADDRESSES, PROOFS];
+    fn is_in_scope(scope: &str, call: &RecordsCall) -> bool {
+        match call {
+            RecordsCall::Addresses { .. } => scope == ADDRESSES,
+            RecordsCall::Proof { .. } => scope == PROOFS,
+        }
+    }
+}
+
+/// A change of records. Each is harmless to repeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RecordsCall {
+    /// Lets the names below a domain lead to these addresses, and to no others.
+    Addresses {
+        /// One of the operator's domains.
+        domain: String,
+        /// Empty if they are not known.
+        addresses: Vec<IpAddr>,
+    },
+    /// Sets the text by which an authority recognises the owner of a name (RFC 8555, 8.4).
+    Proof {
+        /// One of the operator's domains, or a name below it.
+        host: String,
+        /// `None` removes it.
+        text: Option<String>,
+    },
+}

@@ -1,0 +1,132 @@
+"""A small internet in network namespaces of the test's own, with a name server (Knot). It has no
+connection to the host's network.
+
+    with Internet() as internet, Router(internet) as router:
+        internet.set_records("*.a", router.public)
+        internet.fetch("https://s3.a.example.test/")
+"""
+
+import ctypes
+import subprocess
+import tempfile
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from home import TARGET, wait_until
+from outside import DOMAIN
+
+KNOT = TARGET / "qemu-tests" / "knot" / "usr" / "sbin" / "knotd"
+SERVERS, SERVERS_V6 = "9.9.0.1", "2a01:9::1"
+SECRET = "c2VjcmV0IG9mIHRoZSB0ZXN0cw=="
+KEY = f"hmac-sha256:homes:{SECRET}"
+
+
+class Network(ExitStack):
+    """One namespace, which ends with the processes that were started in it."""
+
+    def __init__(self):
+        super().__init__()
+        self.inside = []
+        self.own = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        holder = self.start("unshare", "--net", "sh", "-c", "echo; exec sleep infinity", stdout=subprocess.PIPE)
+        assert holder.stdout.readline()
+        self.pid = holder.pid
+        self.inside = ["nsenter", f"--net=/proc/{self.pid}/ns/net"]
+        self.run(
+            "sysctl",
+            "-qw",
+            "net.ipv6.conf.default.accept_dad=0",
+            "net.ipv4.ip_forward=1",
+            "net.ipv6.conf.all.forwarding=1",
+        )
+        self.ip("link set lo up")
+
+    def start(self, *words, stdout=None):
+        with (self.own / "log").open("a") as log:
+            process = subprocess.Popen(
+                [*self.inside, *words], stdin=subprocess.DEVNULL, stdout=stdout or log, stderr=log
+            )
+        self.enter_context(process)
+        self.callback(process.kill)
+        return process
+
+    def run(self, *words, text=None, check=True):
+        """The output of a command; None if it fails and that is allowed."""
+        done = subprocess.run([*self.inside, *map(str, words)], input=text, capture_output=True, text=True)
+        assert done.returncode == 0 or not check, (words, done.stdout, done.stderr)
+        return None if done.returncode else done.stdout
+
+    def ip(self, *commands):
+        self.run("ip", "-batch", "-", text="\n".join([*commands, ""]))
+
+    @contextmanager
+    def entered(self):
+        """The sockets, threads and processes that this thread makes in the block are in this
+        network."""
+        setns = ctypes.CDLL(None).setns
+        with open("/proc/thread-self/ns/net") as before, open(f"/proc/{self.pid}/ns/net") as here:
+            assert setns(here.fileno(), 0) == 0
+            try:
+                yield
+            finally:
+                assert setns(before.fileno(), 0) == 0
+
+
+class Internet(Network):
+    def __init__(self):
+        super().__init__()
+        self.nameserver = f"{SERVERS}:53"
+        self.ip(
+            "link add net address 02:00:00:00:00:01 type bridge",
+            "link set net up",
+            f"address add {SERVERS}/24 dev net",
+            f"address add {SERVERS_V6}/64 dev net nodad",
+            "route add 100.64.0.0/10 dev net",
+        )
+        (self.own / "zone").write_text(
+            f"@ 60 SOA ca ca 1 60 60 60 1\n@ 60 NS ca\nca 60 A {SERVERS}\ndyndns 60 A {SERVERS}\n"
+        )
+        (self.own / "knot.conf").write_text(f"""\
+server:
+  listen: {SERVERS}@53
+  rundir: {self.own}
+database:
+  storage: {self.own}
+key:
+  - id: homes
+    algorithm: hmac-sha256
+    secret: {SECRET}
+acl:
+  - id: homes
+    key: homes
+    action: update
+zone:
+  - domain: {DOMAIN}
+    file: {self.own}/zone
+    acl: homes
+""")
+        self.start(KNOT, "-c", self.own / "knot.conf")
+        wait_until(lambda: self.records("ca"), 30, (self.own / "log").read_text)
+
+    def records(self, name, kind="A"):
+        """The records of a name below DOMAIN."""
+        return sorted(
+            (self.run("kdig", f"@{SERVERS}", "+short", "+tcp", f"{name}.{DOMAIN}", kind, check=False) or "").split()
+        )
+
+    def set_records(self, name, *addresses):
+        """Replaces them by hand."""
+        name = f"{name}.{DOMAIN}."
+        added = "".join(f"add {name} 60 {'AAAA' if ':' in one else 'A'} {one}\n" for one in addresses)
+        self.run("knsupdate", "-v", "-y", KEY, text=f"server {SERVERS}\nzone {DOMAIN}.\ndel {name}\n{added}send\n")
+
+    def client(self, *words, check=True):
+        """Runs a program that asks this name server."""
+        (self.own / "resolv.conf").write_text(f"nameserver {SERVERS}\n")
+        script = f"mount --bind {self.own}/resolv.conf /etc/resolv.conf"
+        script += f' && exec env -i PATH="$PATH" HOME={self.own} "$@"'
+        return self.run("unshare", "--mount", "sh", "-c", script, "sh", *words, check=check)
+
+    def fetch(self, *words):
+        """What curl prints; None if it fails."""
+        return self.client("curl", "-sS", "--connect-timeout", "10", "--max-time", "60", *words, check=False)

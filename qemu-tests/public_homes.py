@@ -1,0 +1,66 @@
+"""A cluster whose nodes are in homes behind routers, with an authority and a name server in the
+internet between them. Inside the block, the test itself is in that internet."""
+
+import time
+from contextlib import ExitStack, contextmanager
+
+from authority import Authority
+from cluster import Cluster
+from home import Home
+from internet import KEY, SERVERS, Internet
+from outside import DOMAIN, Outside
+from router import Router
+
+PAGE = "<h1>hello</h1>"
+RFC_2136 = f'[dns]\nserver = "{SERVERS}"\nzone = "{DOMAIN}"\nkey = "{KEY}"\n'
+
+
+class PublicHomes(Cluster):
+    def __init__(self, stack, built):
+        super().__init__()
+        self.stack, self.built = stack, built
+        self.internet = stack.enter_context(Internet())
+        stack.enter_context(self.internet.entered())
+        self.outside = stack.enter_context(Outside())
+        self.outside.nameserver = self.internet.nameserver
+        self.authority = stack.enter_context(Authority(self.outside, 80, 443, SERVERS))
+        self.roots = self.internet.own / "roots.pem"
+        self.roots.write_text(self.outside.authorities.read_text() + self.authority.root.read_text())
+
+    def add_home(self, domain=None, config="", listen="0.0.0.0", **router):
+        """`domain`: its label below DOMAIN. `config`: its node.toml."""
+        self.router = self.stack.enter_context(Router(self.internet, len(self) + 2, **router))
+        (self.router.own / "node.toml").write_text(config)
+        home = self.add(
+            f"z{len(self)}",
+            https=f"{listen}:443",
+            http=f"{listen}:80",
+            config=self.router.own / "node.toml",
+            domain=[f"{domain}.{DOMAIN}"] if domain else [],
+            nameserver=self.internet.nameserver,
+            authorities=self.roots,
+        )
+        home.router = self.router
+        return home
+
+    def new_home(self):
+        options = ["--open-ports", *self.authority.options]
+        return Home(inside=self.router.lan.inside, host=self.router.node, options=options, built=self.built)
+
+    def mesh(self):
+        return f"{self.router.node}:3901"
+
+    def publish(self, home):
+        """Publishes one page. Returns the answer, with the seconds of the command."""
+        home.put("index.html", PAGE, bucket="photos", ContentType="text/html")
+        begin = time.monotonic()
+        return home.ask("publish", "photos") | {"seconds": time.monotonic() - begin}
+
+    def fetch(self, *words):
+        return self.internet.fetch("--cacert", self.authority.root, *words)
+
+
+@contextmanager
+def public_homes(built=None):
+    with ExitStack() as stack, PublicHomes(stack, built) as homes:
+        yield homes

@@ -1,0 +1,173 @@
+"""`publish` and `reach` from homes behind routers: records, wildcards, tests by other members, and
+visitors that one home passes on to another."""
+
+import base64
+import hashlib
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+from home import wait_until
+from internet import SECRET, SERVERS
+from outside import DOMAIN, WebServer
+from public_homes import PAGE, RFC_2136, public_homes
+from samples import MIB, bytes_of
+
+
+def wait_until_reachable(home):
+    wait_until(lambda: home.ask("reach")["hosts"][0]["reachable"], 90, lambda: home.trousseau("reach").stdout)
+    assert " is reachable: n" in home.trousseau("status").stdout
+
+
+def assert_named(home, what, todo):
+    """After a test, `status` names the cause and the next step, and does not say reachable."""
+    home.ask("reach")
+    status = home.trousseau("status").stdout
+    assert what in status and todo in status and "is reachable" not in status, status
+
+
+def test_home_without_a_domain_is_published_at_its_address(report):
+    with public_homes() as homes:
+        home = homes.add_home()
+        published = homes.publish(home)
+        report(f"published in {published['seconds']:.1f} s")
+        assert published["url"] == "https://9.9.0.2/photos/index.html" and published["reached_from_outside"]
+        wait_until(lambda: homes.fetch(published["url"]) == PAGE, 30, home.log)
+        assert homes.authority.asked[-1]["profile"] == "shortlived"
+        assert not home.ask("publish", "photos")["reached_from_outside"], "an old certificate proves nothing"
+        # Another address, and the proof on port 443.
+        home.stop()
+        home.router.restart("9.9.0.77")
+        home.arguments = [word for word in home.arguments if word not in ("--http", "0.0.0.0:80")]
+        url = home.run().ask("publish", "photos")["url"]
+        assert "9.9.0.77" in url
+        wait_until(lambda: homes.fetch(url) == PAGE, 30, home.log)
+
+
+def test_member_in_another_zone_finds_each_cause():
+    with public_homes() as homes:
+        records = homes.internet.set_records
+        records("*.a", "9.9.0.2")
+        home = homes.add_home("a", listen="[::]")
+        assert_named(home, "is not tested", "member with public https in another zone")
+        homes.add_home(listen="[::]")
+        router = home.router
+        wait_until_reachable(home)
+        for addresses, what, todo in [
+            ([], "has no address", "Set its record"),
+            ([SERVERS], f"leads to {SERVERS}, which is not the address of a running home", "Set its record"),
+            ([router.node], f"leads to {router.node}, which is not", "Set its record"),
+            ([f"10.0.0.{last}" for last in range(60)], "leads to 10.0.0.", "Set its record"),  # needs TCP
+            ([router.public, "2a01:9::1"], "has an AAAA record, 2a01:9::1, that leads to no", "remove this record"),
+            ([router.node_v6], "has IPv6 only", "Let an A record lead"),
+        ]:
+            records("*.a", *addresses)
+            assert_named(home, what, todo)
+        records("*.a", router.public, router.node_v6)
+        wait_until_reachable(home)
+        router.block(443, 80)
+        assert_named(home, "Port 443 of 9.9.0.2 accepts no connection", "Let the router forward it")
+        router.block(80)
+        assert_named(home, "Port 80 of 9.9.0.2 is blocked", "ask the provider")
+        router.restart("9.9.0.77")
+        assert_named(home, f"has changed, and s3.a.{DOMAIN} still leads to 9.9.0.2", "[dns] in node.toml")
+        records("*.a", router.public)
+        wait_until_reachable(home)
+
+
+def test_site_and_renewals_go_on_when_one_of_three_homes_is_lost(report):
+    with public_homes() as homes:
+        first, second, _ = (homes.add_home("club", RFC_2136) for _ in range(3))
+        homes.apply_layout(3)
+        internet, authority = homes.internet, homes.authority
+        published = homes.publish(second)
+        report(f"published in {published['seconds']:.1f} s")
+        assert published["reached_from_outside"] and homes.fetch(published["url"]) == PAGE
+        wait_until(lambda: internet.records("any.s3.club") == ["9.9.0.2", "9.9.0.3", "9.9.0.4"], 60, first.log)
+        wait_until(lambda: second.ask("certificate", "show", f"photos.s3.club.{DOMAIN}")["valid_until"], 60, first.log)
+        read_with_clients(homes, published["url"])
+        first.kill_tree()
+        wait_until(lambda: internet.records("photos.club") == ["9.9.0.3", "9.9.0.4"], 90, second.log)
+        wait_until(lambda: homes.fetch(published["url"]) == PAGE, 60, second.log)
+        wildcard, before = f"*.club.{DOMAIN}", authority.orders()
+        until_ms = second.ask("certificate", "show", wildcard)["until_ms"]
+        wait_until(lambda: second.trousseau("certificate", "renew", wildcard).returncode == 0, 60, second.log)
+        wait_until(lambda: second.ask("certificate", "show", wildcard)["until_ms"] > until_ms, 60, second.log)
+        assert authority.orders() == before + 1 and internet.records("_acme-challenge.club", "TXT") == []
+        wait_until_reachable(second)
+
+
+def read_with_clients(homes, url):
+    """aws-cli, rclone with the bucket in the host's name, and Chromium accept the certificates."""
+    client, root, key = homes.internet.client, homes.authority.root, homes[0].ready
+    login = [f"AWS_ACCESS_KEY_ID={key['access_key']}", f"AWS_SECRET_ACCESS_KEY={key['secret_key']}"]
+    endpoint, aws = f"https://s3.club.{DOMAIN}", Path(sys.executable).with_name("aws")
+    assert (
+        client(*login, aws, "--ca-bundle", root, "--endpoint-url", endpoint, "s3", "cp", "s3://photos/index.html", "-")
+        == PAGE
+    )
+    remote = f":s3,provider=AWS,env_auth,endpoint='{endpoint}':photos/index.html"
+    assert client(*login, "rclone", "--ca-cert", root, "cat", remote) == PAGE
+    store = homes.internet.own / ".pki/nssdb"
+    store.mkdir(parents=True)
+    client("certutil", "-d", f"sql:{store}", "-A", "-t", "C,,", "-n", "test", "-i", root)
+    assert PAGE in client(
+        "chromium", "--headless", "--no-sandbox", "--disable-background-networking", "--dump-dom", url
+    )
+
+
+def home_behind_carrier_nat(homes):
+    """Returns the home, and the address of its site."""
+    home = homes.add_home("a", RFC_2136, public="100.64.3.4")
+    homes.add_home()
+    wait_until(lambda: homes.internet.records("photos.a") == ["9.9.0.3"], 90, home.log)
+    published = homes.publish(home)
+    assert published["reached_from_outside"]
+    return home, published["url"]
+
+
+def test_home_behind_carrier_nat_is_reached_through_another(tmp_path):
+    with public_homes() as homes:
+        home, url = home_behind_carrier_nat(homes)
+        large = tmp_path / "large"
+        large.write_text(bytes_of(4 * MIB).hex())
+        s3 = home.client(url=f"https://s3.a.{DOMAIN}")
+        assert (
+            homes.fetch("-fT", large, s3.generate_presigned_url("put_object", {"Bucket": "photos", "Key": "large"}))
+            == ""
+        )
+        with ThreadPoolExecutor(4) as pool:
+            copies = pool.map(lambda _: hashlib.sha256(homes.fetch(f"{url}/large").encode()).digest(), range(4))
+        assert set(copies) == {hashlib.sha256(large.read_bytes()).digest()}
+        # More visitors than one connection between the nodes carries.
+        crowd = ["--parallel", "--parallel-immediate", "--parallel-max", "150", "--connect-timeout", "50"]
+        assert homes.fetch(*crowd, f"{url}/?[1-300]") == PAGE * 300
+        assert SERVERS in home.trousseau("logs", "--requests").stdout
+        assert "photos" not in homes[1].trousseau("logs", "--requests").stdout
+        assert not [one["name"] for node in homes for one in node.ask("caps") if one["alarm"]]
+        home.kill("https")
+        wait_until(lambda: homes.fetch(url) == PAGE, 60, home.log)
+
+
+def test_dyndns_follows_the_address_and_wrong_logins_are_named():
+    changes, password = [], "another"
+
+    def provider(request, _):
+        if base64.b64decode(request.headers["Authorization"].split()[1]).decode() != f"me:{password}":
+            return 200, {}, b"badauth"
+        changes.append(parse_qs(urlsplit(request.path).query))
+        return 200, {}, b"good"
+
+    with public_homes() as homes, WebServer(SERVERS, homes.outside.tls(), provider) as server:
+        url = f"https://dyndns.{DOMAIN}:{server.server_port}/nic/update"
+        home = homes.add_home("a", f'[dns]\nurl = "{url}"\nuser = "me"\npassword = "open sesame"\n')
+        assert_named(home, "does not accept `user` and `password`", "Correct [dns]")
+        password = "open sesame"
+        for address in ("9.9.0.2", None, "9.9.0.77"):
+            home.router.restart(address)
+            home.ask("reach")
+        assert changes == [{"hostname": [f"a.{DOMAIN}"], "myip": [address]} for address in ("9.9.0.2", "9.9.0.77")]
+        other = homes.add_home("b", RFC_2136.replace(SECRET, "d3Jvbmc="))
+        assert_named(other, "does not accept `key`", "Correct [dns]")
+        assert password not in home.log()

@@ -1,0 +1,152 @@
+//! The addresses outside of the cluster to which the bus may connect services.
+
+use protocol::names::HOST_BYTES_MAX;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+
+/// A kind of addresses outside of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outside {
+    /// The receivers of events and alerts: `--webhook`, or `[webhooks]` in node.toml.
+    Webhook,
+    /// The servers that know the addresses of hosts: `--nameserver`, or `nameservers` in node.toml.
+    Nameserver,
+    /// The authority that certifies host names: `--acme`, or `acme` in node.toml.
+    Authority,
+    /// The router of the home, which the kernel's default route names: `--open-ports`, or
+    /// `open_ports` in node.toml.
+    Router,
+    /// The S3 of this node. The service is a client like any other: its access key decides.
+    S3,
+    /// The server that changes the records of the operator's domains: `[dns]` in node.toml.
+    DnsProvider,
+    /// The ports [`WEB_PORTS`] of any public address.
+    PublicWeb,
+}
+
+/// The ports of https and http.
+pub const WEB_PORTS: [u16; 2] = [443, 80];
+
+/// The name of the only address of the kind [`Outside::S3`].
+pub const OWN_S3: &str = "node";
+
+/// One address outside of the cluster, as the operator has configured it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Destination {
+    /// A numeric address.
+    Address(SocketAddr),
+    /// A host whose address a name server knows.
+    Host {
+        /// Its name.
+        name: String,
+        /// The port.
+        port: u16,
+    },
+}
+
+impl Destination {
+    /// Parses `IP:PORT` or `NAME:PORT`.
+    fn parse(text: &str) -> Option<Self> {
+        if let Ok(address) = text.parse() {
+            return Some(Self::Address(address));
+        }
+        let (name, port) = text.rsplit_once(':')?;
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        let is_host = (1..=HOST_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain);
+        let (name, port) = (name.to_owned(), port.parse().ok()?);
+        is_host.then_some(Self::Host { name, port })
+    }
+}
+
+impl Outside {
+    /// The kinds whose addresses stand in a setting.
+    pub const CONFIGURED: [Self; 5] = [
+        Self::Webhook,
+        Self::Nameserver,
+        Self::Authority,
+        Self::DnsProvider,
+        Self::S3,
+    ];
+
+    /// Its name in a manifest.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Webhook => "webhook",
+            Self::Nameserver => "nameserver",
+            Self::Authority => "authority",
+            Self::Router => "router",
+            Self::DnsProvider => "dns-provider",
+            Self::PublicWeb => "public-web",
+            Self::S3 => "s3",
+        }
+    }
+
+    /// The node's setting with the addresses, in the format of [`Outside::addresses`]. For a kind
+    /// without configured addresses, the setting that turns it on.
+    pub fn setting(self) -> &'static str {
+        match self {
+            Self::Webhook => "webhooks",
+            Self::Nameserver => "nameservers",
+            Self::Authority => "authority",
+            Self::Router => "open_ports",
+            Self::DnsProvider => "dns_provider",
+            Self::PublicWeb => "https",
+            Self::S3 => "s3",
+        }
+    }
+
+    /// The address in the setting `s3`, as a client on this node reaches it, by its name.
+    fn own_s3(setting: &str) -> Option<BTreeMap<String, Destination>> {
+        let mut address: SocketAddr = setting.parse().ok()?;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let address = Destination::Address(address);
+        Some(BTreeMap::from([(OWN_S3.to_owned(), address)]))
+    }
+
+    /// Parses the addresses in the other settings: `NAME=HOST:PORT`, separated by spaces. `None` if
+    /// the format is wrong.
+    pub fn addresses(setting: &str) -> Option<BTreeMap<String, Destination>> {
+        let each = |word: &str| {
+            let (name, address) = word.split_once('=')?;
+            Some((name.to_owned(), Destination::parse(address)?))
+        };
+        setting.split_whitespace().map(each).collect()
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(address) => address.fmt(f),
+            Self::Host { name, port } => write!(f, "{name}:{port}"),
+        }
+    }
+}
+
+/// The addresses that the operator has configured, each with its kind and its name.
+#[derive(Debug, Default)]
+pub struct Destinations(Vec<(Outside, String, Destination)>);
+
+impl Destinations {
+    /// Adds the addresses in the setting of a kind. `None` if the format is wrong.
+    pub fn add(&mut self, kind: Outside, setting: &str) -> Option<()> {
+        let found = match kind {
+            Outside::S3 => Outside::own_s3(setting)?,
+            _ => Outside::addresses(setting)?,
+        };
+        self.0
+            .extend(found.into_iter().map(|(name, at)| (kind, name, at)));
+        Some(())
+    }
+
+    /// The addresses of one kind, with their names.
+    pub fn of(&self, kind: Outside) -> impl Iterator<Item = (&String, &Destination)> {
+        let of_kind = self.0.iter().filter(move |(one, ..)| *one == kind);
+        of_kind.map(|(_, name, at)| (name, at))
+    }
+}

@@ -1,0 +1,133 @@
+//! netfilter: blocks addresses that abuse a machine of its own.
+//!
+//! Given: `tables` (a netfilter socket), `door`, `bus`. Serves: `protocol::bans`. Calls: membership.
+//! [`list`] decides, and [`table`] tells the kernel, which ends each ban by itself. Absent: parsing
+//! of logs; bans that outlive this process, so that a restart always lets the operator in.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod list;
+mod table;
+
+use list::BanList;
+use protocol::addresses::subscriber;
+use protocol::bans::{Ban, Bans, BansCall};
+use protocol::bus::Accept;
+use protocol::membership::{MemberState, Membership, MembershipAnswer, MembershipCall, scope};
+use runtime::{Given, Link, Serve};
+use std::cell::RefCell;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use table::Table;
+
+/// A member can move to an address that is blocked. Gossip is UDP, so it still arrives.
+const MEMBERS_EVERY: Duration = Duration::from_secs(10);
+
+/// Takes the descriptors, replaces the table, and answers until the supervisor ends the process.
+///
+/// # Errors
+/// A grant of its manifest is missing, or its supervisor or the bus has ended.
+pub fn run(mut given: Given) -> Result<(), runtime::Error> {
+    let (door, bus) = (given.channel("door")?, given.channel("bus")?);
+    let table = Table::replace(given.descriptor("tables")?);
+    let list = RefCell::new(BanList::new(given.words("proxies")?));
+    let supervisor = given.finish()?;
+    let table = match table {
+        Ok(table) => table,
+        Err(why) => return supervisor.failed(why),
+    };
+    runtime::run(bus, async |bus| {
+        let membership = Link::in_scope(bus, "membership", scope::MEMBERS);
+        let service = Rc::new(Netfilter {
+            table,
+            list,
+            membership,
+        });
+        tokio::task::spawn_local(service.clone().free_members());
+        supervisor.ready("")?;
+        runtime::serve::<Bans, _>(door, supervisor, service).await
+    })
+}
+
+struct Netfilter {
+    table: Table,
+    list: RefCell<BanList>,
+    membership: Link<Membership>,
+}
+
+impl Serve<Bans> for Netfilter {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {}
+
+    async fn answer(
+        &self,
+        _: &(),
+        call: BansCall,
+        _: Vec<OwnedFd>,
+    ) -> (Result<Vec<Ban>, String>, Vec<OwnedFd>) {
+        let answer = match call {
+            BansCall::Add(ban) => self.add(ban).await.map(|ban| vec![ban]),
+            BansCall::Remove(address) => self.remove(address).map(|()| Vec::new()),
+            BansCall::List => Ok(self.list.borrow().all(Instant::now())),
+            BansCall::LoggedIn(address) => {
+                self.list.borrow_mut().protect(address);
+                Ok(Vec::new())
+            }
+        };
+        (answer, Vec::new())
+    }
+}
+
+impl Netfilter {
+    async fn add(&self, ban: Ban) -> Result<Ban, String> {
+        let members = self.members().await?;
+        let block = |ban: &Ban| self.table.set(ban.address, ban.seconds);
+        let ban = self
+            .list
+            .borrow_mut()
+            .add(ban, &members, Instant::now(), block)?;
+        runtime::info!(
+            "{} is blocked for {} s: {:?}",
+            ban.address,
+            ban.seconds,
+            ban.reason
+        );
+        Ok(ban)
+    }
+
+    fn remove(&self, address: IpAddr) -> Result<(), String> {
+        match self.list.borrow_mut().remove(address) {
+            true => self.table.set(subscriber(address), 0),
+            false => Err(format!(
+                "{address} is not blocked; see `trousseau ban list`"
+            )),
+        }
+    }
+
+    async fn members(&self) -> Result<Vec<IpAddr>, String> {
+        let answer = self.membership.repeat(&MembershipCall::Members).await;
+        let Ok((MembershipAnswer::Members(members), _)) = answer else {
+            return Err(
+                "membership does not answer, so the address could be a member's: try again".into(),
+            );
+        };
+        let members = members.iter().filter(|one| one.state != MemberState::Left);
+        let addresses = members.flat_map(|one| [&one.address, &one.mesh]);
+        let addresses = addresses.filter_map(|text| text.parse::<SocketAddr>().ok());
+        Ok(addresses.map(|at| subscriber(at.ip())).collect())
+    }
+
+    async fn free_members(self: Rc<Self>) {
+        loop {
+            tokio::time::sleep(MEMBERS_EVERY).await;
+            for member in self.members().await.unwrap_or_default() {
+                if self.remove(member).is_ok() {
+                    runtime::info!("{member} is no longer blocked: a member has this address");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The nodes with public https, and what follows from them: the records of a domain, and the cause
+//! of a failed visit. No I/O.
+
+use protocol::addresses::is_public_address;
+use protocol::names::ADDRESSES_MAX;
+use protocol::reach::{Home, Obstacle, Routes, Visit};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) zone: String,
+    pub(crate) home: Home,
+}
+
+impl Node {
+    pub(crate) fn has_family_of(&self, address: IpAddr) -> bool {
+        self.home
+            .addresses
+            .iter()
+            .any(|own| own.is_ipv4() == address.is_ipv4())
+    }
+
+    fn open(&self) -> impl Iterator<Item = IpAddr> {
+        let all = self.home.addresses.iter().copied();
+        all.filter(|address| is_public_address(*address) && !self.home.closed.contains(address))
+    }
+}
+
+/// This node, and the others that answer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Homes {
+    pub(crate) own: Node,
+    pub(crate) others: Vec<Node>,
+    /// Whether this node sees at least half of the cluster.
+    pub(crate) is_majority: bool,
+}
+
+impl Homes {
+    fn all(&self) -> impl Iterator<Item = &Node> + Clone {
+        std::iter::once(&self.own).chain(&self.others)
+    }
+
+    pub(crate) fn owner(&self, address: IpAddr) -> Option<&Node> {
+        self.all()
+            .find(|node| node.home.addresses.contains(&address))
+    }
+
+    /// The nodes in other zones, except those behind the same router.
+    pub(crate) fn outside_of<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a Node> {
+        let is_shared = |address| node.home.addresses.contains(address);
+        self.all().filter(move |other| {
+            other.zone != node.zone && !other.home.addresses.iter().any(is_shared)
+        })
+    }
+
+    /// Whether this node changes the records of a domain: the first one by name does.
+    pub(crate) fn updates(&self, domain: &String) -> bool {
+        let able = self
+            .all()
+            .filter(|node| node.home.updates_records && node.home.domains.contains(domain));
+        self.is_majority && able.map(|node| &node.name).min() == Some(&self.own.name)
+    }
+
+    /// Where a domain should lead: to the open addresses of its nodes. If these have no IPv4, to
+    /// the other homes, which pass visitors on. If nothing is open, the tests may be wrong.
+    pub(crate) fn records(&self, domain: &String) -> Vec<IpAddr> {
+        let serving = self.all().filter(|node| node.home.domains.contains(domain));
+        let mut found: BTreeSet<IpAddr> = serving.clone().flat_map(Node::open).collect();
+        if !found.iter().any(IpAddr::is_ipv4) {
+            found.extend(self.all().flat_map(Node::open).filter(IpAddr::is_ipv4));
+        }
+        if found.is_empty() {
+            found.extend(serving.flat_map(|node| &node.home.addresses));
+        }
+        let family =
+            |is: fn(&IpAddr) -> bool| found.iter().copied().filter(is).take(ADDRESSES_MAX / 2);
+        family(IpAddr::is_ipv4)
+            .chain(family(IpAddr::is_ipv6))
+            .collect()
+    }
+
+    pub(crate) fn routes(&self) -> Routes {
+        let domains = self.all().flat_map(|node| {
+            let name = (node.name != self.own.name).then_some(&node.name);
+            node.home
+                .domains
+                .iter()
+                .map(move |domain| (domain.clone(), name.cloned()))
+        });
+        Routes {
+            own: self.own.home.addresses.clone(),
+            domains: domains.collect(),
+        }
+    }
+
+    /// Whether an address is certainly none of a home. A node does not know its IPv4 address if the
+    /// ports of its router were opened by hand.
+    pub(crate) fn is_foreign(&self, address: IpAddr) -> bool {
+        let all_known = address.is_ipv6() || self.all().all(|node| node.has_family_of(address));
+        self.owner(address).is_none() && (all_known || !is_public_address(address))
+    }
+
+    /// What is in the way at one address. `visit`: `None` if nobody could try.
+    pub(crate) fn obstacle(&self, address: IpAddr, visit: Option<&Visit>) -> Option<Obstacle> {
+        let is_own = self.own.home.addresses.contains(&address);
+        let may_be_own = self.owner(address).is_none() && !self.own.has_family_of(address);
+        match visit {
+            // A server that is none of the homes can have a certificate for the name, too.
+            _ if self.is_foreign(address) => Some(Obstacle::WrongRecord(address)),
+            Some(Visit::PageWithoutHttp) if is_own || may_be_own => {
+                Some(Obstacle::HttpClosed(address))
+            }
+            None | Some(Visit::Page | Visit::PageWithoutHttp) => None,
+            Some(Visit::Closed) => Some(Obstacle::PortClosed(address)),
+            Some(Visit::Failed(why)) => Some(Obstacle::NoPage(address, why.clone())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each node: its domain, then its addresses; a closed one begins with `-`.
+    fn homes(nodes: &[&str]) -> Homes {
+        let mut nodes = nodes.iter().enumerate().map(|(number, text)| {
+            let words = || text.split(' ');
+            let home = Home {
+                addresses: words()
+                    .filter_map(|word| word.trim_matches('-').parse().ok())
+                    .collect(),
+                closed: words()
+                    .filter_map(|word| word.strip_prefix('-')?.parse().ok())
+                    .collect(),
+                domains: words().take(1).map(str::to_owned).collect(),
+                updates_records: true,
+            };
+            Node {
+                name: number.to_string(),
+                zone: number.to_string(),
+                home,
+            }
+        });
+        Homes {
+            own: nodes.next().unwrap(),
+            others: nodes.collect(),
+            is_majority: true,
+        }
+    }
+
+    #[test]
+    fn names_lead_to_homes_that_can_be_reached() {
+        let check = |nodes, expected| {
+            assert_eq!(format!("{:?}", homes(nodes).records(&"a".into())), expected)
+        };
+        check(
+            &["a 9.0.0.1", "a 9.0.0.2", "b 9.0.0.3"],
+            "[9.0.0.1, 9.0.0.2]",
+        );
+        check(&["a -9.0.0.1", "a 9.0.0.2"], "[9.0.0.2]");
+        check(&["a 2a01::1", "b 9.0.0.3 2a01::3"], "[9.0.0.3, 2a01::1]");
+        check(&["a -9.0.0.1", "b -9.0.0.3"], "[9.0.0.1]");
+    }
+
+    #[test]
+    fn one_node_of_the_majority_changes_the_records() {
+        let (mut homes, domain) = (homes(&["a", "a"]), "a".to_owned());
+        assert!(homes.updates(&domain));
+        assert!(
+            !Homes {
+                is_majority: false,
+                ..homes.clone()
+            }
+            .updates(&domain)
+        );
+        homes.own.name = "2".into();
+        assert!(!homes.updates(&domain));
+    }
+
+    #[test]
+    fn node_behind_the_same_router_is_not_outside() {
+        let homes = homes(&["a 9.0.0.1", "a -9.0.0.1", "a"]);
+        let outside: Vec<_> = homes
+            .outside_of(&homes.own)
+            .map(|node| &node.name)
+            .collect();
+        assert_eq!(outside, ["2"]);
+    }
+}

@@ -1,0 +1,181 @@
+//! Both sides of the conversation with `reach` of other nodes.
+
+use crate::homes::{Homes, Node};
+use crate::visitor::Visitor;
+use futures_util::future::join_all;
+use protocol::bus::Accept;
+use protocol::membership::{
+    Member, MemberState, Membership, MembershipAnswer, MembershipCall, scope,
+};
+use protocol::names::{Names, Resolve};
+use protocol::reach::{Home, Visit, Visits, VisitsAnswer, VisitsCall};
+use runtime::{Bus, Link, Serve};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const SERVICE: &str = "reach";
+const HOME_WITHIN: Duration = Duration::from_secs(4);
+/// Longer than a visit.
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+/// The most nodes that visit one address. One alone may have trouble with its own line.
+const VISITORS_MAX: usize = 2;
+/// The most nodes that take part, so that the bus has connections left for visits.
+const NODES_MAX: usize = 32;
+
+pub(crate) struct Members {
+    /// This node, as the others are told.
+    pub(crate) own: RefCell<Home>,
+    bus: Bus,
+    membership: Link<Membership>,
+    resolver: Link<Names>,
+    /// By the name of the node; none for this one.
+    links: RefCell<BTreeMap<String, Rc<Link<Visits>>>>,
+    visitor: Visitor,
+}
+
+impl Members {
+    pub(crate) fn new(bus: &Bus, own: Home, visitor: Visitor) -> Self {
+        Self {
+            own: RefCell::new(own),
+            bus: bus.clone(),
+            membership: Link::in_scope(bus.clone(), "membership", scope::MEMBERS),
+            resolver: Link::new(bus.clone(), "resolver"),
+            links: RefCell::default(),
+            visitor,
+        }
+    }
+
+    /// Asks all nodes that have this service. `None` if membership does not answer.
+    pub(crate) async fn homes(&self) -> Option<Homes> {
+        let (MembershipAnswer::Members(mut members), _) = self
+            .membership
+            .repeat(&MembershipCall::Members)
+            .await
+            .ok()?
+        else {
+            return None;
+        };
+        let count = members
+            .iter()
+            .filter(|one| one.state != MemberState::Left)
+            .count();
+        let own = members.first()?.clone();
+        members.retain(|one| matches!(one.state, MemberState::Alive | MemberState::Suspect));
+        let is_majority = own.state != MemberState::Left && members.len() * 2 >= count;
+        members.retain(|one| {
+            one.key != own.key && one.services.split(' ').any(|name| name == SERVICE)
+        });
+        members.truncate(NODES_MAX);
+        self.links
+            .borrow_mut()
+            .retain(|name, _| members.iter().any(|one| one.name == *name));
+        let others = join_all(members.into_iter().map(async |Member { name, zone, .. }| {
+            match timeout(HOME_WITHIN, self.ask(&name, VisitsCall::Home)).await {
+                Ok(Some(VisitsAnswer::Home(home))) => Some(Node { name, zone, home }),
+                _ => None,
+            }
+        }));
+        Some(Homes {
+            others: others.await.into_iter().flatten().collect(),
+            own: Node {
+                name: own.name,
+                zone: own.zone,
+                home: self.own.borrow().clone(),
+            },
+            is_majority,
+        })
+    }
+
+    /// The addresses of a host, and whether another zone has found them. The name server of a home
+    /// can give other answers than the internet gets.
+    pub(crate) async fn resolve(
+        &self,
+        homes: &Homes,
+        host: &str,
+    ) -> (Result<Vec<IpAddr>, String>, bool) {
+        if let Ok(address) = host.parse() {
+            return (Ok(vec![address]), true);
+        }
+        for node in homes.outside_of(&homes.own).take(VISITORS_MAX) {
+            let answer = self.ask(&node.name, VisitsCall::Resolve(host.into())).await;
+            if let Some(VisitsAnswer::Addresses(Ok(found))) = answer {
+                return (Ok(found), true);
+            }
+        }
+        (self.resolve_here(host.into()).await, false)
+    }
+
+    /// The best result of visitors outside of the address's zone, with the name of that visitor.
+    pub(crate) async fn visit(
+        &self,
+        homes: &Homes,
+        host: &str,
+        address: IpAddr,
+    ) -> Option<(Visit, String)> {
+        let mut visitors: Vec<&Node> = homes
+            .outside_of(homes.owner(address).unwrap_or(&homes.own))
+            .collect();
+        visitors.sort_by_key(|node| !node.has_family_of(address));
+        let visits = visitors.into_iter().take(VISITORS_MAX).map(async |node| {
+            let call = VisitsCall::Visit(host.into(), address);
+            let answer = match node.name == homes.own.name {
+                true => self.answer(&(), call, Vec::new()).await.0,
+                false => self.ask(&node.name, call).await?,
+            };
+            let VisitsAnswer::Visited(visit) = answer else {
+                return None;
+            };
+            Some((visit?, node.name.clone()))
+        });
+        join_all(visits).await.into_iter().flatten().min()
+    }
+
+    async fn resolve_here(&self, host: String) -> Result<Vec<IpAddr>, String> {
+        let answered = self.resolver.repeat(&Resolve { host }).await;
+        answered.map_err(|error| format!("resolver: {error}"))?.0
+    }
+
+    async fn ask(&self, node: &str, call: VisitsCall) -> Option<VisitsAnswer> {
+        let new = || Rc::new(Link::on(self.bus.clone(), SERVICE, node));
+        let link = self
+            .links
+            .borrow_mut()
+            .entry(node.into())
+            .or_insert_with(new)
+            .clone();
+        Some(
+            timeout(ANSWER_WITHIN, link.repeat(&call))
+                .await
+                .ok()?
+                .ok()?
+                .0,
+        )
+    }
+}
+
+impl Serve<Visits> for Members {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {}
+
+    async fn answer(
+        &self,
+        _: &(),
+        call: VisitsCall,
+        _: Vec<OwnedFd>,
+    ) -> (VisitsAnswer, Vec<OwnedFd>) {
+        let answer = match call {
+            VisitsCall::Home => VisitsAnswer::Home(self.own.borrow().clone()),
+            VisitsCall::Resolve(host) => VisitsAnswer::Addresses(self.resolve_here(host).await),
+            VisitsCall::Visit(host, address) => {
+                VisitsAnswer::Visited(self.visitor.visit(&host, address).await)
+            }
+        };
+        (answer, Vec::new())
+    }
+}

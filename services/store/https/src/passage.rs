@@ -1,0 +1,189 @@
+//! Clients that arrive at one node for the domain of another. The first node ([`Passages`]) reads the
+//! name in their first message and copies bytes; the second one ([`Arrivals`]) makes the handshake.
+//!
+//! Clients share the connections between the nodes, so a new one needs no round trip of its own.
+
+use crate::Shared;
+use crate::hand_over::Port;
+use protocol::bus::Accept;
+use protocol::passage::{CLIENTS_MAX, PIECE_BYTES_MAX, Passage, PassageCall, Piece};
+use runtime::{Bus, Link, Serve};
+use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, socketpair};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::ErrorKind::WouldBlock;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// The most clients that this node passes on at a time. Each can hold two pieces.
+const PASSED_MAX: usize = 500;
+/// A side that takes no piece within this time has left.
+const TAKEN_WITHIN: Duration = Duration::from_secs(60);
+
+/// The clients that this node passes on.
+pub(crate) struct Passages {
+    bus: Bus,
+    /// With the name of the node. Each client holds a reference to its link.
+    links: RefCell<Vec<(String, Rc<Link<Passage>>)>>,
+    last_number: Cell<u64>,
+}
+
+impl Passages {
+    pub(crate) fn new(bus: Bus) -> Self {
+        Self {
+            bus,
+            links: RefCell::default(),
+            last_number: Cell::new(0),
+        }
+    }
+
+    /// Carries a client in a task of its own, or closes its connection if there are too many.
+    pub(crate) fn pass(&self, node: &str, tcp: TcpStream, client: IpAddr, hello: Vec<u8>) {
+        if let Some(link) = self.link_to(node) {
+            self.last_number.update(|last| last + 1);
+            let open = PassageCall::Open(client, Piece(hello));
+            tokio::task::spawn_local(carry(link, self.last_number.get(), tcp, open));
+        }
+    }
+
+    fn link_to(&self, node: &str) -> Option<Rc<Link<Passage>>> {
+        let mut links = self.links.borrow_mut();
+        let clients = |link: &Rc<_>| Rc::strong_count(link) - 1;
+        if links.iter().map(|(_, link)| clients(link)).sum::<usize>() >= PASSED_MAX {
+            return None;
+        }
+        if let Some((_, link)) = links
+            .iter()
+            .find(|(to, link)| to == node && clients(link) < CLIENTS_MAX)
+        {
+            return Some(link.clone());
+        }
+        let link = Rc::new(Link::on(self.bus.clone(), "https", node));
+        links.push((node.into(), link.clone()));
+        Some(link)
+    }
+}
+
+async fn carry(
+    link: Rc<Link<Passage>>,
+    number: u64,
+    tcp: TcpStream,
+    open: PassageCall,
+) -> Option<()> {
+    tcp.set_nodelay(true).ok()?;
+    let node = link.client().await.ok()?;
+    let call = async |call| node.call(&(number, call), &[]).await.ok()?.0;
+    let mut next = call(open).await;
+    let to_client = async {
+        while let Some(piece) = next
+            && write(&tcp, piece).await.is_some()
+        {
+            next = call(PassageCall::Receive).await;
+        }
+    };
+    let to_node = async {
+        while let Some(piece) = read(&tcp).await {
+            // If the service reads no more, its last answer is still on the way.
+            call(PassageCall::Send(piece)).await;
+        }
+    };
+    tokio::select! {
+        () = to_client => {}
+        () = to_node => {}
+    }
+    call(PassageCall::Close).await.map(drop)
+}
+
+/// Answers the nodes that pass clients on to this one.
+pub(crate) struct Arrivals(pub(crate) Rc<Shared>);
+
+/// One end of a socket pair for each client, by its number. The services have the other ends.
+type Clients = RefCell<BTreeMap<u64, Rc<TcpStream>>>;
+
+impl Serve<Passage> for Arrivals {
+    type Session = Clients;
+
+    fn connected(&self, _: Accept) -> Clients {
+        Clients::default()
+    }
+
+    async fn answer(
+        &self,
+        clients: &Clients,
+        (number, call): (u64, PassageCall),
+        _: Vec<OwnedFd>,
+    ) -> (Option<Piece>, Vec<OwnedFd>) {
+        let socket = clients.borrow().get(&number).cloned();
+        let answer = match (call, socket) {
+            (PassageCall::Open(client, hello), _) => {
+                self.open(clients, number, client, hello).await
+            }
+            (_, None) => None,
+            (PassageCall::Send(piece), Some(socket)) => {
+                write(&socket, piece).await.map(|()| Piece::default())
+            }
+            (PassageCall::Receive, Some(socket)) => read(&socket).await,
+            (PassageCall::Close, Some(socket)) => {
+                clients.borrow_mut().remove(&number);
+                let _ = shutdown(&*socket, Shutdown::Both); // ends the calls that wait
+                None
+            }
+        };
+        (answer, Vec::new())
+    }
+}
+
+impl Arrivals {
+    async fn open(
+        &self,
+        clients: &Clients,
+        number: u64,
+        client: IpAddr,
+        hello: Piece,
+    ) -> Option<Piece> {
+        if clients.borrow().len() >= CLIENTS_MAX {
+            return None;
+        }
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let (ours, theirs) =
+            socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None).ok()?;
+        // The type only reads and writes, which is the same for every stream socket.
+        let adopt = |socket: OwnedFd| TcpStream::from_std(socket.into()).ok();
+        let (ours, theirs, shared) = (Rc::new(adopt(ours)?), adopt(theirs)?, self.0.clone());
+        tokio::task::spawn_local(async move {
+            shared.try_serve(theirs, client, Port::OfAnotherNode).await
+        });
+        clients.borrow_mut().insert(number, ours.clone());
+        write(&ours, hello).await?;
+        read(&ours).await
+    }
+}
+
+/// The next bytes; `None` at the end. An idle connection has no buffer.
+async fn read(socket: &TcpStream) -> Option<Piece> {
+    loop {
+        socket.readable().await.ok()?;
+        let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX);
+        match socket.try_read_buf(&mut bytes) {
+            Err(error) if error.kind() == WouldBlock => {}
+            Ok(0) | Err(_) => return None,
+            Ok(_) => return Some(Piece(bytes)),
+        }
+    }
+}
+
+async fn write(socket: &TcpStream, Piece(bytes): Piece) -> Option<()> {
+    let mut rest = bytes.as_slice();
+    while !rest.is_empty() {
+        timeout(TAKEN_WITHIN, socket.writable()).await.ok()?.ok()?;
+        match socket.try_write(rest) {
+            Err(error) if error.kind() == WouldBlock => {}
+            written => rest = rest.get(written.ok()?..)?,
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,267 @@
+//! What `status` and the metrics have to tell of certificates.
+
+use crate::certificates::{Listed, host_of, read};
+use crate::safety::{Finding, Level};
+use crate::vault;
+use console::Console;
+use console::report::format_duration;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+use stored_certificates::{PREFIX, Source};
+use tokio::time::{sleep, timeout};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+/// From this time before its end on, `status` tells of a certificate that nobody has replaced.
+const LATE_MS: u64 = 10 * DAY_MS;
+/// `status` waits for the certificates no longer than this.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// With more certificates, `status` shows the last survey instead of making one.
+const FEW: usize = 1_000;
+const SURVEY_EVERY: Duration = Duration::from_secs(600);
+/// After the start, and after a survey that has failed.
+const SURVEY_AFTER: Duration = Duration::from_secs(5);
+const FINDINGS_MAX: usize = 20;
+
+thread_local! {
+static LAST: RefCell<Survey> = RefCell::default();
+}
+
+/// A summary of all certificates.
+#[derive(Default, Clone)]
+pub(crate) struct Survey {
+    count: usize,
+    failing: usize,
+    first_end_ms: Option<u64>,
+    next_try_ms: Option<u64>,
+    /// With its time.
+    last_error: Option<(u64, String)>,
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl Survey {
+    /// A new one if that is cheap and metadata answers, otherwise the last one.
+    pub(crate) async fn recent(console: &Console) -> Self {
+        if LAST.with_borrow(|last| last.count <= FEW) {
+            let _ = timeout(ANSWER_WITHIN, Self::make(console)).await;
+        }
+        LAST.with_borrow(Clone::clone)
+    }
+
+    /// Keeps the last one recent.
+    pub(crate) async fn repeat(console: Rc<Console>) {
+        loop {
+            sleep(SURVEY_AFTER).await;
+            if Self::make(&console).await {
+                sleep(SURVEY_EVERY).await;
+            }
+        }
+    }
+
+    async fn make(console: &Console) -> bool {
+        let (mut survey, now_ms) = (Self::default(), runtime::unix_ms());
+        let listed = vault::each(console, PREFIX, |entry| {
+            if let Some(one) = read(entry) {
+                survey.add(&one, now_ms);
+            }
+        });
+        listed.await.map(|()| LAST.set(survey)).is_ok()
+    }
+
+    fn add(&mut self, one @ (entry, stored): &Listed, now_ms: u64) {
+        let earlier = |known: Option<u64>, other| known.into_iter().chain(other).min();
+        self.count += 1;
+        self.first_end_ms = earlier(
+            self.first_end_ms,
+            Some(stored.until_ms).filter(|at_ms| *at_ms > 0),
+        );
+        if let Some(failure) = &stored.failure {
+            self.failing += 1;
+            self.next_try_ms = earlier(self.next_try_ms, entry.due_ms);
+            let error = (
+                failure.at_ms,
+                format!("{}: {}", host_of(entry), failure.why),
+            );
+            self.last_error = self.last_error.take().max(Some(error));
+        }
+        if self.findings.len() < FINDINGS_MAX {
+            self.findings.extend(finding(one, now_ms));
+        }
+    }
+
+    /// The facts of `status` that have a value.
+    pub(crate) fn facts(&self) -> impl Iterator<Item = (&'static str, Value)> {
+        let all: [(_, Value); 5] = [
+            ("certificates", self.count.into()),
+            ("certificates_failing", self.failing.into()),
+            ("certificates_first_end_ms", self.first_end_ms.into()),
+            ("certificates_next_try_ms", self.next_try_ms.into()),
+            (
+                "certificates_last_error",
+                self.last_error.clone().map(|(_, error)| error).into(),
+            ),
+        ];
+        all.into_iter()
+            .filter(|(_, value)| self.count > 0 && !value.is_null())
+    }
+}
+
+fn finding((entry, stored): &Listed, now_ms: u64) -> Option<Finding> {
+    let host = host_of(entry);
+    // A certificate of several hosts is told once.
+    if stored.names.first().is_some_and(|first| first != host) {
+        return None;
+    }
+    let left_ms = stored.until_ms.saturating_sub(now_ms);
+    let end = match (stored.chain.is_empty(), left_ms) {
+        (true, _) => format!("{host} has no certificate"),
+        (false, 0) => format!("The certificate of {host} has ended"),
+        (false, left_ms) => {
+            format!(
+                "The certificate of {host} ends in {}",
+                format_duration(left_ms)
+            )
+        }
+    };
+    let (what, todo) = match (&stored.failure, stored.source) {
+        (Some(failure), _) if left_ms < LATE_MS => {
+            let again = entry.due_ms.unwrap_or(now_ms).saturating_sub(now_ms);
+            (
+                format!("{end}: {}.", failure.why.trim_end_matches('.')),
+                format!(
+                    "{} It is ordered again in {}; after a repair, `trousseau certificate renew {host}` does so at once.",
+                    advice(&failure.why),
+                    format_duration(again)
+                ),
+            )
+        }
+        (None, Source::Operator) if left_ms < LATE_MS => (
+            format!("{end}."),
+            "Add its successor: `trousseau certificate add --file CHAIN.pem --file KEY.pem`."
+                .into(),
+        ),
+        _ => return None,
+    };
+    Some(Finding {
+        level: Level::Note,
+        subject: format!("certificate {host}"),
+        what,
+        todo,
+    })
+}
+
+/// What to do after a failed order, from the words of the authority.
+pub(crate) fn advice(why: &str) -> &'static str {
+    let why = why.to_ascii_lowercase();
+    let has = |words: &[&str]| words.iter().any(|word| why.contains(word));
+    if has(&["ratelimited", "too many"]) {
+        "The limit of the authority is reached. The order is repeated by itself; do not hurry it."
+    } else if has(&["clock"]) {
+        "Set the clock of this node, or give it a time server."
+    } else if has(&["cannot be asked", "serverinternal"]) {
+        "See whether this node reaches the internet. If the authority stays away, `--acme URL` names another one."
+    } else if has(&["provider of the domain", "proof in the zone"]) {
+        "Compare [dns] in node.toml with the settings of the name server."
+    } else if has(&["caa "]) {
+        "A CAA record of the domain excludes this authority: change or remove it at the provider of the domain."
+    } else if has(&[
+        "nxdomain",
+        "has no address",
+        "no such host",
+        "no valid a",
+        "no valid ip",
+        "dns problem",
+    ]) {
+        "Let the name lead to your home: an A record with the public address of your router, at the provider of the domain."
+    } else if has(&["refused", "timeout", "timed out", "no route", "unreachable"]) {
+        "Let your router forward the ports 80 and 443 to this node. If they are forwarded, the provider may block them, or share your address with others: ask for an address of your own."
+    } else if has(&[
+        "invalid response",
+        "another server",
+        "unauthorized",
+        "404",
+        "403",
+        "certificate",
+    ]) {
+        "Another server answers at this name: compare its A and AAAA records with the public address of your router."
+    } else {
+        "`trousseau certificate renew HOST` tries again after a repair."
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+    use stored_certificates::{Failure, StoredCertificate, entry_name};
+
+    #[test]
+    fn each_cause_has_its_advice() {
+        for (why, expected) in [
+            (
+                "DNS problem: NXDOMAIN looking up A for a.org",
+                "an A record",
+            ),
+            ("No valid IP addresses found for a.org", "an A record"),
+            (
+                "1.2.3.4: Fetching http://a.org/x: Timeout during connect (likely firewall problem)",
+                "forward",
+            ),
+            (
+                "dial tcp 1.2.3.4:80: connect: connection refused",
+                "forward",
+            ),
+            (
+                "1.2.3.4: Invalid response from http://a.org/x: 404",
+                "Another server",
+            ),
+            ("CAA record for a.org prevents issuance", "CAA"),
+            ("too many certificates already issued", "limit"),
+            (
+                "the authority cannot be asked: no connection: refused",
+                "internet",
+            ),
+            ("something new", "tries again"),
+        ] {
+            assert!(advice(why).contains(expected), "{why}: {}", advice(why));
+        }
+    }
+
+    #[test]
+    fn status_tells_of_certificates_that_end() {
+        let check = |source, days: Option<u64>, failure: Option<&str>, expected: &str| {
+            let now_ms = 1_000 * DAY_MS;
+            let stored = StoredCertificate {
+                source,
+                chain: days.iter().map(|_| vec![1]).collect(),
+                until_ms: days.map_or(0, |days| now_ms + days * DAY_MS),
+                failure: failure.map(|why| Failure {
+                    attempts: 1,
+                    not_before_ms: 0,
+                    at_ms: now_ms,
+                    why: why.into(),
+                }),
+                ..StoredCertificate::wish("a.org")
+            };
+            let entry = stored.to_entry(entry_name("a.org"), 1, Some(now_ms + 3_600_000), vec![]);
+            let found = finding(&(entry.unwrap(), stored), now_ms);
+            let found = found.map_or(String::new(), |found| found.what);
+            assert_eq!(found, expected);
+        };
+        check(Source::Authority, Some(30), None, "");
+        check(Source::Authority, Some(30), Some("port 80 is closed"), "");
+        let late = "The certificate of a.org ends in 5 d: port 80 is closed.";
+        check(Source::Authority, Some(5), Some("port 80 is closed"), late);
+        let none = "a.org has no certificate: port 80 is closed.";
+        check(Source::Authority, None, Some("port 80 is closed"), none);
+        check(Source::Authority, None, None, "");
+        check(Source::Operator, Some(30), None, "");
+        check(
+            Source::Operator,
+            Some(0),
+            None,
+            "The certificate of a.org has ended.",
+        );
+    }
+}
