@@ -122,8 +122,8 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
         )
         assert home.stop(60) == 0
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
-        # `guest` is for the programs of others.
-        command = [learner / "examples/learn", "guest", f"orchestrator={home.own / 'calls'}"]
+        others = ["guest", "server", "orchestrator-of-servers"]  # These are for the programs of others.
+        command = [learner / "examples/learn", *others, f"orchestrator={home.own / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
     print(done.stdout)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -200,6 +200,8 @@ def exercise_machine_daemons(learner, directory):
     with Machine.start(image.path, devices=cable.devices, memory_mb=1024) as machine:
         wait_until(lambda: "behind and is set" in machine.console(), 240, "the clock is set")
         wait_until(lambda: cable.renewals, 240, "a lease is renewed")
+        machine.press_power_button()
+        machine.wait_until_off()
         return machine.console()
 
 

@@ -167,6 +167,7 @@ impl Daemons {
             },
             program: None,
             root: self.resources.root_of(name),
+            tree: None,
             grants: opened.chain(self.resources.shared_with(name)).collect(),
             settings: self.resources.settings_of(name),
         };

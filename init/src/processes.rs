@@ -29,14 +29,41 @@ impl Processes {
         Ok(Self { proc, own })
     }
 
-    /// Init and all its descendants, by pid; at most [`LIST_MAX`].
+    /// Init and all its descendants, by pid; at most [`LIST_MAX`]. The processes of an installed
+    /// server count as part of its first one.
     pub(crate) fn all(&self) -> Vec<Process> {
         let statuses = self.statuses();
-        let mut all: Vec<Process> = statuses
+        let supervised = |pid: u32| {
+            let parent = |pid: &u32| {
+                field(statuses.get(pid)?, "PPid:")?
+                    .parse()
+                    .ok()
+                    .filter(|_| *pid != self.own)
+            };
+            let line: Vec<u32> = std::iter::successors(Some(pid), parent).collect();
+            // From init by the orchestrator to a service.
+            line.iter().rev().nth(2).copied().unwrap_or(pid)
+        };
+        let (first, parts): (Vec<_>, Vec<_>) = statuses
             .iter()
+            .partition(|(pid, _)| supervised(**pid) == **pid);
+        let mut all: Vec<Process> = first
+            .into_iter()
             .take(LIST_MAX)
-            .map(|(pid, status)| self.describe(*pid, status))
+            .map(|(pid, status)| Process {
+                descriptors: self.descriptors(*pid),
+                ..self.describe(*pid, status)
+            })
             .collect();
+        for (pid, status) in parts {
+            let (part, first) = (self.describe(*pid, status), supervised(*pid));
+            if let Some(whole) = all.iter_mut().find(|one| one.host_pid == first) {
+                whole.resident_bytes += part.resident_bytes;
+                whole.proportional_bytes += part.proportional_bytes;
+                whole.cpu_ms += part.cpu_ms;
+                whole.threads += part.threads;
+            }
+        }
         sockets::tell_ends(&mut all, |file| {
             read(self.proc.as_fd(), &format!("self/net/{file}"))
         });
@@ -87,6 +114,7 @@ impl Processes {
             .collect()
     }
 
+    /// A process without its descriptors.
     fn describe(&self, host_pid: u32, status: &str) -> Process {
         let number = |name: &str| {
             field(status, name)
@@ -124,7 +152,7 @@ impl Processes {
                 .and_then(|hex| u64::from_str_radix(hex, 16).ok())
                 .unwrap_or(0),
             no_new_privs: number("NoNewPrivs:") == 1,
-            descriptors: self.descriptors(host_pid),
+            descriptors: Vec::new(),
             sockets: Vec::new(),
         }
     }

@@ -3,7 +3,7 @@
 use crate::identity::Keys;
 use crate::{Config, Identity};
 use node_config::{
-    AcmeDirectory, Authorities, Cluster, Copies, Invitation, Name, NodeConfig, Platform, Reachable,
+    AcmeDirectory, Authorities, Cluster, Copies, Invitation, Name, Platform, Reachable,
 };
 use std::net::{Ipv6Addr, SocketAddr};
 
@@ -147,7 +147,7 @@ pub(crate) fn of_node(
         ("webhook_names", node.webhooks.names()),
         ("alerts", node.alerts.join(" ")),
         ("webhook_requests", node.webhooks.requests()),
-        ("nameservers", nameservers(node)),
+        ("nameservers", nameservers(config)),
         (
             "authorities",
             text(node.authorities.as_ref().map(Authorities::as_str)),
@@ -179,9 +179,10 @@ pub(crate) fn of_node(
 }
 
 /// `NUMBER=IP:PORT`, separated by spaces; empty if the node knows no host by its name.
-fn nameservers(node: &NodeConfig) -> String {
+fn nameservers(Config { node, policy, .. }: &Config) -> String {
     let servers = node.nameservers.iter().enumerate();
-    let servers = servers.filter(|_| node.uses_host_names());
+    let servers =
+        servers.filter(|_| node.uses_host_names() || policy.dials(manifests::Outside::Internet));
     words(servers.map(|(at, server)| format!("{at}={}", server.0)))
 }
 

@@ -120,6 +120,8 @@ pub(crate) struct Capability {
 struct File {
     about: String,
     default: DefaultAction,
+    /// The profile whose includes, children, capabilities and `allow` rules this one has, too.
+    extends: Option<String>,
     #[serde(default)]
     includes: Vec<String>,
     #[serde(default)]
@@ -175,7 +177,14 @@ impl Profile {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        let file: File = parse(path)?;
+        let mut file: File = parse(path)?;
+        if let Some(base) = &file.extends {
+            let base: File = parse(&path.with_file_name(base).with_extension("json"))?;
+            file.includes.extend(base.includes);
+            file.children.extend(base.children);
+            file.capabilities.extend(base.capabilities);
+            file.allow.extend(base.allow);
+        }
         let mut profile = Self {
             name,
             about: file.about,
@@ -197,6 +206,10 @@ impl Profile {
             profile.allow.extend(shared.allow);
             profile.tolerate.extend(shared.tolerate);
             profile.start.extend(shared.start);
+        }
+        if file.extends.is_some() {
+            // These calls would fail in its further children, too, which need them.
+            profile.tolerate.clear();
         }
         // A call that is always allowed needs no rule in `start`.
         let allowed: BTreeSet<String> = profile.allow.iter().filter_map(Rule::any_call).collect();

@@ -46,10 +46,7 @@ fn distinct<'a>(rules: impl Iterator<Item = &'a Rule>) -> usize {
 fn print_profile(profile: &Profile) {
     println!("\n## {}\n\n{}\n", profile.name, profile.about);
     if profile.default_action == DefaultAction::Refuse {
-        println!(
-            "A call without a rule fails with ENOSYS. This process supervises its children, and"
-        );
-        println!("a stricter filter would hide the system calls of their violations.\n");
+        println!("A call without a rule fails with ENOSYS.\n");
     }
     if !profile.children.is_empty() {
         println!("Its filter also allows the calls of its children, because they inherit it:");

@@ -7,8 +7,10 @@
 use crate::error::{Missing, MissingSet, Step};
 use crate::profile::Profile;
 use crate::report::{self, Report};
+use crate::server::{self, Mounts};
 use crate::spawn::{Limits, Root};
 use crate::sys::{self, descriptors::Slot};
+use libc::{MOUNT_ATTR_NOEXEC, MOUNT_ATTR_RDONLY};
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use rustix::io::Errno;
@@ -121,17 +123,10 @@ fn confine_and_exec(plan: &Plan<'_>) -> Done<std::convert::Infallible> {
     } else {
         None
     };
-    // Cloned before the mount namespace is left: a tree can only be taken out of one's own.
-    let tree = root_tree(plan.root)?;
     if plan.separate {
         separate(&mut missing);
     }
-    if let Some(tree) = tree {
-        sys::namespaces::unshare(UnshareFlags::NEWNS).at(Step::MountNamespace)?;
-        enter_root(tree)?;
-    } else if plan.separate {
-        sys::namespaces::unshare(UnshareFlags::NEWNS).at(Step::MountNamespace)?;
-    }
+    change_root(plan)?;
 
     let kept = plan
         .profile
@@ -143,7 +138,11 @@ fn confine_and_exec(plan: &Plan<'_>) -> Done<std::convert::Infallible> {
     change_user(plan.user, keeps)?;
     let mut kept = kept;
     if let Some(own_proc) = own_proc {
-        if user_namespace(own_proc)? {
+        let is_own = user_namespace(&own_proc)?;
+        if let Root::Server { .. } = plan.root {
+            server::enter_network(own_proc.as_fd()).at(Step::Network)?;
+        }
+        if is_own {
             // A new user namespace begins with a full bounding set.
             kept = CapabilitySet::empty();
             limit_bounding(kept)?;
@@ -201,19 +200,36 @@ fn open_own_proc() -> Done<OwnedFd> {
     openat(CWD, c"/proc/self", flags, Mode::empty()).at(Step::Proc)
 }
 
-/// A detached copy of the root directory's mount, without set-user-ID, devices or execution.
-fn root_tree(root: Root<'_>) -> Done<Option<OwnedFd>> {
-    let (directory, read_only) = match root {
-        Root::Inherit => return Ok(None),
-        Root::Empty(directory) => (directory, true),
-        Root::Directory(directory) => (directory, false),
+/// Enters a mount namespace with the plan's root.
+fn change_root(plan: &Plan<'_>) -> Done {
+    let unshare = || sys::namespaces::unshare(UnshareFlags::NEWNS).at(Step::MountNamespace);
+    // Copied before the mount namespace is left: a tree can only be taken out of one's own.
+    let (tree, inner) = match plan.root {
+        Root::Inherit if plan.separate => return unshare(),
+        Root::Inherit => return Ok(()),
+        Root::Empty(empty) => (
+            copy_mount(empty, MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY)?,
+            None,
+        ),
+        Root::Directory(data) => (copy_mount(data, MOUNT_ATTR_NOEXEC)?, None),
+        Root::Server { tree, data } => {
+            let inner = Mounts::make(copy_mount(data, MOUNT_ATTR_NOEXEC)?).at(Step::RootTree)?;
+            (copy_mount(tree, MOUNT_ATTR_RDONLY)?, Some(inner))
+        }
     };
+    unshare()?;
+    enter_root(tree)?;
+    inner.map_or(Ok(()), Mounts::attach).at(Step::RootAttach)
+}
+
+/// A detached copy of a directory's mount, without set-user-ID and devices, and with these flags.
+fn copy_mount(directory: BorrowedFd<'_>, more: u64) -> Done<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
     let tree = open_tree(directory, c"", flags).at(Step::RootTree)?;
-    sys::mount::restrict(tree.as_fd(), read_only).at(Step::RootFlags)?;
-    Ok(Some(tree))
+    sys::mount::restrict(tree.as_fd(), more).at(Step::RootFlags)?;
+    Ok(tree)
 }
 
 /// Enters the namespaces that are optional: if the host refuses one, the others still apply.
@@ -283,15 +299,15 @@ fn change_user(user: Option<u32>, keeps: bool) -> Done {
 /// refuses.
 ///
 /// Source: user_namespaces(7).
-fn user_namespace(own_proc: OwnedFd) -> Done<bool> {
+fn user_namespace(own_proc: &OwnedFd) -> Done<bool> {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     if sys::namespaces::unshare(UnshareFlags::NEWUSER).is_err() {
         return Ok(false);
     }
     // Without this an unprivileged process may not write a group map.
-    write_file(&own_proc, c"setgroups", b"deny").at(Step::DenyGroups)?;
-    write_map(&own_proc, c"gid_map", group).at(Step::GroupMap)?;
-    write_map(&own_proc, c"uid_map", user).at(Step::UserMap)?;
+    write_file(own_proc, c"setgroups", b"deny").at(Step::DenyGroups)?;
+    write_map(own_proc, c"gid_map", group).at(Step::GroupMap)?;
+    write_map(own_proc, c"uid_map", user).at(Step::UserMap)?;
     Ok(true)
 }
 

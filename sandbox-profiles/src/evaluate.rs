@@ -281,15 +281,17 @@ fn no_service_has_the_calls_of_its_supervisor() {
         "userfaultfd",
         "vfork",
     ];
-    for profile in profiles().filter(|profile| profile.name != "orchestrator") {
+    for profile in profiles().filter(|profile| profile.children.is_empty()) {
         for rule in profile.allow.iter().chain(profile.start) {
             let bus = profile.name == "bus"
                 && ["bind", "connect", "listen", "socket", "socketpair"].contains(&rule.syscall);
+            // Within its own namespaces.
+            let server = profile.name == "server" && "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork".split(' ').any(|call| call == rule.syscall);
             // Between its own threads, before Ready; in https, for clients of other nodes.
             let frontend = ["s3-frontend", "web", "pages", "https"].contains(&profile.name)
                 && rule.syscall == "socketpair";
             assert!(
-                bus || frontend || !forbidden.contains(&rule.syscall),
+                bus || frontend || server || !forbidden.contains(&rule.syscall),
                 "{}: {}",
                 profile.name,
                 rule.syscall
@@ -313,7 +315,8 @@ fn calls_with_power_in_an_argument_are_filtered() {
         "setsockopt",
         "socket",
     ];
-    for profile in profiles() {
+    // Servers load libraries, and their network leads nowhere.
+    for profile in profiles().filter(|profile| profile.name != "server") {
         for rule in profile.allow.iter().chain(profile.start) {
             if filtered.contains(&rule.syscall) {
                 assert!(!rule.args.is_empty(), "{}: {}", profile.name, rule.syscall);

@@ -46,7 +46,7 @@ pub(crate) fn create(
         .map_err(wrong)?
         .scope(Scope::from_all(TRIED))
         .map_err(wrong)?;
-    if confined_network {
+    if confined_network && !matches!(root, Root::Server { .. }) {
         ruleset = ruleset
             .handle_access(AccessNet::from_all(TRIED))
             .map_err(wrong)?;
@@ -60,6 +60,12 @@ pub(crate) fn create(
         }
         ruleset = ruleset
             .add_rule(PathBeneath::new(directory, rights))
+            .map_err(wrong)?;
+    }
+    if let Root::Server { tree, .. } = root {
+        // The flags of its mounts decide within the tree.
+        ruleset = ruleset
+            .add_rule(PathBeneath::new(tree, AccessFs::from_all(TRIED)))
             .map_err(wrong)?;
     }
     Ok(ruleset.into())

@@ -23,6 +23,7 @@ mod profile;
 mod program;
 mod report;
 mod ring;
+mod server;
 mod spawn;
 mod sys;
 mod watch;
@@ -36,5 +37,6 @@ pub use profile::{
     profiles, syscall_name,
 };
 pub use program::program;
+pub use server::{SERVER_DEVICES, SERVER_DIRECTORIES};
 pub use spawn::{Child, Limits, Root, Spawn, empty_network, spawn};
 pub use watch::{Verdict, Watch};

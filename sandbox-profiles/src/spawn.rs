@@ -29,6 +29,15 @@ pub enum Root<'a> {
     ///
     /// The process's user must own it, and the supervisor must be able to search it.
     Directory(BorrowedFd<'a>),
+    /// The file system of an unmodified program, which also gets a network of its own with only
+    /// loopback. Needs a user namespace.
+    Server {
+        /// Read-only and executable. It has the places [`crate::SERVER_DIRECTORIES`] and
+        /// [`crate::SERVER_DEVICES`].
+        tree: BorrowedFd<'a>,
+        /// At `/data`, as [`Root::Directory`].
+        data: BorrowedFd<'a>,
+    },
 }
 
 /// Resource limits of one process. Core dumps are always disabled.

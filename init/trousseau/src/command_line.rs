@@ -6,7 +6,7 @@ use crate::kept_services::KeptServices;
 use crate::listeners::CONSOLE_PORT;
 use crate::output::print;
 use crate::{
-    completion, control, extra_services, follow, image, nodes, own_services, text_file, up,
+    completion, control, extra_services, follow, image, install, nodes, own_services, text_file, up,
 };
 use node_config::{Console, Copies, Invitation, Name, NodeConfig, Platform};
 use protocol::verbs;
@@ -50,7 +50,17 @@ enum Mistake {
 }
 
 /// Runs the command. Exit status: 0 success, 1 refused or failed, 2 usage error.
-pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
+pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
+    // The command of a server has options of its own.
+    let words = arguments
+        .iter()
+        .enumerate()
+        .skip_while(|(_, word)| *word != "install");
+    let end = words
+        .filter(|(_, word)| *word == "--")
+        .map(|(at, _)| at)
+        .next();
+    let command = arguments.split_off(end.unwrap_or(arguments.len()));
     let arguments = separate_values(arguments);
     if let Some((first, rest)) = arguments.split_first()
         && first == "image"
@@ -63,10 +73,11 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
     if arguments.first().is_some_and(|first| first == "complete") {
         return completion::complete();
     }
-    let line = match CommandLine::parse(arguments) {
+    let mut line = match CommandLine::parse(arguments) {
         Ok(line) => line,
         Err(mistake) => return usage(&mistake),
     };
+    line.verb.extend(command);
     let verb: Vec<&str> = line.verb.iter().map(String::as_str).collect();
     match verb.as_slice() {
         [] | ["up"] => match line.options_of_up() {
@@ -119,6 +130,10 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
                 }
                 ["logs", ..] if verb.contains(&"--follow") => {
                     follow::logs(&line.data, &line.verb, line.json)
+                }
+                ["install" | "withdraw" | "uninstall", ..] => {
+                    let (status, text) = install::command(&line.data, &verb, line.json);
+                    control::show(status, &text)
                 }
                 ["new" | "run" | "stop", ..] => {
                     let (status, text) = own_services::command(&line.data, &verb, line.json);

@@ -14,17 +14,25 @@ pub(crate) struct Service {
     pub(crate) file: String,
     /// The text of its manifest.
     pub(crate) manifest: String,
-    /// The path of its program.
-    pub(crate) program: PathBuf,
+    /// The path of its program; `None` for an installed server.
+    pub(crate) program: Option<PathBuf>,
 }
 
 impl Service {
+    /// The path of its own program.
+    pub(crate) fn path(&self) -> Result<&Path, String> {
+        self.program
+            .as_deref()
+            .ok_or_else(|| format!("{}: `program` is missing", self.file))
+    }
+
     /// Its program, which is static.
     pub(crate) fn open(&self) -> Result<File, String> {
-        let fails = |what: String| format!("{}: {what}", self.program.display());
-        let opened = File::open(&self.program).map_err(|error| fails(error.to_string()))?;
+        let path = self.path()?;
+        let fails = |what: String| format!("{}: {what}", path.display());
+        let opened = File::open(path).map_err(|error| fails(error.to_string()))?;
         if static_program::is_dynamically_linked(&opened) {
-            let what = "dynamically linked; the sandbox has no libraries, so link it statically";
+            let what = "dynamically linked; the sandbox has no libraries, so link it statically, or use `trousseau install`";
             return Err(fails(what.into()));
         }
         Ok(opened)
@@ -43,6 +51,17 @@ pub(crate) fn read(paths: &[PathBuf]) -> Result<(Vec<Service>, Policy), String> 
 /// Reads and checks each manifest by itself.
 pub(crate) fn of_files(paths: &[PathBuf]) -> Result<Vec<Service>, String> {
     paths.iter().map(|path| of_file(path)).collect()
+}
+
+/// The services of installed servers.
+pub(crate) fn of_servers(all: &[servers::Server]) -> Result<Vec<Service>, String> {
+    let service = |(name, manifest)| Service {
+        file: format!("server {name}"),
+        name,
+        manifest,
+        program: None,
+    };
+    Ok(servers::manifests(all)?.into_iter().map(service).collect())
 }
 
 /// The policy of the built-in manifests and these together.
@@ -92,7 +111,7 @@ pub(crate) fn of_file(path: &Path) -> Result<Service, String> {
     }
     Ok(Service {
         name: manifest.name,
-        program: path.parent().unwrap_or(Path::new(".")).join(program),
+        program: Some(path.parent().unwrap_or(Path::new(".")).join(program)),
         file,
         manifest: text,
     })

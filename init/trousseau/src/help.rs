@@ -76,8 +76,9 @@ exit status: 0 success, 1 refused or failed, 2 usage error
 /// The commands that are no verbs, because no running node answers them.
 const WITHOUT_A_NODE: [&str; 4] = ["up", "image", "help", "version"];
 /// The commands that this process runs itself, with the help of a running node, and their help.
-const OWN: [(&[&str], &str); 2] = [
+const OWN: [(&[&str], &str); 3] = [
     (&["new", "run", "stop"], own_services::HELP),
+    (&["install", "withdraw", "uninstall"], servers::HELP),
     (&["backup", "restore"], backups::HELP),
 ];
 

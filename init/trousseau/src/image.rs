@@ -156,8 +156,9 @@ fn read_config(file: &Path) -> Result<String, String> {
 fn read_services(paths: &[PathBuf]) -> Result<Vec<Extra>, String> {
     let (services, _) = extra_services::read(paths)?;
     let embed = |service: extra_services::Service| {
-        let program = ::image::loaded_part(&read(&service.program)?)
-            .map_err(|error| format!("{}: {error}", service.program.display()))?;
+        let path = service.path()?;
+        let program = ::image::loaded_part(&read(path)?)
+            .map_err(|error| format!("{}: {error}", path.display()))?;
         Ok(Extra {
             name: service.name,
             manifest: service.manifest.into_bytes(),

@@ -17,6 +17,7 @@ const MANIFEST: &str = "toml";
 /// The added services of one node.
 pub(crate) struct KeptServices {
     directory: PathBuf,
+    data: PathBuf,
 }
 
 impl KeptServices {
@@ -24,6 +25,7 @@ impl KeptServices {
     pub(crate) fn of(data: &Path) -> Self {
         Self {
             directory: data.join(DIRECTORY),
+            data: data.into(),
         }
     }
 
@@ -37,7 +39,7 @@ impl KeptServices {
         paths
     }
 
-    /// All of them. An unreadable one is a warning, a sentence each.
+    /// All of them, and the installed servers. An unreadable one is a warning, a sentence each.
     pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = (Vec::new(), Vec::new());
         for path in self.manifests() {
@@ -46,12 +48,19 @@ impl KeptServices {
                 Err(why) => warnings.push(does_not_run(&name_of(&path), &why)),
             }
         }
+        match servers::Installed(&self.data)
+            .all()
+            .and_then(|all| extra_services::of_servers(&all))
+        {
+            Ok(servers) => services.extend(servers),
+            Err(why) => warnings.push(format!("the installed servers do not run: {why}")),
+        }
         (services, warnings)
     }
 
     fn one(&self, path: &Path) -> Result<Service, String> {
         let mut service = extra_services::of_file(path)?;
-        service.program = self.program(&service.name);
+        service.program = Some(self.program(&service.name));
         service.open()?;
         Ok(service)
     }
@@ -80,12 +89,13 @@ impl KeptServices {
 
     /// Keeps a service, in the place of an earlier one of its name.
     pub(crate) fn keep(&self, service: &Service) -> Result<(), String> {
+        let program = service.path()?;
         let keep = || -> IoResult<()> {
             fs::create_dir_all(&self.directory)?;
             fs::set_permissions(&self.directory, Permissions::from_mode(0o700))?;
             // The program first: a manifest without one would be a service that cannot start.
             replace(&self.program(&service.name), |new| {
-                fs::copy(&service.program, new).map(drop)
+                fs::copy(program, new).map(drop)
             })?;
             replace(&self.manifest(&service.name), |new| {
                 fs::write(new, &service.manifest)

@@ -13,6 +13,7 @@ mod extra_services;
 mod follow;
 mod help;
 mod image;
+mod install;
 mod keeper;
 mod kept_services;
 mod listeners;
@@ -23,6 +24,7 @@ mod nodes;
 mod output;
 mod own_services;
 mod ready;
+mod running_node;
 mod static_program;
 mod sys;
 mod text_file;
@@ -56,6 +58,7 @@ const ROLES: &[(&str, Role)] = &[
     ("netfilter", |given| Ok(netfilter::run(given)?)),
     ("console", |given| Ok(store_commands::run(given)?)),
     ("debug-ssh", |given| Ok(debug_ssh::run(given)?)),
+    ("server-init", server_init::run),
     ("network", |given| Ok(network::run(given)?)),
     ("clock", |given| Ok(clock::run(given)?)),
 ];
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
         machine::boot::SECOND_STAGE if is_first_process() => {
             boot::second_stage(arguments.next().as_deref())
         }
+        install::UNPACK => return install::unpack(),
         _ => {}
     }
     match ROLES.iter().find(|(role, _)| *role == name) {

@@ -3,15 +3,14 @@
 //! The policy of a node never changes while it runs. So the node starts again with the other
 //! services, as it does for an upgrade: clients of S3 wait meanwhile.
 
-use crate::control;
-use crate::extra_services::{self, Service};
+use crate::extra_services;
 use crate::kept_services::KeptServices;
 use crate::new_service;
+use crate::running_node::{AT_NEXT_START, Rows, await_ready, restart};
 use manifests::Policy;
-use protocol::inspect::ELSEWHERE;
 use serde_json::{Value, json};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 /// The part of the help text about these commands.
 pub(crate) const HELP: &str = "  new NAME --library L                write a small service of your own; L is the address of Trousseau's git
@@ -19,12 +18,6 @@ pub(crate) const HELP: &str = "  new NAME --library L                write a sma
   run MANIFEST...                     run services of your own on this node, now and at each start
   stop NAME...                        end them, and remove them from the node; their data stays
 ";
-
-/// A service must be ready within this time after the node has started again.
-const READY_WITHIN: Duration = Duration::from_secs(60);
-const ASK_EVERY: Duration = Duration::from_millis(100);
-
-const AT_NEXT_START: &str = "The change counts from the next start of the node";
 
 /// A text for people, and facts for programs.
 pub(crate) type Done = (String, Value);
@@ -39,6 +32,11 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
         ["stop", names @ ..] if !names.is_empty() => stop(data, names),
         _ => return (2, format!("trousseau: usage:\n{HELP}")),
     };
+    told(done, json)
+}
+
+/// The exit status and the text of a command.
+pub(crate) fn told(done: Result<Done, String>, json: bool) -> (u8, String) {
     match done {
         Ok((_, facts)) if json => (0, format!("{facts}\n")),
         Ok((text, _)) => (0, text),
@@ -74,7 +72,7 @@ fn run(data: &Path, manifests: &[&str]) -> Result<Done, String> {
     let node = restart(data, &running)?;
     let states: Result<Vec<Done>, String> = new
         .iter()
-        .map(|service| await_ready(data, &node, &policy, service))
+        .map(|service| started(data, &node, &policy, &service.name))
         .collect();
     let (texts, facts): (Vec<String>, Vec<Value>) = states?.into_iter().unzip();
     Ok((texts.concat(), json!({"running": facts})))
@@ -109,113 +107,32 @@ fn stop(data: &Path, names: &[&str]) -> Result<Done, String> {
     Ok((text, json!({"stopped": names})))
 }
 
-/// The processes of a node, as `services --json` shows them.
-struct Rows(Vec<Value>);
-
-impl Rows {
-    fn of_node(data: &Path) -> Result<Self, String> {
-        let (status, text) = call(data, &["services"])?;
-        match serde_json::from_str(&text) {
-            Ok(rows) if status == 0 => Ok(Self(rows)),
-            _ => Err(text.trim_end().into()),
-        }
-    }
-
-    fn get(&self, name: &str) -> Option<&Value> {
-        let mut rows = self.0.iter();
-        rows.find(|row| row.get("name").and_then(Value::as_str) == Some(name))
-    }
-
-    /// The process id of init, which is another one after each start of the node.
-    fn start(&self) -> Option<&Value> {
-        self.get("init")?.get("pid")
-    }
-}
-
-fn call(data: &Path, words: &[&str]) -> Result<(u8, String), String> {
-    let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-    control::call(data, &words, true, None)
-}
-
-/// Starts the node again, and waits until it answers. `before` are its processes until now.
-fn restart(data: &Path, before: &Rows) -> Result<Rows, String> {
-    let (status, answer) = call(data, &["restart", "--node"])?;
-    if status != 0 {
-        let why = answer.trim_end().trim_start_matches("trousseau: ");
-        return Err(format!("{why}. {AT_NEXT_START}"));
-    }
-    await_node(data, |rows| (rows.start() != before.start()).then_some(()))
-        .map(|(rows, ())| rows)
-        .ok_or_else(|| "the node has not started again; see its log".into())
-}
-
-/// Asks for the processes until `found` is satisfied, at most [`READY_WITHIN`].
-fn await_node<T>(data: &Path, found: impl Fn(&Rows) -> Option<T>) -> Option<(Rows, T)> {
-    let until = Instant::now() + READY_WITHIN;
-    while Instant::now() < until {
-        // No answer while the node starts.
-        if let Ok(rows) = Rows::of_node(data)
-            && let Some(value) = found(&rows)
-        {
-            return Some((rows, value));
-        }
-        std::thread::sleep(ASK_EVERY);
-    }
-    None
-}
-
-/// Waits until `service` serves, or until its first failure.
-fn await_ready(
-    data: &Path,
-    node: &Rows,
-    policy: &Policy,
-    service: &Service,
-) -> Result<Done, String> {
-    let name = service.name.as_str();
-    let field = |row: &Value, field: &str| {
-        let value = row.get(field).and_then(Value::as_str);
-        value.unwrap_or_default().to_owned()
-    };
-    if node.get(name).is_none() {
-        let about = |line: &String| line.contains(&format!("service {name} "));
-        let why = log(data, &["init"]).into_iter().rev().find(about);
-        let unknown = || format!("this node does not run {name}: see `trousseau logs init`");
-        return Err(why.unwrap_or_else(unknown));
-    }
-    let ended = await_node(data, |rows| {
-        let row = rows.get(name)?;
-        let why = field(row, "last_reason");
-        match field(row, "state").as_str() {
-            "ready" => Some(Ok(())),
-            state if state.starts_with(ELSEWHERE) => Some(Ok(())),
-            _ if !why.is_empty() => Some(Err(why)),
-            _ => None,
-        }
-    });
-    let why = match ended {
-        Some((_, Ok(()))) => {
-            let manifest = policy.get(name).into_iter();
-            let addresses = manifest.flat_map(|manifest| manifest.own_addresses());
-            let addresses: Vec<String> = addresses.map(|address| address.to_string()).collect();
-            let at = match addresses.as_slice() {
-                [] => String::new(),
-                all => format!(", and listens at {}", all.join(" and ")),
-            };
-            let text = format!("{name} runs{at}\n");
-            return Ok((text, json!({"name": name, "addresses": addresses})));
-        }
-        Some((_, Err(why))) => why,
-        None => format!("it is not ready after {} seconds", READY_WITHIN.as_secs()),
-    };
-    let lines = log(data, &[name, "--lines", "5"]).join("\n");
-    Err(format!(
-        "{name} does not serve: {why}. The node tries again; `trousseau stop {name}` removes it\n{lines}"
+/// Waits until `service` serves, and tells where.
+fn started(data: &Path, node: &Rows, policy: &Policy, name: &str) -> Result<Done, String> {
+    await_ready(data, node, name).map_err(|why| {
+        format!("{why}\nThe node tries again; `trousseau stop {name}` removes it")
+    })?;
+    Ok(runs(
+        name,
+        policy
+            .get(name)
+            .into_iter()
+            .flat_map(|manifest| manifest.own_addresses()),
     ))
 }
 
-/// The last log lines that `options` choose.
-fn log(data: &Path, options: &[&str]) -> Vec<String> {
-    let answer = call(data, &[&["logs"], options].concat());
-    let (_, text) = answer.unwrap_or_default();
-    serde_json::from_str(&text).unwrap_or_default()
+/// Tells that a service runs.
+pub(crate) fn runs(name: &str, addresses: impl IntoIterator<Item = SocketAddr>) -> Done {
+    let addresses: Vec<String> = addresses
+        .into_iter()
+        .map(|address| address.to_string())
+        .collect();
+    let at = match addresses.as_slice() {
+        [] => String::new(),
+        all => format!(", and listens at {}", all.join(" and ")),
+    };
+    (
+        format!("{name} runs{at}\n"),
+        json!({"name": name, "addresses": addresses}),
+    )
 }

@@ -66,7 +66,7 @@ pub(crate) fn up(mut options: Options) -> ExitCode {
 /// it would be alone otherwise. `name`: the name of the node, if it has started before.
 fn completed(options: &Options, name: Option<String>) -> NodeConfig {
     let mut node = options.node.clone();
-    if node.nameservers.is_empty() && node.uses_host_names() {
+    if node.nameservers.is_empty() {
         node.nameservers = nameservers::of_host();
     }
     if node.cluster.mesh.is_some() {
@@ -212,9 +212,11 @@ type Sealed = (Vec<(String, String)>, Vec<(String, OwnedFd)>);
 fn seal(services: Vec<Service>) -> Result<Sealed, String> {
     let (mut manifests, mut programs) = (Vec::new(), Vec::new());
     for service in services {
-        let sealed = sandbox_profiles::program(&service.name, service.open()?.as_fd())
-            .map_err(|error| format!("{}: {error}", service.program.display()))?;
-        programs.push((service.name, sealed));
+        if let Some(path) = &service.program {
+            let sealed = sandbox_profiles::program(&service.name, service.open()?.as_fd())
+                .map_err(|error| format!("{}: {error}", path.display()))?;
+            programs.push((service.name, sealed));
+        }
         manifests.push((service.file, service.manifest));
     }
     Ok((manifests, programs))

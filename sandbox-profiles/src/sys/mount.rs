@@ -4,14 +4,11 @@ use super::result;
 use rustix::io::Errno;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Forbids set-user-ID, device files and execution on `tree`, and writing too if `read_only`.
+/// Forbids set-user-ID and device files on `tree`, and sets the flags `more`.
 ///
 /// Source: mount_setattr(2).
-pub(crate) fn restrict(tree: BorrowedFd<'_>, read_only: bool) -> Result<(), Errno> {
-    let mut set = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC;
-    if read_only {
-        set |= libc::MOUNT_ATTR_RDONLY;
-    }
+pub(crate) fn restrict(tree: BorrowedFd<'_>, more: u64) -> Result<(), Errno> {
+    let set = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | more;
     let attributes = libc::mount_attr {
         attr_set: set,
         attr_clr: 0,

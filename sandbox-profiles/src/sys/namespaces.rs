@@ -2,6 +2,7 @@
 
 use rustix::io::Errno;
 use rustix::thread::UnshareFlags;
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Moves this process into new namespaces of these kinds.
 ///
@@ -10,4 +11,18 @@ pub(crate) fn unshare(kinds: UnshareFlags) -> Result<(), Errno> {
     debug_assert!(!kinds.intersects(UnshareFlags::FILES | UnshareFlags::FS));
     // SAFETY: only UnshareFlags::FILES can break the ownership of descriptors.
     unsafe { rustix::thread::unshare_unsafe(kinds) }
+}
+
+/// Turns on the interface `lo` in the network of `socket`. Source: netdevice(7).
+pub(crate) fn enable_loopback(socket: BorrowedFd<'_>) -> Result<(), Errno> {
+    let request = libc::ifreq {
+        ifr_name: b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0".map(u8::cast_signed),
+        ifr_ifru: libc::__c_anonymous_ifr_ifru {
+            ifru_flags: libc::IFF_UP as i16,
+        },
+    };
+    // SAFETY: this request reads one `ifreq`, which outlives the call.
+    let returned =
+        unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS, &raw const request) };
+    super::result(returned.into()).map(drop)
 }

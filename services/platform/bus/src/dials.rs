@@ -2,8 +2,9 @@
 
 use crate::broker::Broker;
 use crate::sockets;
-use manifests::{Destination, Outside};
+use manifests::{Destination, Outside, WEB_PORTS};
 use protocol::Channel;
+use protocol::addresses::is_public_address;
 use protocol::bus::{BusError, ConnectAnswer};
 use rustix::io::Errno;
 use std::net::SocketAddr;
@@ -28,6 +29,14 @@ impl Broker {
         if outside == Outside::PublicWeb {
             return self.answer_dial(client, id, sockets::dial_public_web(name));
         }
+        if outside == Outside::Internet {
+            return match Destination::parse(name) {
+                Some(Destination::Host { name, port }) if WEB_PORTS.contains(&port) => {
+                    self.dial_host(client, id, outside, &name, port)
+                }
+                _ => self.refuse(client, id, BusError::Denied),
+            };
+        }
         let over_tcp = name.strip_prefix("tcp:");
         let name = over_tcp.unwrap_or(name);
         let Some(destination) = self.sockets.outside(outside, name).cloned() else {
@@ -39,7 +48,9 @@ impl Broker {
                 self.answer_dial(client, id, dialled);
             }
             (_, Destination::Address(address)) => self.dial_first(client, id, [address]),
-            (_, Destination::Host { name, port }) => self.dial_host(client, id, &name, port),
+            (_, Destination::Host { name, port }) => {
+                self.dial_host(client, id, outside, &name, port)
+            }
         }
     }
 
@@ -58,6 +69,24 @@ impl Broker {
             }
         }
         self.answer_dial(client, id, dialled);
+    }
+
+    /// Whether an address is in the internet, and neither this host's nor a member's.
+    pub(crate) fn is_internet(&self, address: SocketAddr) -> bool {
+        let roster = self
+            .remote_nodes
+            .as_ref()
+            .and_then(|nodes| nodes.mesh.roster());
+        let mut members = roster.into_iter().flat_map(|roster| roster.members());
+        let is_member = members.any(|node| {
+            node.mesh
+                .parse()
+                .is_ok_and(|at: SocketAddr| at.ip() == address.ip())
+        });
+        address.is_ipv4()
+            && is_public_address(address.ip())
+            && !is_member
+            && sockets::is_remote(address)
     }
 
     fn answer_dial(&mut self, client: &str, id: u32, dialled: Result<OwnedFd, Errno>) {

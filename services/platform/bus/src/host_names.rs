@@ -2,6 +2,7 @@
 //! waits for its answer before it connects a service.
 
 use crate::broker::Broker;
+use manifests::Outside;
 use protocol::Channel;
 use protocol::bus::{BusError, REASON_BYTES_MAX};
 use protocol::channel::ReceiveBuffer;
@@ -26,6 +27,7 @@ pub(crate) struct HostNames {
 struct WaitingDial {
     client: String,
     id: u32,
+    kind: Outside,
     port: u16,
 }
 
@@ -50,7 +52,14 @@ impl Broker {
     }
 
     /// Connects a client to `host` once its address is known.
-    pub(crate) fn dial_host(&mut self, client: &str, id: u32, host: &str, port: u16) {
+    pub(crate) fn dial_host(
+        &mut self,
+        client: &str,
+        id: u32,
+        kind: Outside,
+        host: &str,
+        port: u16,
+    ) {
         let names = &mut self.host_names;
         let (number, host) = (names.next, host.to_owned());
         let question = Numbered {
@@ -66,9 +75,15 @@ impl Broker {
         }
         names.next = number.wrapping_add(1);
         let client = client.to_owned();
-        names
-            .waiting
-            .insert(number, WaitingDial { client, id, port });
+        names.waiting.insert(
+            number,
+            WaitingDial {
+                client,
+                id,
+                kind,
+                port,
+            },
+        );
     }
 
     /// Handles the answers of the resolver.
@@ -88,13 +103,25 @@ impl Broker {
 
     fn handle_addresses(&mut self, number: u32, found: Result<Vec<IpAddr>, String>) {
         // The client may have ended.
-        let Some(WaitingDial { client, id, port }) = self.host_names.waiting.remove(&number) else {
+        let Some(WaitingDial {
+            client,
+            id,
+            kind,
+            port,
+        }) = self.host_names.waiting.remove(&number)
+        else {
             return;
         };
         match found {
             Ok(found) => {
                 let addresses = found.into_iter().map(|ip| SocketAddr::new(ip, port));
-                self.dial_first(&client, id, addresses);
+                let allowed: Vec<_> = addresses
+                    .filter(|at| kind != Outside::Internet || self.is_internet(*at))
+                    .collect();
+                match allowed.is_empty() {
+                    true => self.refuse(&client, id, BusError::Denied),
+                    false => self.dial_first(&client, id, allowed),
+                }
             }
             Err(why) => {
                 let end = why.floor_char_boundary(REASON_BYTES_MAX);

@@ -233,6 +233,14 @@ pub(crate) fn dial_public_web(name: &str) -> Result<OwnedFd, Errno> {
     }
 }
 
+/// Whether the kernel has a route to an address, and it is not one of this host. Sends nothing.
+pub(crate) fn is_remote(address: SocketAddr) -> bool {
+    let source = dial_datagram(address)
+        .and_then(getsockname)
+        .and_then(SocketAddr::try_from);
+    source.is_ok_and(|source| source.ip() != address.ip())
+}
+
 /// Accepts a connection at the mesh listener. Returns the configured socket and the peer's address.
 pub(crate) fn accept(listener: BorrowedFd<'_>) -> Result<(OwnedFd, IpAddr), Errno> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;

@@ -39,6 +39,8 @@ pub(crate) fn is_declared(
     match (number, what) {
         (0 | 1, "/dev/null") => true,
         (2, pipe) => pipe.starts_with("pipe:"),
+        // The init of a server splices its connections, and reads its output.
+        (_, pipe) if pipe.starts_with("pipe:") => manifest.tree.is_some(),
         (_, socket) if socket.starts_with("socket:") => {
             let end = process.sockets.iter().find(|(at, _)| *at == number);
             end.is_some_and(|(_, end)| may_have_peer(policy, known, manifest, number, end))
@@ -126,7 +128,9 @@ fn may_be(configured: &Destination, peer: SocketAddr) -> bool {
 fn is_of_kind(named: &Destinations, kind: Outside, peer: SocketAddr) -> bool {
     match kind {
         Outside::Router => is_home_address(peer.ip()),
-        Outside::PublicWeb => is_public_address(peer.ip()) && WEB_PORTS.contains(&peer.port()),
+        Outside::PublicWeb | Outside::Internet => {
+            is_public_address(peer.ip()) && WEB_PORTS.contains(&peer.port())
+        }
         _ => named.of(kind).any(|(_, at)| may_be(at, peer)),
     }
 }

@@ -40,10 +40,11 @@ impl ManagedService {
     }
 
     /// Whether it serves if it is to run here, and has ended if not. The node does not wait for a
-    /// program of the operator's that fails.
+    /// program of the operator's that fails, or for an installed server.
     pub(crate) fn is_settled(&self) -> bool {
         let has_failed = self.process.restarts() > 0 || self.process.has_failed();
         match self.runs_here() {
+            true if self.manifest.tree.is_some() => true,
             true => self.process.is_ready() || (self.manifest.program.is_some() && has_failed),
             false => !self.process.is_running(),
         }

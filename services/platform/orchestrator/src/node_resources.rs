@@ -44,9 +44,9 @@ impl NodeResources {
         found.map(|(_, program)| program.as_fd())
     }
 
-    /// The service's data directory, if it has one.
-    pub(crate) fn root_of(&self, manifest: &Manifest) -> Result<Option<OwnedFd>, String> {
-        let Some(name) = &manifest.root else {
+    /// Opens the `root` or the `tree` of a manifest, if it has one.
+    pub(crate) fn directory(&self, name: Option<&String>) -> Result<Option<OwnedFd>, String> {
+        let Some(name) = name else {
             return Ok(None);
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;

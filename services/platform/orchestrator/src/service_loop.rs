@@ -142,14 +142,17 @@ impl ServiceLoop {
         };
         granted.extend(self.resources.records_of(manifest));
         let settings = self.resources.settings_of(manifest)?;
-        let started = match self.resources.root_of(manifest) {
-            Ok(root) => service.process.start(
+        let started = match [&manifest.root, &manifest.tree]
+            .map(|name| self.resources.directory(name.as_ref()))
+        {
+            [Ok(root), Ok(tree)] => service.process.start(
                 &self.resources.spawner,
                 StartOptions {
                     manifest,
                     isolation: Isolation::Full,
                     program: self.resources.program_of(manifest),
                     root: root.as_ref().map(AsFd::as_fd),
+                    tree: tree.as_ref().map(AsFd::as_fd),
                     grants: granted
                         .iter()
                         .map(|(name, descriptor)| (name.clone(), descriptor.as_fd()))
@@ -157,7 +160,7 @@ impl ServiceLoop {
                     settings,
                 },
             ),
-            Err(why) => Err(service.process.not_started(why)),
+            [Err(why), _] | [_, Err(why)] => Err(service.process.not_started(why)),
         };
         if let Err(error) = started {
             runtime::error!("{} {error}", manifest.name);

@@ -41,6 +41,10 @@ pub struct Manifest {
     /// The static program of a service that is not built in: a path relative to the manifest.
     #[serde(default)]
     pub program: Option<String>,
+    /// The files of an installed server: a path relative to the node's data directory. Only
+    /// `trousseau install` writes such manifests.
+    #[serde(default)]
+    pub tree: Option<String>,
     /// It runs on some nodes only, which the cluster chooses. Absent: it runs on every node that
     /// has this manifest.
     #[serde(default)]

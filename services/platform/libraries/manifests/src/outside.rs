@@ -25,6 +25,9 @@ pub enum Outside {
     DnsProvider,
     /// The ports [`WEB_PORTS`] of any public address.
     PublicWeb,
+    /// The same ports of any host by its name, at public IPv4 addresses that no member has. IPv6
+    /// would include the devices of the home.
+    Internet,
 }
 
 /// The ports of https and http.
@@ -49,7 +52,7 @@ pub enum Destination {
 
 impl Destination {
     /// Parses `IP:PORT` or `NAME:PORT`.
-    fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         if let Ok(address) = text.parse() {
             return Some(Self::Address(address));
         }
@@ -80,6 +83,7 @@ impl Outside {
             Self::Router => "router",
             Self::DnsProvider => "dns-provider",
             Self::PublicWeb => "public-web",
+            Self::Internet => "internet",
             Self::S3 => "s3",
         }
     }
@@ -89,7 +93,7 @@ impl Outside {
     pub fn setting(self) -> &'static str {
         match self {
             Self::Webhook => "webhooks",
-            Self::Nameserver => "nameservers",
+            Self::Nameserver | Self::Internet => "nameservers",
             Self::Authority => "authority",
             Self::Router => "open_ports",
             Self::DnsProvider => "dns_provider",

@@ -100,6 +100,10 @@ impl Policy {
             files.insert(manifest.name.clone(), file);
             policy.manifests.insert(manifest.name.clone(), manifest);
         }
+        let has_servers = policy.manifests.values().any(|one| one.tree.is_some());
+        if has_servers && let Some(orchestrator) = policy.manifests.get_mut("orchestrator") {
+            orchestrator.profile = "orchestrator-of-servers".into();
+        }
         // A missing manifest would make others look wrong.
         if mistakes.is_empty() {
             for (name, manifest) in &policy.manifests {
@@ -204,6 +208,13 @@ impl Policy {
         all
     }
 
+    /// Whether any service may be connected to addresses of this kind.
+    pub fn dials(&self, kind: Outside) -> bool {
+        self.manifests
+            .values()
+            .any(|one| one.dials(kind.as_str()).is_some())
+    }
+
     /// The services that the orchestrator starts, in order of rank.
     pub fn services(&self) -> Vec<&Manifest> {
         self.all()
@@ -266,7 +277,9 @@ impl Policy {
             let kind = dial.kind.as_str();
             let to = match dial.kind {
                 Outside::S3 => "this node's S3, as any client is".to_owned(),
-                Outside::PublicWeb => "the ports 443 and 80 of any public address".to_owned(),
+                Outside::PublicWeb | Outside::Internet => {
+                    "the ports 443 and 80 of any public address".to_owned()
+                }
                 _ => format!("each {kind} of the operator's"),
             };
             (

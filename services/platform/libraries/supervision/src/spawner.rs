@@ -53,6 +53,8 @@ pub struct StartOptions<'a> {
     pub program: Option<BorrowedFd<'a>>,
     /// The directory that it sees as `/`; `None`: an empty one.
     pub root: Option<BorrowedFd<'a>>,
+    /// The files of an installed server. They are its `/`, and `root` is its `/data`.
+    pub tree: Option<BorrowedFd<'a>>,
     /// The descriptors that it gets, by name. It gets no others.
     pub grants: Vec<(String, BorrowedFd<'a>)>,
     /// Its settings.
@@ -95,13 +97,14 @@ impl Spawner {
         let cgroup = self.cgroups.prepare(&manifest.name, &manifest.limits);
         let separate = options.isolation != Isolation::ProfileOnly;
         let child = sandbox_profiles::spawn(Spawn {
-            name: &manifest.name,
+            name: options.tree.map_or(&manifest.name, |_| "server-init"),
             profile,
             program: options.program.unwrap_or(self.program.as_fd()),
-            root: match options.root {
+            root: match (options.root, options.tree) {
                 _ if !separate => Root::Inherit,
-                Some(root) => Root::Directory(root),
-                None => Root::Empty(self.empty.as_fd()),
+                (Some(data), Some(tree)) => Root::Server { tree, data },
+                (Some(root), None) => Root::Directory(root),
+                (None, _) => Root::Empty(self.empty.as_fd()),
             },
             network: (options.isolation == Isolation::Full).then(|| self.network.as_fd()),
             separate,

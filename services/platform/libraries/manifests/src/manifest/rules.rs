@@ -86,7 +86,7 @@ impl Manifest {
                 "{listen:?} is no address: write one like \"127.0.0.1:8080\", or one that the node has: {}",
                 LISTENERS.join(", ")
             ),
-            Some(_) if self.program.is_none() => {
+            Some(_) if self.program.is_none() && self.tree.is_none() => {
                 "only a service with a `program` has an address of its own".into()
             }
             Some(address) if address.port() == 0 => "choose a port from 1 to 65535".into(),
@@ -126,6 +126,12 @@ impl Manifest {
     }
 
     fn broken_program(&self) -> Option<String> {
+        // The profile lets a process connect sockets, so only the node's own program may hold grants
+        // under it.
+        let is_server = self.tree.is_some() || self.profile == "server";
+        if is_server && self.program.is_some() {
+            return Some("`tree` and the profile \"server\" belong to `trousseau install`".into());
+        }
         let starts_another = self.daemon && self.program.is_some();
         starts_another.then(|| "a daemon is built in: init starts no other program".into())
     }

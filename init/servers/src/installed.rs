@@ -1,0 +1,220 @@
+//! The servers in a node's data directory.
+//!
+//! | path | content |
+//! |---|---|
+//! | `servers.d/NAME.json` | the [`Server`]. One rename changes it, with the version |
+//! | `servers.d/NAME.VERSION` | its tree |
+//! | `server:NAME:VERSION` | its data |
+//! | `servers.d/change` | a [`Server`] that counts instead, but only while this file is locked |
+//!
+//! So a change that a power cut interrupts leaves the former version with its data.
+
+use crate::Server;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind::NotFound};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const DIRECTORY: &str = "servers.d";
+const CHANGE: &str = "servers.d/change";
+
+pub(crate) fn tree_of(server: &Server) -> String {
+    format!("{DIRECTORY}/{}.{}", server.name, server.version)
+}
+
+pub(crate) fn data_of(server: &Server) -> String {
+    format!("server:{}:{}", server.name, server.version)
+}
+
+/// The servers of the node with this data directory.
+#[derive(Clone, Copy)]
+pub struct Installed<'a>(pub &'a Path);
+
+impl<'a> Installed<'a> {
+    /// All servers, as a node that starts now shall run them.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn all(self) -> Result<Vec<Server>, String> {
+        let files = paths_in(&self.0.join(DIRECTORY))
+            .filter(|path| path.extension().is_some_and(|end| end == "json"));
+        let mut all = files
+            .map(|path| read(&path))
+            .collect::<Result<Vec<_>, _>>()?;
+        let change = self.0.join(CHANGE);
+        if File::open(&change).is_ok_and(|file| file.try_lock_shared().is_err())
+            && let Ok(changed) = read(&change)
+        {
+            all.retain(|server| server.name != changed.name);
+            all.push(changed);
+        }
+        all.sort_by_key(|server| server.user);
+        Ok(all)
+    }
+
+    /// Begins a change, after the end of any other.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn change(self) -> Result<Change<'a>, String> {
+        let begin = || {
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(self.0.join(DIRECTORY))?;
+            let lock = File::options()
+                .create(true)
+                .append(true)
+                .open(self.0.join(CHANGE))?;
+            lock.lock()?;
+            lock.set_len(0)?;
+            Ok(Change { data: self.0, lock })
+        };
+        begin().map_err(at(self.0))
+    }
+}
+
+/// The right to change servers. Each error is a sentence with the path.
+pub struct Change<'a> {
+    data: &'a Path,
+    lock: File,
+}
+
+impl Change<'_> {
+    /// The directory with the files of this version.
+    pub fn tree(&self, server: &Server) -> PathBuf {
+        self.data.join(tree_of(server))
+    }
+
+    /// The directory with the data of this version.
+    pub fn data(&self, server: &Server) -> PathBuf {
+        self.data.join(data_of(server))
+    }
+
+    /// Lets this server count from the next start of the node, until this value is dropped. `None`
+    /// undoes that.
+    pub fn propose(&self, server: Option<&Server>) -> Result<(), String> {
+        let written = self.lock.set_len(0).and_then(|()| {
+            server.map_or(Ok(()), |server| {
+                Ok(serde_json::to_writer(&self.lock, server)?)
+            })
+        });
+        written.map_err(at(&self.data.join(CHANGE)))
+    }
+
+    /// Copies the data of a version that does not run. cp(1) keeps owners, links and holes, and
+    /// shares blocks where the file system can.
+    pub fn copy_data(&self, from: &Server, to: &Server) -> Result<(), String> {
+        if !self.data(from).exists() {
+            return Ok(());
+        }
+        let done = Command::new("cp")
+            .args(["-aT", "--reflink=auto", "--"])
+            .args([self.data(from), self.data(to)])
+            .output();
+        match done.map_err(at(Path::new("cp")))? {
+            done if done.status.success() => Ok(()),
+            done => Err(format!(
+                "its data cannot be copied: {}",
+                String::from_utf8_lossy(&done.stderr)
+                    .lines()
+                    .next()
+                    .unwrap_or_default()
+            )),
+        }
+    }
+
+    /// Lets this server count for good. Its tree and its data are on disk before.
+    pub fn commit(&self, server: &Server) -> Result<(), String> {
+        let path = self
+            .data
+            .join(DIRECTORY)
+            .join(format!("{}.json", server.name));
+        let commit = || {
+            fs::write(path.with_extension("new"), serde_json::to_vec(server)?)?;
+            rustix::fs::syncfs(&self.lock)?;
+            fs::rename(path.with_extension("new"), &path)?;
+            File::open(self.data.join(DIRECTORY))?.sync_all()
+        };
+        commit().map_err(at(&path))?;
+        self.propose(None)
+    }
+
+    /// Removes the tree and the data of one version, unless it is the committed one.
+    pub fn discard(&self, server: &Server) -> Result<(), String> {
+        let path = self
+            .data
+            .join(DIRECTORY)
+            .join(format!("{}.json", server.name));
+        if path.exists() && read(&path)?.version == server.version {
+            return Ok(());
+        }
+        self.remove_tree(server).and(remove(&self.data(server)))
+    }
+
+    /// Removes the files of a version, and leaves its data.
+    pub fn remove_tree(&self, server: &Server) -> Result<(), String> {
+        remove(&self.tree(server))
+    }
+}
+
+fn remove(path: &Path) -> Result<(), String> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == NotFound => Ok(()),
+        other => other.map_err(at(path)),
+    }
+}
+
+fn read(path: &Path) -> Result<Server, String> {
+    fs::read(path)
+        .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+        .map_err(at(path))
+}
+
+pub(crate) fn paths_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    directory
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+}
+
+/// Adds the path to an error.
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interrupted_change_leaves_the_committed_version() {
+        let data = tempfile::tempdir().unwrap();
+        let installed = Installed(data.path());
+        let version = |version| Server {
+            name: "db".into(),
+            version,
+            ..Server::default()
+        };
+        let change = installed.change().unwrap();
+        change.commit(&version(1)).unwrap();
+        change.propose(Some(&version(2))).unwrap();
+        assert_eq!(installed.all(), Ok(vec![version(2)]));
+        drop(change);
+        assert_eq!(installed.all(), Ok(vec![version(1)]));
+        let change = installed.change().unwrap();
+        assert_eq!(
+            installed.all(),
+            Ok(vec![version(1)]),
+            "also during the next change"
+        );
+        for (server, stays) in [(version(1), true), (version(2), false)] {
+            fs::create_dir(change.data(&server)).unwrap();
+            change.discard(&server).unwrap();
+            assert_eq!(change.data(&server).exists(), stays);
+        }
+    }
+}

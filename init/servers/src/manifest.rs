@@ -1,0 +1,107 @@
+//! The manifests of the installed servers. They are made anew at each start of the node, because
+//! both sides of a connection must name it.
+
+use crate::installed::{data_of, tree_of};
+use crate::{Server, State};
+use manifests::Outside;
+use protocol::Conversation;
+use serde_json::{Value, json};
+use server_init::{Port, S3_HOST, S3_PORT};
+use std::collections::BTreeMap;
+
+/// That of a server that uses no other.
+const FIRST_RANK: usize = 200;
+const PROCESSES_MAX: u32 = 512;
+const OPEN_FILES_MAX: u32 = 8_192;
+const WHY: &str = "Granted by `trousseau install`.";
+
+/// The name and the manifest of each server that runs.
+///
+/// # Errors
+/// Two servers use each other, or need the same port in one network.
+pub fn manifests(all: &[Server]) -> Result<Vec<(String, String)>, String> {
+    let running = all.iter().filter(|server| server.state != State::Stopped);
+    let texts = running.map(|server| {
+        let text = toml::to_string(&manifest(server, all)?);
+        Ok((
+            server.name.clone(),
+            text.map_err(|error| error.to_string())?,
+        ))
+    });
+    texts.collect()
+}
+
+fn calls(client: &Server, server: &Server) -> bool {
+    client.state != State::Stopped
+        && server.state == State::Serves
+        && client.uses.contains(&server.name)
+}
+
+/// One more than that of each server that it uses.
+fn rank(server: &Server, all: &[Server]) -> Result<usize, String> {
+    let mut used = vec![server];
+    for depth in 0..all.len() {
+        used = all
+            .iter()
+            .filter(|other| used.iter().any(|one| calls(one, other)))
+            .collect();
+        if used.is_empty() {
+            return Ok(FIRST_RANK + depth);
+        }
+    }
+    Err(format!(
+        "the servers that {} uses form a circle",
+        server.name
+    ))
+}
+
+fn manifest(server: &Server, all: &[Server]) -> Result<Value, String> {
+    let rank = rank(server, all)?;
+    let used = all.iter().filter(|other| calls(server, other));
+    let clients: Vec<_> = all
+        .iter()
+        .filter(|other| calls(other, server))
+        .map(|other| &other.name)
+        .collect();
+    let mut ports: BTreeMap<_, _> = used
+        .clone()
+        .map(|other| (other.name.as_str(), other.port))
+        .collect();
+    let mut grants = vec![json!({"name": "bus", "kind": "bus", "why": WHY})];
+    let (mut serves, mut dials) = (Vec::new(), Vec::new());
+    if let (Some(address), State::Serves) = (server.listen, server.state) {
+        grants.push(json!({"name": "clients", "kind": "listener", "listen": address, "why": WHY}));
+    }
+    if !clients.is_empty() {
+        grants.push(json!({"name": "door", "kind": "door", "why": WHY}));
+        serves.push(json!({"conversation": Port::NAME, "to": clients, "why": WHY}));
+    }
+    if !server.buckets.is_empty() {
+        ports.insert(S3_HOST, Some(S3_PORT));
+        dials.push(json!({"kind": Outside::S3.as_str(), "why": WHY}));
+    }
+    if server.internet {
+        dials.push(json!({"kind": Outside::Internet.as_str(), "why": WHY}));
+    }
+    if let Some((other, _)) = ports.iter().find(|(_, port)| **port == server.port) {
+        return Err(format!(
+            "{} has the same port as {other}, which it uses: let one of them listen at another",
+            server.name
+        ));
+    }
+    let calls: Value = used
+        .map(|other| json!({"service": other.name, "conversation": Port::NAME, "why": WHY}))
+        .collect();
+    Ok(json!({
+        "name": server.name, "about": "An installed server.", "profile": "server",
+        "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
+        "limits": {
+            "memory_mb": server.memory_mb, "processes": PROCESSES_MAX, "open_files": OPEN_FILES_MAX,
+        },
+        "settings": {
+            "port": json!(server.port).to_string(), "uses": json!(ports).to_string(),
+            "disk_mb": server.disk_mb.to_string(), "internet": server.internet.to_string(),
+        },
+        "grant": grants, "serves": serves, "calls": calls, "dials": dials,
+    }))
+}

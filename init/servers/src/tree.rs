@@ -1,0 +1,167 @@
+//! Makes the tree of a server: its files, and what its sandbox and its init need there.
+
+use crate::Server;
+use crate::archives::{self, remove};
+use crate::installed::at;
+use crate::options::{below_root, signal};
+use nix::sched::{CloneFlags, unshare};
+use sandbox_profiles::{SERVER_DEVICES, SERVER_DIRECTORIES};
+use serde_json::Value;
+use server_init::{INITIAL, START_FILE, Start};
+use std::ffi::{CStr, OsStr};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Unpacks `files` into the new directory `tree`. Returns the server with its port.
+///
+/// The tree becomes the root of this process for good, so that no name and no link in an archive
+/// leads out of it. The process must have one thread.
+///
+/// # Errors
+/// A file cannot be unpacked, or neither operator nor image names the port or the command.
+pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Server, String> {
+    let opened: Result<Vec<_>, _> = files
+        .iter()
+        .map(|path| File::open(path).map_err(at(path)))
+        .collect();
+    let (opened, mut image) = (opened?, Value::Null);
+    enter(tree).map_err(at(tree))?;
+    for (file, path) in opened.iter().zip(files) {
+        image = archives::unpack(file).map_err(at(path))?.unwrap_or(image);
+    }
+    let ports = texts(&image, "ExposedPorts");
+    let port = ports
+        .iter()
+        .filter_map(|port| port.trim_end_matches("/tcp").parse().ok())
+        .min();
+    server.port = Some(
+        server
+            .port
+            .or(port)
+            .ok_or("name the port at which the program listens: --port N")?,
+    );
+    let start = start_of(&server, &image);
+    if start.command.is_empty() {
+        return Err("name the program after the options: -- COMMAND".into());
+    }
+    complete(&server.name, &start).map_err(at(tree))?;
+    Ok(server)
+}
+
+fn enter(tree: &Path) -> io::Result<()> {
+    rustix::process::umask(0o022.into());
+    fs::create_dir(tree)?;
+    std::env::set_current_dir(tree)?;
+    if !rustix::process::geteuid().is_root() {
+        unshare(CloneFlags::CLONE_NEWUSER)?;
+    }
+    std::os::unix::fs::chroot(".")
+}
+
+/// A field of an image's configuration: one text, a list, or the keys of an object.
+fn texts(image: &Value, field: &str) -> Vec<String> {
+    match image.get(field) {
+        Some(Value::String(text)) if !text.is_empty() => vec![text.clone()],
+        Some(Value::Array(list)) => list
+            .iter()
+            .filter_map(|one| Some(one.as_str()?.into()))
+            .collect(),
+        Some(Value::Object(object)) => object.keys().cloned().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The operator's choices, completed by those of the image.
+fn start_of(server: &Server, image: &Value) -> Start {
+    let mut start = server.start.clone();
+    if start.command.is_empty() {
+        start.command = [texts(image, "Entrypoint"), texts(image, "Cmd")].concat();
+    }
+    let variables = texts(image, "Env");
+    let variables = variables.iter().filter_map(|one| one.split_once('='));
+    let variables = [("PATH", PATH), ("HOME", "/data")]
+        .into_iter()
+        .chain(variables);
+    let variables = variables.map(|(name, value)| (name.into(), value.into()));
+    start.environment = variables
+        .chain(server.s3_environment())
+        .chain(start.environment)
+        .collect();
+    start.directory = texts(image, "WorkingDir").pop().map(PathBuf::from);
+    start.stop = start
+        .stop
+        .or_else(|| signal(texts(image, "StopSignal").first()?));
+    start.kept.extend(
+        texts(image, "Volumes")
+            .iter()
+            .filter_map(|path| below_root(path)),
+    );
+    // The mounts are writable already, and so is everything below a kept directory.
+    start.kept.retain(|kept| {
+        let place = Path::new("/").join(kept);
+        let place = place.canonicalize().unwrap_or(place);
+        !SERVER_DIRECTORIES
+            .iter()
+            .any(|mount| place.starts_with(path(mount)))
+    });
+    start.kept.sort();
+    start.kept.dedup_by(|inner, outer| inner.starts_with(outer));
+    start
+}
+
+fn complete(name: &str, start: &Start) -> io::Result<()> {
+    fs::create_dir_all("/etc")?;
+    // The first line with a number counts, and the server's user and group have the number 1.
+    let before = |file, line: String| (file, line + &fs::read_to_string(file).unwrap_or_default());
+    for (file, text) in [
+        before("/etc/passwd", format!("{name}:x:1:1::/data:/bin/sh\n")),
+        before("/etc/group", format!("{name}:x:1:\n")),
+        ("/etc/hosts", format!("127.0.0.1 localhost {name}\n")),
+        (
+            "/etc/resolv.conf",
+            "nameserver 127.0.0.1\nsearch .\n".into(),
+        ),
+        (START_FILE, serde_json::to_string(start)?),
+    ] {
+        remove(file.as_ref())?;
+        fs::write(file, text)?;
+    }
+    remove(INITIAL.as_ref())?;
+    set_aside("run".as_ref())?;
+    for kept in &start.kept {
+        set_aside(kept)?;
+        symlink(Path::new("/data").join(kept), kept)?;
+    }
+    if Path::new("/var/run").symlink_metadata().is_err() && !Path::new("/var").is_symlink() {
+        fs::create_dir_all("/var")?;
+        symlink("/run", "/var/run")?;
+    }
+    remove("/dev".as_ref())?;
+    for directory in SERVER_DIRECTORIES.map(path) {
+        remove(directory)?;
+        fs::create_dir_all(directory)?;
+    }
+    for (name, number) in [("fd", ""), ("stdin", "0"), ("stdout", "1"), ("stderr", "2")] {
+        symlink(format!("/proc/self/fd/{number}"), format!("/dev/{name}"))?;
+    }
+    SERVER_DEVICES
+        .iter()
+        .try_for_each(|device| fs::write(path(device), ""))
+}
+
+/// Moves a directory below [`INITIAL`].
+fn set_aside(directory: &Path) -> io::Result<()> {
+    let aside = Path::new(INITIAL).join(directory);
+    fs::create_dir_all(directory)?;
+    fs::create_dir_all(&aside)?;
+    fs::rename(directory, aside).map_err(|error| io::Error::other(at(directory)(error)))
+}
+
+fn path(text: &CStr) -> &Path {
+    OsStr::from_bytes(text.to_bytes()).as_ref()
+}

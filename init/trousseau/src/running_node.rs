@@ -1,0 +1,110 @@
+//! Starts a running node again with other services, and waits for them.
+
+use crate::control;
+use protocol::inspect::ELSEWHERE;
+use serde_json::Value;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// A service must be ready within this time after the node has started again.
+const READY_WITHIN: Duration = Duration::from_secs(60);
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+pub(crate) const AT_NEXT_START: &str = "The change counts from the next start of the node";
+
+/// The processes of a node, as `services --json` shows them.
+pub(crate) struct Rows(Vec<Value>);
+
+impl Rows {
+    pub(crate) fn of_node(data: &Path) -> Result<Self, String> {
+        Ok(Self(
+            ask(data, &["services"])?
+                .as_array()
+                .cloned()
+                .unwrap_or_default(),
+        ))
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Value> {
+        let mut rows = self.0.iter();
+        rows.find(|row| row.get("name").and_then(Value::as_str) == Some(name))
+    }
+
+    /// The process id of init, which is another one after each start of the node.
+    fn start(&self) -> Option<&Value> {
+        self.get("init")?.get("pid")
+    }
+}
+
+/// The facts of a verb that has succeeded.
+pub(crate) fn ask(data: &Path, words: &[&str]) -> Result<Value, String> {
+    let (status, text) = call(data, words)?;
+    let facts = serde_json::from_str(&text).ok().filter(|_| status == 0);
+    facts.ok_or_else(|| text.trim_end().trim_start_matches("trousseau: ").into())
+}
+
+fn call(data: &Path, words: &[&str]) -> Result<(u8, String), String> {
+    let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+    control::call(data, &words, true, None)
+}
+
+/// Starts the node again, and waits until it answers. `before` are its processes until now.
+pub(crate) fn restart(data: &Path, before: &Rows) -> Result<Rows, String> {
+    ask(data, &["restart", "--node"]).map_err(|why| format!("{why}. {AT_NEXT_START}"))?;
+    await_node(data, |rows| (rows.start() != before.start()).then_some(()))
+        .map(|(rows, ())| rows)
+        .ok_or_else(|| "the node has not started again; see its log".into())
+}
+
+/// Asks for the processes until `found` is satisfied, at most [`READY_WITHIN`].
+fn await_node<T>(data: &Path, found: impl Fn(&Rows) -> Option<T>) -> Option<(Rows, T)> {
+    let until = Instant::now() + READY_WITHIN;
+    while Instant::now() < until {
+        // No answer while the node starts.
+        if let Ok(rows) = Rows::of_node(data)
+            && let Some(value) = found(&rows)
+        {
+            return Some((rows, value));
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+    None
+}
+
+/// Waits until a service serves, or until its first failure.
+pub(crate) fn await_ready(data: &Path, node: &Rows, name: &str) -> Result<(), String> {
+    let field = |row: &Value, field: &str| {
+        let value = row.get(field).and_then(Value::as_str);
+        value.unwrap_or_default().to_owned()
+    };
+    if node.get(name).is_none() {
+        let about = |line: &String| line.contains(&format!("service {name} "));
+        let why = log(data, &["init"]).into_iter().rev().find(about);
+        let unknown = || format!("this node does not run {name}: see `trousseau logs init`");
+        return Err(why.unwrap_or_else(unknown));
+    }
+    let ended = await_node(data, |rows| {
+        let row = rows.get(name)?;
+        let why = field(row, "last_reason");
+        match field(row, "state").as_str() {
+            "ready" => Some(Ok(())),
+            state if state.starts_with(ELSEWHERE) => Some(Ok(())),
+            _ if !why.is_empty() => Some(Err(why)),
+            _ => None,
+        }
+    });
+    let why = match ended {
+        Some((_, Ok(()))) => return Ok(()),
+        Some((_, Err(why))) => why,
+        None => format!("it is not ready after {} seconds", READY_WITHIN.as_secs()),
+    };
+    let lines = log(data, &[name, "--lines", "5"]).join("\n");
+    Err(format!("{name} does not serve: {why}\n{lines}"))
+}
+
+/// The last log lines that `options` choose.
+fn log(data: &Path, options: &[&str]) -> Vec<String> {
+    let answer = call(data, &[&["logs"], options].concat());
+    let (_, text) = answer.unwrap_or_default();
+    serde_json::from_str(&text).unwrap_or_default()
+}

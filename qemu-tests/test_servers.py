@@ -1,0 +1,289 @@
+"""`trousseau install`: unmodified servers from Debian's packages and from images, as
+docs/operations/servers.md tells a newcomer."""
+
+import gzip
+import hashlib
+import io
+import json
+import os
+import signal
+import subprocess
+import tarfile
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from home import REPOSITORY, TARGET, Home, free_port, wait_until
+from internet import SERVERS, Internet
+from outside import DOMAIN
+from router import Router
+from samples import MIB
+
+POSTGRES = (
+    "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; test -d /data/db || initdb -U postgres /data/db; "
+    "exec postgres -D /data/db -k /tmp"
+)
+HTTPD = "exec httpd -f -p 8080 -h /srv"
+
+
+def packages(*names):
+    """Debian's packages with all that they depend on."""
+    directory = TARGET / "qemu-tests/servers" / "+".join(names)
+    if not (directory / "complete").exists():
+        (directory / "partial").mkdir(parents=True, exist_ok=True)
+        options = ["-o", "Dir::State::status=/dev/null", "-o", f"Dir::Cache::archives={directory}"]
+        subprocess.run(["apt-get", "install", "-dqqy", "--no-install-recommends", *options, *names], check=True)
+        (directory / "complete").touch()
+    return sorted(directory.glob("*.deb"))
+
+
+def archive(files):
+    """A tar archive. Each value is a content, or a Path as the target of a link."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as tar:
+        for name, value in files.items():
+            entry, content = tarfile.TarInfo(name), value
+            if isinstance(value, Path):
+                entry.type, entry.linkname, content = tarfile.SYMTYPE, str(value), b""
+            entry.size, entry.mode = len(content), 0o4700
+            tar.addfile(entry, io.BytesIO(content))
+    return buffer.getvalue()
+
+
+def image(path, script, *layers, as_docker=False):
+    """Writes an image with BusyBox that runs a script, and keeps /srv."""
+    [package] = packages("busybox-static")
+    base = subprocess.run(["dpkg-deb", "--fsys-tarfile", package], capture_output=True, check=True).stdout
+    files = {}
+
+    def blob(content):
+        content = content if isinstance(content, bytes) else json.dumps(content).encode()
+        digest = hashlib.sha256(content).hexdigest()
+        files[f"blobs/sha256/{digest}"] = content
+        return f"blobs/sha256/{digest}" if as_docker else {"digest": f"sha256:{digest}"}
+
+    start = {"Entrypoint": ["busybox", "sh", "-c"], "Cmd": [script], "Env": ["WORD=image"]}
+    config = blob(
+        {"architecture": "amd64", "config": start | {"ExposedPorts": {"8080/tcp": {}}, "Volumes": {"/srv": {}}}}
+    )
+    layers = [blob(base), *(blob(gzip.compress(archive(layer))) for layer in layers)]
+    if as_docker:
+        files["manifest.json"] = json.dumps([{"Config": config, "Layers": layers}]).encode()
+    else:
+        index = {"manifests": [blob({"config": config, "layers": layers})]}
+        files |= {"oci-layout": b"{}", "index.json": json.dumps(index).encode()}
+    path.write_bytes(archive(files))
+    return path
+
+
+def install(home, name, *words, fails=False):
+    done = home.trousseau("install", "--yes", "--name", name, *words, within=300)
+    assert bool(done.returncode) == fails, done.stderr
+    return done.stderr
+
+
+def get(address, path="", body=None):
+    with urllib.request.urlopen(f"http://{address}/{path}", body, timeout=120) as answer:
+        return answer.read().decode()
+
+
+def test_nginx_serves_many_clients(tmp_path):
+    address, large = f"127.0.0.1:{free_port()}", os.urandom(4 * MIB).hex()
+    site = b"server { listen 80; root /srv; }"
+    (tmp_path / "site.tar").write_bytes(archive({"etc/nginx/conf.d/site.conf": site, "srv/large": large.encode()}))
+    with Home.start() as home:
+        options = ["--port", 80, "--listen", address, "--keep", "/var/lib/nginx", "--keep", "/var/log/nginx"]
+        rights = install(
+            home, "site", *packages("nginx"), tmp_path / "site.tar", *options, "--", "nginx", "-g", "daemon off;"
+        )
+        assert f"answer clients at {address}" in rights and "internet" not in rights
+        with ThreadPoolExecutor(8) as pool:
+            assert all(pool.map(lambda _: get(address, "large") == large, range(16)))
+        assert {one["name"]: one["alarm"] for one in home.ask("caps")} == dict.fromkeys(home.services(), False)
+
+
+def test_image_is_updated_or_stays_as_it_was(own_home):
+    home, address = own_home, f"127.0.0.1:{free_port()}"
+    file, outside = home.own / "image.tar", home.own / "outside"
+    lower = {"srv/kept": b"1", "srv/old": b"", "srv/all/old": b"", "up": Path("../../../.."), "up/outside": b""}
+    upper = {"srv/.wh.old": b"", "srv/all/new": b"", "srv/all/.wh..wh..opq": b"", str(outside): b""}
+    image(file, f"cd /srv; echo $WORD * all/* >/tmp/x; cp -n /tmp/x seen; {HTTPD}", lower, upper)
+    assert "nothing is installed" in home.trousseau("install", file, "--name", "box").stderr
+    install(home, "box", file, "--listen", address)
+    assert get(address, "seen") == "image all kept all/new\n" and not outside.exists()
+    image(file, "rm -r /srv/*; echo the migration has failed; exit 3")
+    assert "the migration has failed" in install(home, "box", file, fails=True)
+    assert get(address, "kept") == "1"
+    image(file, f"echo $WORD >/srv/word; {HTTPD}", as_docker=True)
+    install(home, "box", file, "--env", "WORD=a=b")
+    assert (get(address, "kept"), get(address, "word")) == ("1", "a=b\n")
+    assert home.ask("uninstall", "box")["data"] == str(home.data / "server:box:2") and "box" not in home.services()
+    install(home, "box", file, "--listen", address)
+    assert (get(address, "kept"), get(address, "word")) == ("1", "image\n")
+    assert sorted(path.name for path in (home.data / "servers.d").iterdir()) == ["box.3", "box.json", "change"]
+
+
+def test_interrupted_update_leaves_the_former_version(tmp_path):
+    address, file = f"127.0.0.1:{free_port()}", tmp_path / "image.tar"
+    with Home.start() as home:
+        install(home, "box", image(file, HTTPD, {"srv/kept": b"1"}), "--listen", address)
+        image(file, "rm /srv/kept; echo migrating; sleep 600")
+        with subprocess.Popen([home.program, "--data", home.data, "install", file, "--name", "box", "--yes"]) as update:
+            wait_until(lambda: "migrating" in home.log(), 60, home.log)
+            update.send_signal(signal.SIGKILL)
+        home.stop()
+        home.run()
+        assert get(address, "kept") == "1"
+
+
+def test_server_that_fills_its_share_is_stopped_and_the_store_serves(tmp_path):
+    script = "while :; do head -c 1000000 /dev/zero >$(mktemp -p /data); sleep 0.05; done"
+    with Home.start() as home:
+        assert "more than 8 MiB" in install(home, "box", image(tmp_path / "image.tar", script), "--disk", 8, fails=True)
+        home.wait_until_serving()
+        assert not list(home.data.glob("server:*"))
+
+
+def test_mistakes_are_named_and_restart_nothing(home, tmp_path):
+    good, init = image(tmp_path / "good.tar", HTTPD), home.pid("init")
+    files = {
+        "text": b"hello\n" * 200,
+        "cut": good.read_bytes()[:100_000],
+        "packed": gzip.compress(good.read_bytes(), 1),
+    }
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    (home.data / "server:lost:1").mkdir()
+    for name, words, error in [
+        ("box", [tmp_path / "text"], "no package, image or tar archive"),
+        ("box", [tmp_path / "cut"], "cut: "),
+        ("box", [tmp_path / "packed"], "decompress the image first"),
+        ("box", packages("busybox-static"), "--port N"),
+        ("box", [good, "--use", "metadata"], "install this server first"),
+        ("box", [good, "--bucket", "none"], "--bucket none"),
+        ("box", [good, "--keep", "/a/../b"], "absolute path"),
+        ("box", [good, "--listen", f"127.0.0.1:{home.port}"], "in use"),
+        ("lost", [good], "move or remove it first"),
+        ("../box", [good], "a letter, then"),
+        ("web", [good], "name of another service"),
+    ]:
+        assert error in install(home, name, *words, fails=True), words
+    assert home.pid("init") == init and [path.name for path in (home.data / "servers.d").iterdir()] == ["change"]
+
+
+@pytest.fixture(scope="module")
+def app(tmp_path_factory):
+    """Python with PostgreSQL, a bucket and the internet, in a home behind a router. The tests
+    from here on run in its network."""
+    source = tmp_path_factory.mktemp("app") / "app.tar"
+    source.write_bytes(archive({"app.py": (REPOSITORY / "qemu-tests/applications/script_server.py").read_bytes()}))
+    database, python = packages("postgresql", "dash"), packages("python3-psycopg2", "python3-botocore")
+    with (
+        Internet() as internet,
+        Router(internet) as router,
+        router.lan.entered(),
+        Home.start(options=["--nameserver", internet.nameserver]) as home,
+    ):
+        home.put("greeting", b"hello", bucket="notes")
+        home.put("secret", bucket="private")
+        install(home, "db", *database, "--port", 5432, "--stop", "SIGINT", "--", "sh", "-c", POSTGRES)
+        options = ["--port", 8000, "--listen", "127.0.0.1:8000", "--use", "db", "--bucket", "notes", "--internet"]
+        install(home, "app", *python, source, *options, "--", "python3", "/app.py")
+        home.router = router
+        yield home
+
+
+def run(script):
+    return json.loads(get("127.0.0.1:8000", body=f"import ctypes, os, socket, urllib.request\n{script}".encode()))
+
+
+def sql(statement):
+    return run(f"""import psycopg2
+with psycopg2.connect("host=db user=postgres") as connection, connection.cursor() as cursor:
+    cursor.execute({statement!r})
+    result = cursor.fetchall()""")
+
+
+def test_postgresql_keeps_its_rows_when_it_is_killed(app):
+    wait_until(lambda: sql("select 1") == [[1]], 60, app.log)
+    assert sql("create table notes as select generate_series(1, 1000) n; select 1") == [[1]]
+    for kill in (lambda: app.kill("db"), lambda: (app.kill_tree(), app.run())):
+        expected = sql("insert into notes values (7); select count(*) from notes")
+        kill()
+        wait_until(lambda: sql("select count(*) from notes") == expected, 60, app.log)
+    assert expected == [[1002]] and "database system is ready" in app.trousseau("logs", "db").stdout
+    assert app.ask("caps", "--can", "app", "db")["can"] and not app.ask("caps", "--can", "db", "outside:s3")["can"]
+    assert "first `trousseau withdraw app --use db`" in app.trousseau("uninstall", "db").stderr
+    app.ask("withdraw", "app", "--use", "db")
+    assert "could not translate host name" in sql("select 1")
+
+
+def test_server_reaches_its_bucket_and_no_other(app):
+    def read(bucket, key):
+        return run(f"""import botocore.session
+s3 = botocore.session.Session().create_client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"])
+result = s3.get_object(Bucket={bucket!r}, Key={key!r})["Body"].read().decode()""")
+
+    assert read("notes", "greeting") == "hello" and "AccessDenied" in read("private", "secret")
+
+
+def test_internet_excludes_the_home_and_this_host(app):
+    def visit(host):
+        return run(f"result = urllib.request.urlopen('http://{host}/', timeout=30).status")
+
+    internet, lan = app.router.internet, app.router.lan
+    lan.ip("address add 9.9.5.5/32 dev lan")
+    for network in (internet, app.router, lan):
+        network.start(
+            "python3",
+            "-c",
+            "import http.server as h, socketserver as s; "
+            "s.TCPServer(('', 80), h.SimpleHTTPRequestHandler).serve_forever()",
+        )
+    internet.set_records("far", SERVERS)
+    wait_until(lambda: visit(f"far.{DOMAIN}") == 200, 30, app.log)
+    assert f"connects to far.{DOMAIN}:80" in app.log()
+    for address in ("192.168.7.1", app.router.node, "127.0.0.1", "9.9.5.5"):
+        wait_until(lambda: lan.run("curl", "-s", "--noproxy", "*", address, check=False), 30, "the host reaches it")
+        internet.set_records("near", address)
+        assert visit(f"near.{DOMAIN}").startswith("failed") and visit(address).startswith("failed"), address
+    app.ask("withdraw", "app", "--internet")
+    assert "not known" in visit(f"far.{DOMAIN}")
+
+
+def test_server_cannot_leave_its_sandbox(app):
+    for script, error in [
+        ("os.mkdir('/etc/new')", "Read-only"),
+        (f"os.listdir('{app.data}')", "No such file"),
+        ("open('/proc/1/mem')", "Permission denied"),
+        ("os.readlink('/proc/1/fd/3')", "Permission denied"),
+        ("os.listdir('/proc/sys')", "No such file"),
+        (f"socket.create_connection(('127.0.0.1', {app.port}))", "refused"),
+        ("socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)", "not implemented"),
+        ("os.memfd_create('code')", "not implemented"),
+        ("os.setuid(0)", "Invalid argument"),
+        ("os.mknod('/data/null', 0o20600, os.makedev(1, 3))", "not permitted"),
+        *(
+            (f"import shutil; os.execv(shutil.copy('/proc/self/exe', '{at}'), ['x'])", "denied")
+            for at in ("/data", "/tmp")
+        ),
+    ]:
+        assert error in str(run(script)), script
+    calls = {
+        "ptrace": 101,
+        "mount": 165,
+        "keyctl": 250,
+        "unshare": 272,
+        "bpf": 321,
+        "io_uring_setup": 425,
+        "clone3": 435,
+        "pidfd_getfd": 438,
+    }
+    for name, number in calls.items():
+        assert (
+            run(f"ctypes.CDLL(None, use_errno=True).syscall({number}, -1, 0, 0); result = ctypes.get_errno()") == 38
+        ), name
+    # Input, output, errors; its listener, this request, and the directory that is being listed.
+    assert run("result = len(os.listdir('/proc/self/fd'))") == 6

@@ -1,0 +1,85 @@
+//! The further steps of a child with [`crate::Root::Server`]: its mounts and its network. As all
+//! steps of a child, they allocate nothing.
+
+use crate::sys;
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::io::Errno;
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create,
+    fsconfig_set_string, fsmount, fsopen, move_mount, open_tree,
+};
+use rustix::net::{AddressFamily, SocketType, socket};
+use rustix::thread::UnshareFlags;
+use std::ffi::CStr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+/// The directories of a server's tree on which something is mounted: its data, its processes, and
+/// three file systems in memory, which count towards its limit.
+pub const SERVER_DIRECTORIES: [&CStr; 5] = [c"/data", c"/proc", c"/tmp", c"/run", c"/dev/shm"];
+/// The empty files of a server's tree on which the host's devices are mounted.
+pub const SERVER_DEVICES: [&CStr; 4] =
+    [c"/dev/null", c"/dev/zero", c"/dev/random", c"/dev/urandom"];
+
+/// Mounts that are not attached yet, in the order of the two lists.
+pub(crate) struct Mounts([OwnedFd; 9]);
+
+impl Mounts {
+    /// Before the root changes: the kernel makes a /proc only for a process that sees one.
+    pub(crate) fn make(data: OwnedFd) -> Result<Self, Errno> {
+        let memory = || new_mount(c"tmpfs", c"mode", c"1777");
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+        let [null, zero, random, urandom] = SERVER_DEVICES.map(|path| open_tree(CWD, path, flags));
+        let processes = new_mount(c"proc", c"subset", c"pid")?;
+        Ok(Self([
+            data,
+            processes,
+            memory()?,
+            memory()?,
+            memory()?,
+            null?,
+            zero?,
+            random?,
+            urandom?,
+        ]))
+    }
+
+    /// After the root has changed, so that no link of the tree leads out of it.
+    pub(crate) fn attach(self) -> Result<(), Errno> {
+        for (mount, place) in self
+            .0
+            .iter()
+            .zip(SERVER_DIRECTORIES.into_iter().chain(SERVER_DEVICES))
+        {
+            move_mount(
+                mount,
+                c"",
+                CWD,
+                place,
+                MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn new_mount(kind: &CStr, option: &CStr, value: &CStr) -> Result<OwnedFd, Errno> {
+    let context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
+    fsconfig_set_string(&context, option, value)?;
+    fsconfig_create(&context)?;
+    let flags = MountAttrFlags::MOUNT_ATTR_NOSUID
+        | MountAttrFlags::MOUNT_ATTR_NODEV
+        | MountAttrFlags::MOUNT_ATTR_NOEXEC;
+    fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, flags)
+}
+
+/// Enters a new network in which anybody may use any port. The caller has just made its user
+/// namespace, so it may configure this network and no other. `own_proc`: its entry in the host's
+/// /proc.
+pub(crate) fn enter_network(own_proc: BorrowedFd<'_>) -> Result<(), Errno> {
+    sys::namespaces::unshare(UnshareFlags::NEWNET)?;
+    sys::namespaces::enable_loopback(
+        socket(AddressFamily::INET, SocketType::DGRAM, None)?.as_fd(),
+    )?;
+    let path = c"../sys/net/ipv4/ip_unprivileged_port_start";
+    rustix::io::write(openat(own_proc, path, OFlags::WRONLY, Mode::empty())?, b"0").map(drop)
+}

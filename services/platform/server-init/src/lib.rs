@@ -1,0 +1,83 @@
+//! server-init: the first process of an installed server. It starts the unmodified program, speaks
+//! to the supervisor for it, and joins its loopback network to what the manifest grants.
+//!
+//! Given: `bus`, and if the manifest has them, `clients` (a listener) and `door`. Only this process
+//! holds them. The program shares its sandbox but cannot take them: this process is not dumpable,
+//! and the profile has no ptrace(2). Unlike other services it uses paths and addresses, because the
+//! server has a file system and a network of its own.
+//!
+//! How to read it: [`program`] starts and ends the program, [`network`] finds the other end of each
+//! connection, [`hosts`] gives addresses to names, [`splice`] moves the bytes, and [`disk`] watches
+//! the size of the data.
+#![forbid(unsafe_code)]
+
+mod disk;
+mod hosts;
+mod network;
+mod program;
+mod splice;
+
+pub use network::{Port, S3_HOST, S3_PORT};
+pub use program::{INITIAL, START_FILE, Start};
+
+use network::Network;
+use program::Program;
+use runtime::{Conversations, Given};
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+use std::os::fd::AsFd;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::task::spawn_local;
+
+/// A sentence for the log.
+pub type Error = Box<dyn std::error::Error>;
+
+/// The time between two looks at the program.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Runs the program until it ends, or until the supervisor stops it. The kernel ends all its
+/// processes with this one.
+///
+/// # Errors
+/// The program cannot start, has ended, or has too much data.
+pub fn run(mut given: Given) -> Result<(), Error> {
+    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    rustix::thread::set_name(&std::ffi::CString::new(given.service())?)?;
+    let (bus, door) = (given.channel("bus")?, given.channel("door").ok());
+    let clients = given.optional_listener("clients")?;
+    let (port, disk_mb): (u16, u64) = (given.parsed("port")?, given.parsed("disk_mb")?);
+    let uses = serde_json::from_str(&given.setting("uses")?)?;
+    let has_internet = given.parsed("internet")?;
+    let supervisor = given.finish()?;
+    fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
+    runtime::run(bus, async |bus| {
+        let network = Rc::new(Network::new(bus, port, uses, has_internet));
+        network.open_exits().await?;
+        let program = Program::start(disk_mb << 20)?;
+        let serve = async {
+            while network.connect_to_program().await.is_err() {
+                tokio::time::sleep(TICK).await;
+            }
+            supervisor.ready(format!("at its port {port}"))?;
+            let conversations = Conversations::of::<Port, _>(network.clone());
+            door.map(|door| spawn_local(runtime::answer_door(door, conversations)));
+            match clients {
+                Some(listener) => network.serve_clients(listener.try_into()?).await,
+                None => std::future::pending().await,
+            }
+            Ok::<_, Error>(())
+        };
+        tokio::select! {
+            ended = serve => ended?,
+            stopped = runtime::supervise(&supervisor, || true) => stopped?,
+            why = program.end() => return Err(why.into()),
+            () = disk::exceeds(disk_mb << 20) => {
+                let why = format!("its data has more than {disk_mb} MiB: install it with a larger --disk");
+                return Ok(supervisor.failed(why)?);
+            }
+        }
+        program.stop().await;
+        Ok(())
+    })
+}

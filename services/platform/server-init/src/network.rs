@@ -1,0 +1,187 @@
+//! The connections into and out of a server's network.
+
+use crate::hosts::Hosts;
+use crate::{Error, TICK, splice};
+use manifests::{OWN_S3, Outside, WEB_PORTS};
+use protocol::Conversation;
+use protocol::bus::Accept;
+use runtime::{Bus, Client, Serve};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_local;
+
+/// The name at which a server with a bucket reaches S3.
+pub const S3_HOST: &str = "s3";
+/// Its port.
+pub const S3_PORT: u16 = 3900;
+const DNS_PORT: u16 = 53;
+/// The most connections of one listener; each takes six descriptors. Further ones wait.
+const CONNECTIONS_MAX: usize = 256;
+
+/// The conversation between the inits of two servers: each call is answered with a socket that is
+/// connected to the callee's program, or with none.
+pub enum Port {}
+
+impl Conversation for Port {
+    type Call = ();
+    type Answer = ();
+    const NAME: &'static str = "port";
+    const NUMBER: u8 = 37;
+    const VERSION: u8 = 1;
+}
+
+pub(crate) struct Network {
+    bus: Bus,
+    /// Where the program listens.
+    port: u16,
+    /// Other servers and [`S3_HOST`], with their ports.
+    uses: BTreeMap<String, u16>,
+    has_internet: bool,
+    hosts: RefCell<Hosts>,
+}
+
+impl Network {
+    pub(crate) fn new(
+        bus: Bus,
+        port: u16,
+        uses: BTreeMap<String, u16>,
+        has_internet: bool,
+    ) -> Self {
+        Self {
+            bus,
+            port,
+            uses,
+            has_internet,
+            hosts: RefCell::default(),
+        }
+    }
+
+    pub(crate) async fn connect_to_program(&self) -> io::Result<TcpStream> {
+        TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await
+    }
+
+    /// Joins each client to the program. When this future is dropped, their connections end.
+    pub(crate) async fn serve_clients(self: &Rc<Self>, listener: TcpListener) {
+        self.clone()
+            .accept(listener, async |network, _| {
+                Ok(network.connect_to_program().await?)
+            })
+            .await;
+    }
+
+    /// Starts the name server, and listens at each port to which the program may connect.
+    pub(crate) async fn open_exits(self: &Rc<Self>) -> io::Result<()> {
+        spawn_local(
+            self.clone()
+                .answer_names(UdpSocket::bind((Ipv4Addr::LOCALHOST, DNS_PORT)).await?),
+        );
+        let mut ports: BTreeSet<u16> = self.uses.values().copied().collect();
+        ports.extend(WEB_PORTS.into_iter().filter(|_| self.has_internet));
+        ports.remove(&self.port);
+        for port in ports {
+            let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
+            spawn_local(self.clone().accept(listener, Self::connect_out));
+        }
+        Ok(())
+    }
+
+    /// Joins each connection of a listener to the one that `other_end` makes for its destination.
+    async fn accept(
+        self: Rc<Self>,
+        listener: TcpListener,
+        other_end: impl AsyncFn(&Self, SocketAddr) -> Result<TcpStream, Error> + Copy + 'static,
+    ) {
+        let (places, mut tasks) = (
+            Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            tokio::task::JoinSet::new(),
+        );
+        while let Ok(place) = places.clone().acquire_owned().await {
+            while tasks.try_join_next().is_some() {}
+            let accepted = listener.accept().await;
+            let Ok((at, stream)) =
+                accepted.and_then(|(stream, _)| Ok((stream.local_addr()?, stream)))
+            else {
+                tokio::time::sleep(TICK).await;
+                continue;
+            };
+            let network = self.clone();
+            tasks.spawn_local(async move {
+                match other_end(&network, at).await {
+                    Ok(other) => splice::join(stream, other).await,
+                    Err(why) => runtime::warn!("no connection: {why}"),
+                }
+                drop(place);
+            });
+        }
+    }
+
+    async fn connect_out(&self, at: SocketAddr) -> Result<TcpStream, Error> {
+        let name = match at {
+            SocketAddr::V4(at) => self.hosts.borrow_mut().name_of(*at.ip()),
+            SocketAddr::V6(_) => None,
+        };
+        let name = name.ok_or_else(|| format!("{at} is the address of no name"))?;
+        let destination = format!("{name}:{}", at.port());
+        let socket = self.open(&name, &destination).await;
+        let socket = socket.map_err(|why| format!("{destination}: {why}"))?;
+        Ok(TcpStream::from_std(socket.into())?)
+    }
+
+    /// The bus checks the manifest.
+    async fn open(&self, name: &str, destination: &str) -> Result<OwnedFd, Error> {
+        if name == S3_HOST {
+            Ok(self.bus.dial(Outside::S3.as_str(), OWN_S3).await?)
+        } else if self.uses.contains_key(name) {
+            let server = Client::<Port>::over(self.bus.open(name, Port::NAME).await?);
+            Ok(server
+                .call(&(), &[])
+                .await?
+                .1
+                .pop()
+                .ok_or("it does not listen")?)
+        } else {
+            let socket = self
+                .bus
+                .dial(Outside::Internet.as_str(), destination)
+                .await?;
+            runtime::info!("connects to {destination}");
+            Ok(socket)
+        }
+    }
+
+    async fn answer_names(self: Rc<Self>, socket: UdpSocket) {
+        let exists =
+            |name: &str| self.uses.contains_key(name) || (self.has_internet && name.contains('.'));
+        let mut question = [0; 512];
+        while let Ok((count, from)) = socket.recv_from(&mut question).await {
+            let answer = self
+                .hosts
+                .borrow_mut()
+                .answer(question.get(..count).unwrap_or_default(), exists);
+            if let Some(answer) = answer {
+                let _ = socket.send_to(&answer, from).await;
+            }
+        }
+    }
+}
+
+impl Serve<Port> for Network {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {}
+
+    async fn answer(&self, _: &(), (): (), _: Vec<OwnedFd>) -> ((), Vec<OwnedFd>) {
+        let socket = self
+            .connect_to_program()
+            .await
+            .and_then(TcpStream::into_std);
+        ((), socket.into_iter().map(OwnedFd::from).collect())
+    }
+}

@@ -1,0 +1,148 @@
+//! The unmodified program: its start, its output and its end.
+
+use crate::{Error, TICK};
+use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, setrlimit, wait};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, BufRead, BufReader, PipeReader, Read};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The file of the tree with a [`Start`] in JSON.
+pub const START_FILE: &str = "/.start.json";
+/// The directory of the tree with the first content of `/run` and of the kept directories.
+pub const INITIAL: &str = "/.initial";
+
+/// How the program is started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// All of its environment.
+    pub environment: BTreeMap<String, String>,
+    /// Its working directory; `None`: `/`.
+    pub directory: Option<PathBuf>,
+    /// Directories below `/`, each a link to the same path below `/data`.
+    pub kept: Vec<PathBuf>,
+    /// The signal that stops it; `None`: SIGTERM.
+    pub stop: Option<i32>,
+}
+
+pub(crate) struct Program {
+    pid: Pid,
+    stop: Signal,
+}
+
+impl Program {
+    /// No file can grow beyond `file_bytes_max`.
+    pub(crate) fn start(file_bytes_max: u64) -> Result<Self, Error> {
+        let start: Start = serde_json::from_slice(&fs::read(START_FILE)?)?;
+        copy(&Path::new(INITIAL).join("run"), Path::new("/run"))?;
+        for kept in &start.kept {
+            prepare(kept).map_err(|error| format!("/{}: {error}", kept.display()))?;
+        }
+        let most = Some(file_bytes_max);
+        setrlimit(
+            Resource::Fsize,
+            Rlimit {
+                current: most,
+                maximum: most,
+            },
+        )?;
+        // A pipe of this user, so that the program can open it again as /dev/stdout.
+        let (output, input) = io::pipe()?;
+        std::thread::spawn(|| log(output));
+        let (program, arguments) = start.command.split_first().ok_or("there is no command")?;
+        let child = Command::new(program)
+            .args(arguments)
+            .envs(&start.environment)
+            .current_dir(start.directory.unwrap_or("/".into()))
+            .stdout(input.try_clone()?)
+            .stderr(input)
+            .spawn();
+        let child = child
+            .map_err(|error| format!("{program}, its loader or its working directory: {error}"))?;
+        let stop = start.stop.and_then(Signal::from_named_raw);
+        Ok(Self {
+            pid: Pid::from_child(&child),
+            stop: stop.unwrap_or(Signal::TERM),
+        })
+    }
+
+    /// Reaps all processes, as PID 1 must, until the program ends. Returns a sentence.
+    pub(crate) async fn end(&self) -> String {
+        let mut ended = None;
+        loop {
+            while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+                ended = ended.or((pid == self.pid).then_some(status));
+            }
+            tokio::time::sleep(TICK).await; // also lets its last lines reach the log
+            return match ended.map(|status| (status.exit_status(), status.terminating_signal())) {
+                None => continue,
+                Some((Some(0), _)) => {
+                    "the program has ended; a server must stay in the foreground".into()
+                }
+                Some((Some(status), _)) => format!("the program has ended with status {status}"),
+                Some((None, signal)) => {
+                    format!("the program has ended by signal {}", signal.unwrap_or(0))
+                }
+            };
+        }
+    }
+
+    /// The supervisor limits the time.
+    pub(crate) async fn stop(&self) {
+        if kill_process(self.pid, self.stop).is_ok() {
+            self.end().await;
+        }
+    }
+}
+
+/// Gives a kept directory its first content. It appears whole or not at all.
+fn prepare(kept: &Path) -> io::Result<()> {
+    let (place, unfinished) = (
+        Path::new("/data").join(kept),
+        Path::new("/data/.unfinished"),
+    );
+    if place.exists() {
+        return Ok(());
+    }
+    let _ = fs::remove_dir_all(unfinished);
+    copy(&Path::new(INITIAL).join(kept), unfinished)?;
+    fs::create_dir_all(place.parent().unwrap_or(&place))?;
+    fs::rename(unfinished, &place)?;
+    let mut parents = place
+        .ancestors()
+        .skip(1)
+        .filter(|one| one.starts_with("/data"));
+    parents.try_for_each(|parent| fs::File::open(parent)?.sync_all())
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let kind = from.symlink_metadata()?.file_type();
+    if kind.is_symlink() {
+        return std::os::unix::fs::symlink(from.read_link()?, to);
+    } else if kind.is_dir() {
+        fs::create_dir_all(to)?;
+        for entry in from.read_dir()? {
+            let name = entry?.file_name();
+            copy(&from.join(&name), &to.join(&name))?;
+        }
+    } else {
+        fs::copy(from, to)?;
+    }
+    fs::File::open(to)?.sync_all()
+}
+
+fn log(output: PipeReader) {
+    let (mut output, mut line) = (BufReader::new(output), Vec::new());
+    while let Ok(1..) = output
+        .by_ref()
+        .take(runtime::log::LINE_BYTES_MAX as u64)
+        .read_until(b'\n', &mut line)
+    {
+        runtime::info!("{}", String::from_utf8_lossy(&line).trim_end());
+        line.clear();
+    }
+}
