@@ -21,6 +21,9 @@ use tokio::time::timeout;
 /// How long metadata may take: the time that it allows the other nodes, and one second more.
 const METADATA_WITHIN: Duration = Duration::from_millis(HEALTH_WITHIN_MS + 1_000);
 
+/// A new leader hears from all voters that it reaches within this time.
+const HANDED_OVER_WITHIN: Duration = Duration::from_millis(500);
+
 /// The most findings for alerts, so that they fit a message.
 const FINDINGS_MAX: usize = 100;
 
@@ -59,7 +62,7 @@ async fn membership(console: &Console, status: &mut NodeOwnStatus) -> Membership
     if status.exclusion.is_some() {
         return Membership::Excluded;
     }
-    match health(console).await {
+    match settled_health(console).await {
         Ok(health) => {
             status.exclusion = exclusion::from_other_nodes(&own.key, &health);
             match status.exclusion {
@@ -182,6 +185,21 @@ pub(crate) async fn findings(console: &Console) -> Answer {
 /// none, and the facts about the node say why.
 fn alone(name: &str, usage: Option<Usage>) -> Assessment {
     usage.map_or_else(Assessment::default, |usage| safety::assess_one(name, usage))
+}
+
+/// As [`health`]. If all nodes answer and a shard still lacks its leader or a voter, its leadership
+/// may just be moving, so the facts of a moment later count.
+async fn settled_health(console: &Console) -> Result<Health, CommandError> {
+    let first = health(console).await?;
+    let is_whole = first
+        .shards
+        .iter()
+        .all(|shard| shard.leader.is_some() && shard.current.len() >= shard.voters.len());
+    if is_whole || first.nodes.iter().any(|node| node.silent.is_some()) {
+        return Ok(first);
+    }
+    tokio::time::sleep(HANDED_OVER_WITHIN).await;
+    health(console).await
 }
 
 /// Metadata's facts about the cluster, within a bounded time.
