@@ -26,7 +26,8 @@ from time_server import TimeServer
 from webhook import Receiver, notification_to
 
 IMAGE_BYTES_MAX = 24 << 20
-IDLE_BYTES_MAX = 96 << 20
+IDLE_BYTES_MAX = 104 << 20
+"""With the kernel, and the buffers of three network cards."""
 SIZES = [0, 100, 40_000, 300_000, 5_000_000]
 """Empty, inline, packed, one block, two blocks."""
 BODIES = {f"size/{size}": bytes(number * 7 % 251 for number in range(size)) for size in SIZES}
