@@ -466,7 +466,7 @@ class Home(Store):
                 self._s3 = self.client()
             return self._s3
 
-    def visit(self, host, path="/", method="GET", **headers):
+    def visit(self, host, path="/", method="GET", body=None, **headers):
         """Sends a browser's request for `host` to the web service; returns status, headers and
         body. It does not follow redirects."""
         visit = http.client.HTTPConnection("127.0.0.1", self.web_port, timeout=60)
@@ -474,6 +474,7 @@ class Home(Store):
             visit.request(
                 method,
                 path,
+                body,
                 headers={"Host": host} | {name.replace("_", "-"): value for name, value in headers.items()},
             )
             answer = visit.getresponse()

@@ -139,6 +139,7 @@ class Machine(Store):
         self.bus, self.card, self.write_log = bus, card, write_log
         self.memory_mb, self.processors, self.devices = memory_mb, processors, list(devices)
         self.port, self.ssh_port, self.https_port, self.pages_port = (free_port() for _ in range(4))
+        self.guest_ports = {inside: free_port() for inside in (80, 5432, 8080)}
         self.console_path = self.own / "console"
         self.process = None
         self._s3 = None
@@ -156,6 +157,7 @@ class Machine(Store):
         else:
             block = f"driver=raw,node-name=disk,file.driver={drive.replace(',', ',file.')}"
         ports = {self.port: 3900, self.ssh_port: 22, self.https_port: 443, self.pages_port: 3909}
+        ports |= {port: inside for inside, port in self.guest_ports.items()}
         forwards = ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{inside}" for port, inside in ports.items())
         settings = self.own / "settings"
         # QEMU truncates this file, but not immediately: a reader must not find the output of the

@@ -9,6 +9,7 @@ import urllib.request
 
 import pytest
 
+from guests import archive, compiled, install, packages
 from home import REPOSITORY, TARGET, Home, free_port, program, wait_until
 
 EXAMPLES = REPOSITORY / "services/platform/libraries/runtime/examples"
@@ -37,8 +38,7 @@ def at_free_port(manifest):
 
 def counter_in(directory):
     """Builds the example in C. Returns its manifest and its port."""
-    flags = ["-static", "-O2", "-Wall", "-Wextra", "-Werror"]
-    subprocess.run(["cc", *flags, "-o", directory / "counter", EXAMPLES / "counter.c"], check=True)
+    compiled(EXAMPLES / "counter.c", directory)
     shutil.copy(EXAMPLES / "counter.toml", directory)
     return directory / "counter.toml", at_free_port(directory / "counter.toml")
 
@@ -71,6 +71,16 @@ def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):
         wait_until(lambda: "from the store" in home.log(), 10, "the next version reads the object")
         assert home.ask("caps", "--can", "hello", "outside:s3")["can"]
 
+        # A function, with the library by the address of its repository.
+        new = [program(), "new", "greet", "--function", "--library", REPOSITORY.as_uri()]
+        told = subprocess.run(new, cwd=tmp_path, check=True, capture_output=True, text=True).stdout
+        project = tmp_path / "greet"
+        shutil.copy(REPOSITORY / "Cargo.lock", project)
+        (project / "target").symlink_to(target)
+        build()
+        url = home.ask("function", "deploy", "greet", tmp_path / told.split()[-1])["url"]
+        assert subprocess.check_output(["curl", "-sS", "--noproxy", "*", url]) == b"Hello!\n"
+
 
 def test_service_in_c_keeps_its_data_and_runs_until_it_is_stopped(own_home):
     home = own_home
@@ -98,7 +108,7 @@ def test_all_mistakes_are_named_and_change_nothing(home, tmp_path):
     init = home.pid("init")
     done = home.trousseau("run", manifest)
     assert done.returncode == 1
-    for mistake in (":6: unknown field `rot`", ':17: "here" is no address', "at least 16", "belongs to the node"):
+    for mistake in (":6: unknown field `rot`", ':18: "here" is no address', "at least 16", "belongs to the node"):
         assert mistake in done.stderr
     assert home.trousseau("stop", "metadata").returncode == 1
     assert home.trousseau("run").returncode == 2
@@ -113,3 +123,47 @@ def test_service_that_cannot_start_says_why_and_the_store_serves(tmp_path):
         assert home.stop() == 0
         home.run().wait_until_serving()
         assert home.ask("status")["not_ready"] == ["counter"]
+
+
+def test_service_in_python_gets_its_listener(tmp_path):
+    source = (REPOSITORY / "services/platform/server-init/examples/activated.py").read_bytes()
+    (tmp_path / "own.tar").write_bytes(archive({"activated.py": source}))
+    port = free_port()
+    options = ["--port", 80, "--listen", f"127.0.0.1:{port}", "--activate", "--notify"]
+    with Home.start() as home:
+        install(home, "hello", *packages("python3"), tmp_path / "own.tar", *options, "--", "python3", "/activated.py")
+        assert visit(port) == "Hello from Python!\n"
+
+
+def test_profile_is_narrowed_and_disk_space_is_limited(tmp_path):
+    manifest, _ = counter_in(tmp_path)
+    text = manifest.read_text()
+    with Home.start() as home:
+        for calls, error in [('"socket", "write"', '["socket", "write"]'), ('"openat"', "Operation not permitted")]:
+            manifest.write_text(f"denied_calls = [{calls}]\n{text}")
+            assert error in home.trousseau("run", manifest).stderr
+        manifest.write_text(text)
+        (home.data / "counter/large").write_bytes(b"x" * 2_000_000)
+        home.trousseau("run", manifest)
+        wait_until(lambda: "more than 1 MiB" in home.services()["counter"]["last_reason"], 30, home.log)
+
+
+@pytest.mark.parametrize("name", ["backup", "resolver", "netfilter", "functions"])
+def test_service_may_have_the_name_of_a_later_built_in_one(tmp_path, name):
+    manifest, port = counter_in(tmp_path)
+    manifest.write_text(manifest.read_text().replace('name = "counter"', f'name = "{name}"'))
+    with Home.start(web_domains=[], options=["--service", str(manifest)]) as home:
+        home.wait_until_serving()
+        assert visit(port) == "1\n" and f"the built-in {name} does not run" in home.log()
+
+
+def test_reference_has_every_key_and_kind(tmp_path):
+    """The program lists what it knows when it refuses a word."""
+    reference = (REPOSITORY / "docs/reference/manifest.md").read_text()
+    tables = ["", "[limits]", "[placement]", "[[grant]]", "[[serves]]", "[[calls]]", "[[dials]]"]
+    kinds = ['[[grant]]\nkind = "wrong"', '[[dials]]\nkind = "wrong"']
+    for text in [*(f"{table}\nwrong = 1" for table in tables), *kinds]:
+        (tmp_path / "m.toml").write_text(text)
+        error = subprocess.run([program(), "run", "m.toml"], cwd=tmp_path, capture_output=True, text=True).stderr
+        known = re.findall("`(.*?)`", re.search("expected (.*)", error)[1])
+        assert known and not [word for word in known if not re.search(rf"`\[*{word}[`\] ]", reference)]

@@ -23,12 +23,14 @@ from browser import browse
 from cable import DhcpCable
 from console import console_options, fetch, scrape
 from crash_load import Load
+from guests import probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
 from machine import Image, Machine, node_toml
 from outside import DOMAIN, Outside
 from public_homes import public_homes
 from samples import KIB, MIB, PART_MIN, bytes_of
 from ssh import Keys, SshHome
+from test_own_services import counter_in
 from test_publish import home_behind_carrier_nat
 from time_server import TimeServer
 from webhook import Receiver, notification_to
@@ -63,6 +65,7 @@ def learner():
 def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
     ports = {"https": free_port(), "http": free_port()}
     addresses = [word for name, port in ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
+    addresses += ["--service", str(counter_in(tmp_path)[0])]
     with (
         Outside() as outside,
         Authority(outside, **ports) as authority,
@@ -82,6 +85,8 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
         exercise_pages(home)
         exercise_https(ports["https"], authority)
         exercise_verbs(home)
+        home.ask("function", "deploy", "probe", probe_in(tmp_path), "--read", "--seconds", 60)
+        assert b" 404 " in home.visit("probe.localhost", "/probe?s3", "POST", "GET /none HTTP/1.1\r\n\r\n")[2]
         load = Load(home, rng.randrange(2**32), threads=3).start()
         for name in SERVICES:
             time.sleep(LOAD_S)
@@ -95,6 +100,9 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
             for name in ("block-store", "metadata"):
                 home.kill(name)
                 home.wait_until_serving(120)
+            (home.data / "counter/large").write_bytes(bytes_of(64 * MIB))
+            wait_until(lambda: "more than 1 MiB" in home.log(), 60, "the orchestrator counts the data of a service")
+            (home.data / "counter/large").unlink()
             home.ask("restart", "s3-frontend")
             home.wait_until_serving(120)
             hanging = home.pid("notifier")
@@ -122,7 +130,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(learner, rng, tmp_path):
         )
         assert home.stop(60) == 0
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
-        others = ["guest", "server", "orchestrator-of-servers"]  # These are for the programs of others.
+        others = ["function", "guest", "server", "orchestrator-of-servers"]  # These are for the programs of others.
         command = [learner / "examples/learn", *others, f"orchestrator={home.own / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
     print(done.stdout)

@@ -2,105 +2,46 @@
 docs/operations/servers.md tells a newcomer."""
 
 import gzip
-import hashlib
-import io
 import json
 import os
 import signal
+import socket
 import subprocess
-import tarfile
-import urllib.request
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from home import REPOSITORY, TARGET, Home, free_port, wait_until
+from browser import browse
+from cluster import Cluster
+from guests import HTTPD, POSTGRES, archive, get, image, install, packages
+from home import REPOSITORY, Home, free_port, wait_until
 from internet import SERVERS, Internet
 from outside import DOMAIN
 from router import Router
 from samples import MIB
-
-POSTGRES = (
-    "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; test -d /data/db || initdb -U postgres /data/db; "
-    "exec postgres -D /data/db -k /tmp"
-)
-HTTPD = "exec httpd -f -p 8080 -h /srv"
-
-
-def packages(*names):
-    """Debian's packages with all that they depend on."""
-    directory = TARGET / "qemu-tests/servers" / "+".join(names)
-    if not (directory / "complete").exists():
-        (directory / "partial").mkdir(parents=True, exist_ok=True)
-        options = ["-o", "Dir::State::status=/dev/null", "-o", f"Dir::Cache::archives={directory}"]
-        subprocess.run(["apt-get", "install", "-dqqy", "--no-install-recommends", *options, *names], check=True)
-        (directory / "complete").touch()
-    return sorted(directory.glob("*.deb"))
-
-
-def archive(files):
-    """A tar archive. Each value is a content, or a Path as the target of a link."""
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as tar:
-        for name, value in files.items():
-            entry, content = tarfile.TarInfo(name), value
-            if isinstance(value, Path):
-                entry.type, entry.linkname, content = tarfile.SYMTYPE, str(value), b""
-            entry.size, entry.mode = len(content), 0o4700
-            tar.addfile(entry, io.BytesIO(content))
-    return buffer.getvalue()
-
-
-def image(path, script, *layers, as_docker=False):
-    """Writes an image with BusyBox that runs a script, and keeps /srv."""
-    [package] = packages("busybox-static")
-    base = subprocess.run(["dpkg-deb", "--fsys-tarfile", package], capture_output=True, check=True).stdout
-    files = {}
-
-    def blob(content):
-        content = content if isinstance(content, bytes) else json.dumps(content).encode()
-        digest = hashlib.sha256(content).hexdigest()
-        files[f"blobs/sha256/{digest}"] = content
-        return f"blobs/sha256/{digest}" if as_docker else {"digest": f"sha256:{digest}"}
-
-    start = {"Entrypoint": ["busybox", "sh", "-c"], "Cmd": [script], "Env": ["WORD=image"]}
-    config = blob(
-        {"architecture": "amd64", "config": start | {"ExposedPorts": {"8080/tcp": {}}, "Volumes": {"/srv": {}}}}
-    )
-    layers = [blob(base), *(blob(gzip.compress(archive(layer))) for layer in layers)]
-    if as_docker:
-        files["manifest.json"] = json.dumps([{"Config": config, "Layers": layers}]).encode()
-    else:
-        index = {"manifests": [blob({"config": config, "layers": layers})]}
-        files |= {"oci-layout": b"{}", "index.json": json.dumps(index).encode()}
-    path.write_bytes(archive(files))
-    return path
-
-
-def install(home, name, *words, fails=False):
-    done = home.trousseau("install", "--yes", "--name", name, *words, within=300)
-    assert bool(done.returncode) == fails, done.stderr
-    return done.stderr
-
-
-def get(address, path="", body=None):
-    with urllib.request.urlopen(f"http://{address}/{path}", body, timeout=120) as answer:
-        return answer.read().decode()
+from small_disk import small_disk
 
 
 def test_nginx_serves_many_clients(tmp_path):
     address, large = f"127.0.0.1:{free_port()}", os.urandom(4 * MIB).hex()
     site = b"server { listen 80; root /srv; }"
     (tmp_path / "site.tar").write_bytes(archive({"etc/nginx/conf.d/site.conf": site, "srv/large": large.encode()}))
-    with Home.start() as home:
+    https = free_port()
+    with Home.start(options=["--https", f"127.0.0.1:{https}"]) as home:
         options = ["--port", 80, "--listen", address, "--keep", "/var/lib/nginx", "--keep", "/var/log/nginx"]
+        options += ["--site", "wiki"]
         rights = install(
             home, "site", *packages("nginx"), tmp_path / "site.tar", *options, "--", "nginx", "-g", "daemon off;"
         )
         assert f"answer clients at {address}" in rights and "internet" not in rights
         with ThreadPoolExecutor(8) as pool:
             assert all(pool.map(lambda _: get(address, "large") == large, range(16)))
+        root = tmp_path / "root.pem"
+        root.write_text(wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, "a local authority"))
+        assert browse(https, "wiki.web.localhost", root, "/large")[1] == large.encode()
+        assert home.ask("caps", "--can", "web", "site")["can"]
         assert {one["name"]: one["alarm"] for one in home.ask("caps")} == dict.fromkeys(home.services(), False)
 
 
@@ -130,7 +71,8 @@ def test_interrupted_update_leaves_the_former_version(tmp_path):
     with Home.start() as home:
         install(home, "box", image(file, HTTPD, {"srv/kept": b"1"}), "--listen", address)
         image(file, "rm /srv/kept; echo migrating; sleep 600")
-        with subprocess.Popen([home.program, "--data", home.data, "install", file, "--name", "box", "--yes"]) as update:
+        options = ["--name", "box", "--yes", "--wait", "600"]
+        with subprocess.Popen([home.program, "--data", home.data, "install", file, *options]) as update:
             wait_until(lambda: "migrating" in home.log(), 60, home.log)
             update.send_signal(signal.SIGKILL)
         home.stop()
@@ -138,8 +80,64 @@ def test_interrupted_update_leaves_the_former_version(tmp_path):
         assert get(address, "kept") == "1"
 
 
+def test_update_that_does_not_answer_or_fit_changes_nothing(tmp_path, report):
+    address, file = f"127.0.0.1:{free_port()}", tmp_path / "image.tar"
+    with small_disk() as disk, Home() as home:
+        home.data = disk / "data"
+        home.run()
+        install(home, "box", image(file, HTTPD, {"srv/kept": b"1" * 4 * MIB}), "--listen", address)
+        begin = time.monotonic()
+        assert "--wait" in install(home, "box", image(file, "rm /srv/kept; exec sleep 600"), fails=True)
+        assert len(get(address, "kept")) == 4 * MIB
+        report(f"the former version answers {time.monotonic() - begin:.1f} s after the command")
+        image(file, f"cp /srv/kept /srv/second && {HTTPD}")
+        for free_mib, step in [(1, "image.tar"), (5, "cannot be copied"), (9, "does not serve")]:
+            with (disk / "filler").open("wb") as filler:
+                os.fsync(filler.fileno())
+                free = os.statvfs(disk)
+                os.posix_fallocate(filler.fileno(), 0, free.f_bavail * free.f_frsize - free_mib * MIB)
+            error = install(home, "box", file, fails=True)
+            assert step in error and "No space left" in error and "Nothing has changed" in error
+            assert len(get(address, "kept")) == 4 * MIB
+
+
+def test_folder_is_read_only_and_rights_end_while_it_runs(own_home):
+    home, port = own_home, free_port()
+    (music := home.own / "music").mkdir()
+    music.chmod(0o777)
+    (music / "song").write_text("la")
+    file = image(home.own / "image.tar", f"(cat /folder/song; touch /folder/new) >/srv/seen 2>&1; {HTTPD}")
+    install(home, "box", file, "--folder", music, "--listen", f"127.0.0.1:{port}")
+    assert get(f"127.0.0.1:{port}", "seen") == "latouch: /folder/new: Read-only file system\n"
+    home.ask("withdraw", "box", "--folder")
+    assert "No such file" in get(f"127.0.0.1:{port}", "seen")
+    pid = home.pid("box")
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as idle:
+        home.ask("withdraw", "box", "--listen")
+        assert idle.recv(1) == b"" and home.pid("box") == pid
+    with pytest.raises(OSError, match="refused"):
+        get(f"127.0.0.1:{port}")
+
+
+def test_backup_of_a_time_is_restored_on_another_node(tmp_path):
+    first, second = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    file = image(tmp_path / "image.tar", f"echo -n x >>/srv/starts; echo -n $AWS_ACCESS_KEY_ID >/srv/key; {HTTPD}")
+    with Cluster.of(2) as (here, there):
+        here.ask("bucket", "create", "notes")
+        install(here, "box", file, "--listen", first, "--bucket", "notes")
+        backups = [get(first, "starts") and here.ask("backup", "--server", "box", "--keep", 2) for _ in range(3)]
+        assert backups[2]["written_bytes"] < 1000 < backups[0]["written_bytes"] and get(first, "starts") == "xxxx"
+        for time_, error in [(backups[0]["backup"], "no backup until"), ("yesterday", "expected now")]:
+            assert error in there.trousseau("restore", "box", "--at", time_).stderr
+        there.ask("restore", "box", "--at", backups[1]["backup"], "--listen", second, "--yes")
+        assert get(second, "starts") == "xxx" and get(second, "key") not in ("", get(first, "key"))
+        wait_until(lambda: there.trousseau("bucket", "info", "notes").returncode == 0, 60, there.log)
+        former = there.ask("restore", "box", "--at", "now", "--yes")["former_data"]
+        assert get(second, "starts") == "xxxx" and Path(former, "srv/starts").read_text() == "xxx"
+
+
 def test_server_that_fills_its_share_is_stopped_and_the_store_serves(tmp_path):
-    script = "while :; do head -c 1000000 /dev/zero >$(mktemp -p /data); sleep 0.05; done"
+    script = "mkdir -m 300 /data/d; while :; do head -c 1000000 /dev/zero >$(mktemp -p /data/d); sleep 0.05; done"
     with Home.start() as home:
         assert "more than 8 MiB" in install(home, "box", image(tmp_path / "image.tar", script), "--disk", 8, fails=True)
         home.wait_until_serving()

@@ -14,6 +14,7 @@ mod client;
 mod comparison;
 mod connections;
 mod error;
+mod functions;
 mod garage;
 mod geo;
 mod load;
@@ -66,6 +67,7 @@ fn run(options: &Options) -> Result<(), Error> {
         Mode::Operations | Mode::Geo => None,
         Mode::Objects(count) => Some(objects::run(options, &mut node, count)),
         Mode::Connections { idle, slow } => Some(connections::run(&node, idle, slow)),
+        Mode::Functions(nodes) => Some(functions::run(&node, nodes)),
         Mode::LowerBounds => Some(lower_bounds::run(options, &node)),
         Mode::Visitors(count) => Some(visitors::run(options, &mut node, count)),
     };

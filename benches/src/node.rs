@@ -80,7 +80,7 @@ impl Node {
         self.root_pid
     }
 
-    /// The address of web sites; only a node started for `--visitors` has one.
+    /// The address of web sites; only with `--visitors` and `--functions`.
     pub(crate) fn web(&self) -> Option<&str> {
         self.started.as_ref()?.web.as_deref()
     }
@@ -98,7 +98,11 @@ impl Node {
             .ok_or(Error::Node("it was not started by us".into()))?;
         let done = Command::new(&started.binary)
             .arg("--data")
-            .args(self.data())
+            .args(self.data().map(|data| {
+                Some(data.join("n1"))
+                    .filter(|first| first.exists())
+                    .unwrap_or(data)
+            }))
             .args(words)
             .output();
         let done = done.map_err(Error::io(words.join(" ")))?;
@@ -120,18 +124,24 @@ impl Node {
         fs::create_dir_all(&directory).map_err(Error::io(shown))?;
         let address = free_address()?;
         let web = match options.mode {
-            Mode::Visitors(_) => Some(free_address()?),
+            Mode::Visitors(_) | Mode::Functions(_) => Some(free_address()?),
             _ => None,
         };
         let https = match options.tls {
             true => Some((free_address()?, Certificate::make(SITE, &directory)?)),
             false => None,
         };
+        let cluster = match options.mode {
+            Mode::Functions(nodes @ 2..) => Some(format!("--nodes={nodes}")),
+            _ => None,
+        };
         let mut child = spawn(
             Command::new(&binary),
             &directory,
             &address,
-            words_for(web.as_deref(), https.as_ref()),
+            words_for(web.as_deref(), https.as_ref())
+                .into_iter()
+                .chain(cluster.as_deref()),
         )?;
         let root_pid = i32::try_from(child.id()).ok();
         let line = first_line(&mut child);

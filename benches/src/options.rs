@@ -8,7 +8,7 @@ pub(crate) const HELP: &str = "\
 Measures CPU time, memory and latency of a whole node per S3 operation.
 
 usage: benches --binary PATH [options]
-       benches --binary PATH --objects N | --idle N [--slow M] | --visitors N | --floors | --geo
+       benches --binary PATH --objects N | --idle N [--slow M] | --visitors N | --floors | --geo | --functions
        benches --attach HOST:PORT --access-key KEY --secret-key SECRET [--pid PID] [options]
 
   --binary PATH       start this `trousseau` on a new directory and a free port
@@ -37,6 +37,9 @@ usage: benches --binary PATH [options]
   --garage PATH       with --floors: beside this program of Garage, with 1, 16 and 32 connections
   --geo               instead: five nodes in three zones with 100 ms between them: round trips of each operation,
                       and a large object over slow uplinks; needs root
+  --functions         instead: start, rate, memory and neighbours of functions, and what the connections of an
+                      installed server cost; needs root, cc and tar
+  --nodes N           with --functions: a cluster on this host (1)
   --plot FILE         where --geo draws (geo.svg)
   --by-process        also show the CPU time of each process
   --json              print JSON instead of a table";
@@ -74,6 +77,8 @@ pub(crate) enum Mode {
     Visitors(usize),
     /// Distant zones.
     Geo,
+    /// Functions, on so many nodes.
+    Functions(u16),
 }
 
 /// The measured server.
@@ -119,7 +124,7 @@ impl Options {
         let (mut binary, mut address, mut pid) = (None, None, None);
         let (mut access_key, mut secret_key) = (None, None);
         let (mut objects, mut idle, mut slow, mut floors) = (None, None, None, false);
-        let (mut visitors, mut geo) = (None, false);
+        let (mut visitors, mut geo, mut functions, mut nodes) = (None, false, false, None);
         let mut options = Options {
             subject: Subject::Binary(PathBuf::new()),
             mode: Mode::Operations,
@@ -164,6 +169,8 @@ impl Options {
                 "--garage" => options.garage = Some(PathBuf::from(value()?)),
                 "--sites" => options.sites = Some(number(&name, &value()?)?),
                 "--floors" => floors = true,
+                "--functions" => functions = true,
+                "--nodes" => nodes = Some(number(&name, &value()?)?),
                 "--geo" => geo = true,
                 "--plot" => options.plot = PathBuf::from(value()?),
                 "--only" => {
@@ -180,21 +187,26 @@ impl Options {
                 _ => return Err(Error::Usage(format!("unknown option {name}"))),
             }
         }
-        options.mode = match (objects, idle, slow, floors, visitors, geo) {
-            (None, None, None, false, None, false) => Mode::Operations,
-            (Some(objects), None, None, false, None, false) => Mode::Objects(objects),
-            (None, None, None, true, None, false) => Mode::LowerBounds,
-            (None, None, None, false, Some(visitors), false) => Mode::Visitors(visitors),
-            (None, None, None, false, None, true) => Mode::Geo,
-            (None, idle, slow, false, None, false) => Mode::Connections {
+        let modes = [
+            objects.map(Mode::Objects),
+            idle.or(slow).map(|_| Mode::Connections {
                 idle: idle.unwrap_or(0),
                 slow: slow.unwrap_or(0),
-            },
-            _ => {
-                let reason = "--objects, --idle with --slow, --visitors, --floors and --geo exclude each other";
-                return Err(Error::Usage(reason.to_owned()));
-            }
-        };
+            }),
+            floors.then_some(Mode::LowerBounds),
+            visitors.map(Mode::Visitors),
+            geo.then_some(Mode::Geo),
+            functions.then_some(Mode::Functions(nodes.unwrap_or(1))),
+        ];
+        let mut modes = modes.into_iter().flatten();
+        options.mode = modes.next().unwrap_or(Mode::Operations);
+        if modes.next().is_some() {
+            let reason = "--objects, --idle with --slow, --visitors, --floors, --functions and --geo exclude each other";
+            return Err(Error::Usage(reason.to_owned()));
+        }
+        if nodes.is_some() && !functions {
+            return Err(Error::Usage("--nodes needs --functions".to_owned()));
+        }
         if options.garage.is_some() && !floors {
             return Err(Error::Usage("--garage needs --floors".to_owned()));
         }
@@ -205,7 +217,7 @@ impl Options {
             return Err(Error::Usage("--tls needs --visitors".to_owned()));
         }
         if options.mode != Mode::Operations && binary.is_none() {
-            let reason = "--objects, --idle, --slow, --visitors, --floors and --geo need --binary";
+            let reason = "--objects, --idle, --slow, --visitors, --floors, --functions and --geo need --binary";
             return Err(Error::Usage(reason.to_owned()));
         }
         options.subject = match (binary, address, access_key, secret_key) {

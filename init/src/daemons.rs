@@ -9,7 +9,7 @@ use crate::log::Log;
 use crate::processes::Processes;
 use crate::{Config, Error, Identity};
 use channels::Channels;
-use manifests::Policy;
+use manifests::{Manifest, Policy};
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{Inspect, InspectAnswer, InspectCall, Service};
@@ -87,6 +87,7 @@ impl Daemons {
                 .into_iter()
                 .filter(|name| *name != "debug-ssh" || resources.has_ssh())
                 .filter(|name| on_machine || !MACHINE_DAEMONS.contains(name))
+                .filter(|name| config.policy.get(name).is_some_and(Manifest::is_built_in))
                 .map(SupervisedProcess::new)
                 .collect(),
             channels: Channels::default(),
@@ -168,6 +169,7 @@ impl Daemons {
             program: None,
             root: self.resources.root_of(name),
             tree: None,
+            folder: None,
             grants: opened.chain(self.resources.shared_with(name)).collect(),
             settings: self.resources.settings_of(name),
         };

@@ -123,6 +123,15 @@ impl DataDir {
             if let Some(part) = &manifest.root {
                 let user = root.then(|| FIRST_USER + manifest.user_number());
                 self.make(part, 0o700, user).map_err(fails(part))?;
+                if let (Some(user), false) = (user, manifest.is_built_in()) {
+                    // Twice its limit, because an update copies the data. Where the file system has no
+                    // quotas, only the orchestrator's count remains.
+                    let kib = manifest
+                        .limits
+                        .disk_mb
+                        .map_or(0, |mb| u64::from(mb.get()) * 2_048);
+                    let _ = machine::set_quota(&self.directory, user, kib);
+                }
             }
         }
         for (_, name) in policy.services().into_iter().flat_map(Manifest::records) {
@@ -199,7 +208,7 @@ impl DataDir {
         let owner = user.unwrap_or_else(|| rustix::process::geteuid().as_raw());
         if statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid != owner {
             // Also changes the owner of files that an earlier start as another user has left.
-            change_owner(self.directory.as_fd(), name, owner)?;
+            change_owner(self.directory.as_fd(), name.as_bytes(), owner)?;
         }
         Ok(())
     }
@@ -281,7 +290,7 @@ impl AsFd for DataDir {
 }
 
 /// Makes `owner` the owner of `name` and everything in it.
-fn change_owner(parent: BorrowedFd<'_>, name: &str, owner: u32) -> Result<(), Errno> {
+fn change_owner(parent: BorrowedFd<'_>, name: &[u8], owner: u32) -> Result<(), Errno> {
     let (user, group) = (Uid::from_raw(owner), Gid::from_raw(owner));
     chownat(
         parent,
@@ -297,10 +306,9 @@ fn change_owner(parent: BorrowedFd<'_>, name: &str, owner: u32) -> Result<(), Er
     };
     for entry in rustix::fs::Dir::read_from(&directory)? {
         let entry = entry?;
-        match entry.file_name().to_str() {
-            Ok("." | "..") => {}
-            Ok(name) => change_owner(directory.as_fd(), name, owner)?,
-            Err(_) => return Err(Errno::ILSEQ),
+        match entry.file_name().to_bytes() {
+            b"." | b".." => {}
+            name => change_owner(directory.as_fd(), name, owner)?,
         }
     }
     Ok(())

@@ -7,7 +7,8 @@ use protocol::cluster::NodeKey;
 use rustix::fs::{Mode, OFlags, mkdirat, open, openat, statfs};
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 use supervision::Cgroups;
 
 /// `CGROUP2_SUPER_MAGIC` of statfs(2).
@@ -39,10 +40,10 @@ pub(crate) fn cgroup_name(identity: &Identity, key: &NodeKey) -> String {
 
 /// The cgroup directories of the node, in which each daemon and service gets a cgroup, and a
 /// sentence for each missing one.
-pub(crate) fn cgroups(name: &str, root: bool) -> (Cgroups, Vec<String>) {
+pub(crate) fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups, Vec<String>) {
     if !root {
         let why = "limits of memory, processes and CPU share: only root can create cgroups";
-        return (Cgroups::new(Vec::new()), vec![why.into()]);
+        return (Cgroups::new(Vec::new(), None), vec![why.into()]);
     }
     let is_v2 = statfs("/sys/fs/cgroup").is_ok_and(|host| host.f_type == CGROUP2);
     let wanted: &[(&str, &str, &str)] = if is_v2 {
@@ -69,18 +70,52 @@ pub(crate) fn cgroups(name: &str, root: bool) -> (Cgroups, Vec<String>) {
             Err(errno) => missing.push(format!("{what}: {path}: {errno}")),
         }
     }
-    (Cgroups::new(given), missing)
+    // A service with a limit of bandwidth reports if this one is missing.
+    if !is_v2 && let Ok(directory) = directory("/sys/fs/cgroup/blkio", name, false) {
+        given.push(("cgroup:blkio".into(), directory));
+    }
+    (Cgroups::new(given, disk), missing)
+}
+
+/// `MAJOR:MINOR` of the whole disk on which a directory is.
+pub(crate) fn disk_of(directory: impl AsFd) -> Option<String> {
+    let device = rustix::fs::fstat(directory).ok()?.st_dev;
+    let mut path = PathBuf::from(format!(
+        "/sys/dev/block/{}:{}",
+        rustix::fs::major(device),
+        rustix::fs::minor(device)
+    ));
+    if path.join("partition").exists() {
+        path.push("..");
+    }
+    Some(
+        std::fs::read_to_string(path.join("dev"))
+            .ok()?
+            .trim()
+            .into(),
+    )
+}
+
+/// Makes the kernel share a disk by the weights of the cgroups. This concerns every process of the
+/// computer, so it is for a machine of its own.
+pub(crate) fn weigh(disk: &str) -> std::io::Result<()> {
+    std::fs::write("/sys/fs/cgroup/io.cost.qos", format!("{disk} enable=1"))
 }
 
 /// Removes the cgroups of the node, which are empty after all processes have stopped. Absent and
 /// non-empty ones are skipped.
 pub(crate) fn remove_cgroups(name: &str) {
-    for parent in ["", "memory/", "pids/", "cpu/"] {
-        let own = format!("/sys/fs/cgroup/{parent}{name}");
-        for entry in std::fs::read_dir(&own).into_iter().flatten().flatten() {
-            let _ = std::fs::remove_dir(entry.path());
-        }
-        let _ = std::fs::remove_dir(own);
+    fn remove(cgroup: &Path) {
+        std::fs::read_dir(cgroup)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+            .for_each(|entry| remove(&entry.path()));
+        let _ = std::fs::remove_dir(cgroup);
+    }
+    for parent in ["", "memory/", "pids/", "cpu/", "blkio/"] {
+        remove(format!("/sys/fs/cgroup/{parent}{name}").as_ref());
     }
 }
 
@@ -109,5 +144,6 @@ fn enable(directory: &OwnedFd) -> Result<(), Errno> {
         OFlags::WRONLY | OFlags::CLOEXEC,
         Mode::empty(),
     )?;
+    let _ = rustix::io::write(&file, b"+io"); // not every kernel has it
     rustix::io::write(&file, b"+memory +pids +cpu").map(|_| ())
 }

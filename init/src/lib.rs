@@ -8,6 +8,7 @@
 //! sockets, the data path, any knowledge of S3.
 #![forbid(unsafe_code)]
 
+mod answers;
 mod daemons;
 mod data;
 mod files;
@@ -18,6 +19,7 @@ mod machine_facts;
 mod own_machine;
 mod processes;
 mod renewal;
+pub mod server_command;
 mod settings;
 mod sockets;
 mod ssh;
@@ -34,7 +36,7 @@ use node_config::{Name, NodeConfig, Platform};
 use own_machine::OwnMachine;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
-use protocol::inspect::{InspectAnswer, InspectCall, Node, Power, Upgrade};
+use protocol::inspect::{Power, Upgrade};
 use protocol::start::{ProcessMessage, Start};
 use rustix::io::Errno;
 use rustix::net::SendFlags;
@@ -48,9 +50,9 @@ use std::time::{Duration, Instant};
 /// has the name of its service.
 pub const PROGRAM: &str = "trousseau";
 /// The most services besides the built-in ones. The orchestrator gets all their programs in its
-/// start message, together with two edges, the static program, two directories and at most three
+/// start message, together with two edges, the static program, two directories and at most four
 /// cgroup directories.
-pub const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 8;
+pub const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
 /// The most bytes of the manifests of those services, which are in the same message.
 pub const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
 
@@ -113,41 +115,20 @@ impl Config {
     }
 }
 
-/// The answer to `reboot` on [`Platform::Host`].
-const REBOOT_REFUSED: &str =
-    "this node is a process on a shared host, and does not reboot it; `poweroff` stops the node";
-
-/// The answer to `restart --node` on [`Platform::Machine`].
-const MACHINE_RESTARTS: &str = "this node is a machine of its own: `reboot` restarts it";
-
-/// The answer to `restart --node` if the launcher starts several nodes.
-const NO_OWN_COMMAND: &str = "`up --nodes` has started this node with others, and cannot start it again alone: stop all nodes, and start them";
-
-/// The answer to `restart --node` if it would be an upgrade that nobody has ordered.
-const UPGRADE_WAITS: &str =
-    "another program is installed, and the node would start with it: `trousseau upgrade` does that";
-
-/// The answer to `install` on [`Platform::Host`].
-const NO_SYSTEM: &str =
-    "this node is a program on a host: install its package there, and then use `trousseau upgrade`";
-
-/// The answer to a call about the systems of a machine.
-fn answer_of(
-    machine: &mut Option<OwnMachine>,
-    work: impl FnOnce(&mut OwnMachine) -> Result<(), String>,
-) -> InspectAnswer {
-    match machine.as_mut().map_or(Ok(()), work) {
-        Ok(()) => InspectAnswer::Done,
-        Err(why) => InspectAnswer::Refused(format!("the system is not installed: {why}")),
-    }
-}
-
 /// The installed program or system, if it is another one than the one that runs.
 fn upgrade(config: &Config, machine: Option<&OwnMachine>) -> Option<Upgrade> {
     match machine {
         Some(machine) => machine.upgrade(),
         None => config.upgrade(),
     }
+}
+
+/// What follows the end of a node.
+pub enum Next {
+    /// Power off, or reboot.
+    Power(Power),
+    /// On a machine of its own: the node starts again, with these devices.
+    Node(Box<Devices>),
 }
 
 /// Why init ends without a request to stop.
@@ -177,9 +158,9 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 /// Runs the node as PID 1 until a request to stop (SIGTERM, SIGINT, an operator, the power button
-/// of a machine), and stops it in order. Returns the requested end, power off or reboot. Before it
-/// returns an error, it reports the error to the launcher.
-pub fn run(config: Config) -> Result<Power, Error> {
+/// of a machine), and stops it in order. Before it returns an error, it reports the error to the
+/// launcher.
+pub fn run(config: Config) -> Result<Next, Error> {
     let launcher = config.launcher.as_ref();
     let launcher =
         launcher.and_then(|launcher| Some(launcher.as_fd().try_clone_to_owned().ok()?.into()));
@@ -209,6 +190,8 @@ struct Init {
     ready: bool,
     /// Set by a request to stop: power off or reboot.
     stopping: Option<Power>,
+    /// Only the node restarts, and its machine stays on.
+    starts_again: bool,
     /// The features that the host lacks, one sentence each.
     missing: Vec<String>,
     processes: processes::Processes,
@@ -225,7 +208,14 @@ impl Init {
         let processes = processes::Processes::new()?;
         let keys = identity::Keys::of(config.data.as_fd())?;
         let cgroup = host::cgroup_name(&identity, &keys.node_key);
-        let (cgroups, mut missing) = host::cgroups(&cgroup, config.root);
+        let (cgroups, mut missing) =
+            host::cgroups(&cgroup, config.root, host::disk_of(&config.data));
+        if config.platform == Platform::Machine
+            && !config.manifests.is_empty()
+            && let Some(Err(error)) = cgroups.disk.as_deref().map(host::weigh)
+        {
+            missing.push(format!("weights for the disk: {error}"));
+        }
         if !config.root {
             missing.push("a separate user for each service: only root can change users".into());
         }
@@ -246,6 +236,9 @@ impl Init {
         for what in &config.warnings {
             log.line("init", &format!("warn: {what}"));
         }
+        for name in config.policy.replaced() {
+            log.line("init", &format!("warn: the built-in {name} does not run, because your service has its name: rename yours"));
+        }
         for what in &missing {
             log.line("init", &format!("warn: this host lacks: {what}"));
         }
@@ -261,13 +254,14 @@ impl Init {
             serves: false,
             ready: false,
             stopping: None,
+            starts_again: false,
             missing,
             processes,
             machine,
         })
     }
 
-    fn serve(mut self) -> Result<Power, Error> {
+    fn serve(mut self) -> Result<Next, Error> {
         let mut buffer = ReceiveBuffer::new();
         loop {
             self.daemons.start_due(&mut self.log);
@@ -294,7 +288,10 @@ impl Init {
             {
                 host::remove_cgroups(&self.cgroup);
                 self.log.line("init", "info: the node has stopped");
-                return Ok(then);
+                return Ok(match self.machine.filter(|_| self.starts_again) {
+                    Some(machine) => Next::Node(machine.into_devices().into()),
+                    None => Next::Power(then),
+                });
             }
             self.answer(&mut buffer);
         }
@@ -422,90 +419,6 @@ impl Init {
             let about = self.config.s3();
             let ready = ProcessMessage::Ready { about };
             let _ = launcher.send_message::<Start>(&ready, &[], SendFlags::DONTWAIT);
-        }
-    }
-
-    fn answer(&mut self, buffer: &mut ReceiveBuffer) {
-        let mut renew = false;
-        let Self {
-            daemons,
-            log,
-            processes,
-            config,
-            identity,
-            started,
-            missing,
-            machine,
-            stopping,
-            ..
-        } = self;
-        let ready = daemons.all_ready();
-        let services = daemons.describe();
-        let answer = |call: InspectCall| match call {
-            InspectCall::Node => InspectAnswer::Node(Node {
-                name: identity.name.clone(),
-                zone: identity.zone.clone(),
-                s3: match machine {
-                    Some(_) => machine_facts::reachable(&config.s3()),
-                    None => config.s3(),
-                },
-                region: config.node.s3.region.clone().unwrap_or_default(),
-                version: env!("CARGO_PKG_VERSION").into(),
-                uptime_ms: started.elapsed().as_millis() as u64,
-                ready,
-                founder: identity.founder,
-                missing: missing.clone(),
-                machine: machine.as_ref().map(|_| machine_facts::machine()),
-                upgrade: upgrade(config, machine.as_ref()),
-            }),
-            InspectCall::Processes => InspectAnswer::Processes(processes.all()),
-            InspectCall::Services => InspectAnswer::Services(services.clone()),
-            InspectCall::Logs { service, lines } => {
-                InspectAnswer::Logs(log.last(service.as_deref(), lines))
-            }
-            // The supervised daemons answer these calls; no daemon has this name.
-            InspectCall::Restart { .. }
-            | InspectCall::Trace { .. }
-            | InspectCall::Traced { .. } => InspectAnswer::Refused("no such daemon".into()),
-            InspectCall::Power(Power::Reboot) if machine.is_none() => {
-                InspectAnswer::Refused(REBOOT_REFUSED.into())
-            }
-            InspectCall::Renew if upgrade(config, machine.as_ref()).is_none() => {
-                InspectAnswer::Refused("no other program is installed".into())
-            }
-            InspectCall::RestartNode if machine.is_some() => {
-                InspectAnswer::Refused(MACHINE_RESTARTS.into())
-            }
-            InspectCall::RestartNode if config.installed.is_none() => {
-                InspectAnswer::Refused(NO_OWN_COMMAND.into())
-            }
-            InspectCall::RestartNode if upgrade(config, None).is_some() => {
-                InspectAnswer::Refused(UPGRADE_WAITS.into())
-            }
-            InspectCall::Renew | InspectCall::RestartNode => {
-                renew = true;
-                InspectAnswer::Done
-            }
-            InspectCall::ReceiveSystem { .. } | InspectCall::InstallSystem { .. }
-                if machine.is_none() =>
-            {
-                InspectAnswer::Refused(NO_SYSTEM.into())
-            }
-            InspectCall::ReceiveSystem { offset, bytes } => {
-                answer_of(machine, |machine| machine.receive(offset, &bytes))
-            }
-            InspectCall::InstallSystem { hash } => {
-                answer_of(machine, |machine| machine.install(&hash))
-            }
-            InspectCall::Power(then) => {
-                log.line("init", &format!("info: an operator requests {then:?}"));
-                stopping.get_or_insert(then);
-                InspectAnswer::Done
-            }
-        };
-        daemons.answer(buffer, answer);
-        if renew {
-            self.renew(0);
         }
     }
 }

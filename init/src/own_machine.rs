@@ -1,15 +1,16 @@
 //! The devices of a machine of its own: power button, watchdog and console; its systems; and the
 //! sockets of its daemons.
 
+use crate::server_command;
 use machine::boot::DATA;
 use machine::systems::{self, SYSTEM_BYTES_MAX, Systems};
 use machine::{Buttons, Console, Watchdog};
-use protocol::inspect::Upgrade;
+use protocol::inspect::{InspectAnswer, InspectCall, Upgrade};
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -44,8 +45,8 @@ pub(crate) struct OwnMachine {
     watchdog: Option<Watchdog>,
     healthy: Instant,
     systems: Systems,
-    /// The file that receives another system.
-    receiving: Option<File>,
+    /// The file that receives another system or a server, and its hash so far.
+    receiving: Option<(File, blake3::Hasher)>,
     started: Instant,
     /// The time from the start of the kernel to the start of its first process.
     pub(crate) begun: Duration,
@@ -63,6 +64,17 @@ impl OwnMachine {
             begun: devices.begun,
         };
         (machine, devices.console)
+    }
+
+    /// For the next start of the node.
+    pub(crate) fn into_devices(self) -> Devices {
+        Devices {
+            console: Console::open(),
+            buttons: self.buttons,
+            watchdog: self.watchdog,
+            begun: self.begun,
+            systems: self.systems,
+        }
     }
 
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -118,39 +130,69 @@ impl OwnMachine {
         Ok(is_new)
     }
 
-    /// Writes a piece of another system.
-    ///
-    /// # Errors
-    /// A sentence for the operator.
-    pub(crate) fn receive(&mut self, offset: u64, bytes: &[u8]) -> Result<(), String> {
-        if offset == 0 {
-            let file = File::create(received()).map_err(|error| error.to_string())?;
-            self.receiving = Some(file);
+    /// Answers the calls about uploads and servers.
+    pub(crate) fn answer(&mut self, call: InspectCall) -> InspectAnswer {
+        let done = |()| InspectAnswer::Done;
+        let answered = match call {
+            InspectCall::ReceiveSystem { offset, bytes } => self.receive(offset, &bytes).map(done),
+            InspectCall::InstallSystem { hash } => self
+                .install(&hash)
+                .map(done)
+                .map_err(|why| io::Error::other(format!("the system is not installed: {why}"))),
+            InspectCall::KeepUpload { hash } => self
+                .complete(&hash)
+                .and_then(|()| fs::rename(received(), server_command::UPLOAD))
+                .map(done),
+            InspectCall::ServerCommand(words) => server_command::start(words),
+            _ => server_command::result(),
+        };
+        if self.receiving.is_none() {
+            let _ = fs::remove_file(received());
         }
-        let file = self.receiving.as_mut().ok_or("begin anew")?;
-        let length = file.metadata().map_err(|error| error.to_string())?.len();
-        if length != offset {
-            return Err("another one is being received: begin anew".into());
-        }
-        if length > SYSTEM_BYTES_MAX {
-            return Err(format!("it is longer than {} MiB", SYSTEM_BYTES_MAX >> 20));
-        }
-        file.write_all(bytes).map_err(|error| error.to_string())
+        answered.unwrap_or_else(|why| InspectAnswer::Refused(why.to_string()))
     }
 
-    /// Installs the received system, so that the next start uses it.
-    ///
-    /// # Errors
-    /// A sentence for the operator. The next start then uses the same system as this one.
-    pub(crate) fn install(&mut self, hash: &[u8; 32]) -> Result<(), String> {
-        self.receiving = None;
-        let read = fs::read(received()).map_err(|error| error.to_string());
-        let installed = read.and_then(|bytes| match blake3::hash(&bytes) == *hash {
-            true => self.systems.install(&bytes),
-            false => Err("it was damaged on its way: try again".into()),
-        });
-        let _ = fs::remove_file(received());
-        installed
+    /// Writes a piece of a file.
+    fn receive(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if offset == 0 {
+            self.receiving = Some((File::create(received())?, blake3::Hasher::new()));
+        }
+        let next = self
+            .receiving
+            .take_if(|(_, hasher)| hasher.count() == offset);
+        let (mut file, mut hasher) = next.ok_or(io::Error::other(
+            "another file is being received: begin anew",
+        ))?;
+        let disk = rustix::fs::fstatvfs(&file)?;
+        if offset > SYSTEM_BYTES_MAX.max(disk.f_bavail * disk.f_frsize) {
+            return Err(io::Error::other(
+                "the file takes more than half of the free space",
+            ));
+        }
+        file.write_all(bytes)?;
+        hasher.update(bytes);
+        self.receiving = Some((file, hasher));
+        Ok(())
+    }
+
+    fn complete(&mut self, hash: &[u8; 32]) -> io::Result<()> {
+        match self.receiving.take() {
+            Some((file, hasher)) if hasher.finalize() == *hash => file.sync_all(),
+            _ => Err(io::Error::other(
+                "the file is empty, or was damaged on its way: try again",
+            )),
+        }
+    }
+
+    /// Installs the received system, so that the next start uses it. After an error, the next start
+    /// uses the same system as this one.
+    fn install(&mut self, hash: &[u8; 32]) -> io::Result<()> {
+        self.complete(hash)?;
+        let mut bytes = Vec::new();
+        File::open(received())?
+            .take(SYSTEM_BYTES_MAX + 1)
+            .read_to_end(&mut bytes)?;
+        self.systems.install(&bytes).map_err(io::Error::other)
     }
 }
 

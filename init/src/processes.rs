@@ -70,9 +70,12 @@ impl Processes {
         all
     }
 
-    /// The number of init and all its descendants.
+    /// The number of init and its descendants, without a [`crate::server_command`].
     pub(crate) fn count(&self) -> usize {
-        self.statuses().len()
+        let statuses = self.statuses().into_iter();
+        statuses
+            .filter(|(pid, status)| *pid == self.own || field(status, "NoNewPrivs:") != Some("0"))
+            .count()
     }
 
     /// The `status` files of init and all its descendants, by pid.

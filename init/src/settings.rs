@@ -109,6 +109,15 @@ pub(crate) fn of_node(
                 None => String::new(),
             },
         ),
+        (
+            "server_sites",
+            words(
+                config
+                    .policy
+                    .sites()
+                    .map(|(site, server)| format!("{site}={server}")),
+            ),
+        ),
         ("https", text(https.listen)),
         ("http", text(https.http)),
         ("console", text(node.console.address())),

@@ -14,7 +14,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// The most descriptors in one packet. The limit of the kernel is 253 (`SCM_MAX_FD`). No message
 /// needs more descriptors than a service has grants.
-pub const DESCRIPTORS_MAX: usize = 32;
+pub const DESCRIPTORS_MAX: usize = 33;
 
 /// One end of a connection that carries whole messages with descriptors.
 #[derive(Debug)]

@@ -163,6 +163,18 @@ pub enum InspectCall {
     /// To `init`: stops the node in order, and starts it again → [`InspectAnswer::Done`],
     /// or [`InspectAnswer::Refused`] if nothing would start it.
     RestartNode,
+    /// To `init` on a machine of its own: the file of [`InspectCall::ReceiveSystem`] is complete, and
+    /// is that of a server → [`InspectAnswer::Done`].
+    KeepUpload {
+        /// The BLAKE3 hash of the file.
+        hash: [u8; 32],
+    },
+    /// To `init` on a machine of its own: starts a command about an installed server →
+    /// [`InspectAnswer::Done`].
+    ServerCommand(Vec<String>),
+    /// How that command has ended → [`InspectAnswer::Logs`] or [`InspectAnswer::Refused`] with its
+    /// output, or [`InspectAnswer::Done`] while it runs.
+    ServerResult,
 }
 
 /// A program that is installed in the place of the one that runs.

@@ -65,6 +65,9 @@ kinds! {
     /// Requests to the bucket are left out of `logs --requests`; only its presence matters. Nodes of
     /// the first release do not know this kind.
     Unlogged = 10,
+    /// The operator allows functions: their limits and their access key, in JSON. Nodes of the first
+    /// release do not know this kind.
+    Functions = 11,
 }
 
 /// A set of [`SettingKind`]s.

@@ -347,6 +347,19 @@ pub static VERBS: &[Form] = {
         ),
         form(&["bucket"], "", "", Admin),
         form(
+            &["function", "allow"],
+            "BUCKET [--memory MIB] [--seconds N]",
+            "let the owners of a bucket deploy functions, within these limits",
+            Admin,
+        ),
+        form(
+            &["function", "deny"],
+            "BUCKET",
+            "end the functions of a bucket; their programs stay",
+            Admin,
+        ),
+        form(&["function"], "allow|deny BUCKET", "", Admin),
+        form(
             &["explain"],
             "BUCKET/KEY",
             "who can read an object, and by which rule",
@@ -460,6 +473,25 @@ pub static VERBS: &[Form] = {
             &["install"],
             "",
             "by ssh, on a machine of its own: receives another system from the standard input",
+            Admin,
+        ),
+        form(
+            &["server", "upload"],
+            "",
+            "by ssh, on a machine of its own: receives the file for `server install` from the standard input",
+            Admin,
+        ),
+        form(
+            &["server", "result"],
+            "",
+            "how the last command of the next form has ended",
+            Admin,
+        )
+        .reading(),
+        form(
+            &["server"],
+            "install|withdraw|uninstall|backup|restore ...",
+            "on a machine of its own: begin this command about an unmodified server",
             Admin,
         ),
         form(

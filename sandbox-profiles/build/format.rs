@@ -207,8 +207,8 @@ impl Profile {
             profile.tolerate.extend(shared.tolerate);
             profile.start.extend(shared.start);
         }
-        if file.extends.is_some() {
-            // These calls would fail in its further children, too, which need them.
+        if !profile.children.is_empty() {
+            // These calls would fail in its children, too, and some need them.
             profile.tolerate.clear();
         }
         // A call that is always allowed needs no rule in `start`.

@@ -43,6 +43,7 @@ const ABOVE_SLOTS: i32 = 16;
 pub(crate) struct Plan<'a> {
     pub(crate) name: &'a CStr,
     pub(crate) profile: &'static Profile,
+    pub(crate) denials: &'a [libc::sock_filter],
     pub(crate) program: BorrowedFd<'a>,
     pub(crate) root: Root<'a>,
     pub(crate) network: Option<BorrowedFd<'a>>,
@@ -161,6 +162,9 @@ fn confine_and_exec(plan: &Plan<'_>) -> Done<std::convert::Infallible> {
     place_descriptors(plan)?;
     // After the descriptors, which are first copied to numbers above the limit.
     set_limits(plan.limits, &mut missing)?;
+    if !plan.denials.is_empty() {
+        sys::seccomp::install(plan.denials).at(Step::Tolerate)?;
+    }
     install_filters(plan.profile, missing)?;
     Err((
         Step::Exec,
@@ -179,12 +183,13 @@ fn leave_the_supervisor() -> Done {
     Ok(())
 }
 
-/// Enters version 1 cgroups; that of version 2 was entered by clone3.
+/// Enters version 1 cgroups; that of version 2 was entered by clone3. The child has one thread, and
+/// moving it by `cgroup.procs` would wait some milliseconds for a lock of the whole system.
 fn join_cgroups(cgroups: &[BorrowedFd<'_>]) -> Done {
     for cgroup in cgroups {
         let file = openat(
             cgroup,
-            c"cgroup.procs",
+            c"tasks",
             OFlags::WRONLY | OFlags::CLOEXEC,
             Mode::empty(),
         )
@@ -212,8 +217,12 @@ fn change_root(plan: &Plan<'_>) -> Done {
             None,
         ),
         Root::Directory(data) => (copy_mount(data, MOUNT_ATTR_NOEXEC)?, None),
-        Root::Server { tree, data } => {
-            let inner = Mounts::make(copy_mount(data, MOUNT_ATTR_NOEXEC)?).at(Step::RootTree)?;
+        Root::Server { tree, data, folder } => {
+            let folder = folder
+                .map(|one| copy_mount(one, MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY))
+                .transpose()?;
+            let inner =
+                Mounts::make(copy_mount(data, MOUNT_ATTR_NOEXEC)?, folder).at(Step::RootTree)?;
             (copy_mount(tree, MOUNT_ATTR_RDONLY)?, Some(inner))
         }
     };

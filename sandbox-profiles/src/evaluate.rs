@@ -283,15 +283,21 @@ fn no_service_has_the_calls_of_its_supervisor() {
     ];
     for profile in profiles().filter(|profile| profile.children.is_empty()) {
         for rule in profile.allow.iter().chain(profile.start) {
-            let bus = profile.name == "bus"
-                && ["bind", "connect", "listen", "socket", "socketpair"].contains(&rule.syscall);
-            // Within its own namespaces.
-            let server = profile.name == "server" && "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork".split(' ').any(|call| call == rule.syscall);
-            // Between its own threads, before Ready; in https, for clients of other nodes.
-            let frontend = ["s3-frontend", "web", "pages", "https"].contains(&profile.name)
-                && rule.syscall == "socketpair";
+            let excepted = match profile.name {
+                "bus" => "bind connect listen socket socketpair",
+                // These three within their own namespaces.
+                "functions" => "bind connect listen socket socketpair",
+                "function" => "execveat tgkill",
+                "server" => {
+                    "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork"
+                }
+                // Between its own threads, before Ready; in https, for clients of other nodes.
+                "s3-frontend" | "web" | "pages" | "https" => "socketpair",
+                _ => "",
+            };
             assert!(
-                bus || frontend || server || !forbidden.contains(&rule.syscall),
+                excepted.split(' ').any(|call| call == rule.syscall)
+                    || !forbidden.contains(&rule.syscall),
                 "{}: {}",
                 profile.name,
                 rule.syscall

@@ -36,7 +36,7 @@ pub use profile::{
     Capability, Comparison, Condition, DefaultAction, Operation, Profile, Ring, Rule, profile,
     profiles, syscall_name,
 };
-pub use program::program;
-pub use server::{SERVER_DEVICES, SERVER_DIRECTORIES};
+pub use program::{empty_program, program, seal_program};
+pub use server::{SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER};
 pub use spawn::{Child, Limits, Root, Spawn, empty_network, spawn};
 pub use watch::{Verdict, Watch};

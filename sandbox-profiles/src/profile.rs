@@ -129,6 +129,44 @@ pub struct Capability {
 }
 
 impl Profile {
+    /// The number of a call that a manifest may take away. Every start needs those of `program`.
+    pub fn deniable(&self, call: &str) -> Option<u32> {
+        let mut rules = self.allow.iter();
+        rules
+            .find(|rule| rule.syscall == call && rule.include != "program")
+            .map(|rule| rule.number)
+    }
+
+    /// A further filter in which these calls fail; empty without any. The profile's own filter
+    /// checks the architecture.
+    pub(crate) fn denials(&self, calls: &[String]) -> Vec<libc::sock_filter> {
+        use libc::{
+            BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, EPERM, SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO,
+        };
+        let step = |code: u32, k, jf| libc::sock_filter {
+            code: code as u16,
+            jt: 0,
+            jf,
+            k,
+        };
+        let each = |number| {
+            [
+                step(BPF_JMP | BPF_JEQ, number, 1),
+                step(BPF_RET, SECCOMP_RET_ERRNO | EPERM as u32, 0),
+            ]
+        };
+        let mut filter: Vec<_> = calls
+            .iter()
+            .filter_map(|call| self.deniable(call))
+            .flat_map(each)
+            .collect();
+        if !filter.is_empty() {
+            filter.insert(0, step(BPF_LD | BPF_ABS, 0, 0)); // the number of the call
+            filter.push(step(BPF_RET, SECCOMP_RET_ALLOW, 0));
+        }
+        filter
+    }
+
     /// The allow rules in force: its own and, because a filter is inherited, its children's.
     pub fn allowed(&self) -> impl Iterator<Item = &'static Rule> {
         let children = self.children.iter().filter_map(|name| profile(name));

@@ -20,13 +20,23 @@ pub fn program(name: &str, source: BorrowedFd<'_>) -> Result<OwnedFd, Error> {
     copy(name, source).map_err(Error::Program)
 }
 
-fn copy(name: &str, source: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
+/// An empty memory file for a program that arrives in pieces. [`seal_program`] completes it.
+pub fn empty_program(name: &str) -> Result<OwnedFd, Errno> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-    let memory = match memfd_create(name, flags | MemfdFlags::EXEC) {
+    match memfd_create(name, flags | MemfdFlags::EXEC) {
         // Before Linux 6.3 every memory file could be executed, and the flag was unknown.
-        Err(Errno::INVAL) => memfd_create(name, flags)?,
-        other => other?,
-    };
+        Err(Errno::INVAL) => memfd_create(name, flags),
+        other => other,
+    }
+}
+
+/// Forbids any further change.
+pub fn seal_program(memory: OwnedFd) -> Result<OwnedFd, Errno> {
+    fcntl_add_seals(&memory, SEALS).map(|()| memory)
+}
+
+fn copy(name: &str, source: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
+    let memory = empty_program(name)?;
     let length = u64::try_from(fstat(source)?.st_size).map_err(|_| Errno::INVAL)?;
     let mut offset = 0;
     while offset < length {
@@ -35,8 +45,7 @@ fn copy(name: &str, source: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
             return Err(Errno::IO);
         }
     }
-    fcntl_add_seals(&memory, SEALS)?;
-    Ok(memory)
+    seal_program(memory)
 }
 
 /// Whether the program is sealed.

@@ -20,36 +20,43 @@ pub const SERVER_DIRECTORIES: [&CStr; 5] = [c"/data", c"/proc", c"/tmp", c"/run"
 pub const SERVER_DEVICES: [&CStr; 4] =
     [c"/dev/null", c"/dev/zero", c"/dev/random", c"/dev/urandom"];
 
-/// Mounts that are not attached yet, in the order of the two lists.
-pub(crate) struct Mounts([OwnedFd; 9]);
+/// Where a server finds the directory of the host that it may read.
+pub const SERVER_FOLDER: &CStr = c"/folder";
+
+/// Mounts that are not attached yet, in the order of the two lists, and the folder.
+pub(crate) struct Mounts([OwnedFd; 9], Option<OwnedFd>);
 
 impl Mounts {
     /// Before the root changes: the kernel makes a /proc only for a process that sees one.
-    pub(crate) fn make(data: OwnedFd) -> Result<Self, Errno> {
+    pub(crate) fn make(data: OwnedFd, folder: Option<OwnedFd>) -> Result<Self, Errno> {
         let memory = || new_mount(c"tmpfs", c"mode", c"1777");
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
         let [null, zero, random, urandom] = SERVER_DEVICES.map(|path| open_tree(CWD, path, flags));
         let processes = new_mount(c"proc", c"subset", c"pid")?;
-        Ok(Self([
-            data,
-            processes,
-            memory()?,
-            memory()?,
-            memory()?,
-            null?,
-            zero?,
-            random?,
-            urandom?,
-        ]))
+        Ok(Self(
+            [
+                data,
+                processes,
+                memory()?,
+                memory()?,
+                memory()?,
+                null?,
+                zero?,
+                random?,
+                urandom?,
+            ],
+            folder,
+        ))
     }
 
     /// After the root has changed, so that no link of the tree leads out of it.
     pub(crate) fn attach(self) -> Result<(), Errno> {
-        for (mount, place) in self
-            .0
-            .iter()
-            .zip(SERVER_DIRECTORIES.into_iter().chain(SERVER_DEVICES))
-        {
+        for (mount, place) in self.0.iter().chain(&self.1).zip(
+            SERVER_DIRECTORIES
+                .into_iter()
+                .chain(SERVER_DEVICES)
+                .chain([SERVER_FOLDER]),
+        ) {
             move_mount(
                 mount,
                 c"",

@@ -37,6 +37,8 @@ pub enum Root<'a> {
         tree: BorrowedFd<'a>,
         /// At `/data`, as [`Root::Directory`].
         data: BorrowedFd<'a>,
+        /// At [`crate::SERVER_FOLDER`], read-only.
+        folder: Option<BorrowedFd<'a>>,
     },
 }
 
@@ -65,6 +67,8 @@ pub struct Spawn<'a> {
     pub name: &'a str,
     /// Its seccomp profile.
     pub profile: &'static Profile,
+    /// Calls of that profile which fail with EPERM: see [`Profile::deniable`].
+    pub denied_calls: &'a [String],
     /// A static executable in a sealed memory file ([`crate::program`]).
     pub program: BorrowedFd<'a>,
     /// Its root.
@@ -132,9 +136,11 @@ pub fn spawn(request: Spawn<'_>) -> Result<Child, Error> {
         None,
     )
     .map_err(Error::Report)?;
+    let denials = request.profile.denials(request.denied_calls);
     let mut plan = Plan {
         name: &name,
         profile: request.profile,
+        denials: &denials,
         program: request.program,
         root: request.root,
         network: request.network,

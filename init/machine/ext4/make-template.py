@@ -21,6 +21,7 @@ FEATURES = ",".join([
     "metadata_csum_seed",       # the UUID can change without new checksums
     "meta_bg", "^resize_inode", # can grow to any size without a reserved table
     "64bit",
+    "quota",                    # limits the programs of the operator
 ])
 ONE = "74726f75-7373-4561-8075-646174610002"
 
@@ -33,7 +34,7 @@ with tempfile.TemporaryDirectory() as directory:
          "-m", "0",             # no process has the privilege to use a reserve
          "-e", "remount-ro",    # ext4.rs explains it
          "-J", "size=32",       # cannot change later; enough for grouped commits, small on a USB stick
-         "-E", f"lazy_itable_init=1,lazy_journal_init=1,nodiscard,root_owner=0:0,hash_seed={ONE}",
+         "-E", f"lazy_itable_init=1,lazy_journal_init=1,nodiscard,quotatype=usrquota,root_owner=0:0,hash_seed={ONE}",
          str(image), f"{MIB}M"],
         check=True, env={"E2FSPROGS_FAKE_TIME": "1", "PATH": os.environ["PATH"]})
     data = image.read_bytes()

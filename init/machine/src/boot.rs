@@ -301,8 +301,7 @@ pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
     end(console, End::Reboot)
 }
 
-/// Unmounts the data partition, and powers off or restarts the machine. All other processes must
-/// have ended.
+/// Unmounts the data partition, and powers off or restarts the machine. The node must have ended.
 pub fn end(console: &mut Console, how: End) -> ! {
     rustix::fs::sync();
     for left in (0..UNMOUNT_TRIES).rev() {

@@ -99,7 +99,7 @@ fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::Error> {
 pub(crate) fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result<(), Error> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::NOATIME;
     let fails = |errno| Error::Mount(device.display().to_string(), errno);
-    mount(device, target, "ext4", flags, c"errors=remount-ro").map_err(fails)?;
+    mount(device, target, "ext4", flags, c"errors=remount-ro,usrquota").map_err(fails)?;
     let root = open(target, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(fails)?;
     match sys::resize_ext4(&root, bytes / BLOCK_BYTES) {
         Ok(()) => Ok(()),

@@ -19,5 +19,6 @@ pub use boot::{End, Machine, since_boot};
 pub use console::Console;
 pub use error::Error;
 pub use power::Buttons;
+pub use sys::set_quota;
 pub use systems::Systems;
 pub use watchdog::Watchdog;

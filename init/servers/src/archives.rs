@@ -4,6 +4,7 @@
 //! Sources: deb(5); the image layout, configuration and layers of the OCI image specification.
 
 use crate::installed::paths_in;
+use file_trees::remove;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -17,15 +18,14 @@ const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 const INDEXES_MAX: usize = 4;
 
 /// Unpacks one file. Returns the configuration, if it is an image.
-pub(crate) fn unpack(mut file: &File) -> io::Result<Option<Value>> {
+pub(crate) fn unpack(file: &File) -> io::Result<Option<Value>> {
     let mut magic = [0; 8];
     file.read_exact_at(&mut magic, 0)?;
     if magic == *b"!<arch>\n" {
         return package(file).map(|()| None);
     }
     let Some((config, layers)) = image(file)? else {
-        file.rewind()?;
-        return layer(file).map(|()| None);
+        return packages_or_layer(file).map(|()| None);
     };
     let mut config = document(file, &config)?;
     if config
@@ -42,7 +42,23 @@ pub(crate) fn unpack(mut file: &File) -> io::Result<Option<Value>> {
     Ok(config.get_mut("config").map(Value::take))
 }
 
-fn package(file: &File) -> io::Result<()> {
+/// A tar archive with nothing but packages stands for them.
+fn packages_or_layer(mut file: &File) -> io::Result<()> {
+    let is_package = |path: &Path| path.extension().is_some_and(|end| end == "deb");
+    file.rewind()?;
+    let has_packages = tar::Archive::new(file)
+        .entries_with_seek()?
+        .all(|entry| entry.is_ok_and(|entry| entry.path().is_ok_and(|path| is_package(&path))));
+    file.rewind()?;
+    match has_packages {
+        true => tar::Archive::new(file)
+            .entries()?
+            .try_for_each(|entry| package(entry?)),
+        false => layer(file),
+    }
+}
+
+fn package(file: impl Read) -> io::Result<()> {
     // Packages expect a merged /usr, which the installer of a system makes.
     for name in ["bin", "sbin", "lib", "lib64"] {
         if Path::new(name).symlink_metadata().is_err() {
@@ -146,11 +162,16 @@ fn layer(input: impl Read) -> io::Result<()> {
             entry.map_err(|_| Error::other("damaged, or no package, image or tar archive"))?;
         let path = absolute(&entry.path()?);
         let added = add(&mut entry, &path, &written);
-        added.map_err(|error| Error::other(format!("{path:?}: {error}")))?;
+        added.map_err(|error| Error::other(format!("{path:?}: {}", cause(&error))))?;
         written.extend(path.ancestors().map(Path::to_owned));
     }
     // The checksum of the compression comes last.
     io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop)
+}
+
+/// The innermost error, because the crate `tar` hides that of the system behind its own.
+fn cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), cause)
 }
 
 /// Adds one entry, readable for the server's user, without owner and set-user-ID. Devices are left
@@ -196,14 +217,5 @@ fn hide(path: &Path, written: &BTreeSet<PathBuf>) -> io::Result<()> {
         true if path.is_symlink() => Ok(()),
         true => paths_in(path).try_for_each(|path| hide(&path, written)),
         false => remove(path),
-    }
-}
-
-/// Removes whatever is at a path, and follows no link.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    match path.symlink_metadata() {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(_) => Ok(()),
     }
 }

@@ -10,11 +10,11 @@
 //! So a change that a power cut interrupts leaves the former version with its data.
 
 use crate::Server;
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind::NotFound};
-use std::os::unix::fs::DirBuilderExt;
+use server_init::{ORDERS, PAUSE_FILE, RIGHTS_FILE};
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const DIRECTORY: &str = "servers.d";
 const CHANGE: &str = "servers.d/change";
@@ -103,67 +103,97 @@ impl Change<'_> {
         written.map_err(at(&self.data.join(CHANGE)))
     }
 
-    /// Copies the data of a version that does not run. cp(1) keeps owners, links and holes, and
-    /// shares blocks where the file system can.
+    /// Keeps the program of this version from starting again until the file is closed.
+    pub fn pause(&self, server: &Server) -> Result<File, String> {
+        // A new file, because the program can lock one that it finds.
+        self.order(server, PAUSE_FILE, File::lock)
+    }
+
+    /// Replaces a file that the init of this version reads.
+    fn order(
+        &self,
+        server: &Server,
+        name: &str,
+        prepare: impl FnOnce(&File) -> io::Result<()>,
+    ) -> Result<File, String> {
+        let (directory, path) = (self.tree(server).join(ORDERS), self.tree(server).join(name));
+        let write = |new: &Path| {
+            fs::create_dir_all(&directory)?;
+            fs::set_permissions(&directory, Permissions::from_mode(0o755))?;
+            let file = File::create(new)?;
+            prepare(&file)?;
+            file.set_permissions(Permissions::from_mode(0o644))
+                .map(|()| file)
+        };
+        replace(&path, write).map_err(at(&path))
+    }
+
+    /// Copies the data of a version that does not run. The node sets the owner at its next start.
     pub fn copy_data(&self, from: &Server, to: &Server) -> Result<(), String> {
         if !self.data(from).exists() {
             return Ok(());
         }
-        let done = Command::new("cp")
-            .args(["-aT", "--reflink=auto", "--"])
-            .args([self.data(from), self.data(to)])
-            .output();
-        match done.map_err(at(Path::new("cp")))? {
-            done if done.status.success() => Ok(()),
-            done => Err(format!(
-                "its data cannot be copied: {}",
-                String::from_utf8_lossy(&done.stderr)
-                    .lines()
-                    .next()
-                    .unwrap_or_default()
-            )),
-        }
+        file_trees::copy(&self.data(from), &self.data(to))
+            .map_err(|error| format!("its data cannot be copied: {error}"))
     }
 
     /// Lets this server count for good. Its tree and its data are on disk before.
     pub fn commit(&self, server: &Server) -> Result<(), String> {
-        let path = self
-            .data
-            .join(DIRECTORY)
-            .join(format!("{}.json", server.name));
-        let commit = || {
-            fs::write(path.with_extension("new"), serde_json::to_vec(server)?)?;
-            rustix::fs::syncfs(&self.lock)?;
-            fs::rename(path.with_extension("new"), &path)?;
-            File::open(self.data.join(DIRECTORY))?.sync_all()
+        let path = self.record(server);
+        let write = |new: &Path| {
+            fs::write(new, serde_json::to_vec(server)?)?;
+            Ok(rustix::fs::syncfs(&self.lock)?)
         };
-        commit().map_err(at(&path))?;
+        replace(&path, write).map_err(at(&path))?;
         self.propose(None)
+    }
+
+    /// Tells the init of a committed version its rights, and gives it the time to read them.
+    pub fn announce(&self, server: &Server) -> Result<(), String> {
+        self.order(server, RIGHTS_FILE, |file| {
+            Ok(serde_json::to_writer(file, &server.connections())?)
+        })?;
+        std::thread::sleep(3 * server_init::TICK);
+        Ok(())
     }
 
     /// Removes the tree and the data of one version, unless it is the committed one.
     pub fn discard(&self, server: &Server) -> Result<(), String> {
-        let path = self
-            .data
-            .join(DIRECTORY)
-            .join(format!("{}.json", server.name));
-        if path.exists() && read(&path)?.version == server.version {
+        let (record, data) = (self.record(server), self.data(server));
+        if record.exists() && read(&record)?.version == server.version {
             return Ok(());
         }
-        self.remove_tree(server).and(remove(&self.data(server)))
+        self.remove_tree(server)
+            .and(file_trees::remove(&data).map_err(at(&data)))
+    }
+
+    /// Whether the tree of this version is left from an installation that was interrupted.
+    pub fn was_never_committed(&self, server: &Server) -> bool {
+        self.tree(server).exists() && !self.tree(server).join(RIGHTS_FILE).exists()
     }
 
     /// Removes the files of a version, and leaves its data.
     pub fn remove_tree(&self, server: &Server) -> Result<(), String> {
-        remove(&self.tree(server))
+        file_trees::remove(&self.tree(server)).map_err(at(&self.tree(server)))
+    }
+
+    fn record(&self, server: &Server) -> PathBuf {
+        self.data
+            .join(DIRECTORY)
+            .join(format!("{}.json", server.name))
     }
 }
 
-fn remove(path: &Path) -> Result<(), String> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() == NotFound => Ok(()),
-        other => other.map_err(at(path)),
-    }
+/// Writes a file that replaces `path` at once, so that a running node and a power cut see the old
+/// one or the new one.
+pub fn replace<T>(path: &Path, write: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    let new = path.with_extension("new");
+    let written = write(&new)?;
+    File::open(&new)?.sync_all()?;
+    fs::rename(new, path)?;
+    File::open(path.with_file_name("."))?
+        .sync_all()
+        .map(|()| written)
 }
 
 fn read(path: &Path) -> Result<Server, String> {

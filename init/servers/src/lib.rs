@@ -12,8 +12,8 @@ mod options;
 mod server;
 mod tree;
 
-pub use installed::{Change, Installed};
+pub use installed::{Change, Installed, replace};
 pub use manifest::manifests;
 pub use options::{HELP, Options};
 pub use server::{Server, State};
-pub use tree::unpack;
+pub use tree::{adopt, unpack};

@@ -5,13 +5,14 @@ use crate::installed::{data_of, tree_of};
 use crate::{Server, State};
 use manifests::Outside;
 use protocol::Conversation;
+use protocol::port::Port;
 use serde_json::{Value, json};
-use server_init::{Port, S3_HOST, S3_PORT};
+use server_init::{S3_HOST, S3_PORT};
 use std::collections::BTreeMap;
 
 /// That of a server that uses no other.
 const FIRST_RANK: usize = 200;
-const PROCESSES_MAX: u32 = 512;
+const PROCESSES: u32 = 512;
 const OPEN_FILES_MAX: u32 = 8_192;
 const WHY: &str = "Granted by `trousseau install`.";
 
@@ -22,7 +23,7 @@ const WHY: &str = "Granted by `trousseau install`.";
 pub fn manifests(all: &[Server]) -> Result<Vec<(String, String)>, String> {
     let running = all.iter().filter(|server| server.state != State::Stopped);
     let texts = running.map(|server| {
-        let text = toml::to_string(&manifest(server, all)?);
+        let text = toml::to_string(&without_nulls(manifest(server, all)?));
         Ok((
             server.name.clone(),
             text.map_err(|error| error.to_string())?,
@@ -31,9 +32,21 @@ pub fn manifests(all: &[Server]) -> Result<Vec<(String, String)>, String> {
     texts.collect()
 }
 
+/// TOML has no null.
+fn without_nulls(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => fields
+            .into_iter()
+            .filter(|(_, value)| !value.is_null())
+            .map(|(name, value)| (name, without_nulls(value)))
+            .collect(),
+        other => other,
+    }
+}
+
 fn calls(client: &Server, server: &Server) -> bool {
     client.state != State::Stopped
-        && server.state == State::Serves
+        && server.state != State::Stopped
         && client.uses.contains(&server.name)
 }
 
@@ -61,7 +74,8 @@ fn manifest(server: &Server, all: &[Server]) -> Result<Value, String> {
     let clients: Vec<_> = all
         .iter()
         .filter(|other| calls(other, server))
-        .map(|other| &other.name)
+        .map(|other| other.name.as_str())
+        .chain(server.site.as_ref().map(|_| "web"))
         .collect();
     let mut ports: BTreeMap<_, _> = used
         .clone()
@@ -69,7 +83,7 @@ fn manifest(server: &Server, all: &[Server]) -> Result<Value, String> {
         .collect();
     let mut grants = vec![json!({"name": "bus", "kind": "bus", "why": WHY})];
     let (mut serves, mut dials) = (Vec::new(), Vec::new());
-    if let (Some(address), State::Serves) = (server.listen, server.state) {
+    if let Some(address) = server.listen {
         grants.push(json!({"name": "clients", "kind": "listener", "listen": address, "why": WHY}));
     }
     if !clients.is_empty() {
@@ -95,12 +109,16 @@ fn manifest(server: &Server, all: &[Server]) -> Result<Value, String> {
     Ok(json!({
         "name": server.name, "about": "An installed server.", "profile": "server",
         "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
+        "folder": server.folder, "site": server.site,
         "limits": {
-            "memory_mb": server.memory_mb, "processes": PROCESSES_MAX, "open_files": OPEN_FILES_MAX,
+            "memory_mb": server.memory_mb, "processes": server.processes.unwrap_or(PROCESSES),
+            "open_files": OPEN_FILES_MAX, "cpu_weight": server.cpu_weight,
+            "disk_mb": server.disk_mb, "disk_mb_per_s": server.disk_mb_per_s,
         },
         "settings": {
             "port": json!(server.port).to_string(), "uses": json!(ports).to_string(),
             "disk_mb": server.disk_mb.to_string(), "internet": server.internet.to_string(),
+            "trial": (server.state == State::OnTrial).to_string(),
         },
         "grant": grants, "serves": serves, "calls": calls, "dials": dials,
     }))

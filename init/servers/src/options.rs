@@ -4,12 +4,15 @@ use crate::{Server, State};
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
 /// The part of the help text about servers.
-pub const HELP: &str = "  install FILE... --name NAME [--port N] [--listen ADDRESS:PORT] [--use SERVER]... [--bucket B]... [--internet]
-      [--keep DIRECTORY]... [--env NAME=VALUE]... [--memory MIB] [--disk MIB] [--stop SIGNAL] [--yes] [-- COMMAND...]
+pub const HELP: &str = "  install FILE... --name NAME [--port N] [--listen ADDRESS:PORT] [--site NAME] [--use SERVER]... [--bucket B]...
+      [--internet] [--folder DIRECTORY] [--keep DIRECTORY]... [--env NAME=VALUE]... [--activate] [--notify]
+      [--memory MIB] [--disk MIB] [--disk-rate MIB] [--cpu WEIGHT] [--processes N] [--stop SIGNAL]
+      [--wait SECONDS] [--yes] [-- COMMAND...]
                                       run or update an unmodified server from OCI images, Debian's packages or tar archives
-  withdraw NAME --listen | --use SERVER | --bucket B | --internet
+  withdraw NAME --listen | --site | --use SERVER | --bucket B | --internet | --folder
                                       take a right back from a server
   uninstall NAME                      end a server and remove its files and rights; its data stays
 ";
@@ -30,6 +33,8 @@ pub struct Options {
     pub server: Server,
     /// `--yes`.
     pub is_confirmed: bool,
+    /// `--wait`: the time in which the new version must serve.
+    pub wait: Option<Duration>,
 }
 
 impl Options {
@@ -38,13 +43,61 @@ impl Options {
     /// # Errors
     /// A usage error.
     pub fn parse(words: &[&str], installed: &[Server]) -> Result<Self, String> {
+        let own = words.iter().take_while(|word| **word != "--");
+        let name = own.skip_while(|word| **word != "--name").nth(1);
+        let options = Self::over(
+            next_version(name.ok_or("--name is missing")?, installed)?,
+            words,
+            installed,
+        )?;
+        (!options.files.is_empty())
+            .then_some(options)
+            .ok_or("name at least one file".into())
+    }
+
+    /// For a server from a backup. One that is installed keeps its present rights and limits.
+    ///
+    /// # Errors
+    /// A usage error.
+    pub fn restoring(
+        name: &str,
+        saved: Server,
+        words: &[&str],
+        installed: &[Server],
+    ) -> Result<Self, String> {
+        let (next, start) = (next_version(name, installed)?, saved.start.clone());
+        let server = match installed
+            .iter()
+            .any(|one| one.name == name && one.state == State::Serves)
+        {
+            true => Server {
+                port: saved.port,
+                start: saved.start,
+                ..next
+            },
+            false => Server {
+                name: next.name,
+                version: next.version,
+                user: next.user,
+                ..saved.next()
+            },
+        };
+        let options = Self::over(server, words, installed)?;
+        let is_same =
+            options.files.is_empty() && options.server.start == start && !words.contains(&"--name");
+        is_same
+            .then_some(options)
+            .ok_or("a restore changes only rights and limits".into())
+    }
+
+    fn over(server: Server, words: &[&str], installed: &[Server]) -> Result<Self, String> {
         let mut parts = words.splitn(2, |word| *word == "--");
         let words = parts.next().unwrap_or_default();
-        let name = words.iter().skip_while(|word| **word != "--name").nth(1);
         let mut options = Self {
             files: Vec::new(),
-            server: next_version(name.ok_or("--name is missing")?, installed)?,
+            server,
             is_confirmed: false,
+            wait: None,
         };
         if let Some(command) = parts.next() {
             options.server.start.command = command.iter().map(|word| (*word).into()).collect();
@@ -54,9 +107,11 @@ impl Options {
             match *word {
                 "--yes" => options.is_confirmed = true,
                 "--internet" => options.server.internet = true,
+                "--activate" => options.server.start.activate = true,
+                "--notify" => options.server.start.notify = true,
                 option if option.starts_with("--") => {
                     let value = words.next().ok_or(format!("{option} needs a value"))?;
-                    set(&mut options.server, option, value)
+                    set(&mut options, option, value)
                         .map_err(|why| format!("{option} {value}: {why}"))?;
                 }
                 file => options.files.push(file.into()),
@@ -69,7 +124,6 @@ impl Options {
         };
         match options.server.uses.iter().find(|name| !runs(name)) {
             Some(name) => Err(format!("--use {name}: install this server first")),
-            None if options.files.is_empty() => Err("name at least one file".into()),
             None => Ok(options),
         }
     }
@@ -106,19 +160,19 @@ fn next_version(name: &str, installed: &[Server]) -> Result<Server, String> {
     if server.state == State::Stopped {
         (server.memory_mb, server.disk_mb) = (MEMORY_MB, DISK_MB);
     }
-    Ok(Server {
-        version: server.version + 1,
-        state: State::Serves,
-        ..server
-    })
+    Ok(server.next())
 }
 
-fn set(server: &mut Server, option: &str, value: &str) -> Result<(), &'static str> {
-    let mebibytes = || {
+fn set(
+    Options { server, wait, .. }: &mut Options,
+    option: &str,
+    value: &str,
+) -> Result<(), &'static str> {
+    let number = || {
         value
             .parse()
             .map(NonZeroU32::get)
-            .or(Err("expected a number of MiB"))
+            .or(Err("expected a number from 1"))
     };
     match option {
         "--name" => {} // read before all others
@@ -133,8 +187,25 @@ fn set(server: &mut Server, option: &str, value: &str) -> Result<(), &'static st
         "--listen" => server.listen = Some(value.parse().or(Err("expected ADDRESS:PORT"))?),
         "--use" => server.uses.extend([value.into()]),
         "--bucket" => server.buckets.extend([value.into()]),
-        "--memory" => server.memory_mb = mebibytes()?,
-        "--disk" => server.disk_mb = mebibytes()?,
+        "--memory" => server.memory_mb = number()?,
+        "--disk" => server.disk_mb = number()?,
+        "--disk-rate" => server.disk_mb_per_s = Some(number()?),
+        "--cpu" => server.cpu_weight = Some(number()?),
+        "--processes" => server.processes = Some(number()?),
+        "--wait" => *wait = Some(Duration::from_secs(number()?.into())),
+        "--site" => server.site = Some(value.to_ascii_lowercase()),
+        "--folder" => {
+            let path = Path::new(value)
+                .canonicalize()
+                .ok()
+                .filter(|path| path.is_dir());
+            server.folder = Some(
+                path.as_deref()
+                    .and_then(Path::to_str)
+                    .ok_or("expected a directory")?
+                    .into(),
+            );
+        }
         "--stop" => {
             server.start.stop = Some(signal(value).ok_or("expected a name such as SIGINT")?)
         }

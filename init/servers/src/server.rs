@@ -1,7 +1,7 @@
 //! One installed server: everything that the operator has chosen for it.
 
 use serde::{Deserialize, Serialize};
-use server_init::{S3_HOST, S3_PORT, Start};
+use server_init::{Right, S3_HOST, S3_PORT, Start};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -20,6 +20,10 @@ pub struct Server {
     pub(crate) port: Option<u16>,
     /// Where clients reach it.
     pub listen: Option<SocketAddr>,
+    /// The web site whose requests it gets.
+    pub site: Option<String>,
+    /// The directory of the host that it may read.
+    pub folder: Option<String>,
     /// The other servers that it may connect to.
     pub uses: BTreeSet<String>,
     /// The buckets that it may read and write.
@@ -30,6 +34,9 @@ pub struct Server {
     pub internet: bool,
     pub(crate) memory_mb: u32,
     pub(crate) disk_mb: u32,
+    pub(crate) disk_mb_per_s: Option<u32>,
+    pub(crate) cpu_weight: Option<u32>,
+    pub(crate) processes: Option<u32>,
     /// What overrides the image.
     pub(crate) start: Start,
 }
@@ -40,7 +47,7 @@ pub enum State {
     /// With all its rights.
     #[default]
     Serves,
-    /// Without clients, so that nothing is lost if its data is dropped.
+    /// Its clients wait, so that nothing is lost if its data is dropped.
     OnTrial,
     /// It does not run, and its data is kept.
     Stopped,
@@ -65,6 +72,12 @@ impl Server {
             )),
             self.listen
                 .map(|address| format!("answer clients at {address}")),
+            self.site
+                .as_ref()
+                .map(|site| format!("answer all visitors of the web site {site}")),
+            self.folder
+                .as_ref()
+                .map(|path| format!("read everything in {path}")),
             list(&self.uses).map(|names| format!("connect to these servers: {names}")),
             list(&self.buckets)
                 .map(|names| format!("read and write these buckets, and use public ones: {names}")),
@@ -80,6 +93,38 @@ impl Server {
         format!(
             "{name} may\n{lines}and nothing else: no other file, and no device of your network.\n"
         )
+    }
+
+    /// The rights that its init can end while it runs.
+    pub(crate) fn connections(&self) -> BTreeSet<Right> {
+        let s3 = (!self.buckets.is_empty()).then(|| S3_HOST.into());
+        let hosts = self.uses.iter().cloned().chain(s3).map(Right::Use);
+        hosts
+            .chain(self.listen.map(|_| Right::Listen))
+            .chain(self.internet.then_some(Right::Internet))
+            .collect()
+    }
+
+    /// Takes away the right that these options of `install` give. Returns whether it had it.
+    pub fn withdraw(&mut self, right: &[&str]) -> bool {
+        match right {
+            ["--listen"] => self.listen.take().is_some(),
+            ["--site"] => self.site.take().is_some(),
+            ["--folder"] => self.folder.take().is_some(),
+            ["--internet"] => std::mem::take(&mut self.internet),
+            ["--use", other] => self.uses.remove(*other),
+            ["--bucket", bucket] => self.buckets.remove(*bucket),
+            _ => false,
+        }
+    }
+
+    /// The next version, without a key.
+    pub fn next(&self) -> Self {
+        Self {
+            version: self.version + 1,
+            key: None,
+            ..self.in_state(State::Serves)
+        }
     }
 
     /// The environment from which SDKs find S3.

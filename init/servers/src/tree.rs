@@ -1,13 +1,14 @@
 //! Makes the tree of a server: its files, and what its sandbox and its init need there.
 
 use crate::Server;
-use crate::archives::{self, remove};
+use crate::archives;
 use crate::installed::at;
 use crate::options::{below_root, signal};
+use file_trees::remove;
 use nix::sched::{CloneFlags, unshare};
-use sandbox_profiles::{SERVER_DEVICES, SERVER_DIRECTORIES};
+use sandbox_profiles::{SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER};
 use serde_json::Value;
-use server_init::{INITIAL, START_FILE, Start};
+use server_init::{INITIAL, ORDERS, START_FILE, Start};
 use std::ffi::{CStr, OsStr};
 use std::fs::{self, File};
 use std::io;
@@ -51,6 +52,24 @@ pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Serv
     }
     complete(&server.name, &start).map_err(at(tree))?;
     Ok(server)
+}
+
+/// Prepares a tree from a backup for this version, which has another access key.
+///
+/// # Errors
+/// It is no tree of a server.
+pub fn adopt(tree: &Path, server: &Server) -> Result<(), String> {
+    let file = tree.join(START_FILE.trim_start_matches('/'));
+    let adopt = || {
+        remove(&tree.join(ORDERS))?;
+        if !file.symlink_metadata()?.is_file() {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut start: Start = serde_json::from_slice(&fs::read(&file)?)?;
+        start.environment.extend(server.s3_environment());
+        fs::write(&file, serde_json::to_vec(&start)?)
+    };
+    adopt().map_err(at(&file))
 }
 
 fn enter(tree: &Path) -> io::Result<()> {
@@ -131,7 +150,8 @@ fn complete(name: &str, start: &Start) -> io::Result<()> {
         remove(file.as_ref())?;
         fs::write(file, text)?;
     }
-    remove(INITIAL.as_ref())?;
+    remove(INITIAL.as_ref()).and(remove(ORDERS.as_ref()))?;
+    fs::create_dir_all(path(SERVER_FOLDER))?;
     set_aside("run".as_ref())?;
     for kept in &start.kept {
         set_aside(kept)?;

@@ -25,6 +25,7 @@ const SETTINGS_OF_SERVICES: &[&str] = &[
     "web",
     "web_domain",
     "sites",
+    "server_sites",
     "console",
     "https",
     "http",
@@ -210,6 +211,13 @@ impl DaemonResources {
                 let mut settings = chosen(SETTINGS_OF_SERVICES, "node:");
                 let first_user = self.spawner.first_user.to_string();
                 settings.push(("first_user".into(), first_user));
+                settings.extend(
+                    self.spawner
+                        .cgroups
+                        .disk
+                        .clone()
+                        .map(|disk| ("disk".into(), disk)),
+                );
                 settings.extend(chosen(&["restarted", "refused"], ""));
                 settings
             }

@@ -1,12 +1,13 @@
 //! The first process of a machine of its own: boots the machine, runs the node, and powers off or
 //! restarts the machine.
 
-use init::{Config, DataDir, Devices, Renewal};
+use crate::extra_services::{self, Service};
+use crate::kept_services::KeptServices;
+use init::{Config, DataDir, Devices, Next, Renewal};
 use machine::boot::{self, DATA};
 use machine::systems::Upgrade;
 use machine::{Console, End, Machine};
-use manifests::{BUILT_IN, Policy};
-use node_config::Platform;
+use node_config::{NodeConfig, Platform};
 use protocol::inspect::Power;
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -50,24 +51,58 @@ fn run(machine: Machine) -> Result<Power, String> {
         systems,
         ..
     } = machine;
-    let failed = (systems.upgrade == Some(Upgrade::Failed)).then(|| "it never served".into());
+    let mut console = Console::open();
+    match &watchdog {
+        Some(watchdog) => console.line(&format!("trousseau: watchdog {}", watchdog.about)),
+        None => console.line("trousseau: this machine has no watchdog"),
+    }
+    let (mut devices, of_image) = (
+        Devices {
+            console,
+            buttons,
+            watchdog,
+            begun,
+            systems,
+        },
+        image_services()?,
+    );
+    loop {
+        match run_node(node.clone(), devices, &of_image)? {
+            Next::Power(power) => return Ok(power),
+            Next::Node(same) => devices = *same,
+        }
+    }
+}
+
+fn run_node(
+    node: NodeConfig,
+    devices: Devices,
+    of_image: &[(Service, OwnedFd)],
+) -> Result<Next, String> {
+    let failed =
+        (devices.systems.upgrade == Some(Upgrade::Failed)).then(|| "it never served".into());
     let data = DataDir::open(Path::new(DATA)).map_err(|error| match error {
         init::OpenError::InUse => format!("{DATA} is in use"),
         init::OpenError::System(errno) => format!("{DATA}: {errno}"),
     })?;
     // The second stage runs from the sealed copy that the first stage has made.
     let program = File::open("/proc/self/exe").map_err(|error| format!("program: {error}"))?;
-    let (manifests, programs) = image_services()?;
-    let extra = manifests
+    let programs = of_image
         .iter()
-        .map(|(file, text)| (file.as_str(), text.as_str()));
-    let policy =
-        Policy::parse(BUILT_IN.iter().copied().chain(extra)).map_err(|error| error.to_string())?;
-    let mut console = Console::open();
-    match &watchdog {
-        Some(watchdog) => console.line(&format!("trousseau: watchdog {}", watchdog.about)),
-        None => console.line("trousseau: this machine has no watchdog"),
-    }
+        .map(|(service, program)| Ok((service.name.clone(), program.try_clone()?)));
+    let programs = programs
+        .collect::<std::io::Result<_>>()
+        .map_err(|error| error.to_string())?;
+    let mut services: Vec<_> = of_image
+        .iter()
+        .map(|(service, _)| service.clone())
+        .collect();
+    let mut policy = extra_services::together(&services).map_err(|error| error.to_string())?;
+    let warnings = KeptServices::of(DATA.as_ref()).join(&mut services, &mut policy);
+    let manifests = services
+        .into_iter()
+        .map(|one| (one.file, one.manifest))
+        .collect();
     init::run(Config {
         data,
         program: program.into(),
@@ -77,33 +112,38 @@ fn run(machine: Machine) -> Result<Power, String> {
         manifests,
         programs,
         launcher: None,
-        devices: Some(Devices {
-            console,
-            buttons,
-            watchdog,
-            begun,
-            systems,
-        }),
+        devices: Some(devices),
         root: true,
         installed: None,
         renewal: Renewal::after_restart(Path::new(DATA), failed),
         listeners: Vec::new(),
-        warnings: Vec::new(),
+        warnings,
     })
     .map_err(|error| error.to_string())
 }
 
-/// File name and text of each manifest; name and program of each service.
-type ImageServices = (Vec<(String, String)>, Vec<(String, OwnedFd)>);
-
-/// The services of `trousseau image --service`: their manifests, and their sealed programs.
-fn image_services() -> Result<ImageServices, String> {
-    let (mut manifests, mut programs) = (Vec::new(), Vec::new());
-    for service in machine::services::take().map_err(|error| error.to_string())? {
-        let sealed = sandbox_profiles::program(&service.name, service.program.as_fd())
-            .map_err(|error| format!("{}: {error}", service.name))?;
-        manifests.push((format!("{}/manifest.toml", service.name), service.manifest));
-        programs.push((service.name, sealed));
-    }
-    Ok((manifests, programs))
+/// The services of `trousseau image --service`, with their sealed programs.
+fn image_services() -> Result<Vec<(Service, OwnedFd)>, String> {
+    let seal = |machine::services::ImageService {
+                    name,
+                    manifest,
+                    program,
+                }| {
+        let sealed = sandbox_profiles::program(&name, program.as_fd())
+            .map_err(|error| format!("{name}: {error}"))?;
+        Ok((
+            Service {
+                file: format!("{name}/manifest.toml"),
+                name,
+                manifest,
+                program: None,
+            },
+            sealed,
+        ))
+    };
+    machine::services::take()
+        .map_err(|error| error.to_string())?
+        .into_iter()
+        .map(seal)
+        .collect()
 }

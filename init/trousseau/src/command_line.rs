@@ -6,7 +6,8 @@ use crate::kept_services::KeptServices;
 use crate::listeners::CONSOLE_PORT;
 use crate::output::print;
 use crate::{
-    completion, control, extra_services, follow, image, install, nodes, own_services, text_file, up,
+    completion, control, extra_services, follow, function, image, install, nodes, own_services,
+    text_file, up,
 };
 use node_config::{Console, Copies, Invitation, Name, NodeConfig, Platform};
 use protocol::verbs;
@@ -122,6 +123,10 @@ pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
                     Err(why) => control::show(1, &format!("trousseau: {why}\n")),
                 },
                 ["caps", "--can", ..] => usage("caps --can needs two names"),
+                words if install::is_about_a_server(words) => {
+                    let (status, text) = install::command(&line.data, words, line.json);
+                    control::show(status, &text)
+                }
                 // The command line itself reads and writes the backup.
                 ["backup" | "restore", ..] => {
                     let connect = || control::connect_for_backup(&line.data);
@@ -131,8 +136,8 @@ pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
                 ["logs", ..] if verb.contains(&"--follow") => {
                     follow::logs(&line.data, &line.verb, line.json)
                 }
-                ["install" | "withdraw" | "uninstall", ..] => {
-                    let (status, text) = install::command(&line.data, &verb, line.json);
+                ["function", words @ ..] if !matches!(words, ["allow" | "deny", ..]) => {
+                    let (status, text) = function::command(&line.data, words, line.json);
                     control::show(status, &text)
                 }
                 ["new" | "run" | "stop", ..] => {

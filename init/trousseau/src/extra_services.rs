@@ -14,7 +14,7 @@ pub(crate) struct Service {
     pub(crate) file: String,
     /// The text of its manifest.
     pub(crate) manifest: String,
-    /// The path of its program; `None` for an installed server.
+    /// The path of its program; `None` for an installed server, and on a machine.
     pub(crate) program: Option<PathBuf>,
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn of_file(path: &Path) -> Result<Service, String> {
     let program = manifest
         .program
         .ok_or_else(|| format!("{file}: `program` is missing"))?;
-    if sandbox_profiles::profile(&manifest.profile).is_none() {
+    let Some(profile) = sandbox_profiles::profile(&manifest.profile) else {
         let known: Vec<&str> = sandbox_profiles::profiles()
             .map(|profile| profile.name)
             .collect();
@@ -107,6 +107,16 @@ pub(crate) fn of_file(path: &Path) -> Result<Service, String> {
             "{file}: unknown profile {:?}; the profiles are {}",
             manifest.profile,
             known.join(", ")
+        ));
+    };
+    let wrong: Vec<_> = manifest
+        .denied_calls
+        .iter()
+        .filter(|call| profile.deniable(call).is_none())
+        .collect();
+    if !wrong.is_empty() {
+        return Err(format!(
+            "{file}: denied_calls {wrong:?}: the profile does not allow these, or every start needs them"
         ));
     }
     Ok(Service {

@@ -76,7 +76,8 @@ exit status: 0 success, 1 refused or failed, 2 usage error
 /// The commands that are no verbs, because no running node answers them.
 const WITHOUT_A_NODE: [&str; 4] = ["up", "image", "help", "version"];
 /// The commands that this process runs itself, with the help of a running node, and their help.
-const OWN: [(&[&str], &str); 3] = [
+const OWN: [(&[&str], &str); 4] = [
+    (&["function"], crate::function::HELP),
     (&["new", "run", "stop"], own_services::HELP),
     (&["install", "withdraw", "uninstall"], servers::HELP),
     (&["backup", "restore"], backups::HELP),
@@ -102,7 +103,7 @@ pub(crate) fn help_about(words: &[&str]) -> ExitCode {
     }
     if let Some((_, help)) = OWN.iter().find(|(words, _)| words.contains(first)) {
         let usage = "usage: trousseau [--data DIR] COMMAND... [--json]\n\n";
-        return print(&[usage, help].concat());
+        return print(&[usage, help, &verbs::help_of(Role::Admin, &[first])].concat());
     }
     // As many of the words as a command has; the others are its arguments.
     let found = (1..=words.len())

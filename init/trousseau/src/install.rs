@@ -1,23 +1,53 @@
 //! `trousseau install`, `withdraw` and `uninstall`: unmodified servers, on a running node.
 
+mod backup;
+
 use crate::kept_services::KeptServices;
 use crate::own_services::{Done, runs, told};
-use crate::running_node::{self, Rows, ask, await_ready};
-use crate::{extra_services, output, up};
-use serde_json::{Value, json};
+use crate::running_node::{self, READY_WITHIN, Rows, ask, await_ready, field};
+use crate::{extra_services, listeners, output, up};
+use serde_json::json;
 use servers::{Change, HELP, Installed, Options, Server, State};
+use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
 
 /// The name under which this program runs [`unpack`].
 pub(crate) const UNPACK: &str = "unpack-server";
+
+/// An update must serve within this time, so that the former version is back within 10 s.
+const UPDATE_WITHIN: Duration = Duration::from_secs(7);
 
 /// A running node whose servers this process may change.
 struct Node<'a> {
     data: &'a Path,
     change: Change<'a>,
     servers: Vec<Server>,
+}
+
+/// Whether [`command`] runs these words.
+pub(crate) fn is_about_a_server(words: &[&str]) -> bool {
+    match words {
+        ["install" | "withdraw" | "uninstall", ..] | ["backup", "--server", ..] => true,
+        ["restore", ..] => words.contains(&"--at"),
+        _ => false,
+    }
+}
+
+/// Runs a command for the init of a machine, which keeps the output.
+pub(crate) fn on_machine(words: Vec<String>) -> ExitCode {
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let (status, text) = command(machine::boot::DATA.as_ref(), &words, false);
+    eprint!("{text}");
+    if status == 0 {
+        eprintln!("{}", init::server_command::SUCCEEDED);
+        if words.first() == Some(&"install") {
+            let _ = std::fs::remove_file(init::server_command::UPLOAD);
+        }
+    }
+    status.into()
 }
 
 /// Runs the command. Returns its exit status and its text.
@@ -39,91 +69,140 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
             node.withdraw(name, right)
         }
         (Ok(node), ["uninstall", name]) => node.uninstall(name),
+        (Ok(node), ["backup", "--server", name]) => node.back_up(name, None),
+        (Ok(node), ["backup", "--server", name, "--keep", count]) => {
+            node.back_up(name, Some(count))
+        }
+        (Ok(node), ["restore", name, "--at", time, words @ ..]) => node.restore(name, time, words),
+        (_, ["backup" | "restore", ..]) => {
+            return (2, format!("trousseau: usage:\n{}", backups::HELP));
+        }
         _ => return (2, format!("trousseau: usage:\n{HELP}")),
     };
     told(done, json)
 }
 
 impl Node<'_> {
-    fn install(
+    fn install(&self, options: Options) -> Result<Done, String> {
+        let former = self.former(&options.server.name);
+        let is_update = former.is_some_and(|former| former.state == State::Serves);
+        let within = if is_update {
+            UPDATE_WITHIN
+        } else {
+            READY_WITHIN
+        };
+        let done = self.replace(&options, within, |server| {
+            *server = unpack_in_child(&options.files, &self.change.tree(server), server)?;
+            self.check_policy(server)?;
+            former.map_or(Ok(None), |former| self.snapshot(former))
+        })?;
+        former.map_or(Ok(()), |former| self.change.discard(former))?;
+        Ok(done)
+    }
+
+    /// Runs a new version while its clients wait, and commits it when its port answers. `make` writes
+    /// its tree and its data, and returns the pause of the former version.
+    fn replace(
         &self,
-        Options {
-            files,
-            mut server,
-            is_confirmed,
-        }: Options,
+        options: &Options,
+        within: Duration,
+        make: impl FnOnce(&mut Server) -> Result<Option<File>, String>,
     ) -> Result<Done, String> {
-        let former = self.servers.iter().find(|one| one.name == server.name);
+        let mut server = options.server.clone();
+        self.check_rights(&server)?;
+        eprint!("{}", server.rights());
+        if !options.is_confirmed && !confirms() {
+            return Err("nothing is installed; --yes skips the question".into());
+        }
+        // From here on, Ctrl-C would leave the former version stopped.
+        let _signals = up::catch_signals();
+        self.change.discard(&server)?; // of a command that was interrupted
+        let tried = self.make_key(&mut server).and_then(|()| {
+            let _pause = make(&mut server)?;
+            if server.site.is_some() && Rows::of_node(self.data)?.get("web").is_none() {
+                listeners::choose_web(self.data)?;
+            }
+            self.change
+                .propose(Some(&server.in_state(State::OnTrial)))?;
+            let ready = await_ready(
+                self.data,
+                &self.restart()?,
+                &server.name,
+                options.wait.unwrap_or(within),
+            );
+            ready.map_err(|why| {
+                format!("{why}\nIf it is only slow, --wait SECONDS gives it more time.")
+            })?;
+            self.commit(&server)
+        });
+        if let Err(why) = tried {
+            self.undo(&server)
+                .map_err(|second| format!("{why}\n{second}"))?;
+            return Err(format!("{why}\nNothing has changed."));
+        }
+        self.change
+            .announce(&server)
+            .or_else(|_| self.restart().map(drop))?;
+        self.former(&server.name)
+            .map_or(Ok(()), |former| self.delete_key(former))?;
+        Ok(runs(&server.name, server.listen))
+    }
+
+    fn former(&self, name: &str) -> Option<&Server> {
+        self.servers.iter().find(|one| one.name == name)
+    }
+
+    /// Stops a server, and copies its data for the next version. It stays stopped until the file is
+    /// closed.
+    fn snapshot(&self, server: &Server) -> Result<Option<File>, String> {
+        let pause = (server.state == State::Serves)
+            .then(|| self.change.pause(server))
+            .transpose()?;
+        running_node::end_process(self.data, &server.name)?;
+        if let Err(why) = self.change.copy_data(server, &server.next()) {
+            // Before it starts again, because the copy may fill the disk.
+            return self.change.discard(&server.next()).and(Err(why));
+        }
+        Ok(pause)
+    }
+
+    /// Whether the things that its rights name exist, and are free.
+    fn check_rights(&self, server: &Server) -> Result<(), String> {
+        let (former, data) = (self.former(&server.name), self.change.data(server));
         for bucket in &server.buckets {
             ask(self.data, &["bucket", "info", bucket])
                 .map_err(|why| format!("--bucket {bucket}: {why}"))?;
+        }
+        if let Some(site) = &server.site {
+            s3_wire::names::check_bucket_name(site).map_err(|_| format!("--site {site}: expected a name as for a bucket, such as wiki or wiki.example.org"))?;
         }
         if let Some(address) = server.listen
             && former.is_none_or(|former| former.listen.map(|at| at.port()) != Some(address.port()))
         {
             bus::listener(address).map_err(|errno| format!("--listen {address}: {errno}"))?;
         }
-        let data = self.change.data(&server);
-        if former.is_none() && data.exists() {
-            return Err(format!(
+        match former.is_none() && data.exists() && !self.change.was_never_committed(server) {
+            true => Err(format!(
                 "{} belongs to no installed server: move or remove it first",
                 data.display()
-            ));
+            )),
+            false => Ok(()),
         }
-        eprint!("{}", server.rights());
-        if !is_confirmed && !confirms() {
-            return Err("nothing is installed; --yes skips the question".into());
-        }
-        // From here on, Ctrl-C would leave the former version stopped.
-        let _signals = up::catch_signals();
-        self.change.discard(&server)?; // of an installation that was interrupted
-        server.key = None;
-        let tried = self.try_version(&files, &mut server, former);
-        if let Err(why) = tried.and_then(|()| self.commit(&server)) {
-            self.undo(&server)?;
-            return Err(format!("{why}\nNothing has changed."));
-        }
-        await_ready(self.data, &self.restart()?, &server.name)?;
-        if let Some(former) = former {
-            self.delete_key(former)?;
-            self.change.discard(former)?;
-        }
-        Ok(runs(&server.name, server.listen))
     }
 
-    /// Runs a new version without clients, on a copy of the data, until its port answers.
-    fn try_version(
-        &self,
-        files: &[PathBuf],
-        server: &mut Server,
-        former: Option<&Server>,
-    ) -> Result<(), String> {
-        self.make_key(server)?;
-        *server = unpack_in_child(files, &self.change.tree(server), server)?;
+    /// Whether its manifest fits all others.
+    fn check_policy(&self, server: &Server) -> Result<(), String> {
         let others = self
             .servers
             .iter()
             .filter(|other| other.name != server.name);
         let mut services =
-            extra_services::of_servers(&others.chain([&*server]).cloned().collect::<Vec<_>>())?;
-        services.extend(
-            KeptServices::of(self.data)
-                .read()
-                .0
-                .into_iter()
-                .filter(|one| one.program.is_some()),
-        );
+            extra_services::of_servers(&others.chain([server]).cloned().collect::<Vec<_>>())?;
+        services.extend(KeptServices::of(self.data).read_own().0);
         extra_services::check_sizes(&services)?;
-        extra_services::together(&services).map_err(|error| error.to_string())?;
-        if let Some(former) = former {
-            self.change
-                .propose(Some(&former.in_state(State::Stopped)))?;
-            self.restart()?;
-            self.change.copy_data(former, server)?;
-        }
-        self.change
-            .propose(Some(&server.in_state(State::OnTrial)))?;
-        await_ready(self.data, &self.restart()?, &server.name)
+        extra_services::together(&services)
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     /// Returns to the committed version. The new one is removed first, because it may fill the disk.
@@ -138,27 +217,23 @@ impl Node<'_> {
 
     fn withdraw(&self, name: &str, right: &[&str]) -> Result<Done, String> {
         let mut server = self.find(name)?;
-        let had_it = match right {
-            ["--listen"] => server.listen.take().is_some(),
-            ["--internet"] => std::mem::take(&mut server.internet),
-            ["--use", other] => server.uses.remove(*other),
-            ["--bucket", bucket] => server.buckets.remove(*bucket),
-            _ => false,
-        };
-        if !had_it {
+        if !server.withdraw(right) {
             return Err(format!(
                 "`{}` is not one of its rights. {}",
                 right.join(" "),
                 server.rights()
             ));
         }
-        self.commit(&server)?;
-        self.restart()?;
         if let (["--bucket", bucket], Some((key, _))) = (right, &server.key) {
             ask(
                 self.data,
                 &["key", "deny", key, "--bucket", bucket, "--read", "--write"],
             )?;
+        }
+        self.commit(&server)?;
+        // A mount, and a call of `web`, end only with their processes.
+        if matches!(right, ["--folder" | "--site"]) || self.change.announce(&server).is_err() {
+            self.restart()?;
         }
         Ok((server.rights(), json!({"name": name, "withdrawn": right})))
     }
@@ -201,13 +276,17 @@ impl Node<'_> {
             version,
             state,
             listen,
+            site,
+            folder,
             uses,
             buckets,
             internet,
             ..
         } = server;
-        let rights =
-            json!({"listen": listen, "uses": uses, "buckets": buckets, "internet": internet});
+        let rights = json!({
+            "listen": listen, "site": site, "folder": folder, "uses": uses, "buckets": buckets,
+            "internet": internet,
+        });
         ask(
             self.data,
             &[
@@ -238,7 +317,7 @@ impl Node<'_> {
                 &format!("server-{}-{}", server.name, runtime::unix_ms()),
             ],
         )?;
-        let text = |field| made.get(field).and_then(Value::as_str).unwrap_or_default();
+        let text = |name| field(&made, name);
         server.key = Some((text("access_key").into(), text("secret_key").into()));
         for bucket in &server.buckets {
             ask(

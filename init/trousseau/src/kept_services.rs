@@ -6,6 +6,7 @@
 
 use crate::extra_services::{self, Service};
 use manifests::{ManifestError, Policy};
+use servers::replace;
 use std::fs::{self, File, Permissions};
 use std::io::{ErrorKind, Result as IoResult};
 use std::os::unix::fs::PermissionsExt;
@@ -39,8 +40,8 @@ impl KeptServices {
         paths
     }
 
-    /// All of them, and the installed servers. An unreadable one is a warning, a sentence each.
-    pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
+    /// All of them. An unreadable one is a warning, a sentence each.
+    pub(crate) fn read_own(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = (Vec::new(), Vec::new());
         for path in self.manifests() {
             match self.one(&path) {
@@ -48,6 +49,12 @@ impl KeptServices {
                 Err(why) => warnings.push(does_not_run(&name_of(&path), &why)),
             }
         }
+        (services, warnings)
+    }
+
+    /// The same with the installed servers.
+    pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
+        let (mut services, mut warnings) = self.read_own();
         match servers::Installed(&self.data)
             .all()
             .and_then(|all| extra_services::of_servers(&all))
@@ -168,16 +175,9 @@ fn name_of(manifest: &Path) -> String {
 }
 
 fn does_not_run(name: &str, why: &str) -> String {
-    format!("the service {name} does not run: {why}; `trousseau stop {name}` removes it")
-}
-
-/// Writes a file that replaces `path` at once, so that a running node and a power cut see the old
-/// one or the new one.
-fn replace(path: &Path, write: impl FnOnce(&Path) -> IoResult<()>) -> IoResult<()> {
-    let new = path.with_extension("new");
-    write(&new)?;
-    File::open(&new)?.sync_all()?;
-    fs::rename(new, path)
+    format!(
+        "the service {name} does not run: {why}; `trousseau stop {name}` removes it, or `uninstall` a server"
+    )
 }
 
 #[cfg(test)]

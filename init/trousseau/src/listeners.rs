@@ -5,6 +5,7 @@ use node_config::{Console, NodeConfig, Platform};
 use rustix::net::getsockname;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 /// By name, as in manifests.
 pub(crate) type Listeners = Vec<(&'static str, OwnedFd)>;
@@ -58,17 +59,56 @@ pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>
         return;
     }
     let address = SocketAddr::from(([127, 0, 0, 1], CONSOLE_PORT));
-    if !kept.iter().any(|one| address_of(one) == Some(address)) {
-        match bus::listener(address) {
-            Ok(listener) => kept.push(listener),
-            Err(errno) => {
-                return eprintln!(
-                    "trousseau: no console at {address}: {errno}; --console chooses another address"
-                );
-            }
-        }
+    if reserve(address, kept, "console") {
+        node.console = Console::at(Some(address));
     }
-    node.console = Console::at(Some(address));
+}
+
+/// The file of the data directory with the address that `function deploy` has chosen.
+const WEB_ADDRESS: &str = "web.address";
+const WEB_PORT: u16 = 3902;
+
+/// Chooses an address on the loopback interface for the web sites of a node that serves none.
+pub(crate) fn choose_web(data: &Path) -> Result<(), String> {
+    if std::env::args().next().as_deref() == Some(init::server_command::ROLE) {
+        return Err(
+            "this machine serves no web sites: add [web] or [https] to its node.toml".into(),
+        );
+    }
+    let free = |port| address_of(&bus::listener(([127, 0, 0, 1], port).into()).ok()?);
+    let address = (WEB_PORT..)
+        .step_by(10)
+        .take(100)
+        .find_map(free)
+        .ok_or("no port is free: start the node with --web")?;
+    let path = data.join(WEB_ADDRESS);
+    let kept = servers::replace(&path, |new| std::fs::write(new, address.to_string()));
+    eprintln!(
+        "This node served no web sites. It restarts, and serves them at {address}; --web chooses another address."
+    );
+    kept.map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// Uses that address, unless the configuration has one. The node starts without it if it is taken.
+pub(crate) fn add_chosen_web(data: &Path, node: &mut NodeConfig, kept: &mut Vec<OwnedFd>) {
+    let chosen = std::fs::read_to_string(data.join(WEB_ADDRESS)).ok();
+    if let (None, Some(Ok(address))) = (node.web.listen, chosen.map(|text| text.trim().parse())) {
+        node.web.listen = reserve(address, kept, "web").then_some(address);
+    }
+}
+
+/// Adds a listener to `kept`, or says why not. `option` chooses another address.
+fn reserve(address: SocketAddr, kept: &mut Vec<OwnedFd>, option: &str) -> bool {
+    let tell = |errno| {
+        eprintln!(
+            "trousseau: no {option} at {address}: {errno}; --{option} chooses another address"
+        )
+    };
+    kept.iter().any(|one| address_of(one) == Some(address))
+        || bus::listener(address)
+            .map(|listener| kept.push(listener))
+            .map_err(tell)
+            .is_ok()
 }
 
 fn address_of(listener: &OwnedFd) -> Option<SocketAddr> {

@@ -11,6 +11,7 @@ mod completion;
 mod control;
 mod extra_services;
 mod follow;
+mod function;
 mod help;
 mod image;
 mod install;
@@ -22,6 +23,7 @@ mod namespaces;
 mod new_service;
 mod nodes;
 mod output;
+mod own_s3;
 mod own_services;
 mod ready;
 mod running_node;
@@ -45,6 +47,8 @@ const ROLES: &[(&str, Role)] = &[
     ("metadata", |given| Ok(metadata::run(given)?)),
     ("s3-frontend", |given| Ok(s3_frontend::run(given)?)),
     ("web", |given| Ok(web::run(given)?)),
+    ("functions", functions::run),
+    ("function", activation::function),
     ("certificates", |given| Ok(certificates::run(given)?)),
     ("pages", |given| Ok(pages::run(given)?)),
     ("https", |given| Ok(https::run(given)?)),
@@ -72,6 +76,14 @@ fn main() -> ExitCode {
         machine::boot::SECOND_STAGE if is_first_process() => {
             boot::second_stage(arguments.next().as_deref())
         }
+        server_init::ACTIVATE => {
+            eprintln!(
+                "the program cannot start: {}",
+                activation::server(arguments)
+            );
+            return ExitCode::FAILURE;
+        }
+        init::server_command::ROLE => return install::on_machine(arguments.collect()),
         install::UNPACK => return install::unpack(),
         _ => {}
     }

@@ -6,14 +6,14 @@
 use crate::extra_services;
 use crate::kept_services::KeptServices;
 use crate::new_service;
-use crate::running_node::{AT_NEXT_START, Rows, await_ready, restart};
+use crate::running_node::{AT_NEXT_START, READY_WITHIN, Rows, await_ready, restart};
 use manifests::Policy;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// The part of the help text about these commands.
-pub(crate) const HELP: &str = "  new NAME --library L                write a small service of your own; L is the address of Trousseau's git
+pub(crate) const HELP: &str = "  new NAME --library L [--function]   write a small service or function; L is the address of Trousseau's git
                                       repository, or the path of a checkout
   run MANIFEST...                     run services of your own on this node, now and at each start
   stop NAME...                        end them, and remove them from the node; their data stays
@@ -27,6 +27,10 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
     let done = match words {
         ["new", name, "--library", library] | ["new", "--library", library, name] => {
             new_service::new(name, library)
+        }
+        ["new", name, "--library", library, "--function"]
+        | ["new", name, "--function", "--library", library] => {
+            new_service::new_function(name, library)
         }
         ["run", manifests @ ..] if !manifests.is_empty() => run(data, manifests),
         ["stop", names @ ..] if !names.is_empty() => stop(data, names),
@@ -66,6 +70,15 @@ fn run(data: &Path, manifests: &[&str]) -> Result<Done, String> {
     others.extend(new.iter().cloned());
     extra_services::check_sizes(&others)?;
     let policy = extra_services::together(&others).map_err(|error| error.to_string())?;
+    if let Some(service) = new
+        .iter()
+        .find(|one| policy.replaced().contains(&one.name) && !kept.has(&one.name))
+    {
+        return Err(format!(
+            "{}: a built-in service has this name: choose another",
+            service.file
+        ));
+    }
     for service in &new {
         kept.keep(service)?;
     }
@@ -109,7 +122,7 @@ fn stop(data: &Path, names: &[&str]) -> Result<Done, String> {
 
 /// Waits until `service` serves, and tells where.
 fn started(data: &Path, node: &Rows, policy: &Policy, name: &str) -> Result<Done, String> {
-    await_ready(data, node, name).map_err(|why| {
+    await_ready(data, node, name, READY_WITHIN).map_err(|why| {
         format!("{why}\nThe node tries again; `trousseau stop {name}` removes it")
     })?;
     Ok(runs(

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// A service must be ready within this time after the node has started again.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const READY_WITHIN: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) const AT_NEXT_START: &str = "The change counts from the next start of the node";
@@ -30,10 +30,15 @@ impl Rows {
         rows.find(|row| row.get("name").and_then(Value::as_str) == Some(name))
     }
 
-    /// The process id of init, which is another one after each start of the node.
+    /// The process id of the bus, which is another one after each start of the node.
     fn start(&self) -> Option<&Value> {
-        self.get("init")?.get("pid")
+        self.get("bus")?.get("pid")
     }
+}
+
+/// A text among facts; empty if there is none.
+pub(crate) fn field<'a>(facts: &'a Value, name: &str) -> &'a str {
+    facts.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// The facts of a verb that has succeeded.
@@ -51,14 +56,35 @@ fn call(data: &Path, words: &[&str]) -> Result<(u8, String), String> {
 /// Starts the node again, and waits until it answers. `before` are its processes until now.
 pub(crate) fn restart(data: &Path, before: &Rows) -> Result<Rows, String> {
     ask(data, &["restart", "--node"]).map_err(|why| format!("{why}. {AT_NEXT_START}"))?;
-    await_node(data, |rows| (rows.start() != before.start()).then_some(()))
-        .map(|(rows, ())| rows)
-        .ok_or_else(|| "the node has not started again; see its log".into())
+    await_node(data, READY_WITHIN, |rows| {
+        (rows.start() != before.start()).then_some(())
+    })
+    .map(|(rows, ())| rows)
+    .ok_or_else(|| "the node has not started again; see its log".into())
 }
 
-/// Asks for the processes until `found` is satisfied, at most [`READY_WITHIN`].
-fn await_node<T>(data: &Path, found: impl Fn(&Rows) -> Option<T>) -> Option<(Rows, T)> {
-    let until = Instant::now() + READY_WITHIN;
+/// Restarts a service, and waits until its present process has ended.
+pub(crate) fn end_process(data: &Path, name: &str) -> Result<(), String> {
+    let pid = |rows: &Rows| rows.get(name)?.get("pid")?.as_u64();
+    let Some(before) = pid(&Rows::of_node(data)?) else {
+        return Ok(());
+    };
+    let _ = ask(data, &["restart", name]); // fails if it has ended by itself meanwhile
+    let ended = await_node(data, READY_WITHIN, |rows| {
+        (pid(rows) != Some(before)).then_some(())
+    });
+    ended
+        .map(drop)
+        .ok_or(format!("{name} does not end; see `trousseau logs`"))
+}
+
+/// Asks for the processes until `found` is satisfied.
+fn await_node<T>(
+    data: &Path,
+    within: Duration,
+    found: impl Fn(&Rows) -> Option<T>,
+) -> Option<(Rows, T)> {
+    let until = Instant::now() + within;
     while Instant::now() < until {
         // No answer while the node starts.
         if let Ok(rows) = Rows::of_node(data)
@@ -72,31 +98,32 @@ fn await_node<T>(data: &Path, found: impl Fn(&Rows) -> Option<T>) -> Option<(Row
 }
 
 /// Waits until a service serves, or until its first failure.
-pub(crate) fn await_ready(data: &Path, node: &Rows, name: &str) -> Result<(), String> {
-    let field = |row: &Value, field: &str| {
-        let value = row.get(field).and_then(Value::as_str);
-        value.unwrap_or_default().to_owned()
-    };
+pub(crate) fn await_ready(
+    data: &Path,
+    node: &Rows,
+    name: &str,
+    within: Duration,
+) -> Result<(), String> {
     if node.get(name).is_none() {
         let about = |line: &String| line.contains(&format!("service {name} "));
         let why = log(data, &["init"]).into_iter().rev().find(about);
         let unknown = || format!("this node does not run {name}: see `trousseau logs init`");
         return Err(why.unwrap_or_else(unknown));
     }
-    let ended = await_node(data, |rows| {
+    let ended = await_node(data, within, |rows| {
         let row = rows.get(name)?;
         let why = field(row, "last_reason");
-        match field(row, "state").as_str() {
+        match field(row, "state") {
             "ready" => Some(Ok(())),
             state if state.starts_with(ELSEWHERE) => Some(Ok(())),
-            _ if !why.is_empty() => Some(Err(why)),
+            _ if !why.is_empty() => Some(Err(why.to_owned())),
             _ => None,
         }
     });
     let why = match ended {
         Some((_, Ok(()))) => return Ok(()),
         Some((_, Err(why))) => why,
-        None => format!("it is not ready after {} seconds", READY_WITHIN.as_secs()),
+        None => format!("it is not ready after {} seconds", within.as_secs()),
     };
     let lines = log(data, &[name, "--lines", "5"]).join("\n");
     Err(format!("{name} does not serve: {why}\n{lines}"))

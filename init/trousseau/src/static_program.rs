@@ -27,7 +27,8 @@ pub(crate) fn is_dynamically_linked(program: &File) -> bool {
     names_loader(&start)
 }
 
-fn names_loader(start: &[u8]) -> bool {
+/// The same for the first bytes of a program.
+pub(crate) fn names_loader(start: &[u8]) -> bool {
     let Ok(header) = FileHeader64::<LE>::parse(start) else {
         return false;
     };

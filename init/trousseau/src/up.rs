@@ -48,6 +48,7 @@ pub(crate) fn up(mut options: Options) -> ExitCode {
         .as_mut()
         .map_or_else(Vec::new, |kept| std::mem::take(&mut kept.listeners));
     listeners::add_default_console(&mut options.node, &mut open);
+    listeners::add_chosen_web(&options.data, &mut options.node, &mut open);
     let started = start(&options, kept.as_ref(), open);
     let ended = started.and_then(|node| node.supervise(&options, kept.as_ref()));
     let result = match ended {

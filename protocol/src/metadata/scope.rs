@@ -1,6 +1,7 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
-use super::{Change, Operation, ROLE_PREFIX};
+use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX};
+use crate::functions::QUEUE;
 use crate::settings::SettingKind;
 
 /// Everything that the S3 API needs.
@@ -19,6 +20,8 @@ pub const CLUSTER: &str = "cluster";
 pub const BACKUP: &str = "backup";
 /// Small values with secrets, such as certificates.
 pub const VAULT: &str = "vault";
+/// Which buckets may have functions, with the access keys of these, and the events for them.
+pub const FUNCTIONS: &str = "functions";
 /// The calls that a node without rows makes to another node for itself. No manifest grants it.
 pub const NODE: &str = "node";
 
@@ -32,6 +35,7 @@ pub const ALL: &[&str] = &[
     CLUSTER,
     BACKUP,
     VAULT,
+    FUNCTIONS,
 ];
 /// The scopes that serve the operator.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
@@ -42,15 +46,20 @@ impl Operation {
         match self {
             Self::Authorize {
                 access_key: None, ..
-            }
-            | Self::GetBucketSetting {
+            } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP, FUNCTIONS],
+            Self::GetBucketSetting {
+                kind: SettingKind::Functions,
+                ..
+            } => &[KEYS, BACKUP, FUNCTIONS],
+            Self::GetBucketSetting {
                 kind: SettingKind::Website | SettingKind::Cors,
                 ..
             } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP],
             Self::GetObject { .. } | Self::GetPart { .. } => &[OBJECTS, PUBLIC_OBJECTS],
-            Self::GetBucketSetting { .. }
-            | Self::CreateBucket { .. }
-            | Self::ListBuckets { .. } => &[OBJECTS, BUCKETS, BACKUP],
+            Self::GetBucketSetting { .. } | Self::CreateBucket { .. } => {
+                &[OBJECTS, BUCKETS, BACKUP]
+            }
+            Self::ListBuckets { .. } => &[OBJECTS, BUCKETS, BACKUP, FUNCTIONS],
             Self::DeleteBucket { .. } => &[OBJECTS, BUCKETS],
             Self::KmsKeys => &[OBJECTS, KEYS, BACKUP],
             Self::Duties => &[OBJECTS],
@@ -70,6 +79,14 @@ impl Operation {
             | Self::ListParts { .. }
             | Self::ListVersions { .. }
             | Self::ListObjectParts { .. } => &[OBJECTS],
+            Self::NextEvents { webhook } | Self::ForgetEvents { webhook, .. }
+                if webhook == QUEUE =>
+            {
+                &[EVENTS, FUNCTIONS]
+            }
+            Self::TakeDuty { duty, .. } if duty.strip_prefix(DELIVERY_DUTY) == Some(QUEUE) => {
+                &[EVENTS, FUNCTIONS]
+            }
             Self::NextEvents { .. } | Self::ForgetEvents { .. } | Self::TakeDuty { .. } => {
                 &[EVENTS]
             }
@@ -103,6 +120,10 @@ impl Change {
             | Self::SetRights { .. }
             | Self::SetKeyPolicy { .. }
             | Self::PutKmsKey(_) => &[KEYS, BACKUP],
+            Self::SetBucketSetting {
+                kind: SettingKind::Functions,
+                ..
+            } => &[KEYS, BACKUP],
             Self::SetBucketSetting { .. } => &[OBJECTS, BUCKETS, BACKUP],
             Self::AddAlias { .. }
             | Self::SetQuota { .. }

@@ -4,14 +4,15 @@ use super::result;
 use rustix::io::Errno;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Forbids set-user-ID and device files on `tree`, and sets the flags `more`.
+/// Forbids set-user-ID and device files on `tree`, and sets the flags `more`. Only these decide
+/// about execution, because a machine mounts its whole disk without it.
 ///
 /// Source: mount_setattr(2).
 pub(crate) fn restrict(tree: BorrowedFd<'_>, more: u64) -> Result<(), Errno> {
     let set = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | more;
     let attributes = libc::mount_attr {
         attr_set: set,
-        attr_clr: 0,
+        attr_clr: libc::MOUNT_ATTR_NOEXEC & !more,
         propagation: 0,
         userns_fd: 0,
     };

@@ -542,6 +542,7 @@ fn unsealed_program() {
     let program = fs::File::open("/proc/self/exe").unwrap();
     let (_channel, start) = std::os::unix::net::UnixStream::pair().unwrap();
     let failed = spawn(Spawn {
+        denied_calls: &[],
         name: "payload-idle",
         profile: profile("console").unwrap(),
         program: program.as_fd(),

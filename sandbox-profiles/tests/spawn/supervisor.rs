@@ -110,6 +110,7 @@ impl Running {
             .collect();
         let empty = EmptyDirectory::new();
         let child = spawn(Spawn {
+            denied_calls: &[],
             name: payload,
             profile: profile(profile_name).expect("there is such a profile"),
             program: program.as_fd(),

@@ -1,10 +1,10 @@
-//! The ioctls that no library has: partition tables, growing ext4, the loopback interface, the
-//! watchdog.
-#![allow(unsafe_code, reason = "ioctl(2)")]
+//! The calls that no library has: partition tables, growing ext4, the loopback interface, the
+//! watchdog, quotas.
+#![allow(unsafe_code, reason = "ioctl(2), quotactl_fd(2)")]
 
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, Setter, Updater, ioctl, opcode};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 
 /// `BLKRRPART` of <linux/fs.h>: the kernel reads the partition table again. EBUSY while a partition
 /// is in use.
@@ -62,4 +62,34 @@ pub(crate) fn set_watchdog_timeout(watchdog: impl AsFd, seconds: i32) -> Result<
     // SAFETY: any descriptor is valid; one that is not a watchdog returns ENOTTY.
     unsafe { ioctl(watchdog, request) }?;
     Ok(seconds)
+}
+
+/// Limits the space of a user in the file system of `file`, and its files to one for each 4 KiB. 0
+/// removes the limit. Needs CAP_SYS_ADMIN, and a file system with quotas.
+pub fn set_quota(file: impl AsFd, user: u32, kib: u64) -> std::io::Result<()> {
+    let quota = libc::dqblk {
+        dqb_bhardlimit: kib,
+        dqb_bsoftlimit: 0,
+        dqb_curspace: 0,
+        dqb_ihardlimit: kib / 4,
+        dqb_isoftlimit: 0,
+        dqb_curinodes: 0,
+        dqb_btime: 0,
+        dqb_itime: 0,
+        dqb_valid: libc::QIF_LIMITS,
+    };
+    let command = libc::QCMD(libc::Q_SETQUOTA, libc::USRQUOTA);
+    // SAFETY: this command reads one `dqblk` at the pointer, which outlives the call.
+    match unsafe {
+        libc::syscall(
+            libc::SYS_quotactl_fd,
+            file.as_fd().as_raw_fd(),
+            command,
+            user,
+            &raw const quota,
+        )
+    } {
+        0 => Ok(()),
+        _ => Err(std::io::Error::last_os_error()),
+    }
 }

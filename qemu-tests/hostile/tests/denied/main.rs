@@ -17,6 +17,9 @@ use supervisor::{Ended, Settings};
 const RIGHTS: &[(&str, &str)] = &[
     ("bus", "socketpair"),
     ("https", "socketpair"),
+    ("functions", "socketpair"),
+    ("functions", "socket-unix"),
+    ("functions", "memory-file"),
     ("bus", "socket-inet"),
     ("bus", "socket-inet6"),
     ("bus", "socket-datagram"),
@@ -155,6 +158,30 @@ fn supervisor_profile_refuses_with_enosys() {
     assert_eq!(ended.results.len(), attempts.len(), "{ended:?}");
     for (name, result) in &ended.results {
         assert_eq!(result, "ENOSYS", "{name}");
+    }
+}
+
+/// These profiles have no supervisor that ends a process, so each attempt returns.
+#[test]
+fn functions_and_servers_succeed_only_within_their_namespaces() {
+    for (name, rights) in [("function", ""), ("server", "")] {
+        // A second process would report, too.
+        let forks =
+            |attempt| name == "server" && ["fork", "vfork", "clone-process"].contains(&attempt);
+        let names = with_a_call().into_iter().map(|attempt| attempt.name);
+        let names: Vec<&str> = names.filter(|attempt| !forks(*attempt)).collect();
+        let ended = supervisor::run(
+            profile(name).unwrap(),
+            &names.join(","),
+            &Settings::default(),
+        );
+        assert_eq!(ended.results.len(), names.len(), "{ended:?}");
+        let succeeded = ended
+            .results
+            .iter()
+            .filter(|(_, result)| result == "SUCCEEDED");
+        let succeeded: Vec<&str> = succeeded.map(|(attempt, _)| attempt.as_str()).collect();
+        assert_eq!(succeeded.join(" "), rights, "{name}");
     }
 }
 

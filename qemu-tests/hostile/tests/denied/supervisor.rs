@@ -15,7 +15,7 @@ use sandbox_profiles::{
 use std::fs::{self, File};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::chown;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// A host user id that no other process has.
@@ -84,6 +84,20 @@ fn sealed_program() -> &'static OwnedFd {
     })
 }
 
+fn add_mount_points(tree: &Path) {
+    let below = |place: &std::ffi::CStr| tree.join(&place.to_str().unwrap()[1..]);
+    sandbox_profiles::SERVER_DIRECTORIES
+        .map(below)
+        .iter()
+        .try_for_each(fs::create_dir_all)
+        .unwrap();
+    sandbox_profiles::SERVER_DEVICES
+        .map(below)
+        .iter()
+        .try_for_each(|device| fs::write(device, ""))
+        .unwrap();
+}
+
 /// Runs one process with these attempts until they are complete, a violation, or its end.
 pub(crate) fn run(profile: &'static Profile, attempts: &str, settings: &Settings) -> Outcome {
     let scratch = Scratch(tempdir());
@@ -98,10 +112,22 @@ pub(crate) fn run(profile: &'static Profile, attempts: &str, settings: &Settings
     let (channel, start) = Channel::pair().unwrap();
     let (log, stderr) = pipe_with(PipeFlags::CLOEXEC).unwrap();
     let child = spawn(Spawn {
+        denied_calls: &[],
         name: "hostile",
         profile,
         program: sealed_program().as_fd(),
-        root: Root::Directory(root.as_fd()),
+        root: match profile.name {
+            "function" => Root::Empty(root.as_fd()),
+            "server" => {
+                add_mount_points(&scratch.0);
+                Root::Server {
+                    tree: root.as_fd(),
+                    data: root.as_fd(),
+                    folder: None,
+                }
+            }
+            _ => Root::Directory(root.as_fd()),
+        },
         network: Some(shared_network().as_fd()),
         separate: true,
         user,

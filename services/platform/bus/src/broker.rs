@@ -319,7 +319,7 @@ impl Broker {
             self.relay_ended();
             self.connect_relay();
         }
-        if service == RESOLVER {
+        if service == RESOLVER && manifest.is_built_in() {
             self.connect_resolver();
         }
         Ok((names, descriptors))

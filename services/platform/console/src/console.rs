@@ -112,7 +112,12 @@ impl Console {
         }
         // A system arrives in hundreds of pieces, and its last command has no input.
         let is_piece = form.words == ["install"] && input.is_some();
-        let entry = (form.changes && !is_piece).then(|| self.audit.begin(caller, &words));
+        // The options of a server can contain passwords. Its command notes the rights itself.
+        let audited = words
+            .get(..2)
+            .filter(|_| form.words == ["server"])
+            .unwrap_or(&words);
+        let entry = (form.changes && !is_piece).then(|| self.audit.begin(caller, audited));
         let answer = match (self.application)(self, &words, input).await {
             Some(answer) => answer,
             None => self.run_own(&words, input).await,
@@ -147,6 +152,7 @@ impl Console {
             ["restart", "--node"] => node::restart_node(self).await,
             ["upgrade"] => schedule::upgrade(self).await,
             ["install", words @ ..] => install::install(self, words, input).await,
+            ["server", words @ ..] => install::server(self, words).await,
             ["restart", service] => node::restart(self, service).await,
             ["poweroff"] => node::power(self, Power::Off).await,
             ["reboot"] => node::power(self, Power::Reboot).await,

@@ -38,7 +38,7 @@ pub(crate) fn is_declared(
     let profile = sandbox_profiles::profile(&manifest.profile);
     match (number, what) {
         (0 | 1, "/dev/null") => true,
-        (2, pipe) => pipe.starts_with("pipe:"),
+        (2, pipe) if !manifest.on_demand => pipe.starts_with("pipe:"),
         // The init of a server splices its connections, and reads its output.
         (_, pipe) if pipe.starts_with("pipe:") => manifest.tree.is_some(),
         (_, socket) if socket.starts_with("socket:") => {
@@ -47,6 +47,7 @@ pub(crate) fn is_declared(
         }
         (_, "anon_inode:[eventpoll]" | "anon_inode:[eventfd]") => true,
         (_, "anon_inode:[io_uring]") => profile.is_some_and(|profile| profile.ring.is_some()),
+        (_, "/memfd:function (deleted)") => manifest.calls("orchestrator", "sandboxes"),
         (_, path) => {
             path.starts_with('/')
                 && !path.starts_with("/memfd:")

@@ -1,11 +1,11 @@
-//! `install`: receives another system for a machine of its own. debug-ssh sends it in pieces, as
-//! text, because it has no other way to init than the commands.
+//! `install` and `server`: another system, and servers, for a machine of its own. debug-ssh sends
+//! files in pieces, as text, because it has no other way to init than the commands.
 
 use crate::console::{Console, Supervisor};
 use crate::report::{Answer, CommandError, Report};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use protocol::inspect::InspectCall;
+use protocol::inspect::{InspectAnswer, InspectCall};
 use serde_json::json;
 
 const USAGE: &str = "usage, from another computer: ssh root@ADDRESS install < BOOTX64.EFI; `trousseau image --efi BOOTX64.EFI` makes the file";
@@ -22,9 +22,7 @@ pub(crate) async fn install(console: &Console, words: &[&str], input: Option<&st
             Ok(Report::Lines(Vec::new()))
         }
         (["complete", hash], None) => {
-            let bytes = BASE64_STANDARD.decode(hash).ok();
-            let hash = bytes.and_then(|bytes| bytes.try_into().ok());
-            let hash = hash.ok_or_else(wrong)?;
+            let hash = hash_in(hash).ok_or_else(wrong)?;
             let call = InspectCall::InstallSystem { hash };
             console.order(Supervisor::Init, call).await?;
             let sentence = "the system is installed; `upgrade` starts it, in a cluster on all nodes one after the other";
@@ -32,4 +30,41 @@ pub(crate) async fn install(console: &Console, words: &[&str], input: Option<&st
         }
         _ => Err(wrong()),
     }
+}
+
+fn hash_in(word: &str) -> Option<[u8; 32]> {
+    BASE64_STANDARD.decode(word).ok()?.try_into().ok()
+}
+
+/// All commands that begin with `server`.
+pub(crate) async fn server(console: &Console, words: &[&str]) -> Answer {
+    let wrong = || {
+        CommandError::Usage("usage, by ssh: server upload < FILE | server install|withdraw|uninstall|backup|restore ... | server result".into())
+    };
+    let (call, sentence, is_running) = match words {
+        ["upload", hash] => (
+            InspectCall::KeepUpload {
+                hash: hash_in(hash).ok_or_else(wrong)?,
+            },
+            "the file is there; `server install --name NAME ... --yes` installs it",
+            false,
+        ),
+        ["result"] => (InspectCall::ServerResult, "the command still runs", true),
+        [
+            "install" | "withdraw" | "uninstall" | "backup" | "restore",
+            _,
+            ..,
+        ] => (
+            InspectCall::ServerCommand(words.iter().map(|word| (*word).into()).collect()),
+            "the command has begun, and may restart the node; `server result` tells its end",
+            true,
+        ),
+        _ => return Err(wrong()),
+    };
+    Ok(match console.order(Supervisor::Init, call).await? {
+        InspectAnswer::Logs(lines) => {
+            Report::Done(lines.join("\n"), json!({"running": false, "output": lines}))
+        }
+        _ => Report::Done(sentence.into(), json!({"running": is_running})),
+    })
 }

@@ -389,7 +389,10 @@ impl Handler for SshConnection {
             Err(_) => Err("a command is text in UTF-8".to_owned()),
         };
         let mut uploaded = None;
-        if parsed.as_ref().is_ok_and(|line| line.words == ["install"]) {
+        if parsed
+            .as_ref()
+            .is_ok_and(|line| line.words == ["install"] || line.words == ["server", "upload"])
+        {
             let (inputs, received) = mpsc::channel(system_upload::INPUTS_MAX);
             (state.inputs, state.is_upload) = (Some(inputs), true);
             uploaded = Some(received);
@@ -407,7 +410,7 @@ impl Handler for SshConnection {
         tokio::spawn(async move {
             let status = match (uploaded, parsed) {
                 (Some(inputs), Ok(line)) => {
-                    let sent = system_upload::run(&server.console, &login, line.json, inputs);
+                    let sent = system_upload::run(&server.console, &login, &line, inputs);
                     let answer = sent.await;
                     output.show(answer.status, &answer.text, terminal).await;
                     answer.status

@@ -1,6 +1,7 @@
-//! `install`: sends the client's standard input, another system for this machine, to the console in
-//! pieces. Every piece is a command, so this process needs no further right.
+//! `install` and `server upload`: sends the client's standard input to the console in pieces.
+//! Every piece is a command, so this process needs no further right.
 
+use crate::command_line::CommandLine;
 use crate::console::Console;
 use crate::interactive_session::Input;
 use crate::login::Login;
@@ -18,13 +19,13 @@ pub(crate) const INPUTS_MAX: usize = 8;
 pub(crate) async fn run(
     console: &Console,
     login: &Login,
-    json: bool,
+    line: &CommandLine,
     mut inputs: mpsc::Receiver<Input>,
 ) -> Outcome {
-    let ask = async |words: [String; 2], input: Option<String>| {
+    let ask = async |words: [&str; 3], input: Option<String>| {
         let verb = Verb {
-            words: [vec!["install".into()], words.into()].concat(),
-            json,
+            words: words.map(str::to_owned).into(),
+            json: line.json,
             input,
             role: login.role,
         };
@@ -49,7 +50,7 @@ pub(crate) async fn run(
         while waiting.len() >= PIECE_BYTES || is_complete && !waiting.is_empty() {
             let piece: Vec<u8> = waiting.drain(..waiting.len().min(PIECE_BYTES)).collect();
             hash.update(&piece);
-            let words = ["piece".into(), format!("{sent}")];
+            let words = ["install", "piece", &sent.to_string()];
             let answer = ask(words, Some(BASE64_STANDARD.encode(&piece))).await;
             if answer.status != 0 {
                 return answer;
@@ -58,9 +59,14 @@ pub(crate) async fn run(
         }
     }
     let hash = BASE64_STANDARD.encode(hash.finalize().as_bytes());
-    let answer = ask(["complete".into(), hash], None).await;
+    let last = if line.words == ["install"] {
+        ["install", "complete", &hash]
+    } else {
+        ["server", "upload", &hash]
+    };
+    let answer = ask(last, None).await;
     runtime::info!(
-        "{login} sent a system of {sent} bytes: status {}",
+        "{login} sent a file of {sent} bytes: status {}",
         answer.status
     );
     answer

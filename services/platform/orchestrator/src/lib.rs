@@ -3,7 +3,7 @@
 //!
 //! Given: `door`, `supply` (the bus), `program` (the sealed static program; `program:<name>` for a
 //! service with its own program), `data`, `empty` (directories), `cgroup…` (where the host has
-//! any). Serves: `protocol::inspect` and `protocol::schedule`. Calls: the bus.
+//! any). Serves: `protocol::inspect`, `protocol::schedule`, `protocol::sandboxes`. Calls: the bus.
 //!
 //! Only this process may clone, set up namespaces and execute programs. It talks to its services
 //! through their start channels only.
@@ -12,6 +12,7 @@
 
 mod bus;
 mod cluster_schedule;
+mod disk_use;
 mod lease;
 mod managed_service;
 mod node_resources;
@@ -80,7 +81,10 @@ pub fn run(mut given: Given) -> Result<(), Error> {
                 program: given.descriptor("program")?,
                 empty: given.descriptor("empty")?,
                 network: sandbox_profiles::empty_network().map_err(Error::Network)?,
-                cgroups: supervision::Cgroups::new(given.descriptors_named("cgroup")),
+                cgroups: supervision::Cgroups::new(
+                    given.descriptors_named("cgroup"),
+                    given.setting("disk").ok(),
+                ),
                 first_user: given.parsed("first_user")?,
             },
             programs: given.descriptors_named("program:"),
@@ -89,6 +93,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             manifests,
         },
         policy,
+        sandboxes: Default::default(),
     };
     let schedule = ClusterSchedule::new(given.parsed("restarted")?, given.parsed("refused")?);
     let supervisor = given.finish()?;

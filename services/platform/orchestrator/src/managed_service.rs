@@ -1,5 +1,6 @@
 //! One service of this node: its manifest, its process, and its lease if the cluster places it.
 
+use crate::disk_use::DiskUse;
 use crate::lease::{Lease, Renewal};
 use manifests::Manifest;
 use protocol::channel::ReceiveBuffer;
@@ -18,6 +19,8 @@ pub(crate) struct ManagedService {
     pub(crate) lease: Option<Lease>,
     /// The names and kinds of the descriptors that the last process got.
     pub(crate) grants: Vec<(String, String)>,
+    /// For a service with a limit of disk space.
+    pub(crate) disk: Option<DiskUse>,
 }
 
 impl ManagedService {
@@ -27,6 +30,7 @@ impl ManagedService {
             lease: Lease::of(manifest),
             manifest: manifest.clone(),
             grants: Vec::new(),
+            disk: None,
         };
         if !service.runs_here() {
             service.process.stop(STOP_WITHIN);
@@ -76,12 +80,26 @@ impl ManagedService {
     pub(crate) fn deadline(&self, now: Instant, now_ms: u64) -> Option<Instant> {
         let lease = self.lease.as_ref().and_then(|lease| lease.stop_in(now_ms));
         let lease = lease.map(|left| now + left);
-        [self.process.deadline(), lease].into_iter().flatten().min()
+        [
+            self.process.deadline(),
+            lease,
+            self.disk.as_ref().map(|disk| disk.deadline),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Handles the events of its process: forwards its log, and logs its starts and ends.
     pub(crate) fn turn(&mut self, buffer: &mut ReceiveBuffer) {
         let name = &self.manifest.name;
+        if let Some(DiskUse { mb_max, .. }) =
+            self.disk.take_if(|disk| disk.is_exceeded(Instant::now()))
+        {
+            self.process.kill(Reason::Failed(format!(
+                "its data has more than {mb_max} MiB: raise its limit (--disk, or disk_mb)"
+            )));
+        }
         for event in self.process.turn(Instant::now(), buffer) {
             match event {
                 Event::Line(line) => runtime::log::line(name, format_args!("{line}")),

@@ -44,7 +44,7 @@ impl NodeResources {
         found.map(|(_, program)| program.as_fd())
     }
 
-    /// Opens the `root` or the `tree` of a manifest, if it has one.
+    /// Opens the `root`, `tree` or `folder` of a manifest, if it has one.
     pub(crate) fn directory(&self, name: Option<&String>) -> Result<Option<OwnedFd>, String> {
         let Some(name) = name else {
             return Ok(None);
@@ -52,7 +52,7 @@ impl NodeResources {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         match openat(&self.data, name, flags, Mode::empty()) {
             Ok(directory) => Ok(Some(directory)),
-            Err(errno) => Err(format!("data directory {name}: {errno}")),
+            Err(errno) => Err(format!("directory {name}: {errno}")),
         }
     }
 

@@ -4,25 +4,28 @@
 use crate::Error;
 use crate::bus::BusClient;
 use crate::cluster_schedule::ClusterSchedule;
+use crate::disk_use::DiskUse;
 use crate::managed_service::ManagedService;
 use crate::node_resources::NodeResources;
 use manifests::Policy;
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{Inspect, InspectAnswer, InspectCall};
+use protocol::sandboxes::{self, SANDBOXES_MAX, Sandboxes};
 use protocol::schedule::Schedule;
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
 use runtime::{PollServer, Supervisor};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
-use supervision::{Isolation, STOP_WITHIN, StartOptions};
+use supervision::{Isolation, STOP_WITHIN, Sandbox, StartOptions};
 
 /// Everything that the loop works with, except the services themselves.
 pub(crate) struct ServiceLoop {
     pub(crate) policy: Policy,
     pub(crate) resources: NodeResources,
     pub(crate) bus: BusClient,
-    /// Also for the conversation [`Schedule`].
+    /// Also for the conversations [`Schedule`] and [`Sandboxes`].
     pub(crate) doorway: PollServer<Inspect>,
+    pub(crate) sandboxes: [Option<Sandbox>; SANDBOXES_MAX],
 }
 
 impl ServiceLoop {
@@ -65,6 +68,7 @@ impl ServiceLoop {
             self.doorway.turn(&mut buffer, |_, call, _| {
                 answer(&mut services, &schedule, call)
             })?;
+            self.serve_sandboxes(&mut buffer);
             self.follow_schedule(&mut schedule, &mut services, &mut buffer, stopping)?;
             if let Some(number) = schedule.take_begun() {
                 supervisor.renew(number)?;
@@ -75,6 +79,35 @@ impl ServiceLoop {
                 supervisor.ready(missing.flatten().collect::<Vec<_>>().join("\n"))?;
             }
         }
+    }
+
+    /// Reaps the sandboxes that have ended, and starts those that are asked for.
+    fn serve_sandboxes(&mut self, buffer: &mut ReceiveBuffer) {
+        for slot in &mut self.sandboxes {
+            slot.take_if(Sandbox::turn);
+        }
+        self.doorway
+            .answer::<Sandboxes>(buffer, |_, call, sockets| {
+                let manifest = self
+                    .policy
+                    .get(sandboxes::MANIFEST)
+                    .filter(|one| one.on_demand);
+                let manifest = manifest.ok_or("this node has no manifest for it")?.clone();
+                let sockets = sockets.try_into().or(Err("it needs three sockets"))?;
+                let free = (0..)
+                    .zip(&mut self.sandboxes)
+                    .find(|(_, slot)| slot.is_none());
+                let (number, slot) = free.ok_or("all sandboxes are in use")?;
+                let spawner = &self.resources.spawner;
+                *slot = Some(Sandbox::start(
+                    spawner,
+                    manifest,
+                    number,
+                    call.memory_mb,
+                    sockets,
+                )?);
+                Ok(())
+            });
     }
 
     /// Takes the cluster's orders and ends expired leases. While the node stops, it takes no
@@ -117,6 +150,12 @@ impl ServiceLoop {
             .into_iter()
             // The cluster's orders stay unread during a stop, and would end each wait at once.
             .chain(self.doorway.descriptors().filter(|_| !stopping))
+            .chain(
+                self.sandboxes
+                    .iter()
+                    .flatten()
+                    .flat_map(Sandbox::descriptors),
+            )
             .chain(processes.flat_map(|process| process.descriptors()));
         let (now, now_ms) = (Instant::now(), runtime::since_boot_ms());
         let deadline = services
@@ -142,10 +181,10 @@ impl ServiceLoop {
         };
         granted.extend(self.resources.records_of(manifest));
         let settings = self.resources.settings_of(manifest)?;
-        let started = match [&manifest.root, &manifest.tree]
+        let started = match [&manifest.root, &manifest.tree, &manifest.folder]
             .map(|name| self.resources.directory(name.as_ref()))
         {
-            [Ok(root), Ok(tree)] => service.process.start(
+            [Ok(root), Ok(tree), Ok(folder)] => service.process.start(
                 &self.resources.spawner,
                 StartOptions {
                     manifest,
@@ -153,6 +192,7 @@ impl ServiceLoop {
                     program: self.resources.program_of(manifest),
                     root: root.as_ref().map(AsFd::as_fd),
                     tree: tree.as_ref().map(AsFd::as_fd),
+                    folder: folder.as_ref().map(AsFd::as_fd),
                     grants: granted
                         .iter()
                         .map(|(name, descriptor)| (name.clone(), descriptor.as_fd()))
@@ -160,12 +200,19 @@ impl ServiceLoop {
                     settings,
                 },
             ),
-            [Err(why), _] | [_, Err(why)] => Err(service.process.not_started(why)),
+            [Err(why), ..] | [_, Err(why), _] | [.., Err(why)] => {
+                Err(service.process.not_started(why))
+            }
         };
         if let Err(error) = started {
             runtime::error!("{} {error}", manifest.name);
         }
         if service.process.is_running() {
+            if let Some(mb) = manifest.limits.disk_mb
+                && let Ok(Some(root)) = self.resources.directory(manifest.root.as_ref())
+            {
+                service.disk.get_or_insert(DiskUse::new(root, mb.get()));
+            }
             service.grants = service.kinds_of(granted.iter().map(|(name, _)| name));
         }
         Ok(())

@@ -7,21 +7,23 @@
 //! server has a file system and a network of its own.
 //!
 //! How to read it: [`program`] starts and ends the program, [`network`] finds the other end of each
-//! connection, [`hosts`] gives addresses to names, [`splice`] moves the bytes, and [`disk`] watches
-//! the size of the data.
+//! connection, [`hosts`] gives addresses to names, [`splice`] moves the bytes, and [`orders`] reads
+//! the operator's later decisions.
 #![forbid(unsafe_code)]
 
-mod disk;
 mod hosts;
 mod network;
+mod orders;
 mod program;
 mod splice;
 
-pub use network::{Port, S3_HOST, S3_PORT};
-pub use program::{INITIAL, START_FILE, Start};
+pub use network::{S3_HOST, S3_PORT};
+pub use orders::{ORDERS, PAUSE_FILE, RIGHTS_FILE, Right};
+pub use program::{ACTIVATE, INITIAL, START_FILE, Start};
 
 use network::Network;
 use program::Program;
+use protocol::port::Port;
 use runtime::{Conversations, Given};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -33,14 +35,14 @@ use tokio::task::spawn_local;
 /// A sentence for the log.
 pub type Error = Box<dyn std::error::Error>;
 
-/// The time between two looks at the program.
-const TICK: Duration = Duration::from_millis(100);
+/// The time between two looks at the program, and at the orders.
+pub const TICK: Duration = Duration::from_millis(100);
 
 /// Runs the program until it ends, or until the supervisor stops it. The kernel ends all its
 /// processes with this one.
 ///
 /// # Errors
-/// The program cannot start, has ended, or has too much data.
+/// The program cannot start, or has ended.
 pub fn run(mut given: Given) -> Result<(), Error> {
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     rustix::thread::set_name(&std::ffi::CString::new(given.service())?)?;
@@ -48,34 +50,37 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let clients = given.optional_listener("clients")?;
     let (port, disk_mb): (u16, u64) = (given.parsed("port")?, given.parsed("disk_mb")?);
     let uses = serde_json::from_str(&given.setting("uses")?)?;
-    let has_internet = given.parsed("internet")?;
+    let (has_internet, is_on_trial) = (given.parsed("internet")?, given.parsed("trial")?);
     let supervisor = given.finish()?;
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
     runtime::run(bus, async |bus| {
         let network = Rc::new(Network::new(bus, port, uses, has_internet));
         network.open_exits().await?;
-        let program = Program::start(disk_mb << 20)?;
+        tokio::select! {
+            () = orders::end_of_pause() => {}
+            stopped = runtime::supervise(&supervisor, || true) => return Ok(stopped?),
+        }
+        let program = Program::start(port, disk_mb << 20)?;
         let serve = async {
+            program.started().await?;
             while network.connect_to_program().await.is_err() {
                 tokio::time::sleep(TICK).await;
             }
             supervisor.ready(format!("at its port {port}"))?;
+            if is_on_trial {
+                network.orders.committed().await;
+            }
             let conversations = Conversations::of::<Port, _>(network.clone());
             door.map(|door| spawn_local(runtime::answer_door(door, conversations)));
-            match clients {
-                Some(listener) => network.serve_clients(listener.try_into()?).await,
-                None => std::future::pending().await,
+            if let Some(listener) = clients {
+                network.serve_clients(listener.try_into()?).await;
             }
-            Ok::<_, Error>(())
+            std::future::pending::<Result<(), Error>>().await
         };
         tokio::select! {
             ended = serve => ended?,
             stopped = runtime::supervise(&supervisor, || true) => stopped?,
             why = program.end() => return Err(why.into()),
-            () = disk::exceeds(disk_mb << 20) => {
-                let why = format!("its data has more than {disk_mb} MiB: install it with a larger --disk");
-                return Ok(supervisor.failed(why)?);
-            }
         }
         program.stop().await;
         Ok(())

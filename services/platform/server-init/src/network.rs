@@ -1,10 +1,12 @@
 //! The connections into and out of a server's network.
 
 use crate::hosts::Hosts;
+use crate::orders::{Orders, Right};
 use crate::{Error, TICK, splice};
 use manifests::{OWN_S3, Outside, WEB_PORTS};
 use protocol::Conversation;
 use protocol::bus::Accept;
+use protocol::port::Port;
 use runtime::{Bus, Client, Serve};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,18 +27,6 @@ const DNS_PORT: u16 = 53;
 /// The most connections of one listener; each takes six descriptors. Further ones wait.
 const CONNECTIONS_MAX: usize = 256;
 
-/// The conversation between the inits of two servers: each call is answered with a socket that is
-/// connected to the callee's program, or with none.
-pub enum Port {}
-
-impl Conversation for Port {
-    type Call = ();
-    type Answer = ();
-    const NAME: &'static str = "port";
-    const NUMBER: u8 = 37;
-    const VERSION: u8 = 1;
-}
-
 pub(crate) struct Network {
     bus: Bus,
     /// Where the program listens.
@@ -45,6 +35,7 @@ pub(crate) struct Network {
     uses: BTreeMap<String, u16>,
     has_internet: bool,
     hosts: RefCell<Hosts>,
+    pub(crate) orders: Orders,
 }
 
 impl Network {
@@ -60,6 +51,7 @@ impl Network {
             uses,
             has_internet,
             hosts: RefCell::default(),
+            orders: Orders::follow(),
         }
     }
 
@@ -67,13 +59,15 @@ impl Network {
         TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await
     }
 
-    /// Joins each client to the program. When this future is dropped, their connections end.
+    /// Joins each client to the program, until this right is withdrawn.
     pub(crate) async fn serve_clients(self: &Rc<Self>, listener: TcpListener) {
-        self.clone()
-            .accept(listener, async |network, _| {
-                Ok(network.connect_to_program().await?)
-            })
-            .await;
+        let served = self.accept(&listener, async |network, client| {
+            splice::join(client, network.connect_to_program().await?).await;
+            Ok(())
+        });
+        self.orders.while_allowed(&Right::Listen, served).await;
+        // The bus holds a duplicate.
+        let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
     }
 
     /// Starts the name server, and listens at each port to which the program may connect.
@@ -87,16 +81,17 @@ impl Network {
         ports.remove(&self.port);
         for port in ports {
             let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
-            spawn_local(self.clone().accept(listener, Self::connect_out));
+            let network = self.clone();
+            spawn_local(async move { network.accept(&listener, Self::lead_out).await });
         }
         Ok(())
     }
 
-    /// Joins each connection of a listener to the one that `other_end` makes for its destination.
+    /// Serves each connection of a listener. When this future is dropped, they end.
     async fn accept(
-        self: Rc<Self>,
-        listener: TcpListener,
-        other_end: impl AsyncFn(&Self, SocketAddr) -> Result<TcpStream, Error> + Copy + 'static,
+        self: &Rc<Self>,
+        listener: &TcpListener,
+        serve: impl AsyncFn(&Self, TcpStream) -> Result<(), Error> + Copy + 'static,
     ) {
         let (places, mut tasks) = (
             Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -104,34 +99,46 @@ impl Network {
         );
         while let Ok(place) = places.clone().acquire_owned().await {
             while tasks.try_join_next().is_some() {}
-            let accepted = listener.accept().await;
-            let Ok((at, stream)) =
-                accepted.and_then(|(stream, _)| Ok((stream.local_addr()?, stream)))
-            else {
+            let Ok((stream, _)) = listener.accept().await else {
                 tokio::time::sleep(TICK).await;
                 continue;
             };
             let network = self.clone();
             tasks.spawn_local(async move {
-                match other_end(&network, at).await {
-                    Ok(other) => splice::join(stream, other).await,
-                    Err(why) => runtime::warn!("no connection: {why}"),
+                if let Err(why) = serve(&network, stream).await {
+                    runtime::warn!("no connection: {why}");
                 }
                 drop(place);
             });
         }
     }
 
-    async fn connect_out(&self, at: SocketAddr) -> Result<TcpStream, Error> {
+    async fn lead_out(&self, stream: TcpStream) -> Result<(), Error> {
+        let at = stream.local_addr()?;
         let name = match at {
             SocketAddr::V4(at) => self.hosts.borrow_mut().name_of(*at.ip()),
             SocketAddr::V6(_) => None,
         };
         let name = name.ok_or_else(|| format!("{at} is the address of no name"))?;
         let destination = format!("{name}:{}", at.port());
-        let socket = self.open(&name, &destination).await;
-        let socket = socket.map_err(|why| format!("{destination}: {why}"))?;
-        Ok(TcpStream::from_std(socket.into())?)
+        let joined = async {
+            let socket = self.open(&name, &destination).await;
+            let socket = socket.map_err(|why| format!("{destination}: {why}"))?;
+            splice::join(stream, TcpStream::from_std(socket.into())?).await;
+            Ok(())
+        };
+        let ended = self
+            .orders
+            .while_allowed(&self.right_for(&name), joined)
+            .await;
+        ended.unwrap_or_else(|| Err(format!("{destination}: this right is withdrawn").into()))
+    }
+
+    fn right_for(&self, name: &str) -> Right {
+        match self.uses.contains_key(name) {
+            true => Right::Use(name.into()),
+            false => Right::Internet,
+        }
     }
 
     /// The bus checks the manifest.
@@ -157,8 +164,10 @@ impl Network {
     }
 
     async fn answer_names(self: Rc<Self>, socket: UdpSocket) {
-        let exists =
-            |name: &str| self.uses.contains_key(name) || (self.has_internet && name.contains('.'));
+        let exists = |name: &str| {
+            (self.uses.contains_key(name) || (self.has_internet && name.contains('.')))
+                && self.orders.allow(&self.right_for(name))
+        };
         let mut question = [0; 512];
         while let Ok((count, from)) = socket.recv_from(&mut question).await {
             let answer = self

@@ -6,13 +6,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, PipeReader, Read};
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+use tokio::net::UnixDatagram;
 
 /// The file of the tree with a [`Start`] in JSON.
 pub const START_FILE: &str = "/.start.json";
 /// The directory of the tree with the first content of `/run` and of the kept directories.
 pub const INITIAL: &str = "/.initial";
+/// The name under which this program executes a command that gets its listener.
+pub const ACTIVATE: &str = "activate-server";
+const NOTIFY_SOCKET: &str = "/run/.notify";
+/// A listener that was passed tells nothing about the program, which must run this long instead.
+const SURVIVES: Duration = Duration::from_secs(1);
 
 /// How the program is started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,16 +37,24 @@ pub struct Start {
     pub kept: Vec<PathBuf>,
     /// The signal that stops it; `None`: SIGTERM.
     pub stop: Option<i32>,
+    /// It gets its listener by `LISTEN_FDS` (sd_listen_fds(3)).
+    #[serde(default)]
+    pub activate: bool,
+    /// It reports `READY=1` to `NOTIFY_SOCKET` (sd_notify(3)).
+    #[serde(default)]
+    pub notify: bool,
 }
 
 pub(crate) struct Program {
     pid: Pid,
     stop: Signal,
+    is_activated: bool,
+    ready: Option<tokio::sync::watch::Receiver<()>>,
 }
 
 impl Program {
     /// No file can grow beyond `file_bytes_max`.
-    pub(crate) fn start(file_bytes_max: u64) -> Result<Self, Error> {
+    pub(crate) fn start(port: u16, file_bytes_max: u64) -> Result<Self, Error> {
         let start: Start = serde_json::from_slice(&fs::read(START_FILE)?)?;
         copy(&Path::new(INITIAL).join("run"), Path::new("/run"))?;
         for kept in &start.kept {
@@ -54,7 +72,21 @@ impl Program {
         let (output, input) = io::pipe()?;
         std::thread::spawn(|| log(output));
         let (program, arguments) = start.command.split_first().ok_or("there is no command")?;
-        let child = Command::new(program)
+        let mut command = Command::new(if start.activate {
+            "/proc/self/exe"
+        } else {
+            program
+        });
+        if start.activate {
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+            command
+                .arg0(ACTIVATE)
+                .arg(program)
+                .stdin(OwnedFd::from(listener));
+        }
+        let ready = start.notify.then(notifications).transpose()?;
+        let child = command
+            .envs(start.notify.then_some(("NOTIFY_SOCKET", NOTIFY_SOCKET)))
             .args(arguments)
             .envs(&start.environment)
             .current_dir(start.directory.unwrap_or("/".into()))
@@ -67,7 +99,19 @@ impl Program {
         Ok(Self {
             pid: Pid::from_child(&child),
             stop: stop.unwrap_or(Signal::TERM),
+            is_activated: start.activate,
+            ready,
         })
+    }
+
+    /// Returns when the program serves, as far as its port does not show that.
+    pub(crate) async fn started(&self) -> Result<(), Error> {
+        match self.ready.clone() {
+            Some(mut ready) => ready.changed().await?,
+            None if self.is_activated => tokio::time::sleep(SURVIVES).await,
+            None => {}
+        }
+        Ok(())
     }
 
     /// Reaps all processes, as PID 1 must, until the program ends. Returns a sentence.
@@ -97,6 +141,28 @@ impl Program {
             self.end().await;
         }
     }
+}
+
+/// Changes at `READY=1`. All later messages are read, too, so that the program never blocks.
+fn notifications() -> io::Result<tokio::sync::watch::Receiver<()>> {
+    let (socket, (sender, ready)) = (
+        UnixDatagram::bind(NOTIFY_SOCKET)?,
+        tokio::sync::watch::channel(()),
+    );
+    tokio::task::spawn_local(async move {
+        let mut message = [0; 1_024];
+        while let Ok(count) = socket.recv(&mut message).await {
+            if message
+                .get(..count)
+                .unwrap_or_default()
+                .split(|byte| *byte == b'\n')
+                .any(|line| line == b"READY=1")
+            {
+                sender.send_replace(());
+            }
+        }
+    });
+    Ok(ready)
 }
 
 /// Gives a kept directory its first content. It appears whole or not at all.

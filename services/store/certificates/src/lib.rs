@@ -69,6 +69,7 @@ impl From<runtime::Error> for Error {
 pub fn run(mut given: Given) -> Result<(), Error> {
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
+    let servers = given.words("servers")?;
     let known = KnownHosts {
         s3: list(&given.setting("s3_hosts")?, ','),
         sites: list(&given.setting("web_domains")?, ','),
@@ -93,7 +94,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     runtime::run(bus, async |bus| {
         let vault = Rc::new(Vault::new(bus.clone()));
         let buckets = Link::in_scope(bus.clone(), "metadata", PUBLIC_OBJECTS);
-        let hosts = Rc::new(Hosts::new(known, buckets));
+        let hosts = Rc::new(Hosts::new(known, servers, buckets));
         let orders = (!directory.is_empty()).then(|| {
             let authority =
                 Authority::new(directory, challenges, (bus.clone(), tls), vault.clone());

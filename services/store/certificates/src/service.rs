@@ -19,12 +19,18 @@ use stored_certificates::{StoredCertificate, entry_names};
 /// Which hosts lead to something in this cluster.
 pub(crate) struct Hosts {
     known: KnownHosts,
+    /// The sites that are installed servers of this node, as `SITE=SERVER`.
+    servers: Vec<String>,
     buckets: Link<Metadata>,
 }
 
 impl Hosts {
-    pub(crate) fn new(known: KnownHosts, buckets: Link<Metadata>) -> Self {
-        Self { known, buckets }
+    pub(crate) fn new(known: KnownHosts, servers: Vec<String>, buckets: Link<Metadata>) -> Self {
+        Self {
+            known,
+            servers,
+            buckets,
+        }
     }
 
     /// Whether somebody answers requests for this host. So nobody can make the cluster order
@@ -33,6 +39,14 @@ impl Hosts {
         let (bucket, is_site) = match self.known.service_of(host) {
             HostService::S3(None) => return Ok(true),
             HostService::S3(Some(bucket)) => (bucket, false),
+            HostService::Site(site)
+                if self
+                    .servers
+                    .iter()
+                    .any(|one| one.split('=').next() == Some(&site)) =>
+            {
+                return Ok(true);
+            }
             HostService::Site(bucket) => (bucket, true),
         };
         if check_bucket_name(&bucket).is_err() {
@@ -50,7 +64,10 @@ impl Hosts {
         {
             Reply::Authorized {
                 bucket, documents, ..
-            } => Ok(bucket.is_some() && (!is_site || documents.kinds.has(SettingKind::Website))),
+            } => Ok(bucket.is_some()
+                && (!is_site
+                    || documents.kinds.has(SettingKind::Website)
+                    || documents.kinds.has(SettingKind::Functions))),
             _ => Err("metadata: unexpected reply".into()),
         }
     }

@@ -7,8 +7,8 @@
 
 use crate::client::ReceiverClient;
 use crate::delivery::{LoggedFailure, Timing};
-use crate::duty::Duty;
 use crate::receivers::Receiver;
+use events::Duty;
 use outside::Tls;
 use protocol::inspect::{FINDINGS, Operator, Verb};
 use protocol::metadata::Metadata;

@@ -6,9 +6,8 @@
 //! the removal; a receiver recognises the repetition by the event's `sequencer`.
 
 use crate::client::ReceiverClient;
-use crate::duty::Duty;
-use crate::message::message;
 use crate::receivers::Webhook;
+use events::{Duty, message};
 use outside::Tls;
 use protocol::metadata::{Call, DELIVERY_DUTY, Event, EventId, Metadata, Operation, Reply};
 use runtime::{Bus, Link};

@@ -9,8 +9,7 @@
 //!
 //! How to read it: [`receivers`] parses the configuration, [`delivery`] is the loop that serves one
 //! webhook, [`alerts`] tells a receiver what is unsafe, [`client`] sends a request and [`mail`] a
-//! mail over a connection from the bus, [`message`] builds the body of a
-//! request about an event.
+//! mail over a connection from the bus.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -18,9 +17,7 @@
 mod alerts;
 mod client;
 mod delivery;
-mod duty;
 mod mail;
-mod message;
 mod receivers;
 #[cfg(test)]
 mod tests;

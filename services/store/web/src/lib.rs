@@ -1,19 +1,22 @@
 //! web: serves buckets as static web sites, by host name.
 //!
 //! Given: `web` (a listening socket, if the operator has configured one), `door` (`https` hands
-//! connections over), `bus` (restricted to two services). Serves: HTTP, GET and HEAD. Calls: metadata and block-store; both grant it only reads. Only objects that the bucket's
-//! policy makes public are served. Absent: keys, signatures, any write; any path, any address; the
-//! bytes of large objects, which the kernel sends.
+//! connections over), `bus`. Serves: HTTP. Calls: metadata and block-store, which grant it only
+//! reads, and `functions`. Only objects that the bucket's policy makes public are served. Absent:
+//! keys, signatures, any write; any path, any address; the bytes of large objects, which the kernel
+//! sends.
 //!
 //! How to read it: `object-http` accepts a connection and passes its requests to [`request`], which
 //! finds the website and chooses the response; [`object`] serves an object, [`error_page`] writes
-//! the error pages.
+//! the error pages, and [`forward`] passes a request on to one of the [`programs`].
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod error_page;
+mod forward;
 mod object;
+mod programs;
 mod request;
 mod website;
 
@@ -33,6 +36,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let region = given.setting("region")?;
     let hosts = worker::hosts(&given.setting("domain")?);
     let trusted_proxies = worker::networks(&given.setting("proxies")?)?;
+    let servers = given.setting("servers")?.leak().split(' ');
+    let servers = Vec::from_iter(servers.filter_map(|one| one.split_once('='))).leak();
     let supervisor = given.finish()?; // An unexpected descriptor is an error.
 
     let settings = Settings {
@@ -44,6 +49,6 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             blocks: block::scope::PUBLIC_BLOCKS,
         },
     };
-    let pool = ThreadPool::start(&settings, request::Web)?;
+    let pool = ThreadPool::start(&settings, request::Web { servers })?;
     pool.serve(listener, (door, bus), &supervisor)
 }

@@ -4,7 +4,9 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/WebsiteHosting.html>
 
 use crate::error_page::error_page;
+use crate::forward::{self, Connection};
 use crate::object::{Purpose, exists, object};
+use crate::programs;
 use crate::website::{Website, bucket_of, host};
 use http::header::{ALLOW, CONNECTION, HeaderValue, LOCATION, ORIGIN};
 use http::request::Parts;
@@ -31,7 +33,10 @@ use std::time::Instant;
 
 /// The request handler of this service.
 #[derive(Clone, Copy)]
-pub(crate) struct Web;
+pub(crate) struct Web {
+    /// The sites that are installed servers, each with its service.
+    pub(crate) servers: &'static [(&'static str, &'static str)],
+}
 
 impl Handler for Web {
     async fn answer(
@@ -43,10 +48,10 @@ impl Handler for Web {
     ) -> Answer {
         let began = Instant::now();
         let (head, body) = request.into_parts();
-        let method = head.method.clone();
+        let (method, mut body) = (head.method.clone(), Some(body));
         let begun = runtime::trace::begin(protocol::trace::Side::Served, "web", &method);
         let (mut answer, served) = match WebRequest::new(&worker, head, peer, request_id) {
-            Ok(request) => (request.answer().await, request.served()),
+            Ok(request) => (request.answer(self, &mut body).await, request.served()),
             Err(error) => (
                 error_page(&error, None, request_id, &method),
                 Served::invalid(peer.address),
@@ -54,8 +59,8 @@ impl Handler for Web {
         };
         worker.traffic.add(served, request_id, began, &mut answer);
         begun.over(0, 0);
-        // No request here needs a body, so the connection closes instead of reading one to its end.
-        if !body.is_end_stream() {
+        // Only programs need a body, so the connection closes instead of reading one to its end.
+        if body.is_some_and(|body| !body.is_end_stream()) {
             answer
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -69,6 +74,8 @@ struct WebRequest<'a> {
     worker: &'a Rc<Worker>,
     /// Without the query, which websites ignore.
     head: Parts,
+    /// With the query.
+    uri: Uri,
     client: Client,
     request_id: &'a str,
     /// As received, for redirects.
@@ -94,7 +101,7 @@ impl<'a> WebRequest<'a> {
         let host = host(&head)?;
         let bucket = bucket_of(&host, &worker.hosts);
         let key = split_path(head.uri.path(), Some(&bucket))?.key;
-        let path = head.uri.path().to_owned();
+        let (uri, path) = (head.uri.clone(), head.uri.path().to_owned());
         head.uri = Uri::try_from(path).map_err(|_| S3Error::from(ErrorCode::InvalidURI))?;
         let client = Client::new(peer, &head.headers, &worker.trusted_proxies);
         let protocol = match client.uses_tls {
@@ -104,6 +111,7 @@ impl<'a> WebRequest<'a> {
         Ok(Self {
             worker,
             head,
+            uri,
             client,
             request_id,
             host,
@@ -128,7 +136,54 @@ impl<'a> WebRequest<'a> {
         }
     }
 
-    async fn answer(&self) -> Answer {
+    /// A program comes before an object. The cache may not know yet that the bucket has functions,
+    /// so metadata is asked before a request fails.
+    async fn answer(&self, web: Web, body: &mut Option<Incoming>) -> Answer {
+        if let Some((_, server)) = web.servers.iter().find(|(site, _)| *site == self.bucket)
+            && let Some(body) = body.take()
+        {
+            return Box::pin(async {
+                self.forward(programs::server(self.worker, server).await, body)
+                    .await
+            })
+            .await;
+        }
+        if let Some(answer) = self.call_function(body, false).await {
+            return answer;
+        }
+        let answer = self.answer_from_objects().await;
+        match answer.status().is_client_error() {
+            true => self.call_function(body, true).await.unwrap_or(answer),
+            false => answer,
+        }
+    }
+
+    /// `None` if the path names no function.
+    async fn call_function(&self, body: &mut Option<Incoming>, fresh: bool) -> Option<Answer> {
+        let name = programs::name_in(self.uri.path())?;
+        let kinds = programs::settings(self.worker, &self.bucket, fresh).await?;
+        self.settings.set(kinds);
+        // Boxed, because few requests need their memory.
+        let opened = Box::pin(programs::function(self.worker, &self.bucket, name)).await?;
+        Some(Box::pin(self.forward(opened, body.take()?)).await)
+    }
+
+    async fn forward(&self, opened: Result<Connection, String>, body: Incoming) -> Answer {
+        let head = forward::head(&self.head, &self.uri, &self.host, self.client);
+        match opened {
+            Ok(connection) => {
+                connection
+                    .exchange(HttpRequest::from_parts(head, body))
+                    .await
+            }
+            Err(why) => forward::failure(
+                StatusCode::SERVICE_UNAVAILABLE,
+                &format!("cannot be reached now: {why}"),
+            ),
+        }
+    }
+
+    async fn answer_from_objects(&self) -> Answer {
         let mut answer = match self.head.method {
             Method::GET | Method::HEAD => self.serve().await,
             Method::OPTIONS => match cors::preflight(&self.facts(&self.key)).await {

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 /// The manifest of one process.
@@ -27,6 +28,9 @@ pub struct Manifest {
     pub user: Option<u16>,
     /// Its seccomp profile in `sandbox-profiles/`.
     pub profile: String,
+    /// System calls of that profile which fail with EPERM for this service.
+    #[serde(default)]
+    pub denied_calls: Vec<String>,
     /// The subdirectory of the node's data directory that is its whole file system. Absent: an
     /// empty directory.
     #[serde(default)]
@@ -35,6 +39,10 @@ pub struct Manifest {
     /// daemons by name.
     #[serde(default)]
     pub daemon: bool,
+    /// It is started any number of times, by [`protocol::sandboxes`], and its callee gives it the
+    /// connection. For built-in manifests only.
+    #[serde(default)]
+    pub on_demand: bool,
     /// The node's settings that it needs. It does not run on a node where one of them is empty.
     #[serde(default)]
     pub needs: Vec<String>,
@@ -45,6 +53,12 @@ pub struct Manifest {
     /// `trousseau install` writes such manifests.
     #[serde(default)]
     pub tree: Option<String>,
+    /// With `tree`: a directory of the host that the server may read.
+    #[serde(default)]
+    pub folder: Option<String>,
+    /// With `tree`: the name of the web site whose requests `web` passes on to the server.
+    #[serde(default)]
+    pub site: Option<String>,
     /// It runs on some nodes only, which the cluster chooses. Absent: it runs on every node that
     /// has this manifest.
     #[serde(default)]
@@ -92,6 +106,13 @@ pub struct Limits {
     /// CPU share relative to other processes: 100 is one share (cpu.weight of cgroup v2).
     #[serde(default = "one_share")]
     pub cpu_weight: u32,
+    /// The size of its `root` in MiB; it is stopped beyond it.
+    pub disk_mb: Option<NonZeroU32>,
+    /// MiB a second that it may read from the disk, and as many that it may write (cgroup).
+    pub disk_mb_per_s: Option<NonZeroU32>,
+    /// Its share of a busy disk, as `cpu_weight`, where the disk's scheduler has weights.
+    #[serde(default = "one_share")]
+    pub disk_weight: u32,
 }
 
 fn one_share() -> u32 {

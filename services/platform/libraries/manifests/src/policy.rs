@@ -1,9 +1,13 @@
-//! All manifests of a node, checked against each other, and the graph of what each process can
-//! reach.
+//! All manifests of a node, checked against each other.
 
-use crate::{Call, Grant, Kind, Manifest, ManifestError, Mistake, Outside, Serve};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
+mod graph;
+
+pub use graph::Reach;
+
+use crate::{Call, Grant, Manifest, ManifestError, Mistake, Outside, Serve};
+use protocol::Conversation;
+use protocol::port::Port;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 macro_rules! built_in {
@@ -25,6 +29,8 @@ pub const BUILT_IN: &[(&str, &str)] = built_in![
     "services/store/metadata",
     "services/store/s3-frontend",
     "services/store/web",
+    "services/store/functions",
+    "services/store/functions/function",
     "services/platform/portmap",
     "services/platform/names",
     "services/platform/reach",
@@ -64,17 +70,7 @@ pub const SERVICE_RANK_MIN: u8 = 4;
 #[derive(Debug, Clone)]
 pub struct Policy {
     manifests: BTreeMap<String, Manifest>,
-}
-
-/// Whether a process can ever reach a target.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Reach {
-    /// Yes: the shortest path. Each step names a grant or call with its reason.
-    Path(Vec<String>),
-    /// No: the set of everything that the process can reach.
-    Never(BTreeSet<String>),
-    /// No manifest mentions this name.
-    Unknown(String),
+    replaced: Vec<String>,
 }
 
 impl Policy {
@@ -84,6 +80,7 @@ impl Policy {
     ) -> Result<Self, ManifestError> {
         let mut policy = Self {
             manifests: BTreeMap::new(),
+            replaced: Vec::new(),
         };
         let (mut files, mut mistakes) = (BTreeMap::new(), Vec::new());
         for (file, text) in texts {
@@ -94,16 +91,14 @@ impl Policy {
                     continue;
                 }
             };
+            policy.give_way_to(&manifest);
             let taken = policy.manifests.values();
             let taken = taken.flat_map(|other| taken_by(other, &manifest));
             mistakes.extend(taken.map(|what| of_whole(file, what)));
             files.insert(manifest.name.clone(), file);
             policy.manifests.insert(manifest.name.clone(), manifest);
         }
-        let has_servers = policy.manifests.values().any(|one| one.tree.is_some());
-        if has_servers && let Some(orchestrator) = policy.manifests.get_mut("orchestrator") {
-            orchestrator.profile = "orchestrator-of-servers".into();
-        }
+        policy.provide_for_servers();
         // A missing manifest would make others look wrong.
         if mistakes.is_empty() {
             for (name, manifest) in &policy.manifests {
@@ -116,6 +111,58 @@ impl Policy {
             true => Ok(policy),
             false => Err(ManifestError { mistakes }),
         }
+    }
+
+    /// Removes a built-in service of a later release if one of the operator's has its name, so that
+    /// manifests for the first release stay valid. The node then lacks what that service does.
+    fn give_way_to(&mut self, own: &Manifest) {
+        let name = &own.name;
+        let is_later = |one: &Manifest| one.is_built_in() && one.user_number() > u8::MAX.into();
+        if own.program.is_none() || !self.get(name).is_some_and(is_later) {
+            return;
+        }
+        self.manifests.remove(name);
+        self.replaced.push(name.clone());
+        for built_in in self.manifests.values_mut().filter(|one| one.is_built_in()) {
+            built_in.calls.retain(|call| call.service != *name);
+            built_in
+                .grants
+                .retain(|grant| grant.peer.as_ref() != Some(name));
+            built_in
+                .serves
+                .iter_mut()
+                .for_each(|serve| serve.to.retain(|client| client != name));
+        }
+    }
+
+    /// The built-in services that do not run, because services of the operator's have their names.
+    pub fn replaced(&self) -> &[String] {
+        &self.replaced
+    }
+
+    /// Adds to the built-in manifests what installed servers need of them.
+    fn provide_for_servers(&mut self) {
+        let has_servers = self.manifests.values().any(|one| one.tree.is_some());
+        if has_servers && let Some(orchestrator) = self.manifests.get_mut("orchestrator") {
+            orchestrator.profile = "orchestrator-of-servers".into();
+        }
+        let call = |(site, server): (&str, &str)| Call {
+            service: server.into(),
+            conversation: Port::NAME.into(),
+            across: false,
+            why: format!("It is the web site {site}."),
+        };
+        let calls: Vec<_> = self.sites().map(call).collect();
+        if let Some(web) = self.manifests.get_mut("web") {
+            web.calls.extend(calls);
+        }
+    }
+
+    /// The names of the web sites that are installed servers, each with its server.
+    pub fn sites(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.manifests
+            .values()
+            .filter_map(|one| Some((one.site.as_deref()?, one.name.as_str())))
     }
 
     /// The policy of the built-in manifests and the `extra` ones. Each extra one is a setting:
@@ -159,8 +206,9 @@ impl Policy {
             ));
         }
         // A service may call itself on other nodes. Ranks cannot order these calls: the service
-        // itself must avoid deadlocks.
-        if callee.rank >= caller.rank && callee.name != caller.name {
+        // itself must avoid deadlocks. An installed server calls no built-in service.
+        let is_site = callee.site.is_some() && caller.is_built_in();
+        if callee.rank >= caller.rank && callee.name != caller.name && !is_site {
             return Some(format!(
                 "calls {service:?} of rank {}, but has rank {} itself",
                 callee.rank, caller.rank
@@ -219,7 +267,9 @@ impl Policy {
     pub fn services(&self) -> Vec<&Manifest> {
         self.all()
             .into_iter()
-            .filter(|manifest| manifest.rank >= SERVICE_RANK_MIN && !manifest.daemon)
+            .filter(|manifest| {
+                manifest.rank >= SERVICE_RANK_MIN && !manifest.daemon && !manifest.on_demand
+            })
             .collect()
     }
 
@@ -252,168 +302,6 @@ impl Policy {
             serves.map(|serve| (manifest.name.as_str(), serve))
         })
     }
-
-    /// Everything that `from` can reach in one step, each with the grant or call that allows it.
-    ///
-    /// Names in the graph:
-    /// - `<service>`: a service that can be called. Everything that it can reach follows from it.
-    /// - `<service>:<conversation>`: one of its conversations. For a contained conversation this is
-    ///   the only step.
-    /// - `elsewhere:<service>`: a service on another node. All nodes have the same policy, so its
-    ///   own steps have the same names as here.
-    /// - `directory:<root>`, `listener:<name>`, `file:<name>`: granted descriptors.
-    /// - `outside:<kind>`: the addresses of that kind that the operator has configured.
-    /// - `network`: any socket (the bus). `spawn`: any process (the orchestrator).
-    /// - [`STRANGER`]: a node outside of the cluster.
-    fn steps(&self, from: &str) -> Vec<(String, String)> {
-        if from == STRANGER {
-            return self.steps_of_strangers();
-        }
-        let Some(manifest) = self.get(from.strip_prefix(ELSEWHERE).unwrap_or(from)) else {
-            return Vec::new();
-        };
-        let calls = self.calls_of(manifest, from);
-        let dials = manifest.dials.iter().map(|dial| {
-            let kind = dial.kind.as_str();
-            let to = match dial.kind {
-                Outside::S3 => "this node's S3, as any client is".to_owned(),
-                Outside::PublicWeb | Outside::Internet => {
-                    "the ports 443 and 80 of any public address".to_owned()
-                }
-                _ => format!("each {kind} of the operator's"),
-            };
-            (
-                format!("outside:{kind}"),
-                format!("{from} may be connected to {to}: {}", dial.why),
-            )
-        });
-        let root = manifest.root.iter().map(|root| {
-            (
-                format!("directory:{root}"),
-                format!("{from} has the directory {root} as its whole file system"),
-            )
-        });
-        let grants = manifest.grants.iter().filter_map(|grant| {
-            let held = |what: String| {
-                Some((
-                    what,
-                    format!("{from} is given {}: {}", grant.name, grant.why),
-                ))
-            };
-            match grant.kind {
-                Kind::Listener => held(format!(
-                    "listener:{}",
-                    grant.listen.as_deref().unwrap_or_default()
-                )),
-                Kind::Edge => held(grant.peer.clone().unwrap_or_default()),
-                Kind::Program | Kind::Namespace => held("spawn".into()),
-                Kind::Directory => held(format!("directory:{}", grant.name)),
-                Kind::File => held(format!("file:{}", grant.name)),
-                Kind::Record => held(format!("record:{}", grant.name)),
-                Kind::Netlink => held("interfaces".into()),
-                Kind::Routes => held("routes".into()),
-                Kind::Netfilter => held("firewall".into()),
-                Kind::Datagram => held(format!("datagram:{}", grant.name)),
-                Kind::Door | Kind::Bus => None,
-            }
-        });
-        let own = match from {
-            BUS => Some((
-                "network".into(),
-                "bus is the one process that may make sockets".into(),
-            )),
-            _ => None,
-        };
-        let all = calls.into_iter().chain(dials).chain(root);
-        all.chain(grants).chain(own).collect()
-    }
-
-    /// The steps that follow from the calls of `manifest`, on its own node and on others. `from` is
-    /// its name in the reasons.
-    fn calls_of(&self, manifest: &Manifest, from: &str) -> Vec<(String, String)> {
-        let each = |call: &Call| {
-            let Call {
-                service,
-                conversation,
-                why,
-                ..
-            } = call;
-            let callee = self.get(service);
-            let contained = callee.is_some_and(|callee| callee.contains(conversation));
-            // The conversation, and its service unless the conversation is contained.
-            let reached = |service: String, how: String| {
-                let behind = (!contained).then(|| (service.clone(), how.clone()));
-                [Some((format!("{service}:{conversation}"), how)), behind]
-            };
-            let here = (*service != manifest.name).then(|| {
-                let how = format!("{from} calls {service} for {conversation}: {why}");
-                reached(service.clone(), how)
-            });
-            let across = call.across.then(|| {
-                let placed = callee.is_some_and(|callee| callee.placement.is_some());
-                let places = match placed {
-                    true => "on whichever nodes it runs",
-                    false => "on other nodes",
-                };
-                let how = format!("{from} calls {service} {places} for {conversation}: {why}");
-                reached(format!("{ELSEWHERE}{service}"), how)
-            });
-            [here, across].into_iter().flatten().flatten().flatten()
-        };
-        manifest.calls.iter().flat_map(each).collect()
-    }
-
-    fn steps_of_strangers(&self) -> Vec<(String, String)> {
-        let step = |(service, serve): (&str, &Serve)| {
-            let conversation = &serve.conversation;
-            let how = format!(
-                "{STRANGER}s may hold {conversation} of {service}: {}",
-                serve.why
-            );
-            [
-                (format!("{service}:{conversation}"), how.clone()),
-                (service.to_owned(), how),
-            ]
-        };
-        self.for_strangers().flat_map(step).collect()
-    }
-
-    /// Whether `from` can ever reach `to`, with the shortest path, from the manifests alone.
-    ///
-    /// A path through a service does not give `from` the descriptors of that service: it shows what
-    /// `from` may cause by its calls. Without a path, `from` cannot affect `to` at all.
-    pub fn can(&self, from: &str, to: &str) -> Reach {
-        if self.get(from).is_none() && from != STRANGER {
-            return Reach::Unknown(from.into());
-        }
-        let mentioned = self.manifests.keys().any(|service| {
-            service == to || self.steps(service).iter().any(|(reached, _)| reached == to)
-        });
-        if !mentioned {
-            return Reach::Unknown(to.into());
-        }
-        let mut came: BTreeMap<String, (String, String)> = BTreeMap::new();
-        let mut next = VecDeque::from([from.to_owned()]);
-        while let Some(at) = next.pop_front() {
-            for (reached, how) in self.steps(&at) {
-                if reached != from && !came.contains_key(&reached) {
-                    came.insert(reached.clone(), (at.clone(), how));
-                    next.push_back(reached);
-                }
-            }
-        }
-        if !came.contains_key(to) {
-            return Reach::Never(came.into_keys().collect());
-        }
-        let mut path = Vec::new();
-        let mut at = to.to_owned();
-        while let Some((before, how)) = came.get(&at) {
-            path.push(how.clone());
-            at = before.clone();
-        }
-        path.reverse();
-        Reach::Path(path)
-    }
 }
 
 /// What two services cannot share, if `manifest` claims it after `other`.
@@ -432,6 +320,8 @@ fn taken_by(other: &Manifest, manifest: &Manifest) -> impl Iterator<Item = Strin
     let root = manifest.root.as_deref().unwrap_or_default();
     let taken = [
         has_name.then(|| format!("{name:?} is the name of another service already")),
+        (other.site.is_some() && other.site == manifest.site)
+            .then(|| format!("this site is {name}'s already")),
         has_user.then_some(user),
         has_root.then(|| format!("root {root:?} is {name}'s already")),
     ];
@@ -454,6 +344,11 @@ fn of_whole(file: &str, what: String) -> Mistake {
 }
 
 impl Manifest {
+    /// Whether it is one of [`BUILT_IN`].
+    pub fn is_built_in(&self) -> bool {
+        self.program.is_none() && self.tree.is_none()
+    }
+
     /// The addresses that belong to this service alone.
     pub fn own_addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.grants.iter().filter_map(Grant::own_address)
@@ -470,32 +365,6 @@ impl Manifest {
         self.grants
             .iter()
             .any(|grant| grant.peer.as_deref() == Some(peer))
-    }
-}
-
-impl fmt::Display for Reach {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Path(steps) => {
-                writeln!(
-                    f,
-                    "yes, in {} step{}:",
-                    steps.len(),
-                    if steps.len() == 1 { "" } else { "s" }
-                )?;
-                steps.iter().try_for_each(|step| writeln!(f, "  {step}"))
-            }
-            Self::Never(all) if all.is_empty() => writeln!(f, "no: it can reach nothing at all"),
-            Self::Never(all) => {
-                let all: Vec<&str> = all.iter().map(String::as_str).collect();
-                writeln!(
-                    f,
-                    "no: everything that it can ever reach is {}",
-                    all.join(", ")
-                )
-            }
-            Self::Unknown(name) => writeln!(f, "no manifest mentions {name:?}"),
-        }
     }
 }
 

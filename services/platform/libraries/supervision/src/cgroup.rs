@@ -1,15 +1,17 @@
-//! Limits on memory, processes and CPU share: cgroup v2, or the v1 controllers of an older host
-//! (cgroups(7)).
+//! Limits on memory, processes, CPU share and the disk: cgroup v2, or the v1 controllers of an older
+//! host (cgroups(7)).
 
 use manifests::Limits;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The node's cgroup directories by grant name: `cgroup` is v2; `cgroup:memory`, `cgroup:pids` and
-/// `cgroup:cpu` are v1.
+/// The node's cgroup directories by grant name: `cgroup` is v2; `cgroup:memory`, `cgroup:pids`,
+/// `cgroup:cpu` and `cgroup:blkio` are v1.
 pub struct Cgroups {
     parents: Vec<(String, OwnedFd)>,
+    /// `MAJOR:MINOR` of the disk with the data directory.
+    pub disk: Option<String>,
 }
 
 /// The cgroup of one process, which enters it before exec.
@@ -17,7 +19,7 @@ pub struct Cgroups {
 pub(crate) struct Cgroup {
     /// v2: for CLONE_INTO_CGROUP.
     unified: Option<OwnedFd>,
-    /// v1: the child is written into the `cgroup.procs` of each.
+    /// v1: the child is written into the `tasks` of each.
     controllers: Vec<OwnedFd>,
     /// The directory and the file in which the kernel counts the processes that it killed at the
     /// memory limit.
@@ -28,8 +30,8 @@ pub(crate) struct Cgroup {
 
 impl Cgroups {
     /// The directories by grant name; empty where the host has no cgroups for this node.
-    pub fn new(parents: Vec<(String, OwnedFd)>) -> Self {
-        Self { parents }
+    pub fn new(parents: Vec<(String, OwnedFd)>, disk: Option<String>) -> Self {
+        Self { parents, disk }
     }
 
     /// The directories by grant name, to be granted to the orchestrator.
@@ -37,6 +39,24 @@ impl Cgroups {
         self.parents
             .iter()
             .map(|(name, directory)| (name.clone(), directory.as_fd()))
+    }
+
+    /// The cgroups below one whose limits count for all of them together.
+    pub(crate) fn group(&self, name: &str, limits: &Limits) -> Result<Self, Errno> {
+        if let Some(unified) = self.prepare(name, limits).unified {
+            write(&unified, "cgroup.subtree_control", "+memory +pids +cpu")?;
+        }
+        let each =
+            |(kind, parent): &(String, OwnedFd)| Ok((kind.clone(), directory(parent, name)?));
+        let parents = self
+            .parents
+            .iter()
+            .map(each)
+            .collect::<Result<_, Errno>>()?;
+        Ok(Self {
+            parents,
+            disk: None,
+        })
     }
 
     /// Creates or opens the cgroup of the process `name` and sets its limits. Failures are listed
@@ -48,7 +68,42 @@ impl Cgroups {
                 cgroup.missing.push(format!("{kind} of {name}: {errno}"));
             }
         }
+        if let (Err(errno), Some(_)) = (self.share_disk(name, limits), limits.disk_mb_per_s) {
+            cgroup
+                .missing
+                .push(format!("the disk bandwidth of {name}: {errno}"));
+        }
         cgroup
+    }
+
+    fn share_disk(&self, name: &str, limits: &Limits) -> Result<(), Errno> {
+        let disk = self.disk.as_ref().ok_or(Errno::NODEV)?;
+        let found = self
+            .parents
+            .iter()
+            .find(|(kind, _)| matches!(kind.as_str(), "cgroup" | "cgroup:blkio"));
+        let (kind, parent) = found.ok_or(Errno::NOENT)?;
+        let own = directory(parent, name)?;
+        // Each exists only with its scheduler.
+        for file in ["io.weight", "io.bfq.weight", "blkio.bfq.weight"] {
+            let _ = write(&own, file, &limits.disk_weight.to_string());
+        }
+        let Some(rate) = limits.disk_mb_per_s.map(|mb| u64::from(mb.get()) << 20) else {
+            return Ok(());
+        };
+        if kind == "cgroup" {
+            return write(&own, "io.max", &format!("{disk} rbps={rate} wbps={rate}"));
+        }
+        write(
+            &own,
+            "blkio.throttle.read_bps_device",
+            &format!("{disk} {rate}"),
+        )?;
+        write(
+            &own,
+            "blkio.throttle.write_bps_device",
+            &format!("{disk} {rate}"),
+        )
     }
 }
 
@@ -94,6 +149,11 @@ impl Cgroup {
     /// The limits that could not be set, one sentence each.
     pub(crate) fn missing(&self) -> &[String] {
         &self.missing
+    }
+
+    /// Whether the kernel limits its memory.
+    pub(crate) fn limits_memory(&self) -> bool {
+        self.kills.is_some()
     }
 
     /// The number of processes of this cgroup that the kernel has killed at the memory limit, since

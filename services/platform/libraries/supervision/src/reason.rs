@@ -1,8 +1,11 @@
 //! Why a process ended. Each cause that needs a different reaction of the operator is a variant of
 //! its own.
 
-use rustix::process::WaitIdStatus;
+use crate::cgroup::Cgroup;
+use rustix::process::{WaitId, WaitIdOptions, waitid};
+use sandbox_profiles::Child;
 use std::fmt;
+use std::os::fd::AsFd;
 
 /// Why a process ended, or was not started.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,12 +35,17 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The reason that follows from the exit status alone.
-    pub(crate) fn of(status: &WaitIdStatus) -> Self {
-        match (status.exit_status(), status.terminating_signal()) {
+    /// Reaps a child that has ended. `memory_kills`: the count of its cgroup before its start.
+    pub(crate) fn reap(child: &Child, cgroup: &Cgroup, memory_kills: u64) -> Option<Self> {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
+        let status = waitid(WaitId::PidFd(child.pidfd.as_fd()), options).ok()??;
+        Some(match (status.exit_status(), status.terminating_signal()) {
             (Some(code), _) => Self::Exit(code),
+            // The exit status is the same for a kill at the memory limit and for any other SIGKILL;
+            // the cgroup counts the former.
+            (None, Some(9)) if cgroup.memory_kills() > memory_kills => Self::MemoryLimit,
             (None, signal) => Self::Crash(signal.unwrap_or(0)),
-        }
+        })
     }
 }
 

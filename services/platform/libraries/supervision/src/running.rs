@@ -10,7 +10,7 @@ use protocol::channel::{MessageError, ReceiveBuffer};
 use protocol::start::{HANG_AFTER_MS, ProcessMessage, Start, SupervisorMessage};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvFlags, SendFlags};
-use rustix::process::{Signal, WaitId, WaitIdOptions};
+use rustix::process::Signal;
 use sandbox_profiles::{Child, Verdict};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
@@ -168,7 +168,7 @@ impl Running {
         self.read_messages(now, buffer, events, trace);
         self.read_log(events);
         self.check_deadlines(now);
-        let reason = self.reap()?;
+        let reason = Reason::reap(&self.child, &self.cgroup, self.memory_kills)?;
         // Messages and log lines that arrived before the exit are reported before it.
         self.read_messages(now, buffer, events, trace);
         self.read_log(events);
@@ -274,24 +274,10 @@ impl Running {
             self.send_kill();
         }
     }
-
-    fn reap(&self) -> Option<Reason> {
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
-        let status =
-            rustix::process::waitid(WaitId::PidFd(self.child.pidfd.as_fd()), options).ok()??;
-        match Reason::of(&status) {
-            // The exit status is the same for a kill at the memory limit and for any other SIGKILL;
-            // the cgroup counts the former.
-            Reason::Crash(9) if self.cgroup.memory_kills() > self.memory_kills => {
-                Some(Reason::MemoryLimit)
-            }
-            reason => Some(reason),
-        }
-    }
 }
 
 /// Whether `descriptor` has something to read now.
-fn is_readable(descriptor: BorrowedFd<'_>) -> bool {
+pub(crate) fn is_readable(descriptor: BorrowedFd<'_>) -> bool {
     let mut set = [PollFd::from_borrowed_fd(descriptor, PollFlags::IN)];
     let now = Timespec {
         tv_sec: 0,

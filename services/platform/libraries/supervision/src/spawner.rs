@@ -1,7 +1,7 @@
 //! Starting a process: its cgroup, its sandbox, its log pipe and its start message. The only place
 //! that spawns the processes of a node.
 
-use crate::Cgroups;
+use crate::cgroup::{Cgroup, Cgroups};
 use crate::running::Running;
 use manifests::Manifest;
 use protocol::Channel;
@@ -9,7 +9,7 @@ use protocol::channel::MessageError;
 use protocol::start::StartupGrants;
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
-use sandbox_profiles::{Limits, Root, Spawn};
+use sandbox_profiles::{Child, Limits, Root, Spawn};
 use std::fmt;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -55,6 +55,8 @@ pub struct StartOptions<'a> {
     pub root: Option<BorrowedFd<'a>>,
     /// The files of an installed server. They are its `/`, and `root` is its `/data`.
     pub tree: Option<BorrowedFd<'a>>,
+    /// The directory of the host that an installed server may read.
+    pub folder: Option<BorrowedFd<'a>>,
     /// The descriptors that it gets, by name. It gets no others.
     pub grants: Vec<(String, BorrowedFd<'a>)>,
     /// Its settings.
@@ -88,21 +90,41 @@ impl Spawner {
     pub(crate) fn spawn(&self, options: &StartOptions<'_>) -> Result<Running, String> {
         let fails = |errno: Errno| errno.to_string();
         let StartOptions { manifest, .. } = options;
-        let profile = sandbox_profiles::profile(&manifest.profile)
-            .ok_or_else(|| format!("no profile {:?} in sandbox-profiles/", manifest.profile))?;
         let (start, process_end) = Channel::pair().map_err(fails)?;
         let (log, stderr) = pipe_with(PipeFlags::CLOEXEC).map_err(fails)?;
         rustix::io::ioctl_fionbio(&log, true).map_err(fails)?;
         let _ = fcntl_setpipe_size(&log, LOG_PIPE_BYTES);
         let cgroup = self.cgroups.prepare(&manifest.name, &manifest.limits);
+        let child = self.confine(options, &cgroup, process_end.into_socket(), stderr.as_fd())?;
+        Ok(Running::new(child, start, log, cgroup))
+    }
+
+    /// The same with a given cgroup, start channel and log.
+    pub(crate) fn confine(
+        &self,
+        options: &StartOptions<'_>,
+        cgroup: &Cgroup,
+        start: OwnedFd,
+        stderr: BorrowedFd<'_>,
+    ) -> Result<Child, String> {
+        let StartOptions { manifest, .. } = options;
+        let profile = sandbox_profiles::profile(&manifest.profile)
+            .ok_or_else(|| format!("no profile {:?} in sandbox-profiles/", manifest.profile))?;
+        // The programs of strangers need limits even where the host has no cgroups for the node.
+        let fallback = (manifest.on_demand && !cgroup.limits_memory()).then_some(manifest.limits);
         let separate = options.isolation != Isolation::ProfileOnly;
-        let child = sandbox_profiles::spawn(Spawn {
+        sandbox_profiles::spawn(Spawn {
             name: options.tree.map_or(&manifest.name, |_| "server-init"),
             profile,
+            denied_calls: &manifest.denied_calls,
             program: options.program.unwrap_or(self.program.as_fd()),
             root: match (options.root, options.tree) {
                 _ if !separate => Root::Inherit,
-                (Some(data), Some(tree)) => Root::Server { tree, data },
+                (Some(data), Some(tree)) => Root::Server {
+                    tree,
+                    data,
+                    folder: options.folder,
+                },
                 (Some(root), None) => Root::Directory(root),
                 (None, _) => Root::Empty(self.empty.as_fd()),
             },
@@ -114,15 +136,14 @@ impl Spawner {
             cgroups_v1: &cgroup.controllers(),
             limits: Limits {
                 open_files: u64::from(manifest.limits.open_files),
-                data_bytes: None,
+                data_bytes: fallback.map(|limits| u64::from(limits.memory_mb) << 20),
                 address_bytes: None,
-                threads: None,
+                threads: fallback.map(|limits| limits.processes.into()),
             },
-            stderr: stderr.as_fd(),
-            start: process_end.into_socket(),
+            stderr,
+            start,
         })
-        .map_err(|error| error.to_string())?;
-        Ok(Running::new(child, start, log, cgroup))
+        .map_err(|error| error.to_string())
     }
 }
 

@@ -1,8 +1,8 @@
 //! Where a backup lies: files by name, in a directory or in a bucket of another S3 store.
 
-use crate::s3::Bucket;
 use crate::{Failure, Result, fails};
 use rustix::fs::{FlockOperation, flock};
+use s3_client::Bucket;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};

@@ -2,7 +2,7 @@
 
 use crate::backup::pieces;
 use crate::records::Backup;
-use crate::repository::Repository;
+use crate::repository::{Id, Repository};
 use crate::{Failure, Result};
 use protocol::metadata::VaultEntry;
 use std::collections::HashSet;
@@ -83,6 +83,18 @@ pub(crate) fn check(repository: &mut Repository) -> Result<Checked> {
 /// Removes all backups except the newest `keep`, and what only they needed. Returns how many were
 /// removed, and the bytes that became free.
 pub(crate) fn forget(repository: &mut Repository, keep: usize) -> Result<(usize, u64)> {
+    forget_with(repository, keep, |repository, name| {
+        let backup = read(repository, name)?;
+        Ok(pieces(repository, &backup)?.into_iter().collect())
+    })
+}
+
+/// The same for any kind of backups. `pieces_of` tells what one of them needs.
+pub(crate) fn forget_with(
+    repository: &mut Repository,
+    keep: usize,
+    pieces_of: impl Fn(&mut Repository, &str) -> Result<Vec<Id>>,
+) -> Result<(usize, u64)> {
     let mut names = names(repository)?;
     let kept = names.split_off(names.len().saturating_sub(keep));
     if names.is_empty() {
@@ -91,8 +103,7 @@ pub(crate) fn forget(repository: &mut Repository, keep: usize) -> Result<(usize,
     // Read before anything is removed: a backup that cannot be read ends the command here.
     let mut needed = HashSet::new();
     for name in &kept {
-        let backup = read(repository, name)?;
-        needed.extend(pieces(repository, &backup)?);
+        needed.extend(pieces_of(repository, name)?);
     }
     for name in &names {
         repository.place.remove(&format!("backups/{name}"))?;

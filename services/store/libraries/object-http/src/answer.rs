@@ -49,12 +49,14 @@ impl Buf for Chunk {
     }
 }
 
-/// The body of an answer. Its length is always known in advance.
+/// The body of an answer.
 pub struct AnswerBody {
     next: Option<Chunk>,
     /// The pieces after `next`.
     rest: Option<mpsc::Receiver<io::Result<Chunk>>>,
     remaining: u64,
+    /// Without a length, `remaining` counts down from its maximum.
+    has_length: bool,
     activity: Option<Rc<Activity>>,
     share: Option<Share>,
     at_end: Option<AtEnd>,
@@ -70,6 +72,7 @@ impl AnswerBody {
             next: None,
             rest: None,
             remaining: 0,
+            has_length: true,
             activity: None,
             share: None,
             at_end: None,
@@ -83,6 +86,7 @@ impl AnswerBody {
             next: Some(chunk),
             rest: None,
             remaining,
+            has_length: true,
             activity: None,
             share: None,
             at_end: None,
@@ -96,10 +100,19 @@ impl AnswerBody {
             next: Some(first),
             rest: Some(rest),
             remaining: length,
+            has_length: true,
             activity: None,
             share: None,
             at_end: None,
         }
+    }
+
+    /// A body that another program makes. Without a `length` it ends with `pieces`.
+    pub fn passed_on(pieces: mpsc::Receiver<io::Result<Chunk>>, length: Option<u64>) -> Self {
+        let mut body = Self::empty();
+        (body.rest, body.remaining, body.has_length) =
+            (Some(pieces), length.unwrap_or(u64::MAX), length.is_some());
+        body
     }
 
     /// Holds a share of the thread's memory budget until the body is sent.
@@ -148,6 +161,7 @@ impl Body for AnswerBody {
                 Ok(Frame::data(chunk))
             }
             Some(Err(error)) => Err(error),
+            None if !this.has_length => return Poll::Ready(None),
             None => Err(io::ErrorKind::UnexpectedEof.into()),
         }))
     }
@@ -157,7 +171,10 @@ impl Body for AnswerBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.remaining)
+        match self.has_length {
+            true => SizeHint::with_exact(self.remaining),
+            false => SizeHint::new(),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! `bucket`: creates, lists and deletes buckets, and sets their aliases, quotas and web sites.
 
+pub(crate) mod functions;
 mod keys;
 mod public;
 mod settings;
@@ -248,6 +249,7 @@ async fn info(console: &Console, name: &str) -> Answer {
             "site_url".into(),
             crate::publish::site_url(&bucket.name).into(),
         );
+        facts.insert("functions".into(), kinds.has(SettingKind::Functions).into());
         facts.insert("public".into(), is_public.into());
         facts.insert("logged".into(), (!kinds.has(SettingKind::Unlogged)).into());
     }

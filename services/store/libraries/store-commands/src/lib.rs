@@ -115,6 +115,10 @@ fn answer<'a>(console: &'a Console, words: &'a [&'a str], input: Option<&'a str>
             ["key", words @ ..] => access_keys::key(console, words).await,
             ["kms", words @ ..] => kms::kms(console, words).await,
             ["bucket", words @ ..] => buckets::bucket(console, words).await,
+            ["function", "allow", bucket, options @ ..] => {
+                buckets::functions::allow(console, bucket, options).await
+            }
+            ["function", "deny", bucket] => buckets::functions::deny(console, bucket).await,
             ["certificate", words @ ..] => certificates::certificate(console, words, input).await,
             ["reach"] => reach::reach(console, None).await,
             ["reach", host] => reach::reach(console, Some(host)).await,

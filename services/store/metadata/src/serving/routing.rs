@@ -318,7 +318,13 @@ fn is_unknown_to_first(operation: &Operation) -> bool {
         Change::PutObject { object, .. } => uses_kms(&object.encryption),
         Change::CreateUpload { upload, .. } => uses_kms(&upload.encryption),
         Change::SetBucketSetting { kind, document, .. } => match (kind, document) {
-            (SettingKind::AccessLists | SettingKind::Logging | SettingKind::Unlogged, _) => true,
+            (
+                SettingKind::AccessLists
+                | SettingKind::Logging
+                | SettingKind::Unlogged
+                | SettingKind::Functions,
+                _,
+            ) => true,
             (SettingKind::Encryption, Some(document)) => {
                 String::from_utf8_lossy(document).contains("aws:kms")
             }

@@ -122,15 +122,24 @@ impl Manifest {
         }
         let asks = !self.calls.is_empty() || !self.dials.is_empty();
         let what = "a service that calls or dials needs a grant of kind \"bus\"";
-        (asks && !has(Kind::Bus)).then(|| what.into())
+        (asks && !has(Kind::Bus) && !self.on_demand).then(|| what.into())
     }
 
     fn broken_program(&self) -> Option<String> {
         // The profile lets a process connect sockets, so only the node's own program may hold grants
         // under it.
-        let is_server = self.tree.is_some() || self.profile == "server";
+        let is_server = self.tree.is_some()
+            || self.folder.is_some()
+            || self.site.is_some()
+            || self.profile == "server";
         if is_server && self.program.is_some() {
-            return Some("`tree` and the profile \"server\" belong to `trousseau install`".into());
+            return Some(
+                "`tree`, `folder`, `site` and the profile \"server\" belong to `trousseau install`"
+                    .into(),
+            );
+        }
+        if self.on_demand && self.program.is_some() {
+            return Some("`on_demand` belongs to `trousseau function deploy`".into());
         }
         let starts_another = self.daemon && self.program.is_some();
         starts_another.then(|| "a daemon is built in: init starts no other program".into())
@@ -163,6 +172,12 @@ impl Manifest {
         if limits.memory_mb == 0 || limits.processes == 0 || limits.open_files < 16 {
             let what = "limits: memory_mb and processes of at least 1, open_files of at least 16";
             return Some(what.into());
+        }
+        if limits.disk_mb.is_some() && self.root.is_none() {
+            return Some("limits: disk_mb is the size of `root`, which is missing".into());
+        }
+        if !(1..=1_000).contains(&limits.disk_weight) {
+            return Some("limits: disk_weight from 1 to 1000".into());
         }
         let is_share = (1..=10_000).contains(&limits.cpu_weight);
         (!is_share).then(|| "limits: cpu_weight from 1 to 10000".into())

@@ -1,7 +1,11 @@
-//! A client of another S3 store, with the settings that all S3 tools know: `AWS_ENDPOINT_URL`,
+//! A blocking client of S3, with the settings that all S3 tools know: `AWS_ENDPOINT_URL`,
 //! `AWS_REGION`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_CA_BUNDLE`.
+#![forbid(unsafe_code)]
 
-use crate::{Failure, Result, fails};
+mod failure;
+
+pub use failure::{Failure, Result, fails};
+
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use outside::xml::each_text;
 use s3_wire::headers::RequestView;
@@ -23,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
 /// A prefix in a bucket.
-pub(crate) struct Bucket {
+pub struct Bucket {
     agent: Agent,
     /// Scheme and host.
     endpoint: String,
@@ -37,8 +41,13 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    /// `BUCKET[/PREFIX]`.
-    pub(crate) fn parse(path: &str) -> Result<Self> {
+    /// `BUCKET[/PREFIX]`, with the settings of the environment.
+    pub fn parse(path: &str) -> Result<Self> {
+        Self::with(path, |name| std::env::var(name).ok())
+    }
+
+    /// The same with the settings that `variable` returns.
+    pub fn with(path: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         s3_wire::names::check_bucket_name(bucket)
             .map_err(|error| Failure(format!("s3://{path}: {}", error.message)))?;
@@ -46,7 +55,7 @@ impl Bucket {
             "" => String::new(),
             prefix => format!("{prefix}/"),
         };
-        let setting = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let setting = |name: &str| variable(name).filter(|value| !value.is_empty());
         let needed = |name: &str| {
             setting(name)
                 .ok_or_else(|| Failure(format!("s3://{path}: the variable {name} is not set")))
@@ -67,7 +76,7 @@ impl Bucket {
             ))
         })?;
         Ok(Self {
-            agent: agent(setting("AWS_CA_BUNDLE"))?,
+            agent: agent(setting("AWS_CA_BUNDLE"), endpoint)?,
             endpoint: endpoint.into(),
             host,
             access_key: needed("AWS_ACCESS_KEY_ID")?,
@@ -79,12 +88,12 @@ impl Bucket {
     }
 
     /// The address of an object for people.
-    pub(crate) fn shown(&self, name: &str) -> String {
+    pub fn shown(&self, name: &str) -> String {
         format!("s3://{}/{}{name}", self.bucket, self.prefix)
     }
 
     /// Writes an object. `false`: `is_new` was asked, and there is one.
-    pub(crate) fn put(&self, name: &str, bytes: &[u8], is_new: bool) -> Result<bool> {
+    pub fn put(&self, name: &str, bytes: &[u8], is_new: bool) -> Result<bool> {
         let mut headers = HeaderMap::new();
         if is_new {
             headers.insert("if-none-match", HeaderValue::from_static("*"));
@@ -98,7 +107,7 @@ impl Bucket {
     }
 
     /// Reads an object, or some of its bytes. `None` if there is none.
-    pub(crate) fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Vec<u8>>> {
+    pub fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Vec<u8>>> {
         let mut headers = HeaderMap::new();
         if let Some(range) = range {
             let text = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
@@ -114,7 +123,7 @@ impl Bucket {
     }
 
     /// Deletes an object. No error if there is none.
-    pub(crate) fn delete(&self, name: &str) -> Result<()> {
+    pub fn delete(&self, name: &str) -> Result<()> {
         let answer = self.send(Method::DELETE, Some(name), "", HeaderMap::new(), &[])?;
         match answer.status().as_u16() {
             200 | 204 | 404 => Ok(()),
@@ -123,7 +132,7 @@ impl Bucket {
     }
 
     /// The names that begin with `start`.
-    pub(crate) fn list(&self, start: &str) -> Result<Vec<String>> {
+    pub fn list(&self, start: &str) -> Result<Vec<String>> {
         let mut names = Vec::new();
         let mut token: Option<String> = None;
         loop {
@@ -151,6 +160,22 @@ impl Bucket {
             if token.is_none() {
                 return Ok(names);
             }
+        }
+    }
+
+    /// Any other request, about the object `name` or the bucket. Returns the body of a success.
+    pub fn request(
+        &self,
+        method: Method,
+        name: Option<&str>,
+        query: &str,
+        headers: HeaderMap,
+        body: &[u8],
+    ) -> Result<Vec<u8>> {
+        let answer = self.send(method, name, query, headers, body)?;
+        match answer.status().is_success() {
+            true => self.body(name.unwrap_or(query), answer),
+            false => Err(self.refused(name.unwrap_or_default(), answer)),
         }
     }
 
@@ -228,7 +253,7 @@ impl Bucket {
 }
 
 /// The client, which trusts Mozilla's authorities or those of the file `bundle`.
-fn agent(bundle: Option<String>) -> Result<Agent> {
+fn agent(bundle: Option<String>, endpoint: &str) -> Result<Agent> {
     let roots = match bundle {
         None => RootCerts::WebPki,
         Some(file) => {
@@ -249,6 +274,7 @@ fn agent(bundle: Option<String>) -> Result<Agent> {
         .build();
     let config = Agent::config_builder()
         .tls_config(tls)
+        .proxy(ureq::Proxy::try_from_env().filter(|_| !endpoint.starts_with("http://127.")))
         .http_status_as_error(false)
         .max_redirects(0)
         .timeout_connect(Some(Duration::from_secs(20)))

@@ -25,7 +25,7 @@ const KEY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b' ');
 
 /// The request body for one event.
-pub(crate) fn message(region: &str, id: EventId, event: &Event) -> String {
+pub fn message(region: &str, id: EventId, event: &Event) -> String {
     let mut object = Map::new();
     object.insert("key".into(), key(&event.key).into());
     if let Some((size, etag)) = &event.created {

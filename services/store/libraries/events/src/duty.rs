@@ -1,4 +1,4 @@
-//! A duty, which one notifier of the cluster has at a time: see
+//! A duty, which one process of the cluster has at a time: see
 //! [`protocol::metadata::Operation::TakeDuty`].
 
 use protocol::metadata::{Call, DUTY_MS, Metadata, Operation, Reply};
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 const RENEW_AFTER: Duration = Duration::from_millis(DUTY_MS / 3);
 
 /// A duty, as this process sees it.
-pub(crate) struct Duty {
+pub struct Duty {
     metadata: Rc<Link<Metadata>>,
     name: String,
     /// Identifies this process.
@@ -21,7 +21,8 @@ pub(crate) struct Duty {
 }
 
 impl Duty {
-    pub(crate) fn new(metadata: Rc<Link<Metadata>>, name: String, holder: u64) -> Self {
+    /// `holder` is a random number of this process.
+    pub fn new(metadata: Rc<Link<Metadata>>, name: String, holder: u64) -> Self {
         Self {
             metadata,
             name,
@@ -35,7 +36,7 @@ impl Duty {
     ///
     /// # Errors
     /// A sentence for the log.
-    pub(crate) async fn hold(&mut self) -> Result<bool, String> {
+    pub async fn hold(&mut self) -> Result<bool, String> {
         if self.renewed.is_none_or(|at| at.elapsed() >= RENEW_AFTER) {
             self.take(String::new()).await?;
         }
@@ -47,7 +48,7 @@ impl Duty {
     ///
     /// # Errors
     /// As [`Duty::hold`].
-    pub(crate) async fn take(&mut self, note: String) -> Result<Option<String>, String> {
+    pub async fn take(&mut self, note: String) -> Result<Option<String>, String> {
         let now = Instant::now();
         let call = Call::from(Operation::TakeDuty {
             duty: self.name.clone(),

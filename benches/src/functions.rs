@@ -1,0 +1,246 @@
+//! `--functions`: one small program (`probe.c`) as a function, as an installed server, and alone.
+
+use crate::client::{Connection, Request};
+use crate::error::Error;
+use crate::load::worker::plain;
+use crate::node::{Node, free_address};
+use crate::process_tree;
+use crate::report::{machine, median, quantile_us, shown};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+const FUNCTIONS: usize = 1_000;
+/// More than one bucket may run at a time, so each call in turn is a start.
+const IN_TURN: usize = 12;
+const STARTS: usize = 300;
+const ROUNDS: usize = 7;
+const CLIENTS: usize = 8;
+/// The function that misbehaves has a time limit of a second, and has ended after this pause.
+const CALM: Duration = Duration::from_millis(300);
+
+pub(crate) fn run(node: &Node, nodes: u16) -> Result<String, Error> {
+    let directory = node
+        .data()
+        .ok_or(Error::Node("it has no directory".into()))?
+        .with_file_name("");
+    std::fs::write(directory.join("probe.c"), include_str!("probe.c"))
+        .map_err(Error::io("probe.c"))?;
+    let script = "cc -static -O2 -s -o probe probe.c && tar cf probe.tar probe";
+    Command::new("sh")
+        .args(["-c", script])
+        .current_dir(&directory)
+        .status()
+        .map_err(Error::io(script))?;
+    let (probe, alone) = (directory.join("probe"), free_address()?);
+    let mut child = Command::new(&probe)
+        .args(alone.rsplit(':').next())
+        .spawn()
+        .map_err(Error::io("probe"))?;
+    let rows = measure(node, nodes, &probe, &alone);
+    let _ = child.kill().and(child.wait());
+    Ok(format!(
+        "{}; {nodes} nodes\n\n| | |\n|---|---|\n| {} |",
+        machine(),
+        rows?.join(" |\n| ")
+    ))
+}
+
+fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<String>, Error> {
+    let (web, path) = (node.web().unwrap_or_default(), &*probe.to_string_lossy());
+    node.command(&["function", "deploy", "f0", path, "--bucket", "many"])?;
+    node.command(&[
+        "function",
+        "deploy",
+        "bad",
+        path,
+        "--bucket",
+        "many",
+        "--seconds",
+        "1",
+    ])?;
+    let mut rows = vec![idle(node, &std::fs::read(probe).map_err(Error::io(path))?)?];
+    for (what, different) in [
+        ("its program is read from the bucket", STARTS),
+        ("its program is in memory", IN_TURN),
+    ] {
+        let times = (0..STARTS).map(|number| {
+            // Longer than the node remembers a function.
+            sleep(Duration::from_millis(1_100) / different.min(50) as u32);
+            first_byte(web, &format!("/f{}", STARTS - number % different))
+        });
+        rows.push(format!(
+            "first byte after a start; {what} | {}",
+            quantiles(times.collect::<Result<_, _>>()?)
+        ));
+    }
+    rows.push(format!(
+        "first byte of a function that runs | {}",
+        quantiles(latencies(web)?)
+    ));
+    rows.push(format!(
+        "requests per second, {CLIENTS} clients | {:.0}; the program alone {:.0}",
+        rate(web)?,
+        rate(alone)?
+    ));
+    for misdeed in ["loop", "eat", "fork"] {
+        rows.push(neighbour(web, misdeed)?);
+    }
+    if nodes == 1 {
+        let door = free_address()?;
+        node.command(&[
+            "install",
+            &format!("{path}.tar"),
+            "--name",
+            "probe",
+            "--port",
+            "80",
+            "--listen",
+            &door,
+            "--yes",
+            "--",
+            "/probe",
+            "80",
+        ])?;
+        for (what, address) in [
+            ("the program alone", alone),
+            ("as an installed server", &door),
+        ] {
+            rows.push(format!(
+                "{what}: first byte; download | {}; {} MiB/s",
+                quantiles(latencies(address)?),
+                shown(throughput(address)?)
+            ));
+        }
+    }
+    Ok(rows)
+}
+
+/// Deploys many, and compares the processes that deal with functions before and afterwards.
+fn idle(node: &Node, program: &[u8]) -> Result<String, Error> {
+    let state = || {
+        let all = process_tree::memory(node.root_pid().unwrap_or_default());
+        let own = all
+            .iter()
+            .filter(|one| ["functions", "web", "orchestrator"].contains(&one.name.as_str()));
+        (
+            all.len() as i64,
+            own.map(|one| one.rss_bytes as i64).sum::<i64>(),
+        )
+    };
+    let (before, mut s3) = (state(), Connection::open(node.target())?);
+    for number in 1..=FUNCTIONS {
+        let (path, headers) = (
+            format!("/functions-many/programs/f{number}"),
+            &[("x-amz-meta-public", "true".into())],
+        );
+        s3.expect(
+            &Request {
+                headers,
+                body: program,
+                payload: s3_wire::sigv4::PayloadHash::Unsigned,
+                ..plain("PUT", &path, "")
+            },
+            &[200],
+        )?;
+    }
+    let after = state();
+    Ok(format!(
+        "{FUNCTIONS} idle functions | {} processes, {} bytes of memory each",
+        after.0 - before.0,
+        (after.1 - before.1) / FUNCTIONS as i64
+    ))
+}
+
+/// Rounds with and without a function that misbehaves, in turn.
+fn neighbour(web: &str, misdeed: &str) -> Result<String, Error> {
+    let (mut calm, mut disturbed) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        sleep(CALM);
+        calm.extend(latencies(web)?);
+        let is_over = AtomicBool::new(false);
+        disturbed.extend(scope(|threads| {
+            threads.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    let _ = first_byte(web, &format!("/bad?{misdeed}"));
+                }
+            });
+            sleep(CALM / 10);
+            let times = latencies(web);
+            is_over.store(true, Ordering::Relaxed);
+            times
+        })?);
+    }
+    Ok(format!(
+        "first byte beside `{misdeed}` | {}; without it {}",
+        quantiles(disturbed),
+        quantiles(calm)
+    ))
+}
+
+/// Connects, and sends one request.
+fn request(address: &str, path: &str) -> std::io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: many.localhost\r\n\r\n").as_bytes())?;
+    Ok(stream)
+}
+
+/// Nanoseconds from before the connection to the first byte of a successful answer.
+fn first_byte(address: &str, path: &str) -> Result<u64, Error> {
+    let (begin, mut rest) = (Instant::now(), String::new());
+    let took = request(address, path).and_then(|mut stream| {
+        stream.read_exact(&mut [0])?;
+        let took = begin.elapsed().as_nanos() as u64;
+        stream.read_to_string(&mut rest).map(|_| took)
+    });
+    let took = took.map_err(Error::io(path))?;
+    rest.ends_with("hello")
+        .then_some(took)
+        .ok_or(Error::Answer(rest))
+}
+
+fn latencies(address: &str) -> Result<Vec<u64>, Error> {
+    (0..1_000).map(|_| first_byte(address, "/f0")).collect()
+}
+
+fn quantiles(mut times: Vec<u64>) -> String {
+    times.sort_unstable();
+    format!(
+        "p50 {} µs, p99 {} µs",
+        shown(quantile_us(&times, 500)),
+        shown(quantile_us(&times, 990))
+    )
+}
+
+fn rate(address: &str) -> Result<f64, Error> {
+    let begin = Instant::now();
+    let count: Result<usize, Error> = scope(|threads| {
+        let clients: Vec<_> = (0..CLIENTS)
+            .map(|_| threads.spawn(|| latencies(address)))
+            .collect();
+        clients
+            .into_iter()
+            .flat_map(|client| client.join())
+            .map(|times| Ok(times?.len()))
+            .sum()
+    });
+    Ok(count? as f64 / begin.elapsed().as_secs_f64())
+}
+
+/// MiB a second.
+fn throughput(address: &str) -> Result<Option<f64>, Error> {
+    let round = |_| {
+        let (begin, stream) = (Instant::now(), request(address, "/?large")?);
+        let bytes = std::io::copy(
+            &mut std::io::BufReader::with_capacity(1 << 20, stream),
+            &mut std::io::sink(),
+        )?;
+        Ok((bytes >> 20) as f64 / begin.elapsed().as_secs_f64())
+    };
+    let rates: Result<Vec<_>, _> = (0..3 * ROUNDS).map(round).collect();
+    Ok(median(&rates.map_err(Error::io("a download"))?))
+}

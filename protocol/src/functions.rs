@@ -1,0 +1,49 @@
+//! The conversation of `web` with `functions`: a connection to a function, for one request.
+
+use crate::wire::Conversation;
+use serde::{Deserialize, Serialize};
+
+/// The name under which events are queued for functions, as they are for a webhook.
+pub const QUEUE: &str = "trousseau.functions";
+/// The header that tells a function why it is called: `web`, `event` or `clock`.
+pub const TRIGGER: &str = "x-trousseau-trigger";
+
+/// Marker of this conversation.
+pub enum Functions {}
+
+impl Conversation for Functions {
+    type Call = OpenFunction;
+    /// With one stream socket: the seconds after which `functions` shuts it down. The caller shuts it
+    /// down before closing it, because `functions` holds a duplicate.
+    type Answer = Result<u32, FunctionError>;
+    const NAME: &'static str = "functions";
+    const NUMBER: u8 = 39;
+    const VERSION: u8 = 1;
+}
+
+/// Connects to a function, which starts if necessary. Harmless to repeat.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct OpenFunction {
+    /// The name or an alias of its bucket.
+    pub bucket: String,
+    /// See [`is_function_name`].
+    pub name: String,
+}
+
+/// Why there is no connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FunctionError {
+    /// The bucket has no such function for visitors.
+    Absent,
+    /// It cannot be called now: a sentence.
+    Unavailable(String),
+}
+
+/// Whether a name has 1 to 63 of `a-z`, `0-9` and `-`, and begins with a letter.
+pub fn is_function_name(name: &str) -> bool {
+    name.len() <= 63
+        && name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}

@@ -1,0 +1,33 @@
+//! The conversation by which a service has the orchestrator start sandboxes on demand. The manifest
+//! [`MANIFEST`] decides what a sandbox is; the caller chooses only its memory.
+
+use crate::wire::Conversation;
+use serde::{Deserialize, Serialize};
+
+/// The name of the manifest, and of the role that a sandbox starts with.
+pub const MANIFEST: &str = "function";
+/// The most sandboxes of a node at a time.
+pub const SANDBOXES_MAX: usize = 32;
+/// The reason of a process that has ended without an error.
+pub const SUCCESS: &str = "exit 0";
+
+/// Marker of this conversation.
+pub enum Sandboxes {}
+
+impl Conversation for Sandboxes {
+    type Call = StartSandbox;
+    /// The error is a sentence for the log.
+    type Answer = Result<(), String>;
+    const NAME: &'static str = "sandboxes";
+    const NUMBER: u8 = 38;
+    const VERSION: u8 = 1;
+}
+
+/// Starts one process. It comes with three sockets: the start channel of the process, its log, and a
+/// control socket. The process is killed when the caller shuts the control socket down, or ends. The
+/// orchestrator writes the reason of the end to it, and closes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartSandbox {
+    /// Its limit in MiB.
+    pub memory_mb: u32,
+}

@@ -1,0 +1,109 @@
+"""Functions and unmodified servers on a machine of its own, by S3 and ssh, and after power cuts."""
+
+import json
+import os
+import re
+import subprocess
+import time
+
+import pytest
+
+from guests import HTTPD, get, image, packages, probe_in
+from home import program, wait_until
+from machine import ACCESS_KEY, SECRET_KEY, Image, Machine, copy_disk, node_toml, public, ssh_key
+from power_cut import CutDisk, WriteLog
+from test_power_cut import DATA_AT
+
+
+@pytest.fixture(scope="module")
+def machine(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("guests")
+    text = node_toml(admin=[public(ssh_key())], more='[web]\nlisten = "0.0.0.0:80"')
+    disk = Image(text, size="2G", directory=directory).path
+    copy_disk(disk, directory / "before")
+    with Machine.start(disk, write_log=directory / "log") as machine:
+        yield machine
+
+
+def server(machine, command, file=None):
+    """Runs `server COMMAND` to its end, and returns its output."""
+    if file:
+        with file.open("rb") as content:
+            assert machine.ssh(ssh_key(), "server upload", stdin=content, timeout=600).returncode == 0
+    assert machine.ssh(ssh_key(), "server", command).returncode == 0
+
+    def result():
+        time.sleep(2)
+        done = machine.ssh(ssh_key(), "server result")
+        return re.fullmatch("(?s).*(Done|has failed).*", done.stdout + done.stderr)
+
+    return wait_until(result, 400, machine.console)[0]
+
+
+def test_function_is_deployed_by_s3_and_limited(machine, tmp_path):
+    machine.s3.create_bucket(Bucket="hello")
+    assert machine.ssh(ssh_key(), "function allow hello --memory 16 --seconds 60").returncode == 0
+    keys = os.environ | {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
+    endpoint = ["--endpoint", f"http://127.0.0.1:{machine.port}"]
+    subprocess.run([program(), "function", "deploy", "hello", probe_in(tmp_path), *endpoint], env=keys, check=True)
+    url = f"http://hello.localhost:{machine.guest_ports[80]}/hello"
+    assert subprocess.check_output(["curl", "-sS", "--noproxy", "*", url, f"{url}?eat"]).startswith(b"helloThe program")
+    logs = [program(), "function", "logs", "hello", *endpoint]
+    wait_until(lambda: b"memory limit" in subprocess.check_output(logs, env=keys), 60, "the kernel has ended it")
+
+
+def test_power_cut_at_each_step_of_an_update_leaves_a_whole_version(machine, tmp_path, rng, report):
+    address, file, log = f"127.0.0.1:{machine.guest_ports[8080]}", tmp_path / "image.tar", WriteLog(machine.write_log)
+    # No count sees a deleted file.
+    hide = "(for n in 3 4 5; do eval exec $n\\>/data/x; rm /data/x; head -c 3500000 /dev/zero >&$n; done) 2>/srv/quota"
+    image(file, f"{hide}; echo -n 1 >/srv/note; {HTTPD}", {"version": b"1"})
+    options = "--name box --listen 0.0.0.0:8080 --wait 120 --yes"
+    assert "box runs" in server(machine, f"install {options} --disk 4 --disk-rate 50", file)
+    assert re.search("quota exceeded|I/O error", get(address, "quota"))
+    assert not json.loads(machine.ssh(ssh_key(), "status --json").stdout)["limits_missing"]
+    begin = log.position()
+    image(file, f"echo -n 2 >>/srv/note; {HTTPD}", {"version": b"2"})
+    assert "box runs" in server(machine, f"install {options}", file)
+    assert get(address, "note") == "12"
+
+    def read(path):
+        return subprocess.run(["/sbin/debugfs", "-R", f"cat {path}", data], capture_output=True, text=True).stdout
+
+    disk, versions = CutDisk(machine.disk.with_name("before"), log), []
+    data = f"{tmp_path / 'cut'}?offset={DATA_AT}"
+    for cut in [flush for flush in disk.flushes() if disk.position(flush) > begin]:
+        disk.after(cut, rng, tmp_path / "cut")
+        subprocess.run(["/sbin/e2fsck", "-p", "-E", "journal_only", data], capture_output=True)
+        versions.append(version := json.loads(read("servers.d/box.json"))["version"])
+        assert read(f"servers.d/box.{version}/version") == str(version)
+        assert read(f"server:box:{version}/srv/note") == "12"[:version]
+    assert (versions[0], versions[-1]) == (1, 2)
+    report(f"{len(versions)} power cuts, one before each flush")
+    assert "is in the bucket" in server(machine, "backup --server box")
+
+
+def test_postgresql_keeps_its_rows_after_a_power_cut(machine, tmp_path):
+    def sql(statement):
+        words = ["-h", "127.0.0.1", "-p", str(machine.guest_ports[5432]), "-U", "postgres", "-qAtc", statement]
+        return subprocess.run(["chroot", tree, f"{programs}/psql", *words], capture_output=True, text=True).stdout
+
+    # Unpacked and initialised here, and without LLVM and Perl, because the machine is emulated.
+    tree = tmp_path / "tree"
+    for package in packages("postgresql", "dash"):
+        if not re.search("llvm|libz3|perl|locales|l10n", package.name):
+            subprocess.run(["dpkg-deb", "-x", package, tree], check=True)
+    programs = f"/{next(tree.glob('usr/lib/postgresql/*/bin')).relative_to(tree)}"
+    prepare = f"""mkdir -m 777 db dev dev/shm; touch dev/null; chmod 666 dev/null; echo db:x:1:1::/: >etc/passwd
+chroot --userspec 1 . {programs}/initdb -NU postgres --no-locale --wal-segsize 1 /db/main
+tar c --exclude bitcode --exclude gconv --exclude ./usr/share/[dlmz]* . | gzip -1 >../db.tar"""
+    subprocess.run(["sh", "-fec", prepare], cwd=tree, check=True)
+    start = f"{programs}/postgres -D /db/main -k /tmp -c shared_buffers=8MB"
+    options = "--name db --port 5432 --listen 0.0.0.0:5432 --keep /db --wait 300 --yes"
+    assert "db runs" in server(machine, f"install {options} -- {start}", tmp_path / "db.tar")
+    wait_until(lambda: sql("select 1"), 60, machine.console)
+    assert sql("create table notes as select generate_series(1, 1000); select 1") == "1\n"
+    machine.cut_power()
+    machine.write_log = None
+    machine.switch_on()
+    machine.wait_until_ready()
+    assert wait_until(lambda: sql("select count(*) from notes"), 200, machine.console) == "1000\n"

@@ -1,0 +1,224 @@
+//! Reads and writes whole directories, for copies and backups of programs that are not trusted.
+//!
+//! It keeps links, holes, permissions and the times of files. Absent: owners, set-user-ID, devices,
+//! sockets. It follows no link, provided that nobody changes a directory meanwhile, and syncs nothing.
+#![forbid(unsafe_code)]
+
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs::{self, File, Permissions};
+use std::io::{Error, Read, Result, Seek, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Files are read in pieces of this size. One with only zeros becomes a hole.
+const PIECE_BYTES: u64 = 1 << 20;
+
+/// One name in a tree. Backups store it, so its form never changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Relative to the root; empty for the root.
+    path: OsString,
+    mode: u32,
+    kind: Kind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Kind {
+    Directory,
+    /// The time of its last change, since 1970.
+    File(Duration),
+    Symlink(OsString),
+    /// A further name of an earlier entry.
+    HardLink(OsString),
+}
+
+/// Visits each entry after its directory; a file comes opened.
+pub fn walk(root: &Path, mut visit: impl FnMut(Entry, Option<File>) -> Result<()>) -> Result<()> {
+    let (mut waiting, mut linked) = (vec![PathBuf::new()], BTreeMap::new());
+    while let Some(path) = waiting.pop() {
+        let whole = root.join(&path);
+        let mut step = || {
+            let facts = whole.symlink_metadata()?;
+            let (kind, file) = if facts.is_dir() {
+                for entry in whole.read_dir()? {
+                    waiting.push(path.join(entry?.file_name()));
+                }
+                (Kind::Directory, None)
+            } else if facts.is_symlink() {
+                (Kind::Symlink(whole.read_link()?.into()), None)
+            } else if !facts.is_file() {
+                return Ok(());
+            } else if let Some(first) = linked.get(&facts.ino()) {
+                (Kind::HardLink(OsString::from(first)), None)
+            } else {
+                linked.extend((facts.nlink() > 1).then(|| (facts.ino(), path.clone())));
+                let time = facts
+                    .modified()?
+                    .duration_since(UNIX_EPOCH)
+                    .unwrap_or_default();
+                (Kind::File(time), Some(File::open(&whole)?))
+            };
+            visit(
+                Entry {
+                    path: path.clone().into(),
+                    mode: facts.mode(),
+                    kind,
+                },
+                file,
+            )
+        };
+        step().map_err(|error| Error::other(format!("{whole:?}: {error}")))?;
+    }
+    Ok(())
+}
+
+/// The content of a file.
+pub fn pieces(file: &File) -> impl Iterator<Item = Result<Vec<u8>>> {
+    std::iter::from_fn(move || {
+        let mut piece = Vec::with_capacity(PIECE_BYTES as usize);
+        let count = file.take(PIECE_BYTES).read_to_end(&mut piece);
+        count.map(|count| (count > 0).then_some(piece)).transpose()
+    })
+}
+
+/// Writes the content of a new file.
+pub fn fill(mut file: &File, pieces: impl Iterator<Item = Result<Vec<u8>>>) -> Result<()> {
+    for piece in pieces {
+        match piece? {
+            zeros if zeros.iter().all(|byte| *byte == 0) => {
+                file.seek_relative(zeros.len() as i64)?
+            }
+            piece => file.write_all(&piece)?,
+        }
+    }
+    file.set_len(file.stream_position()?)
+}
+
+/// Copies a directory to a new one. Shares blocks where the file system can.
+pub fn copy(from: &Path, to: &Path) -> Result<()> {
+    let mut writer = Writer::new(to);
+    walk(from, |entry, source| {
+        writer.add(&entry, |target| match &source {
+            Some(source) if rustix::fs::ioctl_ficlone(target, source).is_err() => {
+                fill(target, pieces(source))
+            }
+            _ => Ok(()),
+        })
+    })
+}
+
+/// Removes whatever is at a path.
+pub fn remove(path: &Path) -> Result<()> {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Makes a new tree. It writes only into directories that it has made, whatever the entries say.
+pub struct Writer<'a> {
+    root: &'a Path,
+    directories: BTreeSet<PathBuf>,
+}
+
+impl<'a> Writer<'a> {
+    /// `root` does not exist yet.
+    pub fn new(root: &'a Path) -> Self {
+        Self {
+            root,
+            directories: BTreeSet::new(),
+        }
+    }
+
+    /// Adds an entry. For a file, `content` writes it.
+    pub fn add(&mut self, entry: &Entry, content: impl FnOnce(&File) -> Result<()>) -> Result<()> {
+        let is_root = entry.path.is_empty() && entry.kind == Kind::Directory;
+        let place = if is_root {
+            self.root.into()
+        } else {
+            self.place_of(entry.path.as_ref())?
+        };
+        let mode = entry.mode & 0o777;
+        match &entry.kind {
+            Kind::Directory => {
+                fs::create_dir(&place)?;
+                self.directories.insert(entry.path.clone().into());
+                fs::set_permissions(place, Permissions::from_mode(mode | 0o700))
+            }
+            Kind::File(time) => {
+                let file = File::create_new(place)?;
+                content(&file)?;
+                file.set_modified(UNIX_EPOCH.checked_add(*time).unwrap_or(UNIX_EPOCH))?;
+                file.set_permissions(Permissions::from_mode(mode))
+            }
+            Kind::Symlink(target) => symlink(target, place),
+            Kind::HardLink(first) => fs::hard_link(self.place_of(first.as_ref())?, place),
+        }
+    }
+
+    fn place_of(&self, path: &Path) -> Result<PathBuf> {
+        match (path.parent(), path.file_name()) {
+            (Some(parent), Some(name)) if self.directories.contains(parent) => {
+                Ok(self.root.join(parent).join(name))
+            }
+            _ => Err(Error::other(format!("{path:?} is outside of the tree"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn copy_keeps_links_holes_and_times() {
+        let place = tempfile::tempdir().unwrap();
+        let at = |path| place.path().join(path);
+        fs::create_dir_all(at("a/d")).unwrap();
+        let mut file = File::create(at("a/d/file")).unwrap();
+        file.write_all(b"start").and(file.set_len(4 << 20)).unwrap();
+        file.set_permissions(Permissions::from_mode(0o4750))
+            .unwrap();
+        fs::hard_link(at("a/d/file"), at("a/hard"))
+            .and(symlink("..", at("a/up")))
+            .unwrap();
+        copy(&at("a"), &at("b")).unwrap();
+        let facts = at("b/d/file").metadata().unwrap();
+        assert_eq!((facts.nlink(), facts.mode() & 0o7777), (2, 0o750));
+        assert!(facts.blocks() * 512 < 2 << 20);
+        assert_eq!(
+            facts.modified().unwrap(),
+            file.metadata().unwrap().modified().unwrap()
+        );
+        assert!(fs::read(at("b/hard")).unwrap() == fs::read(at("a/hard")).unwrap());
+        assert_eq!(at("b/up").read_link().unwrap(), Path::new(".."));
+    }
+
+    proptest! {
+        #[test]
+        fn no_entry_leads_out_of_the_tree(
+            entries in proptest::collection::vec(("((\\.\\.|\\.|a|b)/)?(a|b|\\.\\.|)", 0..4), 0..12),
+        ) {
+            let place = tempfile::tempdir().unwrap();
+            let (root, secret) = (place.path().join("root"), place.path().join("secret"));
+            fs::write(&secret, "").unwrap();
+            let mut writer = Writer::new(&root);
+            for (path, kind) in [(String::new(), 0)].into_iter().chain(entries) {
+                let kind = match kind {
+                    0 => Kind::Directory,
+                    1 => Kind::File(Duration::MAX),
+                    2 => Kind::Symlink(place.path().into()),
+                    _ => Kind::HardLink("a/secret".into()),
+                };
+                let _ = writer.add(&Entry { path: path.into(), mode: 0o700, kind }, |_| Ok(()));
+            }
+            prop_assert_eq!(place.path().read_dir().unwrap().count(), 2);
+            prop_assert_eq!(secret.metadata().unwrap().nlink(), 1);
+        }
+    }
+}

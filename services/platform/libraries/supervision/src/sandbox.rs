@@ -1,0 +1,82 @@
+//! A process that was started on demand ([`protocol::sandboxes`]). It sends no heartbeats, and is not
+//! restarted: the service that has asked for it decides when it ends.
+
+use crate::cgroup::Cgroup;
+use crate::running::is_readable;
+use crate::{Isolation, Reason, Spawner, StartOptions};
+use manifests::Manifest;
+use protocol::Channel;
+use protocol::sandboxes::SANDBOXES_MAX;
+use rustix::net::SendFlags;
+use rustix::process::{Signal, pidfd_send_signal};
+use sandbox_profiles::Child;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+/// One such process.
+pub struct Sandbox {
+    child: Child,
+    cgroup: Cgroup,
+    memory_kills: u64,
+    control: Channel,
+    is_killed: bool,
+}
+
+impl Sandbox {
+    /// Starts it with the user and the cgroup of `slot`, which no other process may have now.
+    pub fn start(
+        spawner: &Spawner,
+        mut manifest: Manifest,
+        slot: u16,
+        memory_mb: u32,
+        [start, log, control]: [OwnedFd; 3],
+    ) -> Result<Self, String> {
+        let mut together = manifest.limits;
+        together.processes *= SANDBOXES_MAX as u32;
+        let group = spawner.cgroups.group(&manifest.name, &together);
+        let group = group.map_err(|errno| format!("cgroup: {errno}"))?;
+        manifest.limits.memory_mb = memory_mb.min(together.memory_mb);
+        manifest.user = manifest.user.map(|first| first + slot);
+        let cgroup = group.prepare(&slot.to_string(), &manifest.limits);
+        if let Some(missing) = cgroup.missing().first() {
+            return Err(missing.clone());
+        }
+        let options = StartOptions {
+            manifest: &manifest,
+            isolation: Isolation::Full,
+            program: None,
+            root: None,
+            tree: None,
+            folder: None,
+            grants: Vec::new(),
+            settings: Vec::new(),
+        };
+        Ok(Self {
+            memory_kills: cgroup.memory_kills(),
+            child: spawner.confine(&options, &cgroup, start, log.as_fd())?,
+            cgroup,
+            control: control.into(),
+            is_killed: false,
+        })
+    }
+
+    /// The descriptors that become readable when [`Sandbox::turn`] has something to do.
+    pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let control = (!self.is_killed).then(|| self.control.as_fd());
+        control.into_iter().chain([self.child.pidfd.as_fd()])
+    }
+
+    /// Kills the process if it is no longer wanted. Returns whether it has ended.
+    pub fn turn(&mut self) -> bool {
+        if !self.is_killed && is_readable(self.control.as_fd()) {
+            self.is_killed = true;
+            let _ = pidfd_send_signal(&self.child.pidfd, Signal::KILL);
+        }
+        let Some(reason) = Reason::reap(&self.child, &self.cgroup, self.memory_kills) else {
+            return false;
+        };
+        let _ = self
+            .control
+            .send(reason.to_string().as_bytes(), &[], SendFlags::DONTWAIT);
+        true
+    }
+}

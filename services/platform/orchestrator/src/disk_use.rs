@@ -1,0 +1,98 @@
+//! Counts the data of a service, a few files in each turn of the loop. Files that were deleted and
+//! are still open are not seen; only a quota of the file system limits those.
+
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, fstatfs, openat, statat};
+use rustix::io::Errno;
+use std::ffi::CStr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::{Duration, Instant};
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The files are counted this often, and when the disk has lost as much as the service has left.
+const COUNT_EVERY: Duration = Duration::from_secs(600);
+const FILES_PER_TURN: usize = 200;
+/// An empty file counts this much, because it takes an inode.
+const FILE_BYTES_MIN: u64 = 4_096;
+/// Deeper directories count as too much data.
+const DEPTH_MAX: usize = 256;
+
+pub(crate) struct DiskUse {
+    root: OwnedFd,
+    pub(crate) mb_max: u32,
+    /// The directories that are being read, from the root.
+    open: Vec<Dir>,
+    used_bytes: u64,
+    /// The most that the disk had free since the last count began.
+    free_bytes: u64,
+    count_at: Instant,
+    /// The time of the next turn.
+    pub(crate) deadline: Instant,
+}
+
+impl DiskUse {
+    pub(crate) fn new(root: OwnedFd, mb_max: u32) -> Self {
+        let now = Instant::now();
+        Self {
+            root,
+            mb_max,
+            open: Vec::new(),
+            used_bytes: 0,
+            free_bytes: 0,
+            count_at: now,
+            deadline: now,
+        }
+    }
+
+    /// Goes on counting. Returns whether the data is too large.
+    pub(crate) fn is_exceeded(&mut self, now: Instant) -> bool {
+        let bytes_max = u64::from(self.mb_max) << 20;
+        if now < self.deadline {
+            return false;
+        }
+        if self.open.is_empty() {
+            let free = fstatfs(&self.root).map_or(0, |disk| {
+                (disk.f_bfree * disk.f_bsize.unsigned_abs())
+                    .saturating_add(disk.f_ffree.saturating_mul(FILE_BYTES_MIN))
+            });
+            self.free_bytes = self.free_bytes.max(free);
+            if self.count_at <= now
+                || self.free_bytes - free > bytes_max.saturating_sub(self.used_bytes)
+            {
+                (self.used_bytes, self.free_bytes, self.count_at) = (0, free, now + COUNT_EVERY);
+                self.open.extend(directory(&self.root, c"."));
+            }
+        }
+        for _ in 0..FILES_PER_TURN {
+            let _ = self.count_next(); // the service may have removed the file meanwhile
+        }
+        if self.open.is_empty() {
+            self.deadline = now + LOOK_EVERY;
+        }
+        self.used_bytes > bytes_max || self.open.len() > DEPTH_MAX
+    }
+
+    fn count_next(&mut self) -> Result<(), Errno> {
+        let parent = self.open.last_mut().ok_or(Errno::NOENT)?;
+        let Some(Ok(entry)) = parent.read() else {
+            self.open.pop();
+            return Ok(());
+        };
+        let (parent, name) = (parent.fd()?, entry.file_name());
+        if name == c"." || name == c".." {
+            return Ok(());
+        }
+        let facts = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        self.used_bytes +=
+            (facts.st_blocks.unsigned_abs() * 512 / facts.st_nlink.max(1)).max(FILE_BYTES_MIN);
+        if FileType::from_raw_mode(facts.st_mode).is_dir() {
+            let below = directory(parent, name)?;
+            self.open.push(below);
+        }
+        Ok(())
+    }
+}
+
+fn directory(parent: impl AsFd, name: &CStr) -> Result<Dir, Errno> {
+    let flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+    Dir::new(openat(parent, name, flags, Mode::empty())?)
+}

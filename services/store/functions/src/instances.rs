@@ -1,0 +1,183 @@
+//! The functions that are in use, each with its listener and its open requests.
+//!
+//! A request is connected at once, and waits in the listener's queue until the program accepts it. An
+//! instance ends only without open requests, so neither a new version nor a lack of room loses one.
+
+use crate::Result;
+use crate::catalog::Function;
+use protocol::sandboxes::SANDBOXES_MAX;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::{self, AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType};
+use std::cell::{Cell, RefCell};
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// One sandbox is the spare.
+const INSTANCES_MAX: usize = SANDBOXES_MAX - 1;
+const OF_BUCKET_MAX: usize = 8;
+/// The most open requests of one instance.
+const REQUESTS_MAX: usize = 128;
+/// A process stays for this time after its last request began.
+const STAYS_FOR: Duration = Duration::from_secs(5);
+/// The precision of the time limits.
+const TICK: Duration = Duration::from_millis(100);
+const BUSY: &str = "too many requests to functions at a time";
+
+pub(crate) struct Instance {
+    pub(crate) function: Rc<Function>,
+    pub(crate) listener: OwnedFd,
+    address: SocketAddrUnix,
+    /// A duplicate of the caller's socket, and the time limit.
+    requests: RefCell<Vec<(OwnedFd, Instant)>>,
+    /// The number of all its requests.
+    pub(crate) count: Cell<u64>,
+    used: Cell<Instant>,
+    is_retired: Cell<bool>,
+    retired: Notify,
+}
+
+impl Instance {
+    /// A non-blocking connection for one request.
+    pub(crate) fn connect(&self) -> Result<OwnedFd> {
+        if self.open_requests() >= REQUESTS_MAX {
+            return Err(BUSY.into());
+        }
+        let socket = socket(SocketFlags::NONBLOCK)?;
+        // The queue is full of requests whose callers have given up, so the program hangs.
+        net::connect(&socket, &self.address)
+            .inspect_err(|_| self.retire())
+            .or(Err(BUSY))?;
+        let limit = Duration::from_secs(self.function.manifest.limits.seconds.into());
+        self.requests
+            .borrow_mut()
+            .push((socket.try_clone()?, Instant::now() + limit));
+        self.used.set(Instant::now());
+        self.count.set(self.count.get() + 1);
+        Ok(socket)
+    }
+
+    /// Forgets the requests that either side has ended, and counts the others.
+    pub(crate) fn open_requests(&self) -> usize {
+        let mut requests = self.requests.borrow_mut();
+        let mut set: Vec<_> = requests
+            .iter()
+            .map(|(socket, _)| PollFd::new(socket, PollFlags::empty()))
+            .collect();
+        if !set.is_empty() && poll(&mut set, Some(&Timespec::default())).is_ok() {
+            let mut are_open =
+                Vec::from_iter(set.iter().map(|one| one.revents().is_empty())).into_iter();
+            requests.retain(|_| are_open.next() == Some(true));
+        }
+        requests.len()
+    }
+
+    /// It gets no further request.
+    pub(crate) fn retire(&self) {
+        self.is_retired.set(true);
+        self.retired.notify_one();
+    }
+
+    /// Returns when its process is no longer needed. Ends each request at its time limit, and calls
+    /// `timed_out`; the process may hang, so another one gets the next request.
+    pub(crate) async fn finished(&self, timed_out: impl Fn()) {
+        while self.open_requests() > 0
+            || (!self.is_retired.get() && self.used.get().elapsed() < STAYS_FOR)
+        {
+            let now = Instant::now();
+            for (socket, _) in self
+                .requests
+                .borrow_mut()
+                .extract_if(.., |(_, limit)| *limit <= now)
+            {
+                let _ = net::shutdown(socket, Shutdown::Both);
+                self.retire();
+                timed_out();
+            }
+            let _ = tokio::time::timeout(TICK, self.retired.notified()).await;
+        }
+        self.retire();
+    }
+}
+
+pub(crate) struct Instances {
+    all: RefCell<Vec<Rc<Instance>>>,
+    /// Names the next listener.
+    number: Cell<u64>,
+}
+
+impl Instances {
+    /// `random`: the functions of the last process of this service may still have their listeners.
+    pub(crate) fn new(random: u64) -> Self {
+        Self {
+            all: RefCell::default(),
+            number: random.into(),
+        }
+    }
+
+    /// The one that takes requests for this version.
+    pub(crate) fn of(&self, function: &Rc<Function>) -> Option<Rc<Instance>> {
+        self.all
+            .borrow()
+            .iter()
+            .find(|one| one.function == *function && !one.is_retired.get())
+            .cloned()
+    }
+
+    pub(crate) fn add(&self, function: &Rc<Function>) -> Result<Rc<Instance>> {
+        self.make_room(OF_BUCKET_MAX, |one| {
+            one.function.grant.bucket == function.grant.bucket
+        })?;
+        self.make_room(INSTANCES_MAX, |_| true)?;
+        let number = self.number.replace(self.number.get().wrapping_add(1));
+        let address = SocketAddrUnix::new_abstract_name(number.to_string().as_bytes())?;
+        let listener = socket(SocketFlags::empty())?;
+        net::bind(&listener, &address)?;
+        net::listen(&listener, REQUESTS_MAX as i32)?;
+        let instance = Rc::new(Instance {
+            function: function.clone(),
+            listener,
+            address,
+            requests: RefCell::default(),
+            count: Cell::new(0),
+            used: Instant::now().into(),
+            is_retired: Cell::new(false),
+            retired: Notify::new(),
+        });
+        self.all.borrow_mut().push(instance.clone());
+        Ok(instance)
+    }
+
+    /// Ends the idle instance of a group that was used least recently, if the group is full.
+    fn make_room(&self, most: usize, is_in_group: impl Fn(&Instance) -> bool) -> Result<()> {
+        let group: Vec<_> = self
+            .all
+            .borrow()
+            .iter()
+            .filter(|one| is_in_group(one))
+            .cloned()
+            .collect();
+        if group.len() >= most {
+            let idle = group.iter().filter(|one| one.open_requests() == 0);
+            self.remove(idle.min_by_key(|one| one.used.get()).ok_or(BUSY)?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove(&self, instance: &Rc<Instance>) {
+        instance.retire();
+        self.all
+            .borrow_mut()
+            .retain(|one| !Rc::ptr_eq(one, instance));
+    }
+}
+
+fn socket(flags: SocketFlags) -> rustix::io::Result<OwnedFd> {
+    net::socket_with(
+        AddressFamily::UNIX,
+        SocketType::STREAM,
+        flags | SocketFlags::CLOEXEC,
+        None,
+    )
+}

@@ -1,0 +1,109 @@
+//! functions: starts the programs of buckets for requests, for events and by the clock.
+//!
+//! Given: `door`, `bus`. Serves: `protocol::functions`. Calls: the orchestrator for sandboxes,
+//! metadata for the operator's grants and for events, and S3 with the keys of these grants. Absent:
+//! any file, any socket of the host's network, the bytes of visitors.
+//!
+//! How to read it: [`catalog`] finds a function, [`instances`] connects a request to it, and
+//! [`process`] runs one of the [`programs`] in one of the [`sandboxes`]. [`own_bucket`] and [`logs`]
+//! serve that process, [`triggers`] calls functions, and [`store`] is the client of S3.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod catalog;
+mod instances;
+mod logs;
+mod own_bucket;
+mod process;
+mod programs;
+mod sandboxes;
+mod store;
+mod triggers;
+
+use protocol::bus::Accept;
+use protocol::functions::{FunctionError, Functions, OpenFunction};
+use runtime::{Given, Serve};
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::task::spawn_local;
+
+/// A sentence for a log.
+pub type Error = Box<dyn std::error::Error>;
+type Result<T> = std::result::Result<T, Error>;
+
+/// The time between two rounds that write logs and free memory.
+const TIDY_EVERY: Duration = Duration::from_secs(1);
+
+struct Service {
+    store: store::Store,
+    catalog: catalog::Catalog,
+    programs: programs::Programs,
+    sandboxes: sandboxes::Pool,
+    instances: instances::Instances,
+    logs: logs::Logs,
+}
+
+/// Takes the descriptors, and serves until the supervisor ends the process. All functions end with it.
+///
+/// # Errors
+/// A grant of its manifest is missing, or its supervisor or the bus has ended.
+pub fn run(mut given: Given) -> Result<()> {
+    let (door, bus) = (given.channel("door")?, given.channel("bus")?);
+    let (node, region) = (given.setting("node")?, given.setting("region")?);
+    let supervisor = given.finish()?;
+    let random = getrandom::u64().map_err(|error| error.to_string())?;
+    runtime::run(bus, async |bus| {
+        let service = Rc::new(Service {
+            store: store::Store::new(bus.clone(), region),
+            catalog: catalog::Catalog::new(bus.clone()),
+            programs: programs::Programs::new(),
+            sandboxes: sandboxes::Pool::new(bus),
+            instances: instances::Instances::new(random),
+            logs: logs::Logs::new(node),
+        });
+        spawn_local(triggers::run(service.clone(), random));
+        spawn_local(service.clone().tidy());
+        supervisor.ready("")?;
+        Ok(runtime::serve::<Functions, _>(door, supervisor, Rc::new(Visitors(service))).await?)
+    })
+}
+
+impl Service {
+    async fn tidy(self: Rc<Self>) {
+        loop {
+            tokio::time::sleep(TIDY_EVERY).await;
+            self.catalog.forget_old();
+            if self.programs.forget_old() == 0 {
+                self.sandboxes.drop_spare();
+            }
+            self.logs.write(&self.store).await;
+        }
+    }
+}
+
+struct Visitors(Rc<Service>);
+
+impl Serve<Functions> for Visitors {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {}
+
+    async fn answer(
+        &self,
+        _: &(),
+        wanted: OpenFunction,
+        _: Vec<OwnedFd>,
+    ) -> (std::result::Result<u32, FunctionError>, Vec<OwnedFd>) {
+        let Self(service) = self;
+        let found = service.catalog.find(&service.store, wanted).await;
+        let opened = found.and_then(|found| match found.filter(|one| one.manifest.is_public) {
+            Some(function) => Ok((
+                Ok(function.manifest.limits.seconds),
+                vec![process::connect(service, &function)?],
+            )),
+            None => Ok((Err(FunctionError::Absent), Vec::new())),
+        });
+        opened.unwrap_or_else(|why| (Err(FunctionError::Unavailable(why.to_string())), Vec::new()))
+    }
+}

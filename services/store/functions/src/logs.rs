@@ -1,0 +1,114 @@
+//! The output of functions. The last lines of each are an object, which its owner can read.
+
+use crate::Result;
+use crate::catalog::Function;
+use crate::store::Store;
+use http::Method;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use stored_functions::{Grant, LOGS};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::net::UnixStream;
+
+/// The length of the object.
+const KEPT_BYTES_MAX: usize = 64 * 1024;
+const LINE_BYTES_MAX: u64 = 2_048;
+/// The most functions with lines that are not written yet. Those of further ones are dropped.
+const WAITING_MAX: usize = 128;
+/// A pause follows after so many lines, so that a flood slows only its own function.
+const BURST: usize = 100;
+const PAUSE: Duration = Duration::from_millis(10);
+
+pub(crate) struct Logs {
+    node: String,
+    /// By bucket and function.
+    waiting: RefCell<BTreeMap<(String, String), (Rc<Grant>, Vec<u8>)>>,
+}
+
+impl Logs {
+    pub(crate) fn new(node: String) -> Self {
+        Self {
+            node,
+            waiting: RefCell::default(),
+        }
+    }
+
+    /// Reads the output of a process to its end.
+    pub(crate) async fn read(&self, function: &Function, output: UnixStream) {
+        let mut output = BufReader::new(output);
+        loop {
+            for _ in 0..BURST {
+                let mut line = Vec::new();
+                match (&mut output)
+                    .take(LINE_BYTES_MAX)
+                    .read_until(b'\n', &mut line)
+                    .await
+                {
+                    Ok(1..) => self.add(
+                        function,
+                        &function.name,
+                        String::from_utf8_lossy(&line).trim_end(),
+                    ),
+                    _ => return,
+                }
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Adds a line of the node about a function.
+    pub(crate) fn note(&self, function: &Function, text: &str) {
+        self.add(function, "(node)", text);
+    }
+
+    fn add(&self, Function { grant, name, .. }: &Function, author: &str, text: &str) {
+        let (mut waiting, key) = (
+            self.waiting.borrow_mut(),
+            (grant.bucket.clone(), name.clone()),
+        );
+        if waiting.len() >= WAITING_MAX && !waiting.contains_key(&key) {
+            return;
+        }
+        let (_, lines) = waiting
+            .entry(key)
+            .or_insert_with(|| (grant.clone(), Vec::new()));
+        let (time, text) = (
+            s3_wire::dates::iso8601(runtime::unix_ms()),
+            text.replace(char::is_control, "\u{fffd}"),
+        );
+        lines.extend(format!("{time} {} {author}: {text}\n", self.node).bytes());
+        shorten(lines);
+    }
+
+    /// Adds the new lines to the objects. Where S3 refuses them, they are dropped.
+    pub(crate) async fn write(&self, store: &Store) {
+        for ((_, name), (grant, lines)) in self.waiting.take() {
+            let _ = append(
+                store,
+                &grant,
+                &format!("{LOGS}{name}/{}", self.node),
+                &lines,
+            )
+            .await;
+        }
+    }
+}
+
+async fn append(store: &Store, grant: &Grant, key: &str, lines: &[u8]) -> Result<()> {
+    let mut all = [&store.read(grant, key).await?.unwrap_or_default(), lines].concat();
+    shorten(&mut all);
+    store
+        .object(grant, Method::PUT, key, all.into())
+        .await
+        .map(drop)
+}
+
+/// Removes the oldest lines beyond [`KEPT_BYTES_MAX`].
+fn shorten(lines: &mut Vec<u8>) {
+    if let Some(surplus) = lines.len().checked_sub(KEPT_BYTES_MAX) {
+        let rest = lines.iter().skip(surplus).position(|byte| *byte == b'\n');
+        lines.drain(..rest.map_or(lines.len(), |rest| surplus + rest + 1));
+    }
+}

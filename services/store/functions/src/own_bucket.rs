@@ -1,0 +1,83 @@
+//! A function's connection to its bucket: S3 without a signature, where `/` is the bucket.
+
+use crate::Result;
+use crate::catalog::Function;
+use crate::store::{Body, Store};
+use http::header::{AUTHORIZATION, CONNECTION};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use stored_functions::Access;
+use tokio::net::UnixStream;
+
+const BUFFER_BYTES_MAX: usize = 64 * 1024;
+/// It names a bucket, so it would lead out of this one.
+const COPY_SOURCE: &str = "x-amz-copy-source";
+
+/// Returns when the connection has ended.
+pub(crate) async fn serve(store: &Store, function: &Function, stream: UnixStream) {
+    let service = service_fn(|mut request| async move {
+        let text = |status, text: String| {
+            Response::builder()
+                .status(status)
+                .body(Body::Left(text.into()))
+        };
+        if let Some(why) = refusal(function.manifest.access, &request) {
+            while let Some(Ok(_)) = Request::<Incoming>::frame(&mut request).await {}
+            return text(StatusCode::FORBIDDEN, why.into());
+        }
+        pass_on(store, function, request)
+            .await
+            .or_else(|why| text(StatusCode::BAD_GATEWAY, why.to_string()))
+    });
+    let mut http = http1::Builder::new();
+    let _ = http
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service)
+        .await;
+}
+
+fn refusal(access: Access, request: &Request<Incoming>) -> Option<&'static str> {
+    let query = s3_wire::query::decode(request.uri().query().unwrap_or_default(), false);
+    if !request.uri().path().starts_with('/') {
+        Some("the path is a slash and the key")
+    } else if access != Access::Write && ![Method::GET, Method::HEAD].contains(request.method()) {
+        Some("this function may only read: deploy it with --write")
+    } else if request.headers().contains_key(COPY_SOURCE)
+        || query.is_ok_and(|query| query.to_ascii_lowercase().contains(COPY_SOURCE))
+    {
+        Some("a function cannot copy: read the object, and write it")
+    } else {
+        None
+    }
+}
+
+async fn pass_on(
+    store: &Store,
+    function: &Function,
+    mut request: Request<Incoming>,
+) -> Result<Response<Body>> {
+    let (bucket, uri) = (&function.grant.bucket, request.uri());
+    *request.uri_mut() = format!(
+        "/{bucket}{}?{}",
+        uri.path(),
+        uri.query().unwrap_or_default()
+    )
+    .parse()?;
+    for name in [
+        AUTHORIZATION.as_str(),
+        CONNECTION.as_str(),
+        "x-amz-date",
+        "x-amz-content-sha256",
+    ] {
+        request.headers_mut().remove(name);
+    }
+    let mut response = store
+        .send(&function.grant, request.map(Body::Right))
+        .await?;
+    response.headers_mut().remove(CONNECTION);
+    Ok(response.map(Body::Right))
+}

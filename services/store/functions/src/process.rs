@@ -1,0 +1,119 @@
+//! The process of an instance, from its first request to its end.
+
+use crate::catalog::Function;
+use crate::instances::Instance;
+use crate::programs::Program;
+use crate::sandboxes::{self, Control, Sandbox};
+use crate::{Result, Service, own_bucket};
+use protocol::sandboxes::SUCCESS;
+use protocol::start::{Start, StartupGrants, SupervisorMessage};
+use rustix::net::SendFlags;
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+use stored_functions::Access;
+use tokio::task::spawn_local;
+
+/// A connection for one request. Starts the function if it does not run.
+pub(crate) fn connect(service: &Rc<Service>, function: &Rc<Function>) -> Result<OwnedFd> {
+    if let Some(instance) = service.instances.of(function) {
+        return instance.connect();
+    }
+    let instance = service.instances.add(function)?;
+    spawn_local(live(service.clone(), instance.clone()));
+    instance.connect()
+}
+
+async fn live(service: Rc<Service>, instance: Rc<Instance>) {
+    let function = &instance.function;
+    let note = |text: String| service.logs.note(function, &text);
+    let seconds = function.manifest.limits.seconds;
+    let mut process = None;
+    tokio::select! {
+        biased;
+        served = serve(&service, &instance, &mut process) => if let Err(why) = served {
+            note(why.to_string());
+        },
+        () = instance.finished(|| note(format!("a request has taken more than {seconds} s"))) => {}
+    }
+    service.instances.remove(&instance);
+    if let Some(process) = process {
+        process.kill().await;
+    }
+}
+
+/// Runs the program. If it ends without an error while requests wait, it is started again, at most
+/// once for each request.
+async fn serve(
+    service: &Rc<Service>,
+    instance: &Rc<Instance>,
+    process: &mut Option<Control>,
+) -> Result<()> {
+    let not_started = |why| format!("it was not started: {why}");
+    let program = service
+        .programs
+        .get(&service.store, &instance.function)
+        .await
+        .map_err(not_started)?;
+    let mut starts = 0;
+    while starts < instance.count.get() && instance.open_requests() > 0 {
+        starts += 1;
+        let started = start(service, instance, &program)
+            .await
+            .map_err(not_started)?;
+        let reason = process.insert(started).end().await;
+        *process = None;
+        if reason != SUCCESS {
+            return Err(format!("it has ended: {reason}").into());
+        }
+    }
+    Ok(())
+}
+
+async fn start(
+    service: &Rc<Service>,
+    instance: &Rc<Instance>,
+    program: &Program,
+) -> Result<Control> {
+    let function = program.function.clone();
+    let (manifest, memory_mb) = (&function.manifest, function.manifest.limits.memory_mb);
+    let Sandbox {
+        start,
+        log,
+        control,
+        ..
+    } = service.sandboxes.take(memory_mb).await?;
+    let bucket = (manifest.access != Access::None)
+        .then(sandboxes::pair)
+        .transpose()?;
+    let grants = [("program", &program.file), ("listener", &instance.listener)].into_iter();
+    let grants = grants.chain(bucket.iter().map(|(_, theirs)| ("connection", theirs)));
+    let (grants, descriptors): (_, Vec<_>) = grants
+        .map(|(name, one)| (name.to_owned(), one.as_fd()))
+        .unzip();
+    let message = SupervisorMessage::Packed(StartupGrants {
+        service: function.name.clone(),
+        grants,
+        settings: manifest
+            .environment
+            .clone()
+            .into_iter()
+            .chain(bucket.iter().map(|_| ("BUCKET_FD".into(), "4".into())))
+            .collect(),
+    });
+    start.send_message::<Start>(&message, &descriptors, SendFlags::DONTWAIT)?;
+    let (service, instance) = (service.clone(), Rc::downgrade(instance));
+    spawn_local(async move {
+        let serve_bucket = async {
+            let (ours, _) = bucket?;
+            own_bucket::serve(&service.store, &function, ours).await;
+            // Only another process gets another connection.
+            instance.upgrade().map(|instance| instance.retire())
+        };
+        tokio::join!(
+            serve_bucket,
+            service.logs.read(&function, log),
+            service.sandboxes.prepare(memory_mb)
+        );
+    });
+    Ok(control)
+}

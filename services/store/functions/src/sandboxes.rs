@@ -1,0 +1,119 @@
+//! Sandboxes from the orchestrator. Making one takes longer than the start of a program, so one is
+//! made in advance. No sandbox is used twice.
+
+use crate::Result;
+use protocol::Channel;
+use protocol::sandboxes::{SANDBOXES_MAX, Sandboxes, StartSandbox};
+use runtime::{Bus, Link};
+use std::cell::{Cell, RefCell};
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The next sandbox is made after this time, so that it does not delay the first answer of this one.
+const SPARE_AFTER: Duration = Duration::from_millis(5);
+
+/// A confined process that waits for its start message.
+pub(crate) struct Sandbox {
+    pub(crate) start: Channel,
+    pub(crate) log: UnixStream,
+    pub(crate) control: Control,
+    memory_mb: u32,
+}
+
+/// The process ends with this value.
+pub(crate) struct Control {
+    socket: UnixStream,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Control {
+    /// Waits for the end of the process, and returns the reason.
+    pub(crate) async fn end(&mut self) -> String {
+        let mut reason = String::new();
+        let _ = self.socket.read_to_string(&mut reason).await;
+        reason
+    }
+
+    /// Returns when the orchestrator has room for another process.
+    pub(crate) async fn kill(mut self) {
+        let _ = self.socket.shutdown().await;
+        self.end().await;
+    }
+}
+
+pub(crate) struct Pool {
+    orchestrator: Link<Sandboxes>,
+    slots: Arc<Semaphore>,
+    spare: RefCell<Option<Sandbox>>,
+    is_preparing: Cell<bool>,
+}
+
+impl Pool {
+    pub(crate) fn new(bus: Bus) -> Self {
+        Self {
+            orchestrator: Link::new(bus, "orchestrator"),
+            slots: Semaphore::new(SANDBOXES_MAX).into(),
+            spare: RefCell::default(),
+            is_preparing: Cell::new(false),
+        }
+    }
+
+    pub(crate) async fn take(&self, memory_mb: u32) -> Result<Sandbox> {
+        let is_alive = |spare: &Sandbox| spare.control.socket.try_read(&mut [0]).is_err();
+        if let Some(spare) = self
+            .spare
+            .borrow_mut()
+            .take_if(|spare| spare.memory_mb == memory_mb && is_alive(spare))
+        {
+            return Ok(spare);
+        }
+        self.drop_spare();
+        self.make(memory_mb).await
+    }
+
+    /// Makes the next one, which probably needs the same memory as the last.
+    pub(crate) async fn prepare(&self, memory_mb: u32) {
+        tokio::time::sleep(SPARE_AFTER).await;
+        if self.spare.borrow().is_none() && !self.is_preparing.replace(true) {
+            self.spare.replace(self.make(memory_mb).await.ok());
+            self.is_preparing.set(false);
+        }
+    }
+
+    pub(crate) fn drop_spare(&self) {
+        if let Some(spare) = self.spare.take() {
+            tokio::task::spawn_local(spare.control.kill());
+        }
+    }
+
+    async fn make(&self, memory_mb: u32) -> Result<Sandbox> {
+        let _slot = self.slots.clone().acquire_owned().await?;
+        let (start, log, control) = (Channel::pair()?, pair()?, pair()?);
+        let theirs = [start.1.as_fd(), log.1.as_fd(), control.1.as_fd()];
+        let orchestrator = self.orchestrator.client().await?;
+        orchestrator
+            .call(&StartSandbox { memory_mb }, &theirs)
+            .await?
+            .0?;
+        Ok(Sandbox {
+            start: start.0,
+            log: log.0,
+            control: Control {
+                socket: control.0,
+                _slot,
+            },
+            memory_mb,
+        })
+    }
+}
+
+/// Our end, and a blocking one for another process.
+pub(crate) fn pair() -> Result<(UnixStream, OwnedFd)> {
+    let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    Ok((UnixStream::from_std(ours)?, theirs.into()))
+}

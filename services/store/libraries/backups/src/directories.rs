@@ -1,0 +1,109 @@
+//! Backups of directories in a bucket. A piece of a file that an earlier one has is not stored again.
+
+use crate::place::Place;
+use crate::repository::{Id, Repository};
+use crate::{Failure, Result, fails, upkeep};
+use file_trees::{Entry, Writer};
+use s3_client::Bucket;
+use serde::{Deserialize, Serialize};
+use std::io::Error;
+use std::path::PathBuf;
+
+/// All backups below one prefix. Each error is a sentence.
+pub struct DirectoryBackups(Repository);
+
+/// The file of one backup.
+#[derive(Serialize, Deserialize)]
+pub struct DirectoryBackup {
+    /// Whatever its maker has added.
+    pub note: String,
+    directories: Vec<Vec<(Entry, Vec<Id>)>>,
+}
+
+impl DirectoryBackups {
+    /// `may_be_new`: it is no error if there is no backup yet.
+    pub fn open(bucket: Bucket, may_be_new: bool) -> Result<Self> {
+        Repository::open(Place::Bucket(bucket.into()), None, may_be_new).map(Self)
+    }
+
+    /// Adds a backup named by its `time`, and keeps the newest ones. Returns the bytes that were new.
+    pub fn add(
+        mut self,
+        time: &str,
+        note: String,
+        directories: &[PathBuf],
+        keep: usize,
+    ) -> Result<u64> {
+        self.0.lock()?;
+        let added = self.write(time, note, directories).and_then(|()| {
+            upkeep::forget_with(&mut self.0, keep, |repository, name| {
+                let entries = read(repository, name)?.directories.into_iter().flatten();
+                Ok(entries.flat_map(|(_, pieces)| pieces).collect())
+            })
+        });
+        added.and(self.0.unlock()).map(|()| self.0.written)
+    }
+
+    fn write(&mut self, time: &str, note: String, roots: &[PathBuf]) -> Result<()> {
+        let mut directories = Vec::new();
+        for root in roots {
+            let mut entries = Vec::new();
+            let walked = file_trees::walk(root, |entry, file| {
+                let pieces = file.iter().flat_map(file_trees::pieces);
+                let ids: std::io::Result<_> = pieces
+                    .map(|piece| self.keep(&piece?).map_err(Error::other))
+                    .collect();
+                ids.map(|ids| entries.push((entry, ids)))
+            });
+            walked.map_err(fails("no backup was made"))?;
+            directories.push(entries);
+        }
+        self.0.finish()?;
+        self.0.write_value(
+            &format!("backups/{time}"),
+            &DirectoryBackup { note, directories },
+        )
+    }
+
+    fn keep(&mut self, piece: &[u8]) -> Result<Id> {
+        let id = self.0.id_of(piece);
+        if !self.0.has(&id) {
+            self.0.add(id, piece)?;
+        }
+        Ok(id)
+    }
+
+    /// The last backup until the end of `time`, which is any start of a time in ISO 8601; and its
+    /// own time.
+    pub fn at(&self, time: &str) -> Result<(String, DirectoryBackup)> {
+        let names = upkeep::names(&self.0)?;
+        let found = names
+            .iter()
+            .rfind(|name| name.as_str() < time || name.starts_with(time));
+        let found = found.ok_or_else(|| {
+            Failure(format!(
+                "no backup until {time}; there are: {}",
+                names.join(", ")
+            ))
+        })?;
+        Ok((found.clone(), read(&self.0, found)?))
+    }
+
+    /// Writes the directories of a backup to new ones.
+    pub fn restore(&mut self, backup: &DirectoryBackup, roots: &[PathBuf]) -> Result<()> {
+        for (entries, root) in backup.directories.iter().zip(roots) {
+            let mut writer = Writer::new(root);
+            for (entry, ids) in entries {
+                let pieces = ids.iter().map(|id| self.0.get(id).map_err(Error::other));
+                writer
+                    .add(entry, |file| file_trees::fill(file, pieces))
+                    .map_err(fails(root.display()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read(repository: &Repository, name: &str) -> Result<DirectoryBackup> {
+    repository.read_named(&format!("backups/{name}"))
+}

@@ -1,0 +1,182 @@
+//! Functions as the store keeps them. No I/O.
+//!
+//! The operator's [`Grant`] is a setting of the bucket. Everything else is in a second bucket,
+//! [`bucket_for`], because the first one is often public, and tools that mirror a site delete what
+//! they do not know.
+#![forbid(unsafe_code)]
+
+use http::{HeaderMap, HeaderValue};
+use s3_wire::query::{Query, encode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The start of the name of each second bucket.
+pub const BUCKET_PREFIX: &str = "functions-";
+/// Before `NAME`: the program, with its [`Manifest`] as metadata.
+pub const PROGRAMS: &str = "programs/";
+/// Before `NAME`: the interval at which it is called, such as `5m`.
+pub const CLOCK: &str = "clock/";
+/// Before `NAME/ID`: an event that it has not accepted yet.
+pub const EVENTS: &str = "events/";
+/// Before `NAME/NODE`: its last lines on that node.
+pub const LOGS: &str = "logs/";
+/// The longest program.
+pub const PROGRAM_BYTES_MAX: u32 = 16 << 20;
+/// Every node uses a new version or grant after this time.
+pub const FRESH_WITHIN: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// The bucket with the functions of `bucket`.
+pub fn bucket_for(bucket: &str) -> String {
+    format!("{BUCKET_PREFIX}{bucket}")
+}
+
+/// What the operator allows to the functions of one bucket. Stored as JSON.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// A restore under another name copies the setting, which does not count there.
+    pub bucket: String,
+    /// The most that a function may have.
+    pub limits: Limits,
+    /// It reads and writes both buckets. No function sees it.
+    pub access_key: String,
+    /// Its secret.
+    pub secret_key: String,
+}
+
+/// The limits of one function.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// Of its process, in MiB.
+    pub memory_mb: u32,
+    /// For one request.
+    pub seconds: u32,
+}
+
+impl Limits {
+    /// Unless the operator names others.
+    pub const DEFAULT: Self = Self {
+        memory_mb: 64,
+        seconds: 10,
+    };
+    /// The most that an operator can allow.
+    pub const MAX: Self = Self {
+        memory_mb: 512,
+        seconds: 900,
+    };
+
+    /// Sets `memory` or `seconds`.
+    ///
+    /// # Errors
+    /// Another name, or a value above `most`.
+    pub fn set(&mut self, name: &str, value: &str, most: Self) -> Result<(), String> {
+        let (limit, least, most) = match name {
+            "memory" => (&mut self.memory_mb, 8, most.memory_mb),
+            "seconds" => (&mut self.seconds, 1, most.seconds),
+            _ => return Err("there is no such option".into()),
+        };
+        let number = value
+            .parse()
+            .ok()
+            .filter(|number| (least..=most).contains(number));
+        *limit = number.ok_or(format!("{least} to {most} are allowed"))?;
+        Ok(())
+    }
+}
+
+/// What a function may do with the objects of its bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// It has no connection to it.
+    None,
+    /// GET and HEAD.
+    Read,
+    /// All methods.
+    Write,
+}
+
+/// Everything that one function gets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Manifest {
+    /// At most those of the grant.
+    pub limits: Limits,
+    /// To its bucket.
+    pub access: Access,
+    /// Whether visitors may call it.
+    pub is_public: bool,
+    /// Its variables.
+    pub environment: BTreeMap<String, String>,
+}
+
+impl Manifest {
+    /// Reads the metadata of a program. A missing or invalid value gives no right, and the limit of
+    /// the grant.
+    pub fn read(headers: &HeaderMap, granted: Limits) -> Self {
+        let value = |name: &str| {
+            let found = headers.get(format!("x-amz-meta-{name}"));
+            found
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default()
+        };
+        let mut limits = granted;
+        for name in ["memory", "seconds"] {
+            let _ = limits.set(name, value(name), granted);
+        }
+        let variables = Query::parse(value("env"));
+        let variables = variables.iter().flat_map(Query::iter);
+        Self {
+            limits,
+            access: match value("access") {
+                "read" => Access::Read,
+                "write" => Access::Write,
+                _ => Access::None,
+            },
+            is_public: value("public") == "true",
+            environment: variables
+                .map(|(name, value)| (name.into(), value.unwrap_or_default().into()))
+                .collect(),
+        }
+    }
+
+    /// The metadata of its program.
+    pub fn headers(&self) -> HeaderMap {
+        let variables = self.environment.iter();
+        let variables =
+            variables.map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+        let values = [
+            ("memory", self.limits.memory_mb.to_string()),
+            ("seconds", self.limits.seconds.to_string()),
+            ("access", format!("{:?}", self.access).to_ascii_lowercase()),
+            ("public", self.is_public.to_string()),
+            ("env", Vec::from_iter(variables).join("&")),
+        ];
+        let header = |(name, value)| {
+            Some((
+                format!("x-amz-meta-{name}").parse().ok()?,
+                HeaderValue::try_from(value).ok()?,
+            ))
+        };
+        values.into_iter().filter_map(header).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::btree_map;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn manifest_is_read_as_written_but_within_the_grant(
+            memory_mb in 8..200_u32,
+            is_public: bool,
+            environment in btree_map("[A-Z_]{1,8}", ".{0,20}", 0..4),
+        ) {
+            let limits = Limits { memory_mb, seconds: 3 };
+            let mut manifest = Manifest { limits, access: Access::Read, is_public, environment };
+            let read = Manifest::read(&manifest.headers(), Limits::DEFAULT);
+            manifest.limits.memory_mb = memory_mb.min(64);
+            prop_assert_eq!(read, manifest);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds the program that answers a request, a function or an installed server, and connects to it.
+
+use crate::forward::Connection;
+use object_http::worker::Worker;
+use protocol::functions::{FunctionError, Functions, OpenFunction, is_function_name};
+use protocol::port::Port;
+use protocol::settings::{SettingKind, SettingKinds};
+use runtime::Link;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// A server that restarts has this long. Meanwhile its visitors hold places that others need.
+const SERVER_WITHIN: Duration = Duration::from_secs(10);
+
+thread_local! {
+    static FUNCTIONS: OnceCell<Rc<Link<Functions>>> = const { OnceCell::new() };
+    static SERVERS: RefCell<BTreeMap<&'static str, Rc<Link<Port>>>> = RefCell::default();
+}
+
+/// The first part of a path, if a function can have this name.
+pub(crate) fn name_in(path: &str) -> Option<&str> {
+    path.split('/').nth(1).filter(|name| is_function_name(name))
+}
+
+/// The kinds of a bucket's settings, if it may have functions.
+pub(crate) async fn settings(worker: &Worker, bucket: &str, fresh: bool) -> Option<SettingKinds> {
+    s3_wire::names::check_bucket_name(bucket).ok()?;
+    let known = match worker
+        .credentials
+        .cached(None, Some(bucket))
+        .filter(|_| !fresh)
+    {
+        Some(known) => known,
+        None => worker
+            .credentials
+            .fetch(&worker.metadata, None, Some(bucket))
+            .await
+            .ok()?,
+    };
+    known
+        .kinds
+        .has(SettingKind::Functions)
+        .then_some(known.kinds)
+}
+
+/// `None` if there is no such function. The error is a sentence.
+pub(crate) async fn function(
+    worker: &Worker,
+    bucket: &str,
+    name: &str,
+) -> Option<Result<Connection, String>> {
+    let link = FUNCTIONS.with(|link| {
+        link.get_or_init(|| Link::new(worker.bus.clone(), "functions").into())
+            .clone()
+    });
+    let (call, began) = (
+        OpenFunction {
+            bucket: bucket.into(),
+            name: name.into(),
+        },
+        Instant::now(),
+    );
+    // A task, so that the connection is shut down even if the visitor leaves before it arrives.
+    let opened = tokio::task::spawn_local(async move {
+        Some(match link.repeat(&call).await {
+            Ok((Ok(seconds), mut sockets)) => Connection::new(
+                sockets.pop(),
+                Some(began + Duration::from_secs(seconds.into())),
+            ),
+            Ok((Err(FunctionError::Absent), _)) => return None,
+            Ok((Err(FunctionError::Unavailable(why)), _)) => Err(why),
+            Err(error) => Err(error.to_string()),
+        })
+    });
+    opened.await.ok()?
+}
+
+/// The error is a sentence.
+pub(crate) async fn server(worker: &Worker, name: &'static str) -> Result<Connection, String> {
+    let link = SERVERS.with_borrow_mut(|all| {
+        all.entry(name)
+            .or_insert_with(|| Link::new(worker.bus.clone(), name).into())
+            .clone()
+    });
+    let answered = tokio::time::timeout(SERVER_WITHIN, link.repeat(&()))
+        .await
+        .or(Err("it is starting"))?;
+    Connection::new(answered.map_err(|error| error.to_string())?.1.pop(), None)
+}
