@@ -233,7 +233,9 @@ impl<'a> Driver<'a> {
         keys: usize,
         count: usize,
     ) -> Result<(), Error> {
+        let (name, bytes) = describe(verb, size);
         let job = Job {
+            name: &name,
             verb,
             bucket: &self.bucket,
             prefix,
@@ -250,7 +252,6 @@ impl<'a> Driver<'a> {
         run_job(&mut self.workers, &job)?;
         let elapsed = begin.elapsed();
         std::thread::sleep(REST);
-        let (name, bytes) = describe(verb, size);
         let position = self.cases.iter().position(|case| case.name == name);
         let index = position.unwrap_or(self.cases.len());
         if position.is_none() {
@@ -286,6 +287,7 @@ impl<'a> Driver<'a> {
     fn clean(&mut self) -> Result<(), Error> {
         for (prefix, keys) in std::mem::take(&mut self.stored) {
             let job = Job {
+                name: "cleaning",
                 verb: Verb::Delete,
                 bucket: &self.bucket,
                 prefix: &prefix,

@@ -34,6 +34,8 @@ pub(super) struct Worker {
 
 /// One case of one pass.
 pub(super) struct Job<'a> {
+    /// Of its threads, by which `benches/profile.py` finds it.
+    pub(super) name: &'a str,
     pub(super) verb: Verb,
     pub(super) bucket: &'a str,
     /// The prefix of the keys of this size and pass.
@@ -52,7 +54,8 @@ pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error
             .iter_mut()
             .map(|worker| {
                 let next = &next;
-                scope.spawn(move || -> Result<(), Error> {
+                let thread = std::thread::Builder::new().name(job.name.into());
+                thread.spawn_scoped(scope, move || -> Result<(), Error> {
                     loop {
                         let number = next.fetch_add(1, Ordering::Relaxed);
                         if number >= job.count {
@@ -65,6 +68,7 @@ pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error
             .collect();
         for thread in threads {
             thread
+                .map_err(Error::io("a thread of the client"))?
                 .join()
                 .map_err(|_| Error::Answer("a thread of the client panicked".to_owned()))??;
         }
