@@ -89,9 +89,16 @@ pub const HEADERS_MAX: usize = 128;
 /// Bytes of a body that hyper reads at a time, and bytes of an answer that it buffers before it
 /// waits for the client.
 pub const BUFFER_BYTES_MAX: usize = 32 * 1024;
+/// The same for the first [`LARGE_BUFFERS_MAX`] active connections. It saves system calls.
+pub const LARGE_BUFFER_BYTES: usize = 128 * 1024;
+/// Each of these connections holds up to three large buffers.
+pub const LARGE_BUFFERS_MAX: usize = 32;
+/// A block's file is hashed and written in multiples of this. Aligned pieces fill the vector lanes of
+/// BLAKE3, and get large pages in the page cache.
+pub const WRITE_BYTES: usize = 128 * 1024;
 
 /// Memory of one upload: hyper's buffer, the current piece, a chunk that is being encrypted, and a
-/// block that is too small for a file.
+/// block that is too small for a file, or [`WRITE_BYTES`].
 pub const UPLOAD_KIB: u32 = 256;
 /// Memory of one answer with packed blocks: one that is being sent and one that waits,
 /// [`protocol::block::PACKED_BYTES_MAX`] each.
@@ -113,11 +120,12 @@ pub const LOGGED_BYTES_MAX: usize = 1_536 * 1024;
 /// Memory of the process without connections, with its cache of keys and policies.
 const BASE_KIB: usize = 10 * 1024;
 /// `memory_mb` in the manifests.
-const MEMORY_KIB: usize = 324 * 1024;
+const MEMORY_KIB: usize = 336 * 1024;
 const _: () = assert!(
     CONNECTIONS_MAX * PARKED_KIB
         + ACTIVE_MAX * (ACTIVE_KIB + TLS_KIB)
         + BUDGET_KIB as usize
+        + LARGE_BUFFERS_MAX * 3 * LARGE_BUFFER_BYTES / 1024
         + CACHED_KIB
         + 2 * LOGGED_BYTES_MAX / 1024
         + BASE_KIB

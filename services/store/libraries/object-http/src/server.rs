@@ -7,7 +7,10 @@ use crate::body::client_stream::ClientStream;
 use crate::body::socket::Socket;
 use crate::client::Peer;
 use crate::connections::{Connections, Entry};
-use crate::limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, LINGER, LINGER_BYTES_MAX};
+use crate::limits::{
+    BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, LARGE_BUFFER_BYTES, LARGE_BUFFERS_MAX, LINGER,
+    LINGER_BYTES_MAX,
+};
 use crate::worker::Worker;
 use http::Request as HttpRequest;
 use hyper::body::Incoming;
@@ -22,7 +25,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
+
+static LARGE_BUFFERS: Semaphore = Semaphore::const_new(LARGE_BUFFERS_MAX);
 
 /// Handles the requests of a service.
 pub trait Handler: Copy + Send + 'static {
@@ -183,10 +188,15 @@ async fn requests<H: Handler>(
             Ok::<_, Infallible>(answer)
         })
     });
+    let large_buffer = LARGE_BUFFERS.try_acquire();
     let mut hyper = http1::Builder::new()
         .max_headers(HEADERS_MAX)
         .max_header_size(HEAD_BYTES_MAX)
-        .max_buf_size(BUFFER_BYTES_MAX)
+        .max_buf_size(
+            large_buffer
+                .as_ref()
+                .map_or(BUFFER_BYTES_MAX, |_| LARGE_BUFFER_BYTES),
+        )
         // hyper's time limit would set a timer for each request; the table of connections checks
         // the time instead.
         .header_read_timeout(None)

@@ -56,8 +56,14 @@ pub trait Headers: Sync {
 
 impl Headers for HeaderMap {
     fn values<'a>(&'a self, name: &str, visit: &mut dyn FnMut(&'a [u8])) {
-        for value in self.get_all(name) {
-            visit(value.as_bytes());
+        // Most names are absent, and comparing with the few that are there costs less than hashing.
+        if let Some(name) = self
+            .keys()
+            .find(|one| one.as_str().eq_ignore_ascii_case(name))
+        {
+            self.get_all(name)
+                .iter()
+                .for_each(|value| visit(value.as_bytes()));
         }
     }
 
@@ -65,10 +71,6 @@ impl Headers for HeaderMap {
         for (name, value) in self {
             visit(name.as_str(), value.as_bytes());
         }
-    }
-
-    fn first(&self, name: &str) -> Option<&[u8]> {
-        self.get(name).map(|value| value.as_bytes())
     }
 }
 

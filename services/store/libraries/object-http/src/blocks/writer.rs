@@ -1,9 +1,9 @@
-//! Splits an upload into blocks and stores each while the next one arrives. Holds at most one small
-//! block in memory.
+//! Splits an upload into blocks and stores each while the next one arrives. Holds at most
+//! [`WRITE_BYTES`] in memory.
 
 use super::Failure;
 use super::pins::{OpenWriter, Placement};
-use crate::limits::COMMITS_MAX;
+use crate::limits::{COMMITS_MAX, WRITE_BYTES};
 use crate::worker::Worker;
 use protocol::block::{BLOCK_BYTES_MAX, BlockId, BlockRef, HashKey, PACKED_BYTES_MAX};
 use protocol::metadata::{Content, INLINE_BYTES_MAX};
@@ -49,6 +49,8 @@ enum Current {
 struct BlockFile {
     writer: OpenWriter,
     hasher: blake3::Hasher,
+    /// Neither hashed nor written yet.
+    pending: Vec<u8>,
     length: u32,
     left: usize,
 }
@@ -214,6 +216,7 @@ impl BlockWriter {
         self.current = Current::File(Box::new(BlockFile {
             writer,
             hasher,
+            pending: Vec::with_capacity(left.min(WRITE_BYTES)),
             length,
             left,
         }));
@@ -326,11 +329,23 @@ impl BlockWriter {
 }
 
 impl BlockFile {
-    /// Appends bytes, at most as many as the block has left. Writes into the page cache, so it
-    /// waits only if the kernel throttles the writer.
-    fn append(&mut self, data: &[u8]) -> Result<(), Failure> {
-        self.hasher.update(data);
-        let mut rest = data;
+    /// Appends bytes, at most as many as the block has left.
+    fn append(&mut self, mut data: &[u8]) -> Result<(), Failure> {
+        while !data.is_empty() {
+            let (now, later) = data.split_at(data.len().min(WRITE_BYTES - self.pending.len()));
+            self.pending.extend_from_slice(now);
+            (data, self.left) = (later, self.left.saturating_sub(now.len()));
+            if self.pending.len() == WRITE_BYTES || self.left == 0 {
+                self.write_pending()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes into the page cache, so it waits only if the kernel throttles the writer.
+    fn write_pending(&mut self) -> Result<(), Failure> {
+        self.hasher.update(&self.pending);
+        let mut rest = self.pending.as_slice();
         while !rest.is_empty() {
             match rustix::io::write(&self.writer.file, rest) {
                 Err(Errno::INTR) => {}
@@ -339,7 +354,7 @@ impl BlockFile {
                 Ok(written) => rest = rest.get(written..).unwrap_or_default(),
             }
         }
-        self.left = self.left.saturating_sub(data.len());
+        self.pending.clear();
         Ok(())
     }
 }
