@@ -55,8 +55,8 @@ def test_function_is_deployed_by_s3_and_limited(machine, tmp_path):
 def test_power_cut_at_each_step_of_an_update_leaves_a_whole_version(machine, tmp_path, rng, report):
     address, file, log = f"127.0.0.1:{machine.guest_ports[8080]}", tmp_path / "image.tar", WriteLog(machine.write_log)
     # No count sees a deleted file.
-    hide = "(for n in 3 4 5; do eval exec $n\\>/data/x; rm /data/x; head -c 3500000 /dev/zero >&$n; done) 2>/srv/quota"
-    image(file, f"{hide}; echo -n 1 >/srv/note; {HTTPD}", {"version": b"1"})
+    hide = "(for n in 3 4 5; do eval exec $n\\>/data/x; rm /data/x; head -c 3500000 /dev/zero >&$n; done) 2>/tmp/quota"
+    image(file, f"{hide}; cp /tmp/quota /srv; echo -n 1 >/srv/note; {HTTPD}", {"version": b"1"})
     options = "--name box --listen 0.0.0.0:8080 --wait 120 --yes"
     assert "box runs" in server(machine, f"install {options} --disk 4 --disk-rate 50", file)
     assert re.search("quota exceeded|I/O error", get(address, "quota"))

@@ -144,6 +144,24 @@ def test_server_that_fills_its_share_is_stopped_and_the_store_serves(tmp_path):
         assert not list(home.data.glob("server:*"))
 
 
+def test_damaged_archives_end_with_an_error_and_leave_nothing(home, tmp_path, rng):
+    layer = archive({"a/file": b"text" * 500, "link": Path("a"), "link/.wh.file": b""})
+    saved = b'[{"Config": "config", "Layers": ["layer"]}]'
+    samples = [layer, archive({"manifest.json": saved, "config": b"{}", "layer": layer})]
+    (tmp_path / "package/DEBIAN").mkdir(parents=True)
+    (tmp_path / "package/DEBIAN/control").write_bytes(layer)
+    (tmp_path / "package/file").write_bytes(layer)
+    for compression in ("gzip", "xz", "zstd"):
+        subprocess.run(["dpkg-deb", "--nocheck", f"-Z{compression}", "-b", "package", "file"], cwd=tmp_path, check=True)
+        samples.append((tmp_path / "file").read_bytes())
+    for damaged in map(bytearray, samples * 20):
+        damaged[rng.choice([at for at, byte in enumerate(damaged) if byte])] = rng.randrange(256)
+        (tmp_path / "file").write_bytes(damaged[: rng.randrange(3 * len(damaged))])
+        error = install(home, "damaged", tmp_path / "file", fails=True)
+        assert f"{tmp_path}/file: " in error or "name the port" in error
+    assert not list(home.data.rglob("*damaged?1"))
+
+
 def test_mistakes_are_named_and_restart_nothing(home, tmp_path):
     good, init = image(tmp_path / "good.tar", HTTPD), home.pid("init")
     files = {

@@ -25,7 +25,7 @@ static char *receive(int from, char *to) {
 
 static void answer(int client, const char *body) {
     char what[16] = "", *word = getenv("WORD") ?: "hello";
-    sscanf(request, "%*s %*[^? ]?%15s", what);
+    sscanf(request, "%*s %*[^? ]?%15[^ ]", what);
 #define IS(name) (strcmp(what, name) == 0)
     if (!strstr(request, "trigger: web") && strstr(request, "trigger: ")) {
         dprintf(1, "called: %.5s %.80s\n", strstr(request, "trigger: ") + 9, body);
@@ -38,7 +38,7 @@ static void answer(int client, const char *body) {
     dprintf(client, "HTTP/1.0 200 OK\r\n\r\n%s", *what && !IS("sleep") ? "" : word);
     if (IS("echo")) dprintf(client, "%s", request);
     if (IS("log")) dprintf(1, "%s\n", body);
-    if (IS("s3") && dprintf(4, "%s", body) > 0 && receive(4, piece)) dprintf(client, "%s", piece);
+    if (IS("s3") && client != 4 && dprintf(4, "%s", body) > 0 && receive(4, piece)) dprintf(client, "%s", piece);
     for (int n = 0; IS("large") && n < 64 && write(client, piece, sizeof piece) > 0; n++) {}
     if (IS("stall")) sleep(600);
     if (IS("exit")) exit(0);

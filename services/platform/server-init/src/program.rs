@@ -8,6 +8,7 @@ use std::fs;
 use std::io::{self, BufRead, BufReader, PipeReader, Read};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -190,7 +191,11 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     if kind.is_symlink() {
         return std::os::unix::fs::symlink(from.read_link()?, to);
     } else if kind.is_dir() {
-        fs::create_dir_all(to)?;
+        // PostgreSQL refuses a directory that other users may read.
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(to)?;
         for entry in from.read_dir()? {
             let name = entry?.file_name();
             copy(&from.join(&name), &to.join(&name))?;
