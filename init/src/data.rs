@@ -124,8 +124,8 @@ impl DataDir {
                 let user = root.then(|| FIRST_USER + manifest.user_number());
                 self.make(part, 0o700, user).map_err(fails(part))?;
                 if let (Some(user), false) = (user, manifest.is_built_in()) {
-                    // Twice its limit, because an update copies the data. Where the file system has no
-                    // quotas, only the orchestrator's count remains.
+                    // Twice its limit, because an update copies the data. Where the file system has
+                    // no quotas, only the orchestrator's count remains.
                     let kib = manifest
                         .limits
                         .disk_mb

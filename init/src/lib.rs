@@ -4,8 +4,8 @@
 //! It creates the socket pairs between the daemons and keeps no end of them. The bus has created
 //! every connection of every service, so when the bus ends, init also ends the orchestrator and
 //! debug-ssh and starts all three again. Membership and the orchestrator restart alone, and the bus
-//! gets their new ends. Init passes the launcher's listeners on to the bus. Absent on purpose: other
-//! sockets, the data path, any knowledge of S3.
+//! gets their new ends. Init passes the launcher's listeners on to the bus. Absent on purpose:
+//! other sockets, the data path, any knowledge of S3.
 #![forbid(unsafe_code)]
 
 mod answers;

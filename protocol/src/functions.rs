@@ -13,8 +13,8 @@ pub enum Functions {}
 
 impl Conversation for Functions {
     type Call = OpenFunction;
-    /// With one stream socket: the seconds after which `functions` shuts it down. The caller shuts it
-    /// down before closing it, because `functions` holds a duplicate.
+    /// With one stream socket: the seconds after which `functions` shuts it down. The caller shuts
+    /// it down before closing it, because `functions` holds a duplicate.
     type Answer = Result<u32, FunctionError>;
     const NAME: &'static str = "functions";
     const NUMBER: u8 = 39;

@@ -163,8 +163,8 @@ pub enum InspectCall {
     /// To `init`: stops the node in order, and starts it again → [`InspectAnswer::Done`],
     /// or [`InspectAnswer::Refused`] if nothing would start it.
     RestartNode,
-    /// To `init` on a machine of its own: the file of [`InspectCall::ReceiveSystem`] is complete, and
-    /// is that of a server → [`InspectAnswer::Done`].
+    /// To `init` on a machine of its own: the file of [`InspectCall::ReceiveSystem`] is complete,
+    /// and is that of a server → [`InspectAnswer::Done`].
     KeepUpload {
         /// The BLAKE3 hash of the file.
         hash: [u8; 32],

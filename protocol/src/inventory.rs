@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 /// [`crate::block::BlockCall::Inventory`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// One for each of the [`crate::placement::PARTITIONS`]. Empty while the store counts them, and if
-    /// it has too many packed blocks to remember their names.
+    /// One for each of the [`crate::placement::PARTITIONS`]. Empty while the store counts them, and
+    /// if it has too many packed blocks to remember their names.
     pub tallies: Vec<Tally>,
     /// The copies from other nodes.
     pub received: Received,

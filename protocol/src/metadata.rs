@@ -83,8 +83,8 @@ pub const INVITATION_MS_MIN: u64 = 60 * 1_000;
 pub const INVITATION_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// The stored header with the storage class of an object. Absent for the default class.
 pub const STORAGE_CLASS: &str = "x-amz-storage-class";
-/// The stored header with the access control list of an object. Absent for full control by the owner
-/// of the bucket. Clients never see it.
+/// The stored header with the access control list of an object. Absent for full control by the
+/// owner of the bucket. Clients never see it.
 pub const ACCESS_LIST: &str = "x-trousseau-access-list";
 /// The longest access control list in bytes: a hundred grants to keys of usual length.
 pub const ACCESS_LIST_BYTES_MAX: usize = 6 * 1024;

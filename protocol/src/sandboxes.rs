@@ -23,9 +23,9 @@ impl Conversation for Sandboxes {
     const VERSION: u8 = 1;
 }
 
-/// Starts one process. It comes with three sockets: the start channel of the process, its log, and a
-/// control socket. The process is killed when the caller shuts the control socket down, or ends. The
-/// orchestrator writes the reason of the end to it, and closes it.
+/// Starts one process. It comes with three sockets: the start channel of the process, its log, and
+/// a control socket. The process is killed when the caller shuts the control socket down, or ends.
+/// The orchestrator writes the reason of the end to it, and closes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartSandbox {
     /// Its limit in MiB.

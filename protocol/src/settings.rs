@@ -59,14 +59,14 @@ kinds! {
     /// Access control lists are enabled: who owns new objects, and the list of the bucket. Nodes of
     /// the first release do not know this kind.
     AccessLists = 8,
-    /// Access logging: the access key that has turned it on, and the XML. Nodes of the first release
-    /// do not know this kind.
-    Logging = 9,
-    /// Requests to the bucket are left out of `logs --requests`; only its presence matters. Nodes of
-    /// the first release do not know this kind.
-    Unlogged = 10,
-    /// The operator allows functions: their limits and their access key, in JSON. Nodes of the first
+    /// Access logging: the access key that has turned it on, and the XML. Nodes of the first
     /// release do not know this kind.
+    Logging = 9,
+    /// Requests to the bucket are left out of `logs --requests`; only its presence matters. Nodes
+    /// of the first release do not know this kind.
+    Unlogged = 10,
+    /// The operator allows functions: their limits and their access key, in JSON. Nodes of the
+    /// first release do not know this kind.
     Functions = 11,
 }
 
@@ -165,7 +165,8 @@ impl Lifecycle {
         self.minimum_varies || rules.any(|rule| !rule.transitions.is_empty())
     }
 
-    /// When the current version of an object expires, in milliseconds since 1970, and by which rule.
+    /// When the current version of an object expires, in milliseconds since 1970, and by which
+    /// rule.
     pub fn expires(
         &self,
         key: &str,

@@ -92,8 +92,8 @@ pub enum ProcessMessage {
         reason: String,
     },
     /// All services are to start anew, so this is the moment to start the node with another
-    /// program, if one is installed. Only from the orchestrator to `init`, which ignores it if there
-    /// is none, and from `init` to its launcher.
+    /// program, if one is installed. Only from the orchestrator to `init`, which ignores it if
+    /// there is none, and from `init` to its launcher.
     Renew {
         /// See [`crate::schedule::ScheduleCall::Restart`]; 0: only this node is meant.
         number: u64,

@@ -76,8 +76,8 @@ impl Zones {
         Ok(zones)
     }
 
-    /// Gives the emulator real-time priority if permitted, because its own delays would add to every
-    /// round trip.
+    /// Gives the emulator real-time priority if permitted, because its own delays would add to
+    /// every round trip.
     fn raise_priority(&self) {
         let result = Command::new("chrt")
             .args(["-f", "-p", "20", &self.emulator.id().to_string()])

@@ -1,5 +1,6 @@
 //! The certificates of `--certificate`. The node cannot open files of its operator, so the launcher
-//! reads them, at the start and when they change, and adds them as `trousseau certificate add` does.
+//! reads them, at the start and when they change, and adds them as `trousseau certificate add`
+//! does.
 
 use crate::control::{self, Answer, Request};
 use rustix::net::RecvFlags;

@@ -1,5 +1,5 @@
-//! `trousseau function deploy`, `list`, `logs` and `remove`. They are requests of S3, so the owner of
-//! a bucket needs nothing but its key. For the operator, `deploy` also prepares the node.
+//! `trousseau function deploy`, `list`, `logs` and `remove`. They are requests of S3, so the owner
+//! of a bucket needs nothing but its key. For the operator, `deploy` also prepares the node.
 
 mod options;
 

@@ -100,8 +100,8 @@ impl Node<'_> {
         Ok(done)
     }
 
-    /// Runs a new version while its clients wait, and commits it when its port answers. `make` writes
-    /// its tree and its data, and returns the pause of the former version.
+    /// Runs a new version while its clients wait, and commits it when its port answers. `make`
+    /// writes its tree and its data, and returns the pause of the former version.
     fn replace(
         &self,
         options: &Options,
@@ -205,7 +205,8 @@ impl Node<'_> {
             .map_err(|error| error.to_string())
     }
 
-    /// Returns to the committed version. The new one is removed first, because it may fill the disk.
+    /// Returns to the committed version. The new one is removed first, because it may fill the
+    /// disk.
     fn undo(&self, server: &Server) -> Result<(), String> {
         let _ = self.change.discard(server);
         if Installed(self.data).all()? != self.servers {

@@ -1,4 +1,5 @@
-//! `trousseau new`: a small project of its own with a service or a function that answers HTTP requests.
+//! `trousseau new`: a small project of its own with a service or a function that answers HTTP
+//! requests.
 
 use crate::own_services::Done;
 use serde_json::json;

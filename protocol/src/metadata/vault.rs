@@ -20,8 +20,8 @@ pub const ROLE_PREFIX: &str = "role/";
 pub struct VaultEntry {
     /// Its name.
     pub name: String,
-    /// Raised by each change, from 1. In a change: the revision that the caller has seen, 0 for none.
-    /// So of several nodes that change an entry at the same time, one succeeds.
+    /// Raised by each change, from 1. In a change: the revision that the caller has seen, 0 for
+    /// none. So of several nodes that change an entry at the same time, one succeeds.
     pub revision: u64,
     /// Readable by everybody with access to the vault; metadata does not know its meaning.
     pub value: Vec<u8>,

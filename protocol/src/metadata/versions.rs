@@ -117,8 +117,8 @@ pub enum AttributeChange {
     },
     /// On or off.
     LegalHold(bool),
-    /// Replaces the header [`ACCESS_LIST`](super::ACCESS_LIST). Nodes of the first release do not know
-    /// this change.
+    /// Replaces the header [`ACCESS_LIST`](super::ACCESS_LIST). Nodes of the first release do not
+    /// know this change.
     AccessList(String),
 }
 

@@ -1,5 +1,5 @@
-//! `backup --server` and `restore --at`: a server's files, data and rights in a bucket of the store, so
-//! that any node of the cluster can run it.
+//! `backup --server` and `restore --at`: a server's files, data and rights in a bucket of the
+//! store, so that any node of the cluster can run it.
 
 use super::Node;
 use crate::own_s3::OwnS3;

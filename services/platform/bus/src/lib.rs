@@ -10,8 +10,8 @@
 //!
 //! Never carries data between processes. It keeps a duplicate of each connection for `shutdown(2)`,
 //! and neither reads nor writes it. Outside the node it connects only to addresses that the
-//! operator configured before the start, to the classes of addresses that a manifest names, to nodes
-//! in the roster, and to the node of the token with which this node was started.
+//! operator configured before the start, to the classes of addresses that a manifest names, to
+//! nodes in the roster, and to the node of the token with which this node was started.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -52,7 +52,8 @@ impl ControlSocket {
     }
 }
 
-/// The door to which the bus brings connections of other services; of debug-ssh, one for each login.
+/// The door to which the bus brings connections of other services; of debug-ssh, one for each
+/// login.
 pub(crate) struct Door {
     door: AsyncChannel,
 }

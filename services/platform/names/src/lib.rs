@@ -1,8 +1,8 @@
 //! names: changes the records of the operator's domains, by RFC 2136 ([`update`]) or by the dyndns2
 //! form of providers ([`dyndns`]).
 //!
-//! Given: `door`, `bus` (restricted to the provider). Serves: `protocol::records`. It is a process of
-//! its own, because the login usually allows more than these records. Absent: any decision about
+//! Given: `door`, `bus` (restricted to the provider). Serves: `protocol::records`. It is a process
+//! of its own, because the login usually allows more than these records. Absent: any decision about
 //! addresses.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]

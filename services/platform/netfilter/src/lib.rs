@@ -1,8 +1,9 @@
 //! netfilter: blocks addresses that abuse a machine of its own.
 //!
-//! Given: `tables` (a netfilter socket), `door`, `bus`. Serves: `protocol::bans`. Calls: membership.
-//! [`list`] decides, and [`table`] tells the kernel, which ends each ban by itself. Absent: parsing
-//! of logs; bans that outlive this process, so that a restart always lets the operator in.
+//! Given: `tables` (a netfilter socket), `door`, `bus`. Serves: `protocol::bans`. Calls:
+//! membership. [`list`] decides, and [`table`] tells the kernel, which ends each ban by itself.
+//! Absent: parsing of logs; bans that outlive this process, so that a restart always lets the
+//! operator in.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,8 +1,8 @@
-//! reach: finds out whether the internet reaches this node, with the help of members in other zones,
-//! and lets the names of its domains lead to the homes that it reaches.
+//! reach: finds out whether the internet reaches this node, with the help of members in other
+//! zones, and lets the names of its domains lead to the homes that it reaches.
 //!
-//! Given: `door`, `bus`. Serves: `protocol::reach`. Absent: keys, objects, the login at the provider;
-//! anything on disk, because an old test proves nothing.
+//! Given: `door`, `bus`. Serves: `protocol::reach`. Absent: keys, objects, the login at the
+//! provider; anything on disk, because an old test proves nothing.
 //!
 //! How to read it: [`watch`] repeats the work, [`members`] asks other nodes and answers them,
 //! [`visitor`] requests a page, and [`homes`] draws the conclusions.

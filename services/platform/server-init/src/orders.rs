@@ -1,5 +1,5 @@
-//! What the operator's commands tell a running server, by files of its tree, which the program cannot
-//! change. They can only take rights away: the manifest stays the upper bound.
+//! What the operator's commands tell a running server, by files of its tree, which the program
+//! cannot change. They can only take rights away: the manifest stays the upper bound.
 
 use crate::TICK;
 use serde::{Deserialize, Serialize};

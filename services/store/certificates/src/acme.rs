@@ -22,8 +22,8 @@ use std::time::Duration;
 use stored_certificates::{Source, StoredCertificate};
 use tokio::sync::OnceCell;
 
-/// The prefix of the vault's entry with the account; the address of the authority follows. Its value
-/// is the thumbprint of the account's key.
+/// The prefix of the vault's entry with the account; the address of the authority follows. Its
+/// value is the thumbprint of the account's key.
 const ACCOUNT: &str = "acme/";
 /// The prefix of the entries with the certificates of [`Challenge::Tls`].
 const CHALLENGE: &str = "challenge/";
@@ -165,7 +165,8 @@ impl Authority {
         if self.vault.get(&name).await?.is_none() {
             let new = NewAccount {
                 contact: &[],
-                // The operator has accepted them by configuring the authority (docs/operations/https.md).
+                // The operator has accepted them by configuring the authority
+                // (docs/operations/https.md).
                 terms_of_service_agreed: true,
                 only_return_existing: false,
             };
@@ -393,8 +394,8 @@ impl Authority {
     }
 }
 
-/// The entry of [`Challenge::Tls`], by the name that the authority sends: for an address, its reverse
-/// name (RFC 8738, 6).
+/// The entry of [`Challenge::Tls`], by the name that the authority sends: for an address, its
+/// reverse name (RFC 8738, 6).
 fn challenge_entry(host: &str) -> String {
     let (labels, ending): (String, _) = match host.parse() {
         Ok(IpAddr::V4(v4)) => (

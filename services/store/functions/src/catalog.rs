@@ -1,5 +1,5 @@
-//! Finds grants and functions. It remembers a function for [`FRESH_WITHIN`] only, so an idle one takes
-//! no memory, and no node has to be told of a change.
+//! Finds grants and functions. It remembers a function for [`FRESH_WITHIN`] only, so an idle one
+//! takes no memory, and no node has to be told of a change.
 
 use crate::Result;
 use crate::store::{Store, found};

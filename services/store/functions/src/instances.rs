@@ -1,7 +1,8 @@
 //! The functions that are in use, each with its listener and its open requests.
 //!
-//! A request is connected at once, and waits in the listener's queue until the program accepts it. An
-//! instance ends only without open requests, so neither a new version nor a lack of room loses one.
+//! A request is connected at once, and waits in the listener's queue until the program accepts it.
+//! An instance ends only without open requests, so neither a new version nor a lack of room loses
+//! one.
 
 use crate::Result;
 use crate::catalog::Function;

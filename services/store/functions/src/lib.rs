@@ -5,8 +5,8 @@
 //! any file, any socket of the host's network, the bytes of visitors.
 //!
 //! How to read it: [`catalog`] finds a function, [`instances`] connects a request to it, and
-//! [`process`] runs one of the [`programs`] in one of the [`sandboxes`]. [`own_bucket`] and [`logs`]
-//! serve that process, [`triggers`] calls functions, and [`store`] is the client of S3.
+//! [`process`] runs one of the [`programs`] in one of the [`sandboxes`]. [`own_bucket`] and
+//! [`logs`] serve that process, [`triggers`] calls functions, and [`store`] is the client of S3.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -44,7 +44,8 @@ struct Service {
     logs: logs::Logs,
 }
 
-/// Takes the descriptors, and serves until the supervisor ends the process. All functions end with it.
+/// Takes the descriptors, and serves until the supervisor ends the process. All functions end with
+/// it.
 ///
 /// # Errors
 /// A grant of its manifest is missing, or its supervisor or the bus has ended.

@@ -13,7 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The next sandbox is made after this time, so that it does not delay the first answer of this one.
+/// The next sandbox is made after this time, so that it does not delay the first answer of this
+/// one.
 const SPARE_AFTER: Duration = Duration::from_millis(5);
 
 /// A confined process that waits for its start message.

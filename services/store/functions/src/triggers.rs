@@ -1,8 +1,8 @@
 //! Calls functions for events and by the clock, on the one node of the cluster that has the duty.
 //!
 //! All functions share one queue of metadata. Each event first moves from there to an object of its
-//! function, so one that fails delays no other. The object is deleted when the function has answered
-//! 2xx: an event is delivered at least once.
+//! function, so one that fails delays no other. The object is deleted when the function has
+//! answered 2xx: an event is delivered at least once.
 
 use crate::catalog::Function;
 use crate::store::{Body, found, speak_http};
@@ -25,7 +25,8 @@ use tokio::task::{JoinHandle, spawn_local};
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 const MINUTE_MS: u64 = 60_000;
-/// The most functions of one bucket that are called at a time; its other processes are for visitors.
+/// The most functions of one bucket that are called at a time; its other processes are for
+/// visitors.
 const OF_BUCKET_MAX: usize = 4;
 /// A function that has failed for so many events gets the others in the next minute.
 const FAILURES_MAX: usize = 100;

@@ -1,7 +1,8 @@
 //! One handshake with a client.
 //!
 //! It reads one record at a time, and none after the handshake. So the request, which often arrives
-//! together with the end of the handshake, is still in the socket when the connection is handed over.
+//! together with the end of the handshake, is still in the socket when the connection is handed
+//! over.
 
 use crate::configs::{Configs, Purpose};
 use protocol::passage::PIECE_BYTES_MAX;
@@ -83,8 +84,8 @@ pub(crate) async fn read_hello(tcp: &mut TcpStream) -> io::Result<Hello> {
     timeout(WITHIN, hello).await?
 }
 
-/// Answers a client that wants `host`. `None` if it is an authority, which has seen its certificate.
-/// Fails with `NotFound` if the host leads nowhere.
+/// Answers a client that wants `host`. `None` if it is an authority, which has seen its
+/// certificate. Fails with `NotFound` if the host leads nowhere.
 pub(crate) async fn answer(
     tcp: &mut TcpStream,
     Hello { accepted, .. }: Hello,

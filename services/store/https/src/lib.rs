@@ -1,5 +1,5 @@
-//! https: makes the TLS handshake with clients, and hands their connections over to `s3-frontend` and
-//! `web`.
+//! https: makes the TLS handshake with clients, and hands their connections over to `s3-frontend`
+//! and `web`.
 //!
 //! Given: `https`, `http`, `console` (listening sockets), `bus` (restricted to the services below).
 //! Serves: the handshake; on port 80 redirects, and answers for authorities. Calls: `certificates`,

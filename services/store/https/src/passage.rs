@@ -1,5 +1,6 @@
-//! Clients that arrive at one node for the domain of another. The first node ([`Passages`]) reads the
-//! name in their first message and copies bytes; the second one ([`Arrivals`]) makes the handshake.
+//! Clients that arrive at one node for the domain of another. The first node ([`Passages`]) reads
+//! the name in their first message and copies bytes; the second one ([`Arrivals`]) makes the
+//! handshake.
 //!
 //! Clients share the connections between the nodes, so a new one needs no round trip of its own.
 

@@ -1,8 +1,8 @@
 //! Measures metadata: CPU time per operation through the whole service over a socket pair, memory,
 //! and the time of a restart.
 //!
-//! `cargo run --release -p metadata --example metadata_cost [DIRECTORY]` should use a directory on a real
-//! disk. The default is a temporary directory.
+//! `cargo run --release -p metadata --example metadata_cost [DIRECTORY]` should use a directory on
+//! a real disk. The default is a temporary directory.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

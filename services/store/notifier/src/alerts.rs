@@ -2,8 +2,8 @@
 //! and what is safe again. Each finding is told once.
 //!
 //! One notifier of the cluster speaks to a webhook, by a duty that metadata gives. What was told
-//! travels with the duty, so the next speaker repeats nothing, and knows what is over. If nobody can
-//! give the duty, the cluster is in trouble, and each notifier speaks for itself.
+//! travels with the duty, so the next speaker repeats nothing, and knows what is over. If nobody
+//! can give the duty, the cluster is in trouble, and each notifier speaks for itself.
 
 use crate::client::ReceiverClient;
 use crate::delivery::{LoggedFailure, Timing};

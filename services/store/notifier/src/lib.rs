@@ -1,5 +1,5 @@
-//! notifier: delivers object events and alerts to webhooks, one request for each, in order, repeated
-//! until the webhook accepts it, and alerts by mail.
+//! notifier: delivers object events and alerts to webhooks, one request for each, in order,
+//! repeated until the webhook accepts it, and alerts by mail.
 //!
 //! Given: `bus` (restricted to metadata, the console and the configured webhooks). Serves: nobody.
 //! Calls: metadata, which grants it only the pending events, and the console, which grants it only

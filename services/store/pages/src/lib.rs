@@ -1,8 +1,8 @@
 //! pages: serves the console to browsers, and the metrics to Prometheus.
 //!
-//! Given: `console` (a listening socket, unless `https` has it), `door`, `bus`. Serves: HTTP. Calls:
-//! the console, with commands that a visitor has signed. Absent: stored keys, sessions, objects. The
-//! browser sends its S3 requests to the frontend itself.
+//! Given: `console` (a listening socket, unless `https` has it), `door`, `bus`. Serves: HTTP.
+//! Calls: the console, with commands that a visitor has signed. Absent: stored keys, sessions,
+//! objects. The browser sends its S3 requests to the frontend itself.
 //!
 //! How to read it: [`files`] serves the folder `site`, which begins at `site/app.js`; [`commands`]
 //! answers `/command` and `/metrics`.

@@ -1,7 +1,7 @@
 //! The access logs of buckets: a line for each request to a bucket with logging.
 //!
-//! The lines wait in the memory of this process, for all threads together, and become objects of the
-//! target bucket every five minutes, and when the process stops. As with AWS, that is the best
+//! The lines wait in the memory of this process, for all threads together, and become objects of
+//! the target bucket every five minutes, and when the process stops. As with AWS, that is the best
 //! effort: if the process is killed, these lines are lost.
 
 use crate::operations::{Deletions, deliver_log};

@@ -1,9 +1,9 @@
 //! s3-frontend: serves the S3 API and turns each request into calls to metadata and block-store.
 //!
 //! Given: `s3` (a listening socket), `door` (`https` hands connections over), `bus` (restricted to
-//! two services). Serves: HTTP. Calls: metadata, block-store. It stores nothing and may restart at any moment: every use of a cache
-//! entry is verified. It knows no path and no address, opens no file by name, and never reads the
-//! bytes of large unencrypted objects that it sends.
+//! two services). Serves: HTTP. Calls: metadata, block-store. It stores nothing and may restart at
+//! any moment: every use of a cache entry is verified. It knows no path and no address, opens no
+//! file by name, and never reads the bytes of large unencrypted objects that it sends.
 //!
 //! How to read it: `object-http` accepts a connection and passes its requests to [`request`], which
 //! authenticates the caller (with `object_http::admission`), finds the operation and calls one file

@@ -1,7 +1,8 @@
 //! Reads and writes whole directories, for copies and backups of programs that are not trusted.
 //!
 //! It keeps links, holes, permissions and the times of files. Absent: owners, set-user-ID, devices,
-//! sockets. It follows no link, provided that nobody changes a directory meanwhile, and syncs nothing.
+//! sockets. It follows no link, provided that nobody changes a directory meanwhile, and syncs
+//! nothing.
 #![forbid(unsafe_code)]
 
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! A service that reads one public object from the S3 of its node, and logs the answer. Its manifest
-//! has a grant `bus`, a dial of the kind `s3`, and the setting `object = "BUCKET/KEY"`.
+//! A service that reads one public object from the S3 of its node, and logs the answer. Its
+//! manifest has a grant `bus`, a dial of the kind `s3`, and the setting `object = "BUCKET/KEY"`.
 
 use runtime::Given;
 use std::error::Error;

@@ -139,8 +139,8 @@ impl Given {
         Ok(listener)
     }
 
-    /// As [`Given::listener`], for a grant that is `optional` in the manifest: `None` if the operator
-    /// has configured no address for it.
+    /// As [`Given::listener`], for a grant that is `optional` in the manifest: `None` if the
+    /// operator has configured no address for it.
     pub fn optional_listener(&mut self, name: &str) -> Result<Option<TcpListener>, Error> {
         let is_given = self.descriptors.contains_key(name);
         is_given.then(|| self.listener(name)).transpose()

@@ -1,5 +1,5 @@
-//! Limits on memory, processes, CPU share and the disk: cgroup v2, or the v1 controllers of an older
-//! host (cgroups(7)).
+//! Limits on memory, processes, CPU share and the disk: cgroup v2, or the v1 controllers of an
+//! older host (cgroups(7)).
 
 use manifests::Limits;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};

@@ -1,8 +1,8 @@
 //! The record layer of TLS (RFC 8446, 5; RFC 5246, 6.2) for one direction, with the keys of a
 //! completed handshake. Without I/O: bytes in, bytes out.
 //!
-//! Keys never change: a peer that wants to change them (`KeyUpdate`) or to negotiate again loses its
-//! connection.
+//! Keys never change: a peer that wants to change them (`KeyUpdate`) or to negotiate again loses
+//! its connection.
 
 use protocol::tls::{Cipher, RecordKeys, TlsVersion};
 use ring::aead::{

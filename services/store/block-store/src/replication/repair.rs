@@ -40,8 +40,8 @@ impl<D: Disk> Replication<D> {
         }
     }
 
-    /// Forgets a damaged block if no shard refers to it, as after an upload that was cut off: then no
-    /// other node has it, and nobody needs it. Returns whether this is so.
+    /// Forgets a damaged block if no shard refers to it, as after an upload that was cut off: then
+    /// no other node has it, and nobody needs it. Returns whether this is so.
     async fn forget_unreferenced(&self, id: &BlockId) -> bool {
         let asked = self.inquiries.unreferenced(vec![file(*id, 1)], Vec::new());
         let is_unreferenced = asked.await.contains(id);

@@ -1,4 +1,5 @@
-//! Backups of directories in a bucket. A piece of a file that an earlier one has is not stored again.
+//! Backups of directories in a bucket. A piece of a file that an earlier one has is not stored
+//! again.
 
 use crate::place::Place;
 use crate::repository::{Id, Repository};
@@ -26,7 +27,8 @@ impl DirectoryBackups {
         Repository::open(Place::Bucket(bucket.into()), None, may_be_new).map(Self)
     }
 
-    /// Adds a backup named by its `time`, and keeps the newest ones. Returns the bytes that were new.
+    /// Adds a backup named by its `time`, and keeps the newest ones. Returns the bytes that were
+    /// new.
     pub fn add(
         mut self,
         time: &str,

@@ -1,5 +1,5 @@
-//! For the authors of functions: [`serve`] answers requests, [`Bucket`] reads and writes objects, and
-//! [`event_key`] tells which object an event is about. Whatever a function prints is its log.
+//! For the authors of functions: [`serve`] answers requests, [`Bucket`] reads and writes objects,
+//! and [`event_key`] tells which object an event is about. Whatever a function prints is its log.
 #![deny(unsafe_code)]
 
 mod sys;

@@ -1,7 +1,7 @@
 //! The keys of SSE-KMS. Their secrets are derived from the master keys, so this is only the list.
 //!
-//! Its row also shows that every member of the cluster once knew the messages of release 0.2: nothing
-//! writes it before.
+//! Its row also shows that every member of the cluster once knew the messages of release 0.2:
+//! nothing writes it before.
 
 use super::Outcome;
 use super::changes::{self, Changes};

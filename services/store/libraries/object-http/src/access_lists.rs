@@ -1,5 +1,5 @@
-//! Access control lists, in buckets that have them: whether they allow what the rights of the key and
-//! the policies do not. A denial by a policy still wins (see [`crate::access`]).
+//! Access control lists, in buckets that have them: whether they allow what the rights of the key
+//! and the policies do not. A denial by a policy still wins (see [`crate::access`]).
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
@@ -54,9 +54,9 @@ fn decides(action: &str) -> Option<Decides> {
     })
 }
 
-/// Whether lists allow a target to the caller. Always `false` in a bucket without lists. They are the
-/// lists of this instant, as with tags: if another request replaces the object before the operation
-/// runs, the check holds for the old one.
+/// Whether lists allow a target to the caller. Always `false` in a bucket without lists. They are
+/// the lists of this instant, as with tags: if another request replaces the object before the
+/// operation runs, the check holds for the old one.
 ///
 /// # Errors
 /// Those of metadata.

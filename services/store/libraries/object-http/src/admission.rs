@@ -333,7 +333,8 @@ impl Admission {
         }
     }
 
-    /// The access control lists of the bucket. `None` if it has none: then its owner owns every object.
+    /// The access control lists of the bucket. `None` if it has none: then its owner owns every
+    /// object.
     ///
     /// # Errors
     /// Those of metadata.

@@ -121,7 +121,8 @@ impl AnswerBody {
         self
     }
 
-    /// Calls `at_end` with the number of sent bytes when the answer is complete, or has ended early.
+    /// Calls `at_end` with the number of sent bytes when the answer is complete, or has ended
+    /// early.
     pub fn when_sent(&mut self, at_end: impl FnOnce(u64) + 'static) {
         let (length, earlier) = (self.remaining, self.at_end.take());
         self.at_end = Some(Box::new(move |left| {

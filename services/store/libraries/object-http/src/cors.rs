@@ -58,8 +58,8 @@ pub async fn preflight(parsed: &ParsedRequest) -> Result<Answer, S3Error> {
 /// Adds the CORS headers to an answer. Adds none if there are no rules or metadata does not answer;
 /// the browser then withholds the answer from the page.
 ///
-/// `Vary` is also in the answers that no web page has asked for. Without it, a cache would give them
-/// to a page, which the browser refuses because they allow no origin.
+/// `Vary` is also in the answers that no web page has asked for. Without it, a cache would give
+/// them to a page, which the browser refuses because they allow no origin.
 pub async fn add(parsed: &ParsedRequest, answer: &mut Answer) {
     if parsed.head.method == http::Method::OPTIONS {
         return;

@@ -272,8 +272,8 @@ impl Credentials {
         self.newest.load(Ordering::Acquire)
     }
 
-    /// A setting of a bucket, from the cache or, if `fresh`, from metadata; `None` if the bucket does
-    /// not have it. Comes together with metadata's answer about the bucket.
+    /// A setting of a bucket, from the cache or, if `fresh`, from metadata; `None` if the bucket
+    /// does not have it. Comes together with metadata's answer about the bucket.
     ///
     /// # Errors
     /// Those of metadata; a missing bucket is `NoSuchBucket`.

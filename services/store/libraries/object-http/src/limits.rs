@@ -93,8 +93,8 @@ pub const BUFFER_BYTES_MAX: usize = 32 * 1024;
 pub const LARGE_BUFFER_BYTES: usize = 128 * 1024;
 /// Each of these connections holds up to three large buffers.
 pub const LARGE_BUFFERS_MAX: usize = 32;
-/// A block's file is hashed and written in multiples of this. Aligned pieces fill the vector lanes of
-/// BLAKE3, and get large pages in the page cache.
+/// A block's file is hashed and written in multiples of this. Aligned pieces fill the vector lanes
+/// of BLAKE3, and get large pages in the page cache.
 pub const WRITE_BYTES: usize = 128 * 1024;
 
 /// Memory of one upload: hyper's buffer, the current piece, a chunk that is being encrypted, and a

@@ -1,5 +1,5 @@
-//! A request before it is admitted: its operation, resource, headers and client. Also the values that
-//! the conditions of policies refer to.
+//! A request before it is admitted: its operation, resource, headers and client. Also the values
+//! that the conditions of policies refer to.
 
 use crate::client::{Client, Peer};
 use crate::version_id;

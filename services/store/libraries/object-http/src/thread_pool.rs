@@ -160,8 +160,8 @@ impl ThreadPool {
     }
 
     /// Reports ready and distributes connections until the supervisor says stop: those of
-    /// `listener`, if there is one, and those that `https` brings to the door. Then finishes current
-    /// requests.
+    /// `listener`, if there is one, and those that `https` brings to the door. Then finishes
+    /// current requests.
     pub fn serve(
         self,
         listener: Option<StdTcpListener>,

@@ -1,9 +1,10 @@
 //! Finds requests that name their bucket in the host, although this node does not know the host.
 //!
 //! SDKs address `http://BUCKET.s3.example.org/KEY` by default. The node recognises the bucket only if
-//! the operator has named `s3.example.org`. Otherwise it would take the first part of the key for the
-//! bucket, and the object would end up in another bucket. So a request is refused if its host begins
-//! with the name of an existing bucket. All other hosts are names of this node, as `nas.lan`.
+//! the operator has named `s3.example.org`. Otherwise it would take the first part of the key for
+//! the bucket, and the object would end up in another bucket. So a request is refused if its host
+//! begins with the name of an existing bucket. All other hosts are names of this node, as
+//! `nas.lan`.
 
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
@@ -93,7 +94,8 @@ pub(crate) fn hides(parsed: &ParsedRequest, bucket: &str) -> bool {
     parsed.host_bucket.is_none() && rest.is_some_and(|rest| rest.starts_with('.'))
 }
 
-/// The host in lower case and without its port. `None` for an address, and for a name without a dot.
+/// The host in lower case and without its port. `None` for an address, and for a name without a
+/// dot.
 fn unknown_name(host: &str) -> Option<String> {
     let name = host.split_once(':').map_or(host, |(name, _)| name);
     let name = name.strip_suffix('.').unwrap_or(name);

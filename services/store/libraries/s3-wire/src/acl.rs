@@ -1,5 +1,5 @@
-//! Access control lists: who may do what with a bucket or an object. They come as a name (`x-amz-acl`),
-//! as headers (`x-amz-grant-*`) or as a document.
+//! Access control lists: who may do what with a bucket or an object. They come as a name
+//! (`x-amz-acl`), as headers (`x-amz-grant-*`) or as a document.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 

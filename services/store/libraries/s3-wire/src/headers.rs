@@ -289,8 +289,9 @@ impl UserMetadata {
 /// The longest encoded word (RFC 2047, 2).
 const WORD_BYTES_MAX: usize = 75;
 
-/// A value of user metadata for an answer. Text beyond ASCII becomes encoded words (RFC 2047), as with
-/// AWS: many clients read headers as ASCII only, and some cannot read the object at all otherwise.
+/// A value of user metadata for an answer. Text beyond ASCII becomes encoded words (RFC 2047), as
+/// with AWS: many clients read headers as ASCII only, and some cannot read the object at all
+/// otherwise.
 pub fn metadata_value(value: &str) -> Cow<'_, str> {
     if value.is_ascii() {
         return value.into();

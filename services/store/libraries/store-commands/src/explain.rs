@@ -1,7 +1,7 @@
 //! `explain`: who can read the current version of an object, and by which rule.
 //!
-//! It follows the decision of S3 (`object-http/src/access.rs`) without a request, so conditions such
-//! as the client's address stay open. `qemu-tests/test_explain.py` compares the two.
+//! It follows the decision of S3 (`object-http/src/access.rs`) without a request, so conditions
+//! such as the client's address stay open. `qemu-tests/test_explain.py` compares the two.
 
 use crate::authorization::Authorization;
 use crate::{access_keys, buckets};

@@ -42,8 +42,8 @@ use runtime::Given;
 use std::rc::Rc;
 
 /// Runs the console with the store's commands, and makes the access key of `node.toml` before the
-/// node is ready, because the owner's programs know this key already. Without such a key, it makes a
-/// random one soon afterwards.
+/// node is ready, because the owner's programs know this key already. Without such a key, it makes
+/// a random one soon afterwards.
 pub fn run(mut given: Given) -> Result<(), console::Error> {
     let (access_key, secret_key) = (given.setting("access_key")?, given.setting("secret_key")?);
     let domains = given.setting("site_domains")?;

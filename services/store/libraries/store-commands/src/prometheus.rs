@@ -1,5 +1,5 @@
-//! `metrics --prometheus`: the metrics of this node in the text format of Prometheus. A service that
-//! does not answer has none.
+//! `metrics --prometheus`: the metrics of this node in the text format of Prometheus. A service
+//! that does not answer has none.
 //!
 //! Source: <https://prometheus.io/docs/instrumenting/exposition_formats/>
 

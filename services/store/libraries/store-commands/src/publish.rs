@@ -169,7 +169,8 @@ async fn address_of(console: &Console, bucket: &str) -> Result<(String, String),
     Ok((host, format!("{origin}/{bucket}/index.html")))
 }
 
-/// The public name of a bucket: its own, if that is a domain, otherwise one below the node's domain.
+/// The public name of a bucket: its own, if that is a domain, otherwise one below the node's
+/// domain.
 fn host_of(bucket: &str, address: &PublicAddress) -> Option<String> {
     match address.is_public && is_public(bucket) {
         true => Some(bucket.to_owned()),

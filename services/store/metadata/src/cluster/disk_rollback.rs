@@ -30,8 +30,8 @@
 //!    node, so nothing relies on its promises any more.
 //! 3. The node follows as a new member, and gets its vote back like one.
 //!
-//! If the others have no majority without this node, step 2 is impossible, and [`RollbackDetector::trouble`]
-//! reports it.
+//! If the others have no majority without this node, step 2 is impossible, and
+//! [`RollbackDetector::trouble`] reports it.
 
 use crate::garbage::sweep::Sweep;
 use crate::proposer::Proposer;

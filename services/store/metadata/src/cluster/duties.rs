@@ -2,8 +2,8 @@
 //! [`protocol::metadata::Operation::TakeDuty`].
 //!
 //! The leader of shard 0 keeps them in memory. A new leader knows none, and gives each to the first
-//! process that asks. So for up to [`DUTY_MS`], two processes can have the same duty. Duties are for
-//! work that may happen twice.
+//! process that asks. So for up to [`DUTY_MS`], two processes can have the same duty. Duties are
+//! for work that may happen twice.
 
 use crate::proposer::{Failure, Proposer};
 use protocol::metadata::{DUTY_MS, Reply};

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 /// The time limit of the search for the leader of one shard.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
-/// See [`protocol::metadata::Operation::NextEvents`]: the events of all shards whose leaders answer.
-/// With nodes of the first release in the cluster, only those of the shards that this node leads,
-/// because every node delivers its own.
+/// See [`protocol::metadata::Operation::NextEvents`]: the events of all shards whose leaders
+/// answer. With nodes of the first release in the cluster, only those of the shards that this node
+/// leads, because every node delivers its own.
 pub(crate) async fn next_of_all(proposer: &Proposer, webhook: &str) -> Outcome {
     let own = next(proposer, webhook).await?;
     let Reply::Events { events, mut lost } = own else {

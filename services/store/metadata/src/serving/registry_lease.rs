@@ -21,7 +21,8 @@
 //! 5. The leader answers the change.
 //!
 //! A write that is still on its way to a log in step 4 finds no lease: its node checks
-//! [`RegistryLease::hold`] again at the last moment, and a group that has lost its leader accepts nothing.
+//! [`RegistryLease::hold`] again at the last moment, and a group that has lost its leader accepts
+//! nothing.
 //!
 //! # Special cases
 //! - A new leader does not know the leases that its predecessor gave. All of them were requested

@@ -1,9 +1,9 @@
 //! Access control lists that requests ask for.
 //!
-//! Usually the owner of a bucket owns every object in it, and lists have no effect. There, a list is
-//! accepted if it grants no more than the bucket's policy does already: applications such as Mastodon
-//! and PeerTube ask for `public-read` with every upload, and so work with a public bucket. A bucket
-//! with lists keeps them, and `object_http::access_lists` enforces them.
+//! Usually the owner of a bucket owns every object in it, and lists have no effect. There, a list
+//! is accepted if it grants no more than the bucket's policy does already: applications such as
+//! Mastodon and PeerTube ask for `public-read` with every upload, and so work with a public bucket.
+//! A bucket with lists keeps them, and `object_http::access_lists` enforces them.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/about-object-ownership.html>
 

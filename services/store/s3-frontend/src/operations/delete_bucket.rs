@@ -22,7 +22,8 @@ pub(super) async fn delete_bucket(request: &mut Request<'_>) -> Result<Answer, S
         {
             Ok(Reply::Done) => return Ok(answer::empty(StatusCode::NO_CONTENT)),
             Ok(other) => return Err(unexpected(&other)),
-            // Metadata deletes no bucket with uploads. Nobody sees them, so they must not prevent it.
+            // Metadata deletes no bucket with uploads. Nobody sees them, so they must not prevent
+            // it.
             Err(Failure::Metadata(MetadataError::BucketNotEmpty))
                 if !has_versions(request, bucket.id).await? =>
             {

@@ -1,4 +1,5 @@
-//! When the lifecycle of a bucket removes an object or aborts an upload, for the headers of answers.
+//! When the lifecycle of a bucket removes an object or aborts an upload, for the headers of
+//! answers.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
 

@@ -126,8 +126,8 @@ impl Manifest {
     }
 
     fn broken_program(&self) -> Option<String> {
-        // The profile lets a process connect sockets, so only the node's own program may hold grants
-        // under it.
+        // The profile lets a process connect sockets, so only the node's own program may hold
+        // grants under it.
         let is_server = self.tree.is_some()
             || self.folder.is_some()
             || self.site.is_some()

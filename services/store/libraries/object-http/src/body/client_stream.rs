@@ -1,5 +1,5 @@
-//! The connection of a client: a TCP socket, on which this process encrypts and decrypts TLS records
-//! if it was given their keys.
+//! The connection of a client: a TCP socket, on which this process encrypts and decrypts TLS
+//! records if it was given their keys.
 //!
 //! `https` has made the handshake. So this process has the keys of single connections, and no
 //! certificate. Where the kernel does TLS, the socket carries plain data for this process.
@@ -44,8 +44,8 @@ pub(super) struct Tls {
 }
 
 impl ClientStream {
-    /// A connected, non-blocking socket. `keys` are those of its TLS records, if this process has to
-    /// decrypt them. `None` if the keys are invalid.
+    /// A connected, non-blocking socket. `keys` are those of its TLS records, if this process has
+    /// to decrypt them. `None` if the keys are invalid.
     pub fn new(tcp: TcpStream, keys: Option<&SessionKeys>) -> Option<Self> {
         let tls = match keys {
             None => None,

@@ -130,8 +130,8 @@ pub struct Ruling {
 }
 
 impl Principal<'_> {
-    /// The value of a condition key about the caller; `None` for an anonymous caller, who lacks some
-    /// of them, and for all other keys.
+    /// The value of a condition key about the caller; `None` for an anonymous caller, who lacks
+    /// some of them, and for all other keys.
     pub fn value(caller: Option<Self>, key: &str) -> Option<String> {
         match key {
             "aws:username" => caller.map(|one| one.name.to_owned()),

@@ -149,8 +149,8 @@ fn resource_types(pattern: &str) -> impl Iterator<Item = ResourceType> {
         .map(|(_, on)| *on)
 }
 
-/// Whether an action belongs to another service of AWS (`kms:Decrypt`). Such an action allows nothing
-/// here.
+/// Whether an action belongs to another service of AWS (`kms:Decrypt`). Such an action allows
+/// nothing here.
 fn is_foreign(pattern: &str) -> bool {
     let service = pattern.split_once(':').map(|(service, _)| service);
     service.is_some_and(|service| {
@@ -285,9 +285,9 @@ fn principals(
     }
 }
 
-/// Checks the services among the principals. The only one writes access logs. It needs no permission
-/// here, because it acts with the rights of the key that has turned logging on; so a statement that
-/// allows it something has no effect, and one that denies it something is refused.
+/// Checks the services among the principals. The only one writes access logs. It needs no
+/// permission here, because it acts with the rights of the key that has turned logging on; so a
+/// statement that allows it something has no effect, and one that denies it something is refused.
 fn check_services(services: &[String], allow: bool) -> Result<(), S3Error> {
     match services.iter().find(|name| *name != LOG_DELIVERY) {
         Some(name) => Err(malformed(format!(

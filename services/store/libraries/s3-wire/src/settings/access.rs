@@ -1,7 +1,7 @@
 //! Ownership and public access: PublicAccessBlock and OwnershipControls.
 //!
-//! New buckets have AWS's current default, `BucketOwnerEnforced`: the owner of the bucket owns every
-//! object, and access control lists have no effect.
+//! New buckets have AWS's current default, `BucketOwnerEnforced`: the owner of the bucket owns
+//! every object, and access control lists have no effect.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/about-object-ownership.html>
 

@@ -20,8 +20,8 @@ impl BucketEncryption {
     /// Parses a body.
     ///
     /// # Errors
-    /// `MalformedXML`; `InvalidArgument` for a key ID with `AES256`; `NotImplemented` for encryption
-    /// in two layers and for blocking SSE-C.
+    /// `MalformedXML`; `InvalidArgument` for a key ID with `AES256`; `NotImplemented` for
+    /// encryption in two layers and for blocking SSE-C.
     pub fn parse(body: &[u8]) -> Result<Self, S3Error> {
         let mut parser = PullParser::begin(body, "ServerSideEncryptionConfiguration")?;
         let mut found = None;

@@ -1,5 +1,5 @@
-//! AWS Signature Version 2, only in presigned URLs and forms: `boto3`, `aws s3 presign` in us-east-1
-//! and `s3cmd signurl` still generate them by default.
+//! AWS Signature Version 2, only in presigned URLs and forms: `boto3`, `aws s3 presign` in
+//! us-east-1 and `s3cmd signurl` still generate them by default.
 //!
 //! Version 2 does not sign unknown parameters, unlike Version 4. So a request with any parameter
 //! that is not signed is refused. SDKs move the signed headers into the URL

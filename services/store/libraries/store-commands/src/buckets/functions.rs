@@ -1,5 +1,5 @@
-//! `function allow` and `function deny`: the operator's grant for the functions of a bucket. Both are
-//! harmless to repeat after an interruption.
+//! `function allow` and `function deny`: the operator's grant for the functions of a bucket. Both
+//! are harmless to repeat after an interruption.
 
 use super::{check_name, create, find, set_quota, settings};
 use crate::access_keys;

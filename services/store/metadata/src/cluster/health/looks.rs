@@ -11,9 +11,9 @@
 //! that every majority contains one of them. These nodes have all blocks, whatever another node
 //! has. The other node has missed writes, or still has blocks that were deleted while it was away.
 //!
-//! After an earlier copy of a disk was put back, this does not hold: an acknowledged write can be on
-//! a single node then. So nobody is complete while another node has as many blocks or more, until
-//! these are removed there or copied, or until they have stayed for too long to be garbage.
+//! After an earlier copy of a disk was put back, this does not hold: an acknowledged write can be
+//! on a single node then. So nobody is complete while another node has as many blocks or more,
+//! until these are removed there or copied, or until they have stayed for too long to be garbage.
 
 use protocol::cluster::NodeKey;
 use protocol::health::BlockPlacement;

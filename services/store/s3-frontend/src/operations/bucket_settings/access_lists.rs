@@ -60,7 +60,8 @@ pub(crate) async fn put_object_acl(request: &mut Request<'_>) -> Result<Answer, 
         accept_needless(request, Level::Object).await?;
         return Ok(answer::empty(StatusCode::OK));
     }
-    // The right to write is not the right to give rights. The owner of the object has it by its list.
+    // The right to write is not the right to give rights. The owner of the object has it by its
+    // list.
     let version = request.parameters.version()?;
     let action = policy::action(Operation::PutObjectAcl, version.is_some());
     let target = Target::Object {
