@@ -1,0 +1,25 @@
+#!/usr/bin/env python3
+"""As `cargo test --workspace`, with lints, and with two programs at a time, because many wait."""
+
+import json
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+
+def passes(built):
+    crate = Path(built["manifest_path"]).parent
+    done = subprocess.run([built["executable"], "--quiet"], cwd=crate, capture_output=True, errors="replace")
+    told = done.stderr + done.stdout if done.returncode else done.stdout.strip().rpartition("\n")[2]
+    print(f"{crate.name} {built['target']['name']}: {told}", flush=True)
+    return done.returncode == 0
+
+
+options = ["--quiet", "--no-run", "--workspace", "--all-targets", "--message-format=json-render-diagnostics"]
+messages = subprocess.check_output([Path(__file__).with_name("linting-cargo"), "test", *options]).splitlines()
+programs = [one for one in map(json.loads, messages) if one.get("executable") and one["profile"]["test"]]
+with ThreadPoolExecutor(2) as pool:
+    passed = sum(pool.map(passes, programs))
+print(f"{passed} of {len(programs)} test programs have passed")
+sys.exit(not 0 < passed == len(programs))
