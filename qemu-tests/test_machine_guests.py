@@ -37,7 +37,9 @@ def server(machine, command, file=None):
         done = machine.ssh(ssh_key(), "server result")
         return re.fullmatch("(?s).*(Done|has failed).*", done.stdout + done.stderr)
 
-    return wait_until(result, 400, machine.console)[0]
+    ended = wait_until(result, 400, machine.console)
+    assert ended[1] == "Done", ended[0]
+    return ended[0]
 
 
 def test_function_is_deployed_by_s3_and_limited(machine, tmp_path):
@@ -90,12 +92,12 @@ def test_postgresql_keeps_its_rows_after_a_power_cut(machine, tmp_path):
     # Unpacked and initialised here, and without LLVM and Perl, because the machine is emulated.
     tree = tmp_path / "tree"
     for package in packages("postgresql", "dash"):
-        if not re.search("llvm|libz3|perl|locales|l10n", package.name):
+        if not re.search("llvm|libz3|perl|locales|l10n|tzdata", package.name):
             subprocess.run(["dpkg-deb", "-x", package, tree], check=True)
     programs = f"/{next(tree.glob('usr/lib/postgresql/*/bin')).relative_to(tree)}"
     prepare = f"""mkdir -m 777 db dev dev/shm; touch dev/null; chmod 666 dev/null; echo db:x:1:1::/: >etc/passwd
 chroot --userspec 1 . {programs}/initdb -NU postgres --no-locale --wal-segsize 1 /db/main
-tar c --exclude bitcode --exclude gconv --exclude ./usr/share/[dlmz]* . | gzip -1 >../db.tar"""
+tar c $(printf " --exclude %s" bitcode gconv usr/share/[dlm]* usr/bin bin/pg* base/[14]) . | gzip -1 >../db.tar"""
     subprocess.run(["sh", "-fec", prepare], cwd=tree, check=True)
     start = f"{programs}/postgres -D /db/main -k /tmp -c shared_buffers=8MB"
     options = "--name db --port 5432 --listen 0.0.0.0:5432 --keep /db --wait 300 --yes"

@@ -478,7 +478,7 @@ pub static VERBS: &[Form] = {
         form(
             &["server", "upload"],
             "",
-            "by ssh, on a machine of its own: receives the file for `server install` from the standard input",
+            "by ssh: receives the file for `server install` from the standard input",
             Admin,
         ),
         form(

@@ -172,7 +172,17 @@ mod tests {
         check(authorize(Some("GK1")), &["objects", "keys", "backup"]);
         check(
             authorize(None),
-            &["objects", "public-objects", "buckets", "backup"],
+            &[
+                "objects",
+                "public-objects",
+                "buckets",
+                "backup",
+                "functions",
+            ],
+        );
+        check(
+            setting(SettingKind::Functions),
+            &["keys", "backup", "functions"],
         );
         check(
             setting(SettingKind::Website),

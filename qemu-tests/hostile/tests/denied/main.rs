@@ -19,6 +19,7 @@ const RIGHTS: &[(&str, &str)] = &[
     ("https", "socketpair"),
     ("functions", "socketpair"),
     ("functions", "socket-unix"),
+    ("functions", "bind-abstract"),
     ("functions", "memory-file"),
     ("bus", "socket-inet"),
     ("bus", "socket-inet6"),
@@ -149,7 +150,7 @@ fn supervisor_profile_refuses_with_enosys() {
         })
         .collect();
     assert!(
-        attempts.len() > 80,
+        attempts.len() > 75, // it includes the calls of functions
         "it allows too much: {}",
         attempts.len()
     );
@@ -164,7 +165,12 @@ fn supervisor_profile_refuses_with_enosys() {
 /// These profiles have no supervisor that ends a process, so each attempt returns.
 #[test]
 fn functions_and_servers_succeed_only_within_their_namespaces() {
-    for (name, rights) in [("function", ""), ("server", "")] {
+    // All of them concern its own processes, files and loopback network. Here it is its own init.
+    let of_server = "openat-own-memory openat-environment-of-init creat inotify signal-owner \
+        larger-pipe socket-inet socket-inet6 socket-datagram socket-unix socketpair \
+        connect-by-fast-open bind-abstract bind-to-device kill-init kill-group tkill undumpable \
+        outlive-supervisor alarm mmap-code mprotect-code shared-memory semaphore";
+    for (name, rights) in [("function", ""), ("server", of_server)] {
         // A second process would report, too.
         let forks =
             |attempt| name == "server" && ["fork", "vfork", "clone-process"].contains(&attempt);

@@ -9,7 +9,7 @@ fn built_in() -> Policy {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 15);
+    assert_eq!(policy.services().len(), 16);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
