@@ -14,9 +14,9 @@ from wire import Key
 
 MEASURED = "measured"
 LONGEST = [
-    "test_profiles.py", "test_machine_guests.py", "test_home_servers.py", "test_functions.py",
-    "test_machine.py", "test_two_releases.py", "test_machine_limits.py",
-    "test_three_machines.py", "test_garbage.py", "test_power_cut.py", "test_faults.py",
+    "test_profiles.py", "test_machine.py", "test_machine_guests.py", "test_three_machines.py",
+    "test_power_cut.py", "test_home_servers.py", "test_functions.py", "test_two_releases.py",
+    "test_garbage.py", "test_faults.py",
     "test_hour_of_faults.py", "test_setbacks.py", "test_cluster.py", "test_alerts.py",
     "test_year.py", "test_servers.py", "test_publish.py", "test_https.py",
     "test_cluster_status.py", "test_console.py", "test_monitoring.py",
