@@ -4,9 +4,8 @@
 //! ```sh
 //! cargo build -p trousseau -p sandbox-profiles --features sandbox-profiles/learn
 //! target/x86_64-unknown-linux-gnu/debug/trousseau up --json 2>node.log   # drive it, end it
-//! strace -f -b execve -e raw=all -o calls -p $ORCHESTRATOR               # meanwhile, for a
-//! profile without a listener cargo run -p sandbox-profiles --example learn orchestrator=calls
-//! <node.log
+//! strace -f -b execve -e raw=all -o calls -p $ORCHESTRATOR               # meanwhile
+//! cargo run -p sandbox-profiles --example learn orchestrator=calls <node.log
 //! ```
 //!
 //! The name of a profile without a file (`learn clock`) means that no such process ran: its rules
