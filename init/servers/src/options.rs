@@ -130,11 +130,7 @@ impl Options {
 }
 
 fn next_version(name: &str, installed: &[Server]) -> Result<Server, String> {
-    let is_plain = name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name
-            .bytes()
-            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    if !is_plain
+    if !protocol::functions::is_function_name(name)
         || name.len() > NAME_BYTES_MAX
         || [server_init::S3_HOST, "localhost"].contains(&name)
     {

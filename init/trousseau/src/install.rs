@@ -261,10 +261,7 @@ impl Node<'_> {
     }
 
     fn find(&self, name: &str) -> Result<Server, String> {
-        let found = self
-            .servers
-            .iter()
-            .find(|one| one.name == name && one.state == State::Serves);
+        let found = self.former(name).filter(|one| one.state == State::Serves);
         found.cloned().ok_or(format!(
             "no server {name:?} is installed; see `trousseau services`"
         ))

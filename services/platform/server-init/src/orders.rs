@@ -46,10 +46,7 @@ impl Orders {
     }
 
     pub(crate) fn allow(&self, right: &Right) -> bool {
-        self.0
-            .borrow()
-            .as_ref()
-            .is_none_or(|all| all.contains(right))
+        allows(self.0.borrow().as_ref(), right)
     }
 
     /// Does `work`, and ends it when the right is withdrawn.
@@ -61,7 +58,7 @@ impl Orders {
         let mut rights = self.0.subscribe();
         tokio::select! {
             biased;
-            _ = rights.wait_for(|all| all.as_ref().is_some_and(|all| !all.contains(right))) => None,
+            _ = rights.wait_for(|all| !allows(all.as_ref(), right)) => None,
             done = work => Some(done),
         }
     }
@@ -69,6 +66,10 @@ impl Orders {
     pub(crate) async fn committed(&self) {
         let _ = self.0.subscribe().wait_for(Option::is_some).await;
     }
+}
+
+fn allows(all: Option<&BTreeSet<Right>>, right: &Right) -> bool {
+    all.is_none_or(|all| all.contains(right))
 }
 
 pub(crate) async fn end_of_pause() {

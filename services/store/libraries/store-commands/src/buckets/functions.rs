@@ -37,7 +37,7 @@ pub(crate) async fn allow(console: &Console, name: &str, options: &[&str]) -> An
         };
         set.map_err(|why| CommandError::Usage(format!("{}: {why}", pair.join(" "))))?;
     }
-    let second = second_bucket(console, &bucket).await?;
+    let second = second_bucket(console, &bucket, kinds).await?;
     let keys = access_keys::all_keys(console).await?;
     let grant = match former.filter(|former| {
         keys.iter()
@@ -141,7 +141,11 @@ async fn new_grant(
 
 /// Finds or creates the bucket for the programs. One that a user has made, or that belonged to an
 /// earlier bucket of this name, would let a stranger run programs.
-async fn second_bucket(console: &Console, first: &Bucket) -> Result<Bucket, CommandError> {
+async fn second_bucket(
+    console: &Console,
+    first: &Bucket,
+    of_first: SettingKinds,
+) -> Result<Bucket, CommandError> {
     let name = bucket_for(&first.name);
     check_name(&name)?;
     if find(console, &name).await.is_err() {
@@ -149,11 +153,7 @@ async fn second_bucket(console: &Console, first: &Bucket) -> Result<Bucket, Comm
         set_quota(console, &name, &QUOTA).await?;
     }
     let (second, kinds) = find(console, &name).await?;
-    let is_granted = find(console, &first.name)
-        .await?
-        .1
-        .has(SettingKind::Functions)
-        && kinds.has(SettingKind::Tagging);
+    let is_granted = of_first.has(SettingKind::Functions) && kinds.has(SettingKind::Tagging);
     match second.owner.is_empty()
         && second.name == name
         && (is_granted || second.created_ms >= first.created_ms)
