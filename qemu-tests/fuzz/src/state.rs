@@ -2,8 +2,8 @@
 //! operations.
 
 use metadata_state::{
-    AnyChange, ClusterChange, Command, MemoryStore, apply, check, garbage, is_invited, next_bucket,
-    next_events, read, reclaimable, registered, revision, rowed,
+    AnyChange, ClusterChange, Command, MemoryStore, apply, buckets_in_shard, check, garbage,
+    is_invited, next_bucket, next_events, read, reclaimable, registered, revision,
 };
 use protocol::block::{BlockId, BlockLocation, BlockRef, HashKey};
 use protocol::cluster::{ClusterId, GossipKey, NodeEntry, NodeKey, NodeStatus};
@@ -42,7 +42,7 @@ fn rows_of_anybody(rows: Vec<(Vec<u8>, Vec<u8>)>) -> bool {
         revision(&store),
         next_bucket(&store),
     );
-    let _ = (registered(&store, drop), rowed(&store, drop));
+    let _ = (registered(&store, drop), buckets_in_shard(&store, drop));
     let _ = next_events(&store, WEBHOOK);
     let _ = is_invited(&store, &[2; 32]);
     for operation in reads().into_iter().chain(writes()) {

@@ -58,7 +58,7 @@ pub(crate) async fn backup(
     }
     let copied = copied?;
     repository.finish()?;
-    let known = repository.place.list("backups")?;
+    let known = repository.storage.list("backups")?;
     let mut name = name_of(copied.at_ms);
     while known.iter().any(|one| *one == format!("backups/{name}")) {
         name.push('+');

@@ -1,9 +1,9 @@
 //! The arguments of `trousseau backup` and `trousseau restore`, and their answers.
 
 use crate::node::Node;
-use crate::place::Place;
 use crate::repository::Repository;
 use crate::restore::Wanted;
+use crate::storage::Storage;
 use crate::{Failure, Result, backup, fails, restore, upkeep};
 use protocol::Channel;
 use serde_json::{Value, json};
@@ -115,9 +115,9 @@ fn parse(words: &[&str], known: &[&str]) -> std::result::Result<Arguments, Strin
 }
 
 fn open(arguments: &Arguments, is_new: bool) -> Result<Repository> {
-    let place = Place::parse(&arguments.target)?;
+    let storage = Storage::parse(&arguments.target)?;
     let passphrase = arguments.passphrase.as_deref();
-    Repository::open(place, passphrase, is_new)
+    Repository::open(storage, passphrase, is_new)
 }
 
 /// Runs a command that talks to the node.

@@ -1,8 +1,8 @@
 //! Backups of directories in a bucket. A piece of a file that an earlier one has is not stored
 //! again.
 
-use crate::place::Place;
 use crate::repository::{Id, Repository};
+use crate::storage::Storage;
 use crate::{Failure, Result, fails, upkeep};
 use file_trees::{Entry, Writer};
 use s3_client::Bucket;
@@ -24,7 +24,7 @@ pub struct DirectoryBackup {
 impl DirectoryBackups {
     /// `may_be_new`: it is no error if there is no backup yet.
     pub fn open(bucket: Bucket, may_be_new: bool) -> Result<Self> {
-        Repository::open(Place::Bucket(bucket.into()), None, may_be_new).map(Self)
+        Repository::open(Storage::Bucket(bucket.into()), None, may_be_new).map(Self)
     }
 
     /// Adds a backup named by its `time`, and keeps the newest ones. Returns the bytes that were

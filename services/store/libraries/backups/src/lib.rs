@@ -7,7 +7,7 @@
 //!
 //! How to read it: [`command`] parses the arguments, [`backup`] and [`restore`] are the two ways,
 //! [`upkeep`] checks a backup and removes old ones, [`records`] is what is kept, [`repository`]
-//! keeps it in encrypted packs, [`place`] is where these lie, [`node`] talks to the node.
+//! keeps it in encrypted packs, [`storage`] is where these lie, [`node`] talks to the node.
 //! [`directories`] keeps installed servers in the same kind of packs.
 
 #![forbid(unsafe_code)]
@@ -16,10 +16,10 @@ mod backup;
 mod command;
 mod directories;
 mod node;
-mod place;
 mod records;
 mod repository;
 mod restore;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod upkeep;

@@ -15,7 +15,7 @@
 //! A command that is interrupted leaves packs without an index at most. [`Repository::tidy`]
 //! removes them.
 
-use crate::place::{Lock, Place};
+use crate::storage::{Lock, Storage};
 use crate::{Failure, Result, fails};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::pbkdf2;
@@ -66,9 +66,9 @@ struct Location {
     length: u32,
 }
 
-/// A backup's place, opened.
+/// A backup's storage, opened.
 pub(crate) struct Repository {
-    pub(crate) place: Place,
+    pub(crate) storage: Storage,
     secret: Id,
     packs: Vec<Pack>,
     found: HashMap<Id, Location>,
@@ -86,25 +86,25 @@ pub(crate) struct Repository {
 
 impl Repository {
     /// Opens a backup, or creates the first file if `is_new` allows it and there is none.
-    pub(crate) fn open(place: Place, passphrase: Option<&str>, is_new: bool) -> Result<Self> {
-        let secret = match place.read(HEADER)? {
+    pub(crate) fn open(storage: Storage, passphrase: Option<&str>, is_new: bool) -> Result<Self> {
+        let secret = match storage.read(HEADER)? {
             Some(header) => {
                 let secret = secret_of(&header, passphrase);
-                secret.map_err(fails(place.shown(HEADER)))?
+                secret.map_err(fails(storage.shown(HEADER)))?
             }
             None if is_new => {
                 let secret = random()?;
                 let header = header(&secret, passphrase)?;
-                place.write(HEADER, header.to_string().as_bytes())?;
+                storage.write(HEADER, header.to_string().as_bytes())?;
                 secret
             }
             None => {
-                let place = place.shown("");
-                return Err(Failure(format!("{place}: there is no backup")));
+                let storage = storage.shown("");
+                return Err(Failure(format!("{storage}: there is no backup")));
             }
         };
         let mut opened = Self {
-            place,
+            storage,
             secret,
             packs: Vec::new(),
             found: HashMap::new(),
@@ -115,7 +115,7 @@ impl Repository {
             lock: None,
             written: 0,
         };
-        for name in opened.place.list("index")? {
+        for name in opened.storage.list("index")? {
             let packs: Vec<Pack> = opened.read_named(&name)?;
             packs.into_iter().for_each(|pack| opened.know(pack));
         }
@@ -125,7 +125,7 @@ impl Repository {
 
     /// Takes the lock, for commands that change something.
     pub(crate) fn lock(&mut self) -> Result<()> {
-        self.lock = Some(self.place.lock()?);
+        self.lock = Some(self.storage.lock()?);
         Ok(())
     }
 
@@ -133,7 +133,7 @@ impl Repository {
     pub(crate) fn unlock(&mut self) -> Result<()> {
         self.lock
             .take()
-            .map_or(Ok(()), |lock| self.place.unlock(lock))
+            .map_or(Ok(()), |lock| self.storage.unlock(lock))
     }
 
     fn know(&mut self, pack: Pack) {
@@ -182,12 +182,12 @@ impl Repository {
             name: name_of(&self.filling),
             pieces: std::mem::take(&mut self.filling_pieces),
         };
-        self.place.write(&pack.file(), &self.filling)?;
+        self.storage.write(&pack.file(), &self.filling)?;
         self.written += self.filling.len() as u64;
         self.filling.clear();
         self.know(pack);
         if let Some(lock) = &self.lock {
-            self.place.keep(lock)?;
+            self.storage.keep(lock)?;
         }
         Ok(())
     }
@@ -231,7 +231,7 @@ impl Repository {
             None => {
                 let file = self.packs.get(location.pack).ok_or_else(missing)?.file();
                 let wanted = length.max(WINDOW_BYTES);
-                let bytes = self.place.read_part(&file, location.offset, wanted)?;
+                let bytes = self.storage.read_part(&file, location.offset, wanted)?;
                 let sealed = bytes.get(..length).map(<[u8]>::to_vec);
                 let sealed = sealed.ok_or_else(|| Failure(format!("{file}: is too short")))?;
                 self.window = Some((location.pack, location.offset, bytes));
@@ -243,9 +243,9 @@ impl Repository {
 
     /// Reads a file of its own, such as that of a backup.
     pub(crate) fn read_named<T: for<'a> Deserialize<'a>>(&self, name: &str) -> Result<T> {
-        let sealed = self.place.read(name)?;
+        let sealed = self.storage.read(name)?;
         let sealed =
-            sealed.ok_or_else(|| Failure(format!("{}: is missing", self.place.shown(name))))?;
+            sealed.ok_or_else(|| Failure(format!("{}: is missing", self.storage.shown(name))))?;
         let bytes = self.open_sealed(&id_of_name(name), sealed);
         decode(&bytes.map_err(fails(name))?).map_err(fails(name))
     }
@@ -256,7 +256,7 @@ impl Repository {
     }
 
     fn write_named(&self, name: &str, bytes: &[u8]) -> Result<()> {
-        self.place
+        self.storage
             .write(name, &self.seal(&id_of_name(name), bytes)?)
     }
 
@@ -265,7 +265,7 @@ impl Repository {
         let (mut pieces, mut wrong) = (0, Vec::new());
         for pack in &self.packs {
             let file = pack.file();
-            let Some(bytes) = self.place.read(&file)? else {
+            let Some(bytes) = self.storage.read(&file)? else {
                 wrong.push(Failure(format!("{file}: is missing")));
                 continue;
             };
@@ -311,15 +311,15 @@ impl Repository {
             true => None,
             false => Some(self.write_index_of(&kept)?),
         };
-        for name in self.place.list("index")? {
+        for name in self.storage.list("index")? {
             if Some(&name) != index.as_ref() {
-                self.place.remove(&name)?;
+                self.storage.remove(&name)?;
             }
         }
         let files: HashSet<String> = kept.iter().map(Pack::file).collect();
-        for name in self.place.list("packs")? {
+        for name in self.storage.list("packs")? {
             if !files.contains(&name) {
-                self.place.remove(&name)?;
+                self.storage.remove(&name)?;
             }
         }
         (self.found, self.window) = (HashMap::new(), None);

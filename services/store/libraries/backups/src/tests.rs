@@ -1,4 +1,4 @@
-//! The place and the packs of a backup, without a node. `qemu-tests/test_backup.py` has the rest.
+//! The storage and the packs of a backup, without a node. `qemu-tests/test_backup.py` has the rest.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -6,14 +6,14 @@
 )]
 
 use crate::Failure;
-use crate::place::Place;
 use crate::repository::{Id, Repository};
+use crate::storage::Storage;
 use std::collections::HashSet;
 use std::path::Path;
 
 fn open(directory: &Path, passphrase: Option<&str>) -> Result<Repository, Failure> {
-    let place = Place::parse(directory.to_str().unwrap())?;
-    Repository::open(place, passphrase, true)
+    let storage = Storage::parse(directory.to_str().unwrap())?;
+    Repository::open(storage, passphrase, true)
 }
 
 fn piece(number: u32, bytes: usize) -> (Id, Vec<u8>) {
@@ -79,7 +79,7 @@ fn tidying_keeps_what_is_needed_and_removes_the_rest() {
         assert!(!repository.has(&pieces[79].0));
         assert_eq!(repository.check_packs(|_| ()).unwrap().1, []);
     }
-    let packs = Place::parse(home.path().to_str().unwrap())
+    let packs = Storage::parse(home.path().to_str().unwrap())
         .unwrap()
         .list("packs")
         .unwrap();
@@ -95,7 +95,7 @@ fn damaged_pack_is_found() {
     repository.finish().unwrap();
     let pack = home
         .path()
-        .join(&repository.place.list("packs").unwrap()[0]);
+        .join(&repository.storage.list("packs").unwrap()[0]);
     let mut content = std::fs::read(&pack).unwrap();
     content[500] ^= 1;
     std::fs::write(&pack, content).unwrap();

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 
 /// The names of all backups, the oldest first.
 pub(crate) fn names(repository: &Repository) -> Result<Vec<String>> {
-    let files = repository.place.list("backups")?;
+    let files = repository.storage.list("backups")?;
     let names = files
         .iter()
         .filter_map(|file| file.strip_prefix("backups/"));
@@ -106,7 +106,7 @@ pub(crate) fn forget_with(
         needed.extend(pieces_of(repository, name)?);
     }
     for name in &names {
-        repository.place.remove(&format!("backups/{name}"))?;
+        repository.storage.remove(&format!("backups/{name}"))?;
     }
     Ok((names.len(), repository.tidy(&needed)?))
 }

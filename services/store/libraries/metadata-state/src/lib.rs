@@ -53,7 +53,8 @@ pub use lifecycle::{Cursor, Due, Expired, Look, look};
 pub use listing::{Room, rolled_up};
 pub use notifications::next_events;
 pub use registry::{
-    Place, find_bucket, is_versioned, next_bucket, registered, revision, rowed, usage,
+    BucketInShard, buckets_in_shard, find_bucket, is_versioned, next_bucket, registered, revision,
+    usage,
 };
 pub use roster::{ClusterChange, is_invited, roster};
 pub use schedule::{Rolling, STOPPED_BYTES_MAX, Schedule, ScheduleChange, schedule};

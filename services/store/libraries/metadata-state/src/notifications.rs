@@ -6,7 +6,7 @@
 
 use super::Outcome;
 use super::changes::{self, Changes, each};
-use super::objects::Place;
+use super::objects::ObjectKey;
 use super::registry::bucket_row;
 use super::rows::{self, Queue};
 use super::store::Rows;
@@ -161,7 +161,7 @@ fn used_elsewhere<R: Rows>(rows: &R, but: BucketId) -> Result<BTreeSet<String>, 
 /// rules.
 pub(super) fn tell<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &Place<'_>,
+    place: &ObjectKey<'_>,
     kind: EventKind,
     version: Option<VersionId>,
     created: Option<(u64, &str)>,

@@ -18,13 +18,13 @@ use protocol::metadata::{
 };
 
 /// The key of an object, with the row of its open bucket. Each change writes this row back.
-pub(super) struct Place<'k> {
+pub(super) struct ObjectKey<'k> {
     pub(super) bucket: BucketId,
     pub(super) key: &'k str,
     pub(super) row: BucketRow,
 }
 
-impl<'k> Place<'k> {
+impl<'k> ObjectKey<'k> {
     /// `None` if the bucket does not exist or is being deleted.
     pub(super) fn find<R: Rows>(
         rows: &R,
@@ -113,7 +113,7 @@ pub(super) fn put<R: Rows>(
     copied: bool,
     event: EventKind,
 ) -> Result<Outcome, Error> {
-    let Some(place) = Place::find(changes.rows, bucket, key)? else {
+    let Some(place) = ObjectKey::find(changes.rows, bucket, key)? else {
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     let old = head(changes.rows, bucket, key)?;
@@ -156,7 +156,7 @@ pub(super) fn delete<R: Rows>(
     key: &str,
     deletion: &Deletion<'_>,
 ) -> Result<Outcome, Error> {
-    let Some(mut place) = Place::find(changes.rows, bucket, key)? else {
+    let Some(mut place) = ObjectKey::find(changes.rows, bucket, key)? else {
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     let current = head(changes.rows, bucket, key)?;
@@ -200,7 +200,7 @@ pub(super) fn delete<R: Rows>(
 /// `new` contains its content, and the caller has already counted the references of this content.
 pub(super) fn write<R: Rows>(
     changes: &mut Changes<'_, R>,
-    mut place: Place<'_>,
+    mut place: ObjectKey<'_>,
     old: Option<ObjectHead>,
     mut new: ObjectHead,
     event: EventKind,
@@ -232,7 +232,7 @@ pub(super) fn write<R: Rows>(
 /// Writes the rows of a new current version. `new` contains its content.
 pub(super) fn insert<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     mut new: ObjectHead,
 ) -> Result<(), Error> {
     count(changes, place, &mut new)?;
@@ -243,7 +243,7 @@ pub(super) fn insert<R: Rows>(
 /// row of the head.
 pub(super) fn count<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     new: &mut ObjectHead,
 ) -> Result<(), Error> {
     if let Some(content) = new.content.take_if(|content| is_long(content)) {
@@ -262,7 +262,7 @@ pub(super) fn count<R: Rows>(
 /// of a version uses this function, so the protection is checked here.
 pub(super) fn drop_version<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     old: ObjectHead,
     bypass: bool,
 ) -> Result<Result<(), MetadataError>, Error> {
@@ -280,7 +280,7 @@ pub(super) fn drop_version<R: Rows>(
 /// usage. The caller handles the references of the content.
 pub(super) fn forget<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     old: &ObjectHead,
 ) {
     if old.content.is_none() {

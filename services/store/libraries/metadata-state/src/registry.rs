@@ -371,7 +371,7 @@ pub fn registered<R: Rows>(rows: &R, mut show: impl FnMut(Bucket)) -> Result<(),
 
 /// A bucket in its own shard, for the maintenance of shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct BucketInShard {
     /// Its number.
     pub id: BucketId,
     /// Its name. The registry may lack it after an interrupted creation or deletion.
@@ -385,12 +385,15 @@ pub struct Place {
 }
 
 /// Calls `show` for every bucket with a row in this shard.
-pub fn rowed<R: Rows>(rows: &R, mut show: impl FnMut(Place)) -> Result<(), Error> {
+pub fn buckets_in_shard<R: Rows>(
+    rows: &R,
+    mut show: impl FnMut(BucketInShard),
+) -> Result<(), Error> {
     let from = rows::buckets();
     each(rows, &from, &rows::behind(from.clone()), |key, value| {
         let row: BucketRow = rows::decode(value, "bucket in its shard")?;
         let id = rows::bucket_of(key)?;
-        show(Place {
+        show(BucketInShard {
             id,
             name: row.name,
             open: row.open,

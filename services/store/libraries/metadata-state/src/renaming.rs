@@ -5,7 +5,7 @@
 use super::Outcome;
 use super::changes::Changes;
 use super::notifications::tell;
-use super::objects::{Place, absent, content, drop_version, forget, head, insert};
+use super::objects::{ObjectKey, absent, content, drop_version, forget, head, insert};
 use super::rows::{self, ObjectHead};
 use super::store::Rows;
 use crate::Error;
@@ -25,7 +25,7 @@ pub(super) fn rename<R: Rows>(
     bucket: BucketId,
     rename: &Rename<'_>,
 ) -> Result<Outcome, Error> {
-    let Some(mut place) = Place::find(changes.rows, bucket, rename.key)? else {
+    let Some(mut place) = ObjectKey::find(changes.rows, bucket, rename.key)? else {
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     if place.row.versioning != Versioning::Off {

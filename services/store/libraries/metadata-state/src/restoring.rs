@@ -5,7 +5,7 @@ use super::Outcome;
 use super::changes::Changes;
 use super::listing::{PAGE_BYTES_MAX, Which};
 use super::notifications::By;
-use super::objects::{self, Deletion, Place, content, head};
+use super::objects::{self, Deletion, ObjectKey, content, head};
 use super::quotas;
 use super::rows::{self, ObjectHead, Older, Version};
 use super::snapshots::Past;
@@ -137,7 +137,7 @@ pub(super) fn restore<R: Rows>(
     restored: &StoredVersion,
 ) -> Result<Outcome, Error> {
     let key = restored.key.as_str();
-    let Some(mut place) = Place::find(changes.rows, bucket, key)? else {
+    let Some(mut place) = ObjectKey::find(changes.rows, bucket, key)? else {
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     let is_versioned = place.row.versioning != Versioning::Off;
@@ -222,7 +222,7 @@ pub(super) fn restore<R: Rows>(
 /// them.
 fn take_content<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &Place<'_>,
+    place: &ObjectKey<'_>,
     object: &NewObject,
 ) -> Result<Result<(), MetadataError>, Error> {
     let attributes = &object.attributes;
@@ -255,7 +255,7 @@ pub(super) fn revert<R: Rows>(
     snapshot: u64,
     key: &str,
 ) -> Result<Outcome, Error> {
-    let Some(place) = Place::find(changes.rows, bucket, key)? else {
+    let Some(place) = ObjectKey::find(changes.rows, bucket, key)? else {
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     let past = match Past::at(changes.rows, bucket, snapshot)? {

@@ -2,7 +2,7 @@
 
 use super::Outcome;
 use super::changes::{self, Changes, any, each};
-use super::objects::{self, Place, absent, all_referenced, holds};
+use super::objects::{self, ObjectKey, absent, all_referenced, holds};
 use super::registry::bucket_row;
 use super::rows::{self, BLOCKS_HERE_MAX, ObjectHead, PartHead, UploadRow, Version};
 use super::store::Rows;
@@ -218,7 +218,7 @@ pub(super) fn complete<R: Rows>(
     (key, upload): (&str, &str),
     whole: &Whole<'_>,
 ) -> Result<Outcome, Error> {
-    let Some(place) = Place::find(changes.rows, bucket, key)? else {
+    let Some(place) = ObjectKey::find(changes.rows, bucket, key)? else {
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     let old = objects::head(changes.rows, bucket, key)?;
@@ -281,7 +281,7 @@ pub(super) fn end<R: Rows>(
 /// current object, the call is a repetition and succeeds.
 fn repeated<R: Rows>(
     rows: &R,
-    place: &Place<'_>,
+    place: &ObjectKey<'_>,
     upload: &str,
     object: Option<ObjectHead>,
     etag: &str,

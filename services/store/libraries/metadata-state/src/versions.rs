@@ -4,7 +4,7 @@
 //! The invariants of the rows are documented in [`super::rows`].
 
 use super::changes::{self, Changes, each};
-use super::objects::{Place, drop_version, head};
+use super::objects::{ObjectKey, drop_version, head};
 use super::registry::bucket_row;
 use super::rows::{self, ObjectHead, Older, Version};
 use super::store::Rows;
@@ -48,7 +48,7 @@ pub(super) fn find<R: Rows>(
 
 /// The reason why a key has no current object.
 fn why_absent<R: Rows>(rows: &R, bucket: BucketId, key: &str) -> Result<MetadataError, Error> {
-    let Some(place) = Place::find(rows, bucket, key)? else {
+    let Some(place) = ObjectKey::find(rows, bucket, key)? else {
         return Ok(MetadataError::NoSuchBucket);
     };
     if place.row.versioning == Versioning::Off {
@@ -113,7 +113,7 @@ pub(super) fn newest_older<R: Rows>(
 /// versioning determines whether `current` is removed or becomes an older version.
 pub(super) fn make_room<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     current: Option<ObjectHead>,
 ) -> Result<Result<Version, MetadataError>, Error> {
     let versioning = place.row.versioning;
@@ -153,7 +153,7 @@ pub(super) fn make_room<R: Rows>(
 /// Adds a delete marker as the newest version of a key, and returns the marker's id.
 pub(super) fn mark_deleted<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     current: Option<ObjectHead>,
 ) -> Result<Result<VersionId, MetadataError>, Error> {
     let version = match make_room(changes, place, current)? {
@@ -187,7 +187,7 @@ pub(super) enum Removed {
 /// again.
 pub(super) fn remove<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     current: Option<ObjectHead>,
     version: VersionId,
     bypass: bool,
@@ -221,7 +221,7 @@ pub(super) fn remove<R: Rows>(
 /// the row with the order `but`, which is being removed.
 fn promote<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &Place<'_>,
+    place: &ObjectKey<'_>,
     but: Option<u64>,
 ) -> Result<(), Error> {
     // A bucket without versions has no `v` rows, so a search is unnecessary.
@@ -238,7 +238,7 @@ fn promote<R: Rows>(
 
 pub(super) fn put_older<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &Place<'_>,
+    place: &ObjectKey<'_>,
     older: Older,
 ) -> Result<(), Error> {
     let Version { order, null } = older.version();
@@ -249,7 +249,7 @@ pub(super) fn put_older<R: Rows>(
 }
 
 /// Removes the rows that make a version an older one.
-fn delete_older<R: Rows>(changes: &mut Changes<'_, R>, place: &Place<'_>, version: Version) {
+fn delete_older<R: Rows>(changes: &mut Changes<'_, R>, place: &ObjectKey<'_>, version: Version) {
     if version.null {
         changes.delete(rows::older_null(place.bucket, place.key));
     }
@@ -258,7 +258,7 @@ fn delete_older<R: Rows>(changes: &mut Changes<'_, R>, place: &Place<'_>, versio
 
 fn remove_older<R: Rows>(
     changes: &mut Changes<'_, R>,
-    place: &mut Place<'_>,
+    place: &mut ObjectKey<'_>,
     older: Older,
     bypass: bool,
 ) -> Result<Result<(), MetadataError>, Error> {

@@ -159,7 +159,7 @@ async fn left_bytes(proposer: &Proposer) -> Result<Left, Error> {
     for group in proposer.groups() {
         let counts = group.rows().beside(|rows| {
             let mut counts = Vec::new();
-            metadata_state::rowed(rows, |row| counts.push(row.usage))?;
+            metadata_state::buckets_in_shard(rows, |row| counts.push(row.usage))?;
             Ok(counts)
         });
         for usage in counts.await? {

@@ -249,7 +249,7 @@ pub(crate) async fn places_behind(
     let rows = proposer.read(group).await?;
     let page = rows.beside(move |rows| {
         let (mut places, mut more) = (Vec::new(), false);
-        metadata_state::rowed(rows, |row| {
+        metadata_state::buckets_in_shard(rows, |row| {
             if row.id.0 > after && places.len() < SHARD_BUCKETS_MAX {
                 places.push(ShardBucket {
                     bucket: row.id,

@@ -5,7 +5,7 @@
 
 use crate::proposer::{Failure, Found, search_until, unexpected};
 use crate::serving::events;
-use crate::serving::service::{Guard, Place, Service, place_of_read};
+use crate::serving::service::{Guard, Service, ShardOfRead, shard_of_read};
 use metadata_raft::Group;
 use metadata_raft::first_release;
 use protocol::block::Epoch;
@@ -107,7 +107,7 @@ impl Service {
         witness: Option<&[Epoch]>,
     ) -> Answer {
         let until = search_until();
-        let is_read = place_of_read(&call.operation).is_some();
+        let is_read = shard_of_read(&call.operation).is_some();
         loop {
             let by_copy = self.is_registry_read(&call.operation) && self.registry_lease.hold();
             let found = if by_copy || group.leads() {
@@ -208,9 +208,9 @@ impl Service {
     /// The shard of an operation. `None` for operations that each node carries out itself.
     pub(crate) fn group(&self, operation: &Operation) -> Option<&Rc<Group>> {
         let registry = self.proposer.registry();
-        Some(match (place_of_read(operation), operation) {
-            (Some(Place::Bucket(bucket)), _) => self.proposer.shard(bucket),
-            (Some(Place::Registry), _) => registry,
+        Some(match (shard_of_read(operation), operation) {
+            (Some(ShardOfRead::Bucket(bucket)), _) => self.proposer.shard(bucket),
+            (Some(ShardOfRead::Registry), _) => registry,
             (None, Operation::Change(change)) => match change.bucket() {
                 Some(bucket) => self.proposer.shard(bucket),
                 None => registry,
@@ -238,7 +238,7 @@ impl Service {
     }
 
     fn is_registry_read(&self, operation: &Operation) -> bool {
-        matches!(place_of_read(operation), Some(Place::Registry))
+        matches!(shard_of_read(operation), Some(ShardOfRead::Registry))
     }
 
     /// The usage of a bucket in a list. Frontends do not show it, so they do not wait for another

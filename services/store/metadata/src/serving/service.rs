@@ -137,8 +137,8 @@ impl Service {
         } = call;
         self.admit(revision)?;
         metadata_state::check(&operation)?;
-        if let Some(place) = place_of_read(&operation) {
-            return self.read(scope, place, &operation, revision).await;
+        if let Some(shard) = shard_of_read(&operation) {
+            return self.read(scope, shard, &operation, revision).await;
         }
         if self.space.is_full() && (grows(&operation) || self.marks(&operation).await?) {
             let group = self.group(&operation);
@@ -239,13 +239,13 @@ impl Service {
     async fn read(
         &self,
         scope: &str,
-        place: Place,
+        shard: ShardOfRead,
         operation: &Operation,
         revision: u64,
     ) -> Result<Reply, Failure> {
-        let rows = match place {
-            Place::Registry => self.registry_lease.registry().await?,
-            Place::Bucket(bucket) => self.proposer.read(self.proposer.shard(bucket)).await?,
+        let rows = match shard {
+            ShardOfRead::Registry => self.registry_lease.registry().await?,
+            ShardOfRead::Bucket(bucket) => self.proposer.read(self.proposer.shard(bucket)).await?,
         };
         if !self.proposer.is_alone() {
             // Checked again, because the confirmation of the leadership took time.
@@ -272,9 +272,9 @@ impl Service {
                 return Err(error.into());
             }
         };
-        match place {
-            Place::Bucket(bucket) => self.keyring.unwrap(bucket, &mut reply)?,
-            Place::Registry => self.keyring.reveal(&mut reply)?,
+        match shard {
+            ShardOfRead::Bucket(bucket) => self.keyring.unwrap(bucket, &mut reply)?,
+            ShardOfRead::Registry => self.keyring.reveal(&mut reply)?,
         }
         if let Reply::Buckets { buckets, .. } = &mut reply {
             for (bucket, usage) in buckets {
@@ -364,12 +364,12 @@ pub(crate) enum Guard {
 
 /// The shard that has the rows of a read.
 #[derive(Clone, Copy)]
-pub(crate) enum Place {
+pub(crate) enum ShardOfRead {
     Registry,
     Bucket(BucketId),
 }
 
-pub(crate) fn place_of_read(operation: &Operation) -> Option<Place> {
+pub(crate) fn shard_of_read(operation: &Operation) -> Option<ShardOfRead> {
     match operation {
         Operation::Authorize { .. }
         | Operation::ListKeys { .. }
@@ -380,7 +380,7 @@ pub(crate) fn place_of_read(operation: &Operation) -> Option<Place> {
         | Operation::VaultEntry { .. }
         | Operation::ListVault { .. }
         | Operation::GetBucketSetting { .. }
-        | Operation::ListBuckets { .. } => Some(Place::Registry),
+        | Operation::ListBuckets { .. } => Some(ShardOfRead::Registry),
         Operation::GetObject { bucket, .. }
         | Operation::GetPart { bucket, .. }
         | Operation::GetVersioning { bucket }
@@ -395,7 +395,7 @@ pub(crate) fn place_of_read(operation: &Operation) -> Option<Place> {
         | Operation::ListParts { bucket, .. }
         | Operation::Snapshots { bucket }
         | Operation::SnapshotVersions { bucket, .. }
-        | Operation::SnapshotParts { bucket, .. } => Some(Place::Bucket(*bucket)),
+        | Operation::SnapshotParts { bucket, .. } => Some(ShardOfRead::Bucket(*bucket)),
         _ => None,
     }
 }

@@ -651,7 +651,8 @@ fn next_leader_removes_half_created_buckets() {
                 let store = world.node(&name).parts.store.clone();
                 let mut places = Vec::new();
                 for group in store.groups() {
-                    metadata_state::rowed(group.rows(), |row| places.push(row.name)).unwrap();
+                    metadata_state::buckets_in_shard(group.rows(), |row| places.push(row.name))
+                        .unwrap();
                 }
                 places
             });

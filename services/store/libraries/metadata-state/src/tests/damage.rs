@@ -155,7 +155,7 @@ fn use_all(store: &MemoryStore) {
         next_bucket(store),
     );
     let _ = registered(store, drop);
-    let _ = rowed(store, drop);
+    let _ = buckets_in_shard(store, drop);
     let etag = whole_etag(&[part_md5(1, &(1..=20).collect::<Vec<u8>>())]);
     let (id, access_key) = (BUCKET, String::from("A"));
     let changes: [AnyChange; 14] = [

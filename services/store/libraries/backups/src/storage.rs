@@ -15,7 +15,7 @@ const LOCK: &str = "lock";
 const LOCK_ENDS_MS: u64 = 30 * 60 * 1_000;
 
 /// A directory or a bucket.
-pub(crate) enum Place {
+pub(crate) enum Storage {
     Directory(PathBuf),
     Bucket(Box<Bucket>),
 }
@@ -27,7 +27,7 @@ pub(crate) enum Lock {
     Object,
 }
 
-impl Place {
+impl Storage {
     /// `s3://BUCKET[/PREFIX]` or a directory.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         Ok(match text.strip_prefix("s3://") {
