@@ -25,7 +25,7 @@ use std::process::ExitCode;
 struct Learned {
     /// List and number of each rule that matched a call.
     used: BTreeSet<(String, usize)>,
-    /// Calls without a rule: name with telling arguments, and the phases in which they came.
+    /// Calls without a rule: name with the reported arguments, and the phases in which they came.
     missing: BTreeMap<String, BTreeSet<String>>,
     /// Calls before Ready that steady rules allow are no reason to keep those rules.
     steady: BTreeSet<usize>,

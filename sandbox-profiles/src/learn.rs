@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// The arguments to report for each call, because its effect depends on them: `ioctl`'s number,
 /// `mmap`'s protection.
-const TELLING: &[(&str, &[usize])] = &[
+const REPORTED_ARGUMENTS: &[(&str, &[usize])] = &[
     ("clone", &[0]),
     ("epoll_ctl", &[1]),
     ("fallocate", &[1]),
@@ -74,8 +74,8 @@ impl Lesson {
         );
         line += &format!("rule={rule} syscall={name}");
         if list == "none" {
-            let telling = TELLING.iter().find(|(known, _)| *known == name);
-            for index in telling.map_or(&[][..], |(_, indices)| indices) {
+            let reported = REPORTED_ARGUMENTS.iter().find(|(known, _)| *known == name);
+            for index in reported.map_or(&[][..], |(_, indices)| indices) {
                 line += &format!(" arg{index}={:#x}", call.args.get(*index).unwrap_or(&0));
             }
         }

@@ -4,7 +4,7 @@
 mod options;
 
 use crate::own_s3::OwnS3;
-use crate::own_services::{Done, told};
+use crate::own_services::{Done, status_and_text};
 use crate::running_node::{READY_WITHIN, Rows, ask, await_ready, field, restart};
 use crate::{listeners, static_program};
 use http::{HeaderMap, HeaderValue, Method};
@@ -40,7 +40,7 @@ struct Buckets {
 /// Runs the command with the words after `function`. Returns its exit status and its text.
 pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
     match Options::parse(words) {
-        Ok(options) => told(run(data, options), json),
+        Ok(options) => status_and_text(run(data, options), json),
         Err(why) => (2, format!("trousseau: {why}\n{HELP}")),
     }
 }

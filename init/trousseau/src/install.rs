@@ -3,7 +3,7 @@
 mod backup;
 
 use crate::kept_services::KeptServices;
-use crate::own_services::{Done, runs, told};
+use crate::own_services::{Done, runs, status_and_text};
 use crate::running_node::{self, READY_WITHIN, Rows, ask, await_ready, field};
 use crate::{extra_services, listeners, output, up};
 use serde_json::json;
@@ -79,7 +79,7 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
         }
         _ => return (2, format!("trousseau: usage:\n{HELP}")),
     };
-    told(done, json)
+    status_and_text(done, json)
 }
 
 impl Node<'_> {

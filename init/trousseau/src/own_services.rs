@@ -36,11 +36,11 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
         ["stop", names @ ..] if !names.is_empty() => stop(data, names),
         _ => return (2, format!("trousseau: usage:\n{HELP}")),
     };
-    told(done, json)
+    status_and_text(done, json)
 }
 
 /// The exit status and the text of a command.
-pub(crate) fn told(done: Result<Done, String>, json: bool) -> (u8, String) {
+pub(crate) fn status_and_text(done: Result<Done, String>, json: bool) -> (u8, String) {
     match done {
         Ok((_, facts)) if json => (0, format!("{facts}\n")),
         Ok((text, _)) => (0, text),

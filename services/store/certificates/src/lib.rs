@@ -123,7 +123,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         });
         if let Some(orders) = orders {
             tokio::task::spawn_local(orders.clone().renew());
-            tokio::task::spawn_local(orders.follow_wishes());
+            tokio::task::spawn_local(orders.follow_requests());
         }
         Ok(runtime::serve::<Certificates, _>(door, supervisor, service).await?)
     })

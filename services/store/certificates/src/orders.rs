@@ -32,8 +32,8 @@ const LOOK_MS: u64 = 24 * 60 * MINUTE_MS;
 const ELSEWHERE_MS: u64 = 5 * MINUTE_MS;
 /// The shortest time between two searches for entries that are due.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
-/// The time between two looks at the wishes of the operator.
-const WISHES_EVERY: Duration = Duration::from_secs(1);
+/// The time between two checks for requests of the operator.
+const REQUESTS_EVERY: Duration = Duration::from_secs(1);
 /// After a search, the pause takes this many times as long, because with many thousand entries a
 /// search costs much.
 const PAUSE_PER_SEARCH: u32 = 200;
@@ -95,17 +95,17 @@ impl Orders {
     }
 
     /// Orders what the operator wants now.
-    pub(crate) async fn follow_wishes(self: Rc<Self>) {
+    pub(crate) async fn follow_requests(self: Rc<Self>) {
         loop {
-            sleep(WISHES_EVERY).await;
+            sleep(REQUESTS_EVERY).await;
             // `renew` logs a vault that does not answer, and finds these hosts, too.
-            for wish in self.vault.due(WANTED, u64::MAX).await.unwrap_or_default() {
-                let host = wish.name.trim_start_matches(WANTED).to_owned();
-                let is_old = wish
+            for request in self.vault.due(WANTED, u64::MAX).await.unwrap_or_default() {
+                let host = request.name.trim_start_matches(WANTED).to_owned();
+                let is_old = request
                     .due_ms
                     .is_some_and(|at_ms| at_ms + MINUTE_MS < unix_ms());
                 if (is_old || self.is_ours(&host).await == Ok(true))
-                    && self.vault.delete(wish.name, wish.revision).await == Ok(true)
+                    && self.vault.delete(request.name, request.revision).await == Ok(true)
                 {
                     self.order(&host).await;
                 }
@@ -176,7 +176,7 @@ impl Orders {
             _ => (0, Vec::new()),
         };
         let stored = match &entry {
-            None => StoredCertificate::wish(host),
+            None => StoredCertificate::requested(host),
             Some(entry) => match StoredCertificate::of_entry(entry) {
                 Some(stored) if stored.source == Source::Authority => stored,
                 _ => return Ok(()),
@@ -241,7 +241,7 @@ impl Orders {
         Ok(())
     }
 
-    /// Writes the result of an order, also if the operator has wished for one meanwhile.
+    /// Writes the result of an order, also if the operator has requested one meanwhile.
     async fn keep(&self, done: VaultEntry) -> Result<(), String> {
         while let Some(entry) = self.vault.get(&done.name).await?
             && StoredCertificate::of_entry(&entry)

@@ -127,7 +127,7 @@ impl Arrangement {
 impl Layout {
     /// The roles and the number of copies after the staged changes, applied to the newest
     /// arrangement.
-    pub fn wished(&self) -> (Vec<Role>, u8) {
+    pub fn with_staged(&self) -> (Vec<Role>, u8) {
         let newest = self.newest();
         let mut roles = newest.roles.clone();
         for (key, role) in &self.staged_roles {

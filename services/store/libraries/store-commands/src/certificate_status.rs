@@ -242,7 +242,7 @@ mod tests {
                     at_ms: now_ms,
                     why: why.into(),
                 }),
-                ..StoredCertificate::wish("a.org")
+                ..StoredCertificate::requested("a.org")
             };
             let entry = stored.to_entry(entry_name("a.org"), 1, Some(now_ms + 3_600_000), vec![]);
             let found = finding(&(entry.unwrap(), stored), now_ms);

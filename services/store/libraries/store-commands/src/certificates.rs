@@ -47,7 +47,7 @@ pub(crate) async fn certificate(console: &Console, words: &[&str], input: Option
     }
 }
 
-/// What became of a wish for a certificate.
+/// What became of a request for a certificate.
 pub(crate) enum Wanted {
     /// An authority has made it just now, so it has reached this cluster from outside.
     Ordered,
@@ -205,7 +205,7 @@ async fn order(console: &Console, host: &str) -> Answer {
                 "the certificate of {host} is your own: add another one, or remove it first"
             )));
         }
-        _ => (StoredCertificate::wish(host), Vec::new()),
+        _ => (StoredCertificate::requested(host), Vec::new()),
     };
     let now_ms = runtime::unix_ms();
     if let Some(failure) = stored
@@ -228,14 +228,14 @@ async fn order(console: &Console, host: &str) -> Answer {
     console.change(Change::PutVaultEntry(wanted)).await?;
     let name = format!("{WANTED}{host}");
     if vault::get(console, name.clone()).await?.is_none() {
-        let wish = VaultEntry {
+        let request = VaultEntry {
             name,
             revision: 0,
             value: Vec::new(),
             due_ms: Some(now_ms),
             secret: VaultSecret::Plain(Vec::new()),
         };
-        console.change(Change::PutVaultEntry(wish)).await?;
+        console.change(Change::PutVaultEntry(request)).await?;
     }
     let sentence = format!(
         "a certificate for {host} is ordered now if a node answers this host; `trousseau certificate show {host}` tells the result"

@@ -30,7 +30,7 @@ const FORMAT: u8 = 1;
 /// The length of a line in PEM (RFC 7468, 2).
 const LINE_BYTES: usize = 64;
 
-/// A certificate, or the wish to have one.
+/// A certificate, or the request for one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredCertificate {
     /// Where it comes from.
@@ -149,8 +149,8 @@ pub fn is_address(host: &str) -> bool {
 }
 
 impl StoredCertificate {
-    /// The wish to have a certificate for one host.
-    pub fn wish(host: &str) -> Self {
+    /// The request for a certificate for one host.
+    pub fn requested(host: &str) -> Self {
         Self {
             source: Source::Authority,
             names: vec![host.to_owned()],
@@ -227,7 +227,7 @@ mod tests {
         let stored = StoredCertificate {
             chain: vec![vec![1, 2]],
             until_ms: 10,
-            ..StoredCertificate::wish("a.example.org")
+            ..StoredCertificate::requested("a.example.org")
         };
         let entry = stored.to_entry("x".into(), 3, None, vec![7]).unwrap();
         let read = StoredCertificate::of_entry(&entry).unwrap();

@@ -249,7 +249,7 @@ impl BlockLayout {
         if !layout.has_staged() {
             return Err(MetadataError::Refused("nothing waits to be applied".into()));
         }
-        let (roles, copies) = layout.wished();
+        let (roles, copies) = layout.with_staged();
         let proposal = propose(&layout, &roles, copies)
             .map_err(|error| MetadataError::Refused(error.to_string()))?;
         let to = arrangement(roles, copies, &proposal.assignment);
@@ -332,7 +332,7 @@ fn placement(layout: &Layout, roster: &Roster, own: &NodeKey) -> Option<Placemen
 
 /// Why the staged changes cannot be applied, if there are some and they cannot.
 pub(crate) fn obstacle(layout: &Layout) -> Option<String> {
-    let (roles, copies) = layout.wished();
+    let (roles, copies) = layout.with_staged();
     let sites: Vec<StorageNode> = roles.iter().map(site).collect();
     let checked = layout
         .has_staged()
@@ -389,7 +389,7 @@ fn arrangement(roles: Vec<Role>, copies: u8, assignment: &Assignment) -> Arrange
 
 fn report(layout: &Layout) -> LayoutReport {
     let staged = layout.has_staged().then(|| {
-        let (roles, copies) = layout.wished();
+        let (roles, copies) = layout.with_staged();
         let edits = layout.staged_roles.len() + usize::from(layout.staged_copies.is_some());
         let proposal = propose(layout, &roles, copies);
         let moves = proposal.as_ref().map_or_else(

@@ -165,7 +165,7 @@ impl RollbackDetector {
         let news = others
             .iter()
             .filter(|(number, _)| told.get(number) != Some(&marks));
-        let telling = news.map(|(number, name)| {
+        let calls = news.map(|(number, name)| {
             let call = &call;
             async move {
                 let knows = match self.proposer.peer_links().heard_release(*number)? {
@@ -185,7 +185,7 @@ impl RollbackDetector {
                 Some(*number)
             }
         });
-        for number in join_all(telling).await.into_iter().flatten() {
+        for number in join_all(calls).await.into_iter().flatten() {
             told.insert(number, marks.clone());
         }
     }

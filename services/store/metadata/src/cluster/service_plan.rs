@@ -38,16 +38,16 @@ impl Node {
 /// The nodes on which the services should run from now on, if they should run on `present` until
 /// now. A node that is not in `nodes` runs nothing any more.
 pub(crate) fn next(present: &Services, nodes: &[Node]) -> Services {
-    let wishes = wishes(nodes);
+    let targets = targets(nodes);
     let mut load: BTreeMap<NodeKey, usize> = BTreeMap::new();
     for key in present.values().flatten() {
         *load.entry(*key).or_default() += 1;
     }
     let nobody = BTreeSet::new();
-    let placed = wishes.into_values().take(PLACED_MAX).map(|wish| {
-        let present = present.get(&wish.service).unwrap_or(&nobody);
+    let placed = targets.into_values().take(PLACED_MAX).map(|target| {
+        let present = present.get(&target.service).unwrap_or(&nobody);
         let choice = Choice {
-            wish: &wish,
+            target: &target,
             nodes,
             load: &load,
         };
@@ -58,29 +58,29 @@ pub(crate) fn next(present: &Services, nodes: &[Node]) -> Services {
         for key in chosen.difference(present) {
             *load.entry(*key).or_default() += 1;
         }
-        (wish.service, chosen)
+        (target.service, chosen)
     });
     placed.collect()
 }
 
 /// The numbers and zones according to the manifests. If nodes have different manifests for a
 /// service, the stricter value applies.
-fn wishes(nodes: &[Node]) -> BTreeMap<&str, Offer> {
-    let mut wishes: BTreeMap<&str, Offer> = BTreeMap::new();
+fn targets(nodes: &[Node]) -> BTreeMap<&str, Offer> {
+    let mut targets: BTreeMap<&str, Offer> = BTreeMap::new();
     for offer in nodes.iter().flat_map(|node| &node.offers) {
-        let wish = wishes.entry(&offer.service);
-        let wish = wish.or_insert_with(|| offer.clone());
-        wish.count = wish.count.min(offer.count);
+        let target = targets.entry(&offer.service);
+        let target = target.or_insert_with(|| offer.clone());
+        target.count = target.count.min(offer.count);
         if offer.zones == ZoneRule::Distinct {
-            wish.zones = ZoneRule::Distinct;
+            target.zones = ZoneRule::Distinct;
         }
     }
-    wishes
+    targets
 }
 
 /// The choice of the nodes for one service.
 struct Choice<'a> {
-    wish: &'a Offer,
+    target: &'a Offer,
     nodes: &'a [Node],
     /// The number of services on each node.
     load: &'a BTreeMap<NodeKey, usize>,
@@ -88,8 +88,8 @@ struct Choice<'a> {
 
 impl<'a> Choice<'a> {
     fn next(&self, present: &BTreeSet<NodeKey>) -> BTreeSet<NodeKey> {
-        let count = usize::from(self.wish.count);
-        let suits = |node: &&Node| !node.draining && node.offers(&self.wish.service);
+        let count = usize::from(self.target.count);
+        let suits = |node: &&Node| !node.draining && node.offers(&self.target.service);
         let able: Vec<&Node> = self.nodes.iter().filter(suits).collect();
         let is_present = |node: &&&Node| present.contains(&node.key);
         let mut chosen: Vec<&Node> = able.iter().filter(is_present).copied().collect();
@@ -106,12 +106,12 @@ impl<'a> Choice<'a> {
         }
         let also_runs = |node: &&Node| {
             let is_chosen = chosen.iter().any(|one| one.key == node.key);
-            !is_chosen && node.may_run.contains(&self.wish.service)
+            !is_chosen && node.may_run.contains(&self.target.service)
         };
         let taken = chosen.len() + self.nodes.iter().filter(also_runs).count();
         for _ in taken..count {
             let best = free.iter().enumerate();
-            let runs = |node: &Node| node.may_run.contains(&self.wish.service);
+            let runs = |node: &Node| node.may_run.contains(&self.target.service);
             let best = best
                 .min_by_key(|(_, node)| (self.crowd(node, &chosen), !runs(node), self.rest(node)));
             let Some((place, _)) = best else { break };
@@ -130,7 +130,7 @@ impl<'a> Choice<'a> {
 
     /// The number of chosen nodes in the zone of this node, if zones must be distinct.
     fn crowd(&self, node: &Node, chosen: &[&Node]) -> usize {
-        match self.wish.zones {
+        match self.target.zones {
             ZoneRule::Distinct => chosen.iter().filter(|one| one.zone == node.zone).count(),
             ZoneRule::Any => 0,
         }

@@ -75,9 +75,9 @@ fn staged_changes_have_no_effect_and_are_unique_per_node() {
         (3, 1),
         "repeating an edit must change nothing"
     );
-    assert_eq!(layout.wished(), (vec![role(1), role(2)], 2));
+    assert_eq!(layout.with_staged(), (vec![role(1), role(2)], 2));
     edit(&mut store, LayoutEdit::Remove(role(2).key)).unwrap();
-    assert_eq!(kept(&store).wished(), (vec![role(1)], 2));
+    assert_eq!(kept(&store).with_staged(), (vec![role(1)], 2));
     edit(&mut store, LayoutEdit::Revert).unwrap();
     assert!(!kept(&store).has_staged());
     for wrong in [
