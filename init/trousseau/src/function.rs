@@ -3,8 +3,8 @@
 
 mod options;
 
+use crate::output::{Done, status_and_text};
 use crate::own_s3::OwnS3;
-use crate::own_services::{Done, status_and_text};
 use crate::running_node::{READY_WITHIN, Rows, ask, await_ready, field, restart};
 use crate::{listeners, static_program};
 use http::{HeaderMap, HeaderValue, Method};

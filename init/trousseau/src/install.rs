@@ -3,7 +3,8 @@
 mod backup;
 
 use crate::kept_services::KeptServices;
-use crate::own_services::{Done, runs, status_and_text};
+use crate::output::{Done, status_and_text};
+use crate::own_services::runs;
 use crate::running_node::{self, READY_WITHIN, Rows, ask, await_ready, field};
 use crate::{extra_services, listeners, output, up};
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! `trousseau new`: a small project of its own with a service or a function that answers HTTP
 //! requests.
 
-use crate::own_services::Done;
+use crate::output::Done;
 use serde_json::json;
 use std::fs;
 use std::path::Path;

@@ -6,6 +6,7 @@
 use crate::extra_services;
 use crate::kept_services::KeptServices;
 use crate::new_service;
+use crate::output::{Done, status_and_text};
 use crate::running_node::{AT_NEXT_START, READY_WITHIN, Rows, await_ready, restart};
 use manifests::Policy;
 use serde_json::{Value, json};
@@ -18,9 +19,6 @@ pub(crate) const HELP: &str = "  new NAME --library L [--function]   write a sma
   run MANIFEST...                     run services of your own on this node, now and at each start
   stop NAME...                        end them, and remove them from the node; their data stays
 ";
-
-/// A text for people, and facts for programs.
-pub(crate) type Done = (String, Value);
 
 /// Runs the command. Returns its exit status and its text.
 pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
@@ -37,15 +35,6 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
         _ => return (2, format!("trousseau: usage:\n{HELP}")),
     };
     status_and_text(done, json)
-}
-
-/// The exit status and the text of a command.
-pub(crate) fn status_and_text(done: Result<Done, String>, json: bool) -> (u8, String) {
-    match done {
-        Ok((_, facts)) if json => (0, format!("{facts}\n")),
-        Ok((text, _)) => (0, text),
-        Err(why) => (1, format!("trousseau: {}\n", why.trim_end())),
-    }
 }
 
 /// `run MANIFEST...`.

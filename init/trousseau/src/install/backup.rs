@@ -2,8 +2,8 @@
 //! store, so that any node of the cluster can run it.
 
 use super::Node;
+use crate::output::Done;
 use crate::own_s3::OwnS3;
-use crate::own_services::Done;
 use crate::running_node::{READY_WITHIN, ask, field};
 use backups::DirectoryBackups;
 use s3_wire::dates::{iso8601, parse_iso8601};

@@ -13,6 +13,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod acme;
+mod hosts;
 mod http_client;
 mod local_authority;
 mod orders;
@@ -20,6 +21,7 @@ mod service;
 mod vault;
 
 use acme::{Authority, Challenge};
+use hosts::Hosts;
 use local_authority::LocalAuthority;
 use orders::Orders;
 use outside::Tls;
@@ -27,7 +29,7 @@ use protocol::certificates::Certificates;
 use protocol::metadata::scope::PUBLIC_OBJECTS;
 use runtime::{Given, Link};
 use s3_wire::hosts::KnownHosts;
-use service::{Hosts, Service};
+use service::Service;
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! write that succeeds on one node only. If that node ends, the claim does so after [`CLAIM_MS`].
 
 use crate::acme::Authority;
-use crate::service::Hosts;
+use crate::hosts::Hosts;
 use crate::vault::Vault;
 use protocol::certificates::CertifiedKey;
 use protocol::metadata::{VaultEntry, VaultSecret};
