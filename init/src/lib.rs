@@ -1,11 +1,11 @@
-//! PID 1: starts the daemons (membership, bus, orchestrator, debug-ssh), reaps processes, collects
-//! the log, and stops everything in order.
+//! PID 1: starts the daemons (membership, bus, orchestrator, debug-ssh; on a machine also network,
+//! clock, netfilter), reaps processes, collects the log, and stops everything in order.
 //!
 //! It creates the socket pairs between the daemons and keeps no end of them. The bus has created
-//! every connection of every service, so when the bus ends, init also ends the orchestrator and
-//! debug-ssh and starts all three again. Membership and the orchestrator restart alone, and the bus
-//! gets their new ends. Init passes the launcher's listeners on to the bus. Absent on purpose:
-//! other sockets, the data path, any knowledge of S3.
+//! every connection of every service, so when the bus ends, init also ends the orchestrator,
+//! debug-ssh and netfilter, and starts all of them again. Membership and the orchestrator restart
+//! alone, and the bus gets their new ends. Init passes the launcher's listeners on to the bus.
+//! Absent on purpose: other sockets, the data path, any knowledge of S3.
 #![forbid(unsafe_code)]
 
 mod answers;

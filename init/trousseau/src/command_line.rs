@@ -1,5 +1,6 @@
-//! The command line: parses the arguments and runs the command. The running node answers every verb
-//! except `up`, `image` and `caps --can`.
+//! The command line: parses the arguments and runs the command. The running node answers the verbs
+//! of `protocol::verbs`. This process runs the other commands, such as `up`, `caps --can`,
+//! `backup`, `install` and `run`.
 
 use crate::help::{help_about, not_a_verb, not_an_option, usage};
 use crate::kept_services::KeptServices;

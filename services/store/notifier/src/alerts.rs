@@ -1,9 +1,9 @@
-//! Alerts: tells a webhook or a mail address what has become unsafe in `status`, with the remedy,
-//! and what is safe again. Each finding is told once.
+//! Alerts: sends new findings of `status` with their remedies, and findings that have ended, to a
+//! webhook or a mail address. Each finding is sent once.
 //!
-//! One notifier of the cluster speaks to a webhook, by a duty that metadata gives. What was told
-//! travels with the duty, so the next speaker repeats nothing, and knows what is over. If nobody
-//! can give the duty, the cluster is in trouble, and each notifier speaks for itself.
+//! Only the notifier that holds the webhook's duty sends alerts; metadata assigns the duty. The
+//! duty carries the findings that were sent, so its next holder repeats none and can report their
+//! end. If metadata cannot assign the duty, each notifier sends its own alerts.
 
 use crate::client::ReceiverClient;
 use crate::delivery::{LoggedFailure, Timing};

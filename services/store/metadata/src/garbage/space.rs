@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 /// The reserve in bytes. A deletion takes about 1 KB in the journal. The work behind it takes much
 /// more: the database writes its memtables (8 MiB each), and merges tables before it drops the old
-/// ones. If the disk is full in the middle of that, the database writes nothing more at all. That
-/// happened with a reserve of 64 MiB and 2 %, while eight of ten objects were still to be deleted.
+/// ones. If the disk is full in the middle of that, the database writes nothing more at all. A
+/// reserve of 64 MiB and 2 % is too small for the deletion of most objects.
 const RESERVE_BYTES: u64 = 256 << 20;
 /// On a small file system, the reserve is one part in this many.
 const RESERVE_PART: u64 = 8;
