@@ -5,7 +5,10 @@ import hashlib
 import io
 import json
 import os
+import re
+import shutil
 import subprocess
+import sys
 import tarfile
 import urllib.request
 from pathlib import Path
@@ -17,18 +20,72 @@ POSTGRES = (
     "exec postgres -D /data/db -k /tmp"
 )
 HTTPD = "exec httpd -f -p 8080 -h /srv"
+DEBIANS_PYTHON = "/usr/bin/python3"  # the tests may run in another build
+CACHE = TARGET / "qemu-tests/servers"
+UNUSED = re.compile(r"(libllvm\d+|libz3-4|libperl.*|perl.*|locales|libc-l10n|dpkg|tar|passwd)_")
+"""Large packages that only the scripts of packages and PostgreSQL's JIT compiler need."""
+
+
+def cached(name, fill):
+    """A directory that `fill(directory)` fills once, for all tests and later runs."""
+    directory = CACHE / name
+    if not directory.exists():
+        own = CACHE / f"{name}.{os.getpid()}"  # another worker may want the same
+        own.mkdir(parents=True, exist_ok=True)
+        fill(own)
+        subprocess.run(["mv", "-nT", own, directory])
+    return directory
 
 
 def packages(*names):
     """Debian's packages with all that they depend on."""
-    directory = TARGET / "qemu-tests/servers" / "+".join(names)
-    if not directory.exists():
-        own = directory.with_name(str(os.getpid()))  # another worker may want the same
-        (own / "partial").mkdir(parents=True)
-        options = ["-oDir::State::status=/dev/null", f"-oDir::Cache::archives={own}", "-oDebug::NoLocking=1"]
+
+    def download(directory):
+        (directory / "partial").mkdir(exist_ok=True)
+        options = ["-oDir::State::status=/dev/null", f"-oDir::Cache::archives={directory}", "-oDebug::NoLocking=1"]
+        options += [f"-oDir::Cache::srcpkgcache={CACHE}/index"]  # or apt parses its lists each time
         subprocess.run(["apt-get", "install", "-dqqy", "--no-install-recommends", *options, *names], check=True)
-        subprocess.run(["mv", "-nT", own, directory])
-    return sorted(directory.glob("*.deb"))
+
+    return sorted(cached("+".join(names), download).glob("*.deb"))
+
+
+def python():
+    """Debian's Python and a shell as one archive. Its library is compiled, as the scripts of the
+    packages would do it, so that no test decompresses or compiles it again."""
+
+    def unpack(directory):
+        tree = directory / "tree"
+        for package in packages("python3", "dash"):
+            if not UNUSED.match(package.name):
+                subprocess.run(["dpkg-deb", "-x", package, tree], check=True)
+        options = ["-qx", "/(test|lib2to3|pydoc_data)/", "--invalidation-mode", "unchecked-hash", "-s", tree, "-p", "/"]
+        subprocess.run([DEBIANS_PYTHON, "-m", "compileall", *options, *tree.glob("usr/lib/python3.*")], check=True)
+        subprocess.run(["tar", "cf", "../python.tar", "--exclude=gconv", "--exclude=doc", "."], cwd=tree, check=True)
+        shutil.rmtree(tree)
+
+    return cached("python", unpack) / "python.tar"
+
+
+def needed(*names):
+    """As `packages`, but quicker to install: without UNUSED, and with `python()` for Python."""
+    files = [package for package in packages(*names) if not UNUSED.match(package.name)]
+    if not any(package.name.startswith("python3_") for package in files):
+        return files
+    shared = {package.name for package in packages("python3", "dash")}
+    return [*(package for package in files if package.name not in shared), python()]
+
+
+def wheels(name):
+    """An archive with the packages of PyPI that servers/NAME.txt lists, in /app."""
+    listed = REPOSITORY / f"qemu-tests/servers/{name}.txt"
+
+    def download(directory):
+        options = ["--no-deps", "--no-compile", "--only-binary", ":all:", "--python-version", "3.11"]
+        pip = [sys.executable, "-m", "pip", "install", "-q", *options, "--target", "app", "-r", listed]
+        subprocess.run(pip, cwd=directory, check=True)
+        subprocess.run(["tar", "cf", "app.tar", "--remove-files", "app"], cwd=directory, check=True)
+
+    return cached(f"{name}-{hashlib.sha256(listed.read_bytes()).hexdigest()[:8]}", download) / "app.tar"
 
 
 def archive(files):

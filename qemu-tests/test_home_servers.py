@@ -2,46 +2,68 @@
 
 import io
 import json
+import re
+import struct
 import subprocess
-import sys
 import urllib.request
 import wave
+import zlib
+from urllib.parse import urlencode
 
 import pytest
 
-from guests import archive, get, install, packages
+from guests import HTTPD, archive, get, image, install, needed, wheels
 from home import Home, free_port, wait_until
-
-SYNAPSE = "matrix-synapse==1.163.2"
 
 
 @pytest.fixture
-def serve(tmp_path):
+def node():
+    with Home.start() as home:
+        yield home
+
+
+@pytest.fixture
+def serve(node, tmp_path):
     """Installs packages and runs a script that listens at port 8000. Returns the address."""
 
     def serve(names, script, *words, files=None):
         address, own = f"127.0.0.1:{free_port()}", tmp_path / "own.tar"
         own.write_bytes(archive({"start": script.encode()} | (files or {})))
-        options = ["--port", 8000, "--listen", address, "--wait", 240, *words]
-        install(home, "app", *packages(*names.split(), "dash"), own, *options, "--", "sh", "-e", "/start")
+        options = ["--port", 8000, "--listen", address, "--wait", 240, "--env", "PYTHONPATH=/app", *words]
+        install(node, "app", *needed(*names.split(), "dash"), own, *options, "--", "sh", "-e", "/start")
         return address
 
-    with Home.start() as home:
-        yield serve
+    return serve
 
 
-def test_synapse_keeps_a_message(serve, tmp_path):
-    wheels = ["--python-version", "3.11", "--only-binary", ":all:", "--no-compile", "--target", tmp_path / "synapse"]
-    subprocess.run([sys.executable, "-m", "pip", "install", "-q", *wheels, SYNAPSE], check=True)
-    subprocess.run(["tar", "cf", "synapse.tar", "synapse"], cwd=tmp_path, check=True)
+def restart(node):
+    """Restarts the server, and waits until its new process is ready."""
+    former = node.pid("app")
+    node.ask("restart", "app")
+    wait_until(lambda: node.pid("app") != former and not node.ask("status").get("not_ready"), 120, node.log)
+
+
+def send(address, path, body, method="POST", **headers):
+    headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    request = urllib.request.Request(f"http://{address}/{path}", body, headers, method=method)
+    with urllib.request.urlopen(request, timeout=120) as answer:
+        return answer.read()
+
+
+def test_synapse_keeps_a_message(serve):
     own = b"""
+server_name: home.test
+report_stats: false
+signing_key: ed25519 test AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
+macaroon_secret_key: secret
+trusted_key_servers: []
+database: {name: sqlite3, args: {database: /data/db}}
+bcrypt_rounds: 4
 enable_registration: true
 enable_registration_without_verification: true
 listeners: [{port: 8000, type: http, bind_addresses: [127.0.0.1], resources: [{names: [client]}]}]"""
-    script = """cd /data; export PYTHONPATH=/synapse
-python3 -m synapse.app.homeserver -H home.test -c home.yaml --generate-config --report-stats no
-exec python3 -m synapse.app.homeserver -c home.yaml -c /own.yaml"""
-    address = serve("python3", script, tmp_path / "synapse.tar", files={"own.yaml": own})
+    script = "cd /data; exec python3 -m synapse.app.homeserver -c /own.yaml"
+    address = serve("python3", script, wheels("synapse"), files={"own.yaml": own})
 
     def ask(path, token="", **body):
         query = token and f"?access_token={token}"
@@ -80,7 +102,7 @@ def test_prometheus_watches_itself(serve):
 
 def test_rclone_keeps_files_by_webdav(serve):
     address = serve("rclone", "exec rclone serve webdav /data --addr :8000")
-    urllib.request.urlopen(urllib.request.Request(f"http://{address}/letter", b"dear", method="PUT")).close()
+    send(address, "letter", b"dear", "PUT")
     assert get(address, "letter") == "dear"
 
 
@@ -96,3 +118,73 @@ exec gunicorn 'supysonic.web:create_application()'"""
     files = {"etc/supysonic": b"[base]\ndatabase_uri = sqlite:////data/db"}
     address = serve("supysonic gunicorn", script, "--folder", tmp_path / "music", "--activate", "--notify", files=files)
     assert "lullaby" in get(address, "rest/getRandomSongs.view?u=member&p=secret&c=test&v=1.9.0")
+
+
+def test_sspwd_keeps_a_password(serve, node):
+    address = serve("python3", "exec python3 /app/bin/sspwd serve --port 8000 --no-browser", wheels("sspwd"))
+
+    def post(path, **body):
+        send(address, f"api/v1/{path}", json.dumps(body).encode(), Content_Type="application/json")
+
+    post("projects", name="family", password="master password")
+    post("entries?project=family", title="bank", password="open sesame")
+    restart(node)
+    with pytest.raises(OSError, match="401"):
+        get(address, "api/v1/entries?project=family")
+    post("projects/family/unlock", password="master password")
+    assert [entry["password"] for entry in json.loads(get(address, "api/v1/entries?project=family"))] == ["open sesame"]
+
+
+def png(side):
+    """A grey square."""
+    header, rows = struct.pack(">IIBBBBB", side, side, 8, 0, 0, 0, 0), (b"\0" + b"\x80" * side) * side
+    chunks = [b"IHDR" + header, b"IDAT" + zlib.compress(rows), b"IEND"]
+    return b"\x89PNG\r\n\x1a\n" + b"".join(
+        struct.pack(">I", len(chunk) - 4) + chunk + struct.pack(">I", zlib.crc32(chunk)) for chunk in chunks
+    )
+
+
+def test_copyparty_keeps_a_photo_and_makes_its_thumbnail(serve, node):
+    script = "exec python3 -m copyparty -i 127.0.0.1 -p 8000 --http-only --grid --th-size 64x48 -v /data/photos::rw"
+    address = serve("python3", script, wheels("copyparty"))
+    send(address, "summer/lake.png", png(640), "PUT")
+    restart(node)
+    assert [photo["href"] for photo in json.loads(get(address, "summer/?ls"))["files"]] == ["lake.png"]
+    assert send(address, "summer/lake.png", None, "GET") == png(640)
+    thumbnail = send(address, "summer/lake.png?th=j", None, "GET")
+    assert re.search(rb"(?s)\A\xff\xd8.*\xff[\xc0\xc2]..\x08\0\x30\0\x40", thumbnail), "a JPEG of 64 by 48 pixels"
+
+
+def test_papis_keeps_a_document_and_finds_it_by_a_new_tag(serve, node):
+    # Without --from, it would look the file up in online catalogues.
+    script = """test -d /data/Documents || python3 -m papis add --batch --from yaml /lease.yaml /lease.txt
+exec python3 -m papis serve --port 8000"""
+    files = {"lease.txt": b"The rent is due.", "lease.yaml": b"title: Lease"}
+    address = serve("python3", script, wheels("papis"), files=files)
+    [document] = json.loads(get(address, "api/library/papers/document"))
+    get(address, f"library/papers/document/{document['papis_id']}", b"newkey-name=tags&newkey-value=flat")
+    restart(node)
+    assert json.loads(get(address, "api/library/papers/document/tags:car")) == []
+    [found] = json.loads(get(address, "api/library/papers/document/tags:flat"))
+    file = found["files"][0].removeprefix("/data/Documents/papers/")
+    assert found["title"] == "Lease" and get(address, f"library/papers/file/{file}") == "The rent is due."
+
+
+def test_reader_fetches_a_feed_and_keeps_a_mark(serve, node, tmp_path):
+    days = ("Monday", "Friday")
+    items = "".join(f"<item><guid>urn:{day}</guid><title>market-{day}</title></item>" for day in days)
+    feed = f'<rss version="2.0"><channel><title>Village</title>{items}</channel></rss>'
+    install(node, "news", image(tmp_path / "news.tar", HTTPD, {"srv/feed.xml": feed.encode()}))
+    url = "http://news:8080/feed.xml"
+    script = f"""test -f /data/db || python3 -m reader --db /data/db add --update {url}
+exec python3 -m reader --db /data/db web --port 8000"""
+    address = serve("python3", script, wheels("reader"), "--use", "news", "--env", "READER_NO_VENDORED_FEEDPARSER=1")
+    browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+    with browser.open(f"http://{address}/", timeout=120) as answer:
+        token = re.search(r'name="csrf_token"[^>]* value="(.*?)"', answer.read().decode())[1]
+    mark = {"csrf_token": token, "feed": url, "entry": "urn:Friday", "important": "important", "next": "/"}
+    browser.open(f"http://{address}/entry-actions", urlencode(mark).encode(), timeout=120).close()
+    node.ask("withdraw", "app", "--use", "news")
+    restart(node)
+    assert "market-Monday" in get(address)
+    assert set(re.findall(r"market-(\w+)", get(address, "?important=yes"))) == {"Friday"}

@@ -15,7 +15,7 @@ import pytest
 
 from browser import browse
 from cluster import Cluster
-from guests import HTTPD, POSTGRES, archive, get, image, install, packages
+from guests import HTTPD, POSTGRES, archive, get, image, install, needed, packages
 from home import REPOSITORY, Home, free_port, wait_until
 from internet import SERVERS, Internet
 from outside import DOMAIN
@@ -195,7 +195,7 @@ def app(tmp_path_factory):
     from here on run in its network."""
     source = tmp_path_factory.mktemp("app") / "app.tar"
     source.write_bytes(archive({"app.py": (REPOSITORY / "qemu-tests/script_server.py").read_bytes()}))
-    database, python = packages("postgresql", "dash"), packages("python3-psycopg2", "python3-botocore")
+    database, python = needed("postgresql", "dash"), needed("python3-psycopg2", "python3-botocore")
     with (
         Internet() as internet,
         Router(internet) as router,
