@@ -5,11 +5,12 @@ import re
 import shutil
 import socket
 import subprocess
+import time
 import urllib.request
 
 import pytest
 
-from guests import archive, compiled, install, packages
+from guests import DEBIANS_PYTHON, archive, compiled, get, install, python
 from home import REPOSITORY, TARGET, Home, free_port, program, wait_until
 
 EXAMPLES = REPOSITORY / "services/platform/libraries/runtime/examples"
@@ -125,13 +126,34 @@ def test_service_that_cannot_start_says_why_and_the_store_serves(tmp_path):
         assert home.ask("status")["not_ready"] == ["counter"]
 
 
+def test_service_in_python_speaks_the_start_protocol(tmp_path):
+    shutil.copytree(EXAMPLES / "python", tmp_path, dirs_exist_ok=True)
+    subprocess.run([DEBIANS_PYTHON, "build.py", "guestbook.py"], cwd=tmp_path, check=True)
+    manifest, title = tmp_path / "guestbook.toml", "Gäste" * 30  # its length takes two bytes
+    port = at_free_port(manifest)
+    text = manifest.read_text()
+    with Home.start() as home:
+        manifest.write_text(text.replace("title =", "heading ="))
+        assert "lacks the setting `title`" in home.trousseau("run", manifest).stderr
+        manifest.write_text(text.replace("Our guests", title))
+        home.ask("run", manifest)
+        assert get(f"127.0.0.1:{port}", "Ada", b"") == f"{title}\nAda\n"
+        assert [process["alarm"] for process in home.ask("caps") if process["name"] == "guestbook"] == [False]
+        with home.without_restarts(), socket.create_connection(("127.0.0.1", port)):
+            time.sleep(17)  # without heartbeats, the supervisor restarts it after 15 s
+        assert home.stop() == 0
+        assert f"guestbook serves {title}" in home.log() and "the guestbook is closed" in home.log()
+        home.run()
+        assert visit(port) == f"{title}\nAda\n"
+
+
 def test_service_in_python_gets_its_listener(tmp_path):
     source = (REPOSITORY / "services/platform/server-init/examples/activated.py").read_bytes()
     (tmp_path / "own.tar").write_bytes(archive({"activated.py": source}))
     port = free_port()
     options = ["--port", 80, "--listen", f"127.0.0.1:{port}", "--activate", "--notify"]
     with Home.start() as home:
-        install(home, "hello", *packages("python3"), tmp_path / "own.tar", *options, "--", "python3", "/activated.py")
+        install(home, "hello", python(), tmp_path / "own.tar", *options, "--", "python3", "/activated.py")
         assert visit(port) == "Hello from Python!\n"
 
 
