@@ -203,6 +203,11 @@ impl Profile {
                     .iter_mut()
                     .for_each(|rule| rule.include.clone_from(&include));
             }
+            // A profile may allow a call that an include only tolerates.
+            shared.tolerate.retain(|rule| {
+                let is_same = |own: &Rule| own.syscall == rule.syscall && own.args == rule.args;
+                !profile.allow.iter().any(is_same)
+            });
             profile.allow.extend(shared.allow);
             profile.tolerate.extend(shared.tolerate);
             profile.start.extend(shared.start);
