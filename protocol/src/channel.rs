@@ -155,7 +155,7 @@ impl Channel {
     }
 
     /// As [`Channel::receive`], but leaves the bytes in `buffer`.
-    fn receive_into<'b>(
+    pub fn receive_into<'b>(
         &self,
         buffer: &'b mut ReceiveBuffer,
         flags: RecvFlags,

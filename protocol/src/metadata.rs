@@ -57,7 +57,7 @@ use crate::health::{self, Health};
 use crate::placement::Placement;
 use crate::schedule::ScheduleReport;
 use crate::settings::{AccessDocuments, SettingKind};
-use crate::wire::Conversation;
+use crate::wire::{self, Conversation, DecodeError, Numbered};
 use serde::{Deserialize, Serialize};
 
 /// The largest object whose bytes are stored in its metadata row, in bytes. Each of these bytes is
@@ -110,6 +110,7 @@ impl Conversation for Metadata {
     const NAME: &'static str = "metadata";
     const NUMBER: u8 = 7;
     const VERSION: u8 = 10;
+    const BATCHES: bool = true;
     const SCOPES: &'static [&'static str] = scope::ALL;
     fn is_in_scope(scope: &str, call: &Call) -> bool {
         call.operation.scopes().contains(&scope)
@@ -119,6 +120,14 @@ impl Conversation for Metadata {
             Operation::Change(change) => change,
             other => other,
         }
+    }
+    #[inline(never)]
+    fn encode_call(call: &Numbered<&Call>) -> Result<Vec<u8>, DecodeError> {
+        wire::encode::<Self>(call)
+    }
+    #[inline(never)]
+    fn take_answer(bytes: &[u8]) -> Result<(Numbered<Answer>, &[u8]), DecodeError> {
+        wire::take::<Self, _>(bytes)
     }
 }
 

@@ -15,8 +15,6 @@ use serde::{Deserialize, Serialize};
 pub const HEARTBEAT_MS: u64 = 1_000;
 /// A supervisor kills and restarts a process that has sent nothing for this long, in milliseconds.
 pub const HANG_AFTER_MS: u64 = 15_000;
-/// The most settings of one process.
-pub const SETTINGS_MAX: usize = 64;
 
 /// Marker of this conversation. The process is the client. The supervisor is the server, although
 /// its messages are not replies.

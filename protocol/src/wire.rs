@@ -18,7 +18,7 @@ const USUAL_BYTES: usize = 512;
 ///
 /// Each module implements it for a marker type. Every message starts with [`Self::NUMBER`] and
 /// [`Self::VERSION`].
-pub trait Conversation: 'static {
+pub trait Conversation: Sized + 'static {
     /// The messages of the client.
     type Call: Serialize + DeserializeOwned + fmt::Debug;
     /// The messages of the server.
@@ -32,6 +32,9 @@ pub trait Conversation: 'static {
     /// The largest message, header included, in bytes. Only conversations between nodes may exceed
     /// a packet, because they run over a byte stream ([`crate::stream`]).
     const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
+    /// Whether a packet may be a *batch*: several messages in a row, each with its header. A server
+    /// sends batches only to a client that has sent one.
+    const BATCHES: bool = false;
     /// The scopes of this conversation. A manifest can grant one scope, which covers a part of the
     /// calls, or [`Self::NAME`], which covers all of them.
     const SCOPES: &'static [&'static str] = &[];
@@ -43,6 +46,15 @@ pub trait Conversation: 'static {
     /// its `Debug` form counts, which for an enum is the variant.
     fn kind(call: &Self::Call) -> &dyn fmt::Debug {
         call
+    }
+    /// [`encode`] for a call. A large conversation with many clients repeats this function and the
+    /// next, so that their code is compiled once, here, and not in each client.
+    fn encode_call(call: &Numbered<&Self::Call>) -> Result<Vec<u8>, DecodeError> {
+        encode::<Self>(call)
+    }
+    /// [`take`] for an answer.
+    fn take_answer(bytes: &[u8]) -> Result<(Numbered<Self::Answer>, &[u8]), DecodeError> {
+        take::<Self, _>(bytes)
     }
 }
 
@@ -127,11 +139,39 @@ pub fn encode<C: Conversation>(message: &impl Serialize) -> Result<Vec<u8>, Deco
     // Most messages fit at once. An empty buffer would be reallocated about six times.
     let mut bytes = Vec::with_capacity(USUAL_BYTES);
     bytes.extend([C::NUMBER, C::VERSION]);
-    let bytes = postcard::to_extend(message, bytes).map_err(|_| DecodeError::Malformed)?;
+    append(message, &mut bytes)?;
     if bytes.len() > C::BYTES_MAX {
         Err(DecodeError::Long)
     } else {
         Ok(bytes)
+    }
+}
+
+/// Appends the encoding of `value`, without a header.
+pub(crate) fn append(value: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), DecodeError> {
+    postcard::serialize_with_flavor(value, Appending(bytes)).map_err(|_| DecodeError::Malformed)
+}
+
+/// Unlike postcard's `to_extend`, it copies whole slices also in crates that are optimised for size.
+struct Appending<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Appending<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }
 
@@ -141,6 +181,14 @@ pub fn encode<C: Conversation>(message: &impl Serialize) -> Result<Vec<u8>, Deco
 /// bytes, packets that are too long. The packet's length bounds the memory: postcard allocates as
 /// it reads, never by a length in the message.
 pub fn decode<C: Conversation, T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    match take::<C, T>(bytes)? {
+        (message, []) => Ok(message),
+        _ => Err(DecodeError::Malformed),
+    }
+}
+
+/// As [`decode`], but returns the rest of a [batch](Conversation::BATCHES).
+pub fn take<C: Conversation, T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
     if bytes.len() > C::BYTES_MAX {
         return Err(DecodeError::Long);
     }
@@ -160,7 +208,7 @@ pub fn decode<C: Conversation, T: DeserializeOwned>(bytes: &[u8]) -> Result<T, D
         });
     }
     match postcard::take_from_bytes(body) {
-        Ok((message, [])) => Ok(message),
+        Ok((message, rest)) if C::BATCHES || rest.is_empty() => Ok((message, rest)),
         _ => Err(DecodeError::Malformed),
     }
 }

@@ -1,7 +1,7 @@
 //! The entries of a listing in one byte string, so that a thousand entries do not cost a thousand
 //! allocations on each side.
 
-use crate::wire::DecodeError;
+use crate::wire::{self, DecodeError};
 use serde::{Deserialize, Serialize};
 
 /// The position at which a listing continues.
@@ -87,10 +87,7 @@ impl Entries {
     /// added.
     pub fn push<T: Serialize>(&mut self, entry: &Entry<T>, bytes_max: usize) -> bool {
         let before = self.bytes.len();
-        // Text and numbers can always be encoded.
-        let encoded = postcard::to_extend(entry, std::mem::take(&mut self.bytes));
-        self.bytes = encoded.unwrap_or_default();
-        let fits = self.bytes.len() <= bytes_max;
+        let fits = wire::append(entry, &mut self.bytes).is_ok() && self.bytes.len() <= bytes_max;
         match fits {
             true => self.count += 1,
             false => self.bytes.truncate(before),

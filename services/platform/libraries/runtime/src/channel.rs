@@ -2,14 +2,12 @@
 //! stream between nodes.
 
 use crate::Stream;
+use crate::batch::{Incoming, Outgoing, Take};
 use crate::sys::Watchable;
 use protocol::channel::{MessageError, ReceiveBuffer, ReceiveError};
-use protocol::wire::Conversation;
-
 use protocol::{Channel, Packet};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
-use serde::de::DeserializeOwned;
 use std::cell::RefCell;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
@@ -17,7 +15,7 @@ use std::time::Duration;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Mutex, Notify};
 
-/// See [`AsyncChannel::send`].
+/// See [`while_full`].
 const FULL_AGAIN: Duration = Duration::from_millis(1);
 
 thread_local! {
@@ -52,6 +50,8 @@ struct Watched {
     closed: Notify,
     /// For streams: ensures that frames are sent one after the other.
     sending: Mutex<()>,
+    incoming: RefCell<Incoming>,
+    outgoing: Outgoing,
 }
 
 impl AsyncChannel {
@@ -71,6 +71,8 @@ impl AsyncChannel {
                 socket: crate::sys::watch(transport)?,
                 closed: Notify::new(),
                 sending: Mutex::new(()),
+                incoming: RefCell::default(),
+                outgoing: Outgoing::default(),
             }),
         })
     }
@@ -99,20 +101,27 @@ impl AsyncChannel {
 
     /// The next packet or frame, or `None` when the peer has hung up. Cancel-safe.
     pub async fn receive(&self) -> Result<Option<Packet>, ReceiveError> {
+        let copy = |bytes: &[u8], descriptors| Packet {
+            bytes: bytes.to_vec(),
+            descriptors,
+        };
+        self.receive_with(copy).await
+    }
+
+    async fn receive_with<T>(
+        &self,
+        read: impl Fn(&[u8], Vec<OwnedFd>) -> T,
+    ) -> Result<Option<T>, ReceiveError> {
         loop {
             let mut ready = self.shared.socket.readable().await.map_err(|error| {
                 ReceiveError::System(Errno::from_io_error(&error).unwrap_or(Errno::IO))
             })?;
             let received = match self.transport() {
-                Transport::Packets(socket) => {
-                    BUFFER.with_borrow_mut(|buffer| socket.receive(buffer, RecvFlags::DONTWAIT))
-                }
-                Transport::Frames(stream) => stream.receive().map(|frame| {
-                    frame.map(|bytes| Packet {
-                        bytes,
-                        descriptors: Vec::new(),
-                    })
+                Transport::Packets(socket) => BUFFER.with_borrow_mut(|buffer| {
+                    let packet = socket.receive_into(buffer, RecvFlags::DONTWAIT)?;
+                    Ok(packet.map(|(bytes, descriptors)| read(bytes, descriptors)))
                 }),
+                Transport::Frames(stream) => stream.receive_with(|bytes| read(bytes, Vec::new())),
             };
             match received {
                 Err(ReceiveError::System(Errno::AGAIN)) => ready.clear_ready(),
@@ -121,29 +130,27 @@ impl AsyncChannel {
         }
     }
 
-    /// The next message of conversation `C` with its descriptors, or `None` when the peer has hung
-    /// up. Cancel-safe. Decodes the message in the receive buffer, to save a copy.
-    pub(crate) async fn receive_message<C: Conversation, T: DeserializeOwned>(
+    /// The next message with its descriptors, or `None` when the peer has hung up. Cancel-safe.
+    /// Decodes the message in the receive buffer, to save a copy.
+    pub async fn receive_message<T>(
         &self,
+        take: Take<T>,
     ) -> Result<Option<(T, Vec<OwnedFd>)>, MessageError> {
-        loop {
-            let mut ready = self.shared.socket.readable().await.map_err(|error| {
-                let errno = Errno::from_io_error(&error).unwrap_or(Errno::IO);
-                MessageError::Receive(ReceiveError::System(errno))
-            })?;
-            let received = match self.transport() {
-                Transport::Packets(socket) => BUFFER.with_borrow_mut(|buffer| {
-                    socket.receive_message::<C, T>(buffer, RecvFlags::DONTWAIT)
-                }),
-                Transport::Frames(stream) => stream
-                    .receive_message::<C, T>()
-                    .map(|message| message.map(|message| (message, Vec::new()))),
-            };
-            match received {
-                Err(error) if error.would_block() => ready.clear_ready(),
-                other => return other,
-            }
+        let incoming = &self.shared.incoming;
+        let of_batch = incoming.borrow_mut().next(take);
+        if let Some(message) = of_batch.map_err(MessageError::Decode)? {
+            return Ok(Some((message, Vec::new())));
         }
+        let received = self.receive_with(|bytes, descriptors| {
+            Ok((incoming.borrow_mut().first(bytes, take)?, descriptors))
+        });
+        let received = received.await.map_err(MessageError::Receive)?;
+        received.transpose().map_err(MessageError::Decode)
+    }
+
+    /// Whether the peer has shown that it reads batches.
+    pub(crate) fn has_seen_batch(&self) -> bool {
+        self.shared.incoming.borrow().has_seen_batch
     }
 
     /// Calls `accept` on the listening socket until it no longer returns `EAGAIN`. Cancel-safe.
@@ -163,10 +170,6 @@ impl AsyncChannel {
     /// Sends one packet or frame. Waits while the peer's queue is full. Cancel-safe: a packet is
     /// sent completely or not at all, and the rest of an interrupted frame is sent before the next
     /// one.
-    ///
-    /// If a queue of packets is full, this tries again every [`FULL_AGAIN`] instead of polling for
-    /// room. The kernel would report room after each packet that the peer reads, which would wake
-    /// this thread for every call. Full queues are rare.
     pub async fn send(
         &self,
         bytes: &[u8],
@@ -179,11 +182,24 @@ impl AsyncChannel {
                 return sent.map_err(MessageError::Send);
             }
         };
-        loop {
-            match socket.send(bytes, descriptors, SendFlags::DONTWAIT) {
-                Err(Errno::AGAIN) => tokio::time::sleep(FULL_AGAIN).await,
-                other => return other.map_err(MessageError::Send),
+        while_full(|| socket.send(bytes, descriptors, SendFlags::DONTWAIT)).await
+    }
+
+    /// As [`AsyncChannel::send`]. If the peer `reads_batches`, the message may share its packet
+    /// with those of other tasks, and so may be sent although this future is dropped.
+    pub(crate) async fn send_message(
+        &self,
+        message: Vec<u8>,
+        descriptors: &[BorrowedFd<'_>],
+        reads_batches: bool,
+    ) -> Result<(), MessageError> {
+        match self.transport() {
+            Transport::Packets(socket) if reads_batches && descriptors.is_empty() => {
+                let batch = self.shared.outgoing.add(message).await;
+                let send = |bytes: &[u8]| socket.send(bytes, &[], SendFlags::DONTWAIT);
+                while_full(|| batch.send_once(send)).await
             }
+            _ => self.send(&message, descriptors).await,
         }
     }
 
@@ -239,5 +255,17 @@ impl AsyncChannel {
     /// Waits for [`AsyncChannel::close`].
     pub(crate) async fn closed(&self) {
         self.shared.closed.notified().await;
+    }
+}
+
+/// Tries again every [`FULL_AGAIN`] while a queue of packets is full, instead of polling for room.
+/// The kernel would report room after each packet that the peer reads, which would wake this thread
+/// for every call. Full queues are rare.
+async fn while_full(send: impl Fn() -> Result<(), Errno>) -> Result<(), MessageError> {
+    loop {
+        match send() {
+            Err(Errno::AGAIN) => tokio::time::sleep(FULL_AGAIN).await,
+            other => return other.map_err(MessageError::Send),
+        }
     }
 }

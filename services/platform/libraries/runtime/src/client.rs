@@ -2,12 +2,12 @@
 //! and reconnection when the connection ends.
 
 use crate::{AsyncChannel, trace};
+use protocol::Channel;
 use protocol::bus::{BusError, Connect, ConnectAnswer, ConnectCall};
 use protocol::channel::MessageError;
 use protocol::health::Sealing;
 use protocol::trace::Side;
 use protocol::wire::{Conversation, DecodeError, Numbered};
-use protocol::{Channel, wire};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::fmt;
@@ -94,7 +94,7 @@ impl<C: Conversation> Client<C> {
             let mut closed = std::pin::pin!(channel.closed());
             loop {
                 let received = tokio::select! {
-                    received = channel.receive_message::<C, Numbered<C::Answer>>() => received,
+                    received = channel.receive_message(C::take_answer) => received,
                     () = &mut closed => break,
                 };
                 let Some(shared) = reader.upgrade() else {
@@ -151,8 +151,7 @@ impl<C: Conversation> Client<C> {
         let begun = trace::begin(Side::Asked, C::NAME, C::kind(call));
         let id = self.shared.next.get();
         self.shared.next.set(id.wrapping_add(1));
-        let call = Numbered { id, body: call };
-        let bytes = wire::encode::<C>(&call);
+        let bytes = C::encode_call(&Numbered { id, body: call });
         let bytes = bytes.map_err(|error| match error {
             DecodeError::Long => CallError::TooLong,
             _ => CallError::NotSent,
@@ -165,7 +164,8 @@ impl<C: Conversation> Client<C> {
             shared: &self.shared,
             id,
         };
-        if let Err(error) = self.shared.channel.send(&bytes, descriptors).await {
+        let channel = &self.shared.channel;
+        if let Err(error) = channel.send_message(bytes, descriptors, C::BATCHES).await {
             return Err(match error {
                 MessageError::Send(rustix::io::Errno::MSGSIZE) => CallError::TooLong,
                 _ => {
@@ -362,12 +362,10 @@ impl<C: Conversation> Link<C> {
         if let Some(client) = current.as_ref().filter(usable) {
             return Ok(client.clone());
         }
+        let (bus, service, granted) = (&self.bus, self.service, self.granted);
         let client = Client::over(match &self.node {
-            None => self.bus.open(self.service, self.granted).await?,
-            Some(node) => {
-                let open = self.bus.open_on(self.service, self.granted, node);
-                open.await?
-            }
+            None => Box::pin(bus.open(service, granted)).await?,
+            Some(node) => Box::pin(bus.open_on(service, granted, node)).await?,
         });
         *current = Some(client.clone());
         Ok(client)
@@ -396,13 +394,12 @@ impl<C: Conversation> Link<C> {
     /// Makes one call that is harmless to repeat, such as a read. Sends it again if the answer was
     /// lost.
     pub async fn repeat(&self, call: &C::Call) -> Result<(C::Answer, Vec<OwnedFd>), CallError> {
-        let mut result = self.call(call).await;
-        for _ in 1..REPEATS_MAX {
-            match result {
-                Err(CallError::Lost) => result = self.call(call).await,
+        for _ in 0..REPEATS_MAX {
+            match self.call(call).await {
+                Err(CallError::Lost) => {}
                 other => return other,
             }
         }
-        result
+        Err(CallError::Lost)
     }
 }

@@ -12,6 +12,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod abuse;
+mod batch;
 mod channel;
 mod client;
 mod clock;

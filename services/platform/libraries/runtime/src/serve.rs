@@ -241,7 +241,9 @@ async fn answer_calls<C: Conversation, S: Serve<C>>(
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
     loop {
         let permit = calls.clone().acquire_owned().await;
-        let received = channel.receive_message::<C, Numbered<C::Call>>().await?;
+        let received = channel
+            .receive_message(wire::take::<C, Numbered<C::Call>>)
+            .await?;
         let Some((Numbered { id, body }, descriptors)) = received else {
             return Ok(());
         };
@@ -260,7 +262,8 @@ async fn answer_calls<C: Conversation, S: Serve<C>>(
                 // If the answer cannot be sent (the client has died, or the kernel has no room for
                 // its descriptors), the caller must not wait for ever. So the connection ends.
                 Ok(bytes) => {
-                    if channel.send(&bytes, &lent).await.is_err() {
+                    let sent = channel.send_message(bytes, &lent, channel.has_seen_batch());
+                    if sent.await.is_err() {
                         channel.hang_up();
                     }
                 }

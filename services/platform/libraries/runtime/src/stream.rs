@@ -91,12 +91,11 @@ impl Stream {
         received.transpose().map_err(MessageError::Decode)
     }
 
-    /// The next frame, undecoded. Otherwise as [`Stream::receive_message`].
-    pub(crate) fn receive(&self) -> Result<Option<Vec<u8>>, ReceiveError> {
-        self.receive_with(<[u8]>::to_vec)
-    }
-
-    fn receive_with<T>(&self, take: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, ReceiveError> {
+    /// Passes the next frame to `take`. Otherwise as [`Stream::receive_message`].
+    pub(crate) fn receive_with<T>(
+        &self,
+        take: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>, ReceiveError> {
         loop {
             match self.incoming.borrow_mut().next() {
                 Err(_) => return Err(ReceiveError::Truncated),

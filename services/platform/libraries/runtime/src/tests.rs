@@ -7,6 +7,8 @@
     reason = "a panic is how a test fails"
 )]
 
+mod batches;
+
 use crate::{
     AsyncChannel, CallError, Client, Conversations, Given, PollServer, Serve, Stream, Supervisor,
 };
@@ -127,13 +129,15 @@ fn run(test: impl Future<Output = ()>) {
     LocalSet::new().block_on(&crate::event_loop().unwrap(), test);
 }
 
-/// Runs a service with both conversations during the test.
+/// Runs a service with all conversations during the test.
 fn with_service(test: impl AsyncFnOnce(Channel)) {
     run(async {
         let (door, theirs) = Channel::pair().unwrap();
         let (_supervises, supervisor) = supervisor();
         let service = Rc::new(Both);
-        let conversations = Conversations::of::<Echo, _>(service.clone()).and::<Whence, _>(service);
+        let conversations = Conversations::of::<Echo, _>(service.clone())
+            .and::<Whence, _>(service.clone())
+            .and::<batches::Batched, _>(service);
         tokio::select! {
             ended = crate::serve_all(theirs, supervisor, conversations) => panic!("{ended:?}"),
             () = test(door) => {}
@@ -222,7 +226,7 @@ fn read_all(bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReceiveError> {
     for piece in bytes.chunks(1_000) {
         writer.write_all(piece).unwrap();
         loop {
-            match reader.receive() {
+            match reader.receive_with(<[u8]>::to_vec) {
                 Ok(frame) => found.push(frame.unwrap()),
                 Err(ReceiveError::System(Errno::AGAIN)) => break,
                 Err(error) => return Err(error),
@@ -230,10 +234,13 @@ fn read_all(bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReceiveError> {
         }
     }
     drop(writer);
-    while let Some(frame) = reader.receive()? {
+    while let Some(frame) = reader.receive_with(<[u8]>::to_vec)? {
         found.push(frame);
     }
-    assert!(matches!(reader.receive(), Ok(None)), "it stays at its end");
+    assert!(
+        matches!(reader.receive_with(<[u8]>::to_vec), Ok(None)),
+        "it stays at its end"
+    );
     Ok(found)
 }
 

@@ -170,9 +170,8 @@ fn serve<C: Conversation>(
     let (ours, theirs) = Channel::pair().unwrap();
     let channel = AsyncChannel::new(ours).unwrap();
     tokio::task::spawn_local(async move {
-        while let Ok(Some(packet)) = channel.receive().await {
-            let Numbered { id, body } =
-                wire::decode::<C, Numbered<C::Call>>(&packet.bytes).unwrap();
+        let take = wire::take::<C, Numbered<C::Call>>;
+        while let Some((Numbered { id, body }, _)) = channel.receive_message(take).await.unwrap() {
             let (Some(body), descriptor) = answer(body) else {
                 return;
             };

@@ -226,12 +226,13 @@ pub async fn serve_channel<C: Conversation, F>(
     let channel = Rc::new(AsyncChannel::new(channel).unwrap());
     let (hang_up, mut hung_up) = tokio::sync::mpsc::channel::<()>(1);
     loop {
-        let packet = tokio::select! {
-            packet = channel.receive() => packet,
+        let call = tokio::select! {
+            call = channel.receive_message(wire::take::<C, Numbered<C::Call>>) => call.unwrap(),
             _ = hung_up.recv() => return,
         };
-        let Ok(Some(packet)) = packet else { return };
-        let Numbered { id, body } = wire::decode::<C, Numbered<C::Call>>(&packet.bytes).unwrap();
+        let Some((Numbered { id, body }, _)) = call else {
+            return;
+        };
         let (answered, channel, hang_up) = (answer(body), channel.clone(), hang_up.clone());
         tokio::task::spawn_local(async move {
             match answered.await {

@@ -1,0 +1,122 @@
+//! Tests of several messages in one packet.
+
+use super::*;
+use tokio::task::{JoinHandle, spawn_local};
+
+/// As [`Echo`], in batches.
+pub(super) enum Batched {}
+
+impl Conversation for Batched {
+    type Call = Vec<u8>;
+    type Answer = Vec<u8>;
+    const NAME: &'static str = "batched";
+    const NUMBER: u8 = 202;
+    const VERSION: u8 = 1;
+    const BATCHES: bool = true;
+}
+
+impl Serve<Batched> for Both {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {}
+
+    async fn answer(&self, (): &(), call: Vec<u8>, _: Vec<OwnedFd>) -> (Vec<u8>, Vec<OwnedFd>) {
+        (call, Vec::new())
+    }
+}
+
+fn message<C: Conversation>(id: u8) -> Vec<u8> {
+    let (id, body) = (id.into(), vec![id]);
+    wire::encode::<C>(&Numbered { id, body }).unwrap()
+}
+
+fn served(door: &Channel, conversation: &str) -> AsyncChannel {
+    let (ours, theirs) = Channel::pair().unwrap();
+    connect(door, conversation, Origin::Here, &theirs.into_socket());
+    AsyncChannel::new(ours).unwrap()
+}
+
+fn call(client: &Client<Batched>, body: Vec<u8>) -> JoinHandle<Result<Vec<u8>, CallError>> {
+    let client = client.clone();
+    spawn_local(async move { Ok(client.call(&body, &[]).await?.0) })
+}
+
+async fn packet(channel: &AsyncChannel) -> Option<Vec<u8>> {
+    Some(channel.receive().await.unwrap()?.bytes)
+}
+
+#[test]
+fn calls_of_one_turn_share_a_packet() {
+    run(async {
+        let (ours, theirs) = Channel::pair().unwrap();
+        let client = Client::new(ours).unwrap();
+        let server = AsyncChannel::new(theirs).unwrap();
+        let calls = [0, 1, 2].map(|id| call(&client, vec![id]));
+        let all = [0, 1, 2].map(message::<Batched>).concat();
+        assert_eq!(packet(&server).await.unwrap(), all);
+        server.send(&all, &[]).await.unwrap();
+        for (id, call) in (0..).zip(calls) {
+            assert_eq!(call.await.unwrap().unwrap(), [id]);
+        }
+    });
+}
+
+#[test]
+fn server_sends_batches_only_after_it_has_read_one() {
+    with_service(async |door| {
+        let channel = served(&door, "batched");
+        let messages = [0, 1].map(message::<Batched>);
+        for one in &messages {
+            channel.send(one, &[]).await.unwrap();
+        }
+        for one in &messages {
+            assert_eq!(&packet(&channel).await.unwrap(), one);
+        }
+        channel.send(&messages.concat(), &[]).await.unwrap();
+        assert_eq!(packet(&channel).await.unwrap(), messages.concat());
+    });
+}
+
+#[test]
+fn invalid_batch_ends_the_connection() {
+    with_service(async |door| {
+        let not_batched = [0, 1].map(message::<Echo>).concat();
+        let mixed = [message::<Batched>(0), message::<Echo>(1)].concat();
+        for (conversation, bytes) in [("echo", not_batched), ("batched", mixed)] {
+            let channel = served(&door, conversation);
+            channel.send(&bytes, &[]).await.unwrap();
+            assert_eq!(packet(&channel).await, None, "{conversation}");
+        }
+    });
+}
+
+#[test]
+fn calls_in_a_batch_that_fails_were_not_sent() {
+    run(async {
+        let (ours, theirs) = Channel::pair().unwrap();
+        rustix::net::shutdown(&theirs, rustix::net::Shutdown::Read).unwrap();
+        let client = Client::new(ours).unwrap();
+        for call in [0, 1, 2].map(|id| call(&client, vec![id])) {
+            assert_eq!(call.await.unwrap(), Err(CallError::NotSent));
+        }
+    });
+}
+
+#[test]
+fn full_queue_and_cancelled_calls_lose_no_other_call() {
+    with_service(async |door| {
+        let (ours, theirs) = Channel::pair().unwrap();
+        let client = Client::new(ours).unwrap();
+        let body = |number: usize| vec![number as u8; number * 97 % 40_000];
+        let calls: Vec<_> = (0..600).map(|number| call(&client, body(number))).collect();
+        // Nobody reads yet, so most batches wait for room.
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        calls.iter().step_by(3).for_each(JoinHandle::abort);
+        connect(&door, "batched", Origin::Here, &theirs.into_socket());
+        for (number, call) in calls.into_iter().enumerate() {
+            if number % 3 != 0 {
+                assert_eq!(call.await.unwrap().unwrap(), body(number));
+            }
+        }
+    });
+}
