@@ -248,7 +248,9 @@ async fn handle(
         // Browsers send preflight requests without a signature, and forms have their signature in
         // the body.
         Ok(Operation::CorsPreflight) => return cors::preflight(parsed).await,
-        Ok(Operation::PostObject) => return operations::post_object(parsed, &query, body).await,
+        Ok(Operation::PostObject) => {
+            return Box::pin(operations::post_object(parsed, &query, body)).await;
+        }
         _ => {}
     }
     let authorization = parse_authorization(&view)?;

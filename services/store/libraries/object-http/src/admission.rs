@@ -245,8 +245,7 @@ async fn check(
             key,
             version,
         };
-        let call = Call::from(operation);
-        match parsed.worker.metadata.read(&call).await {
+        match parsed.worker.metadata.read_rarely(operation.into()).await {
             Ok((Reply::Object(object), _)) => tags = object.attributes.tags,
             Ok((other, _)) => return Err(unexpected(&other)),
             Err(error @ MetadataError::Unavailable(_)) => return Err(Failure::from(error).into()),
@@ -267,7 +266,7 @@ async fn check(
     };
     match check(false) {
         Err(denied) if denied.code == ErrorCode::AccessDenied => {
-            match access_lists::allow(authorized, target, parsed).await? {
+            match Box::pin(access_lists::allow(authorized, target, parsed)).await? {
                 true => check(true),
                 false => Err(denied),
             }
@@ -610,7 +609,7 @@ impl Admission {
             };
             match answer {
                 Err(MetadataError::Stale) => {
-                    self.renew().await?;
+                    Box::pin(self.renew()).await?;
                     call.revision = self.revision.get();
                 }
                 Ok((reply, revision)) => {

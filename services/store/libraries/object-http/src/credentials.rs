@@ -195,7 +195,7 @@ impl Credentials {
             access_key: name.0.clone(),
             bucket: name.1.clone(),
         };
-        let (reply, revision) = metadata.read(&operation.into()).await?;
+        let (reply, revision) = metadata.read_rarely(operation.into()).await?;
         let Reply::Authorized {
             key,
             bucket,
@@ -309,7 +309,7 @@ impl Credentials {
                 revision: anonymous.revision,
                 operation,
             };
-            match metadata.read(&call).await {
+            match metadata.read_rarely(call).await {
                 Err(MetadataError::Stale) => {}
                 Ok((Reply::Setting(document), _)) => {
                     let parsed = document.and_then(|text| (setting.parse)(&text));

@@ -4,6 +4,7 @@ use crate::limits::UNAVAILABLE_WAIT;
 use protocol::metadata::{Answer, Call, Metadata, MetadataError, Reply};
 use runtime::{Bus, CallError, Link};
 use s3_wire::error::{ErrorCode, S3Error};
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 /// The service's name in its manifest.
@@ -36,6 +37,16 @@ impl MetadataLink {
                 other => return other,
             }
         }
+    }
+
+    /// As [`MetadataLink::read`], for a call that most requests do not make. Its state is on the
+    /// heap, because each request would otherwise allocate and move the room for it.
+    #[inline(never)]
+    pub fn read_rarely(
+        &self,
+        call: Call,
+    ) -> Pin<Box<dyn Future<Output = Result<(Reply, u64), MetadataError>> + '_>> {
+        Box::pin(async move { self.read(&call).await })
     }
 
     /// Sends a change, once. If the answer is lost, the result is unknown: `Unavailable`, and the

@@ -184,7 +184,7 @@ pub async fn body(
             admission.worker().placeholders.clone(),
         ),
     };
-    stream_of(admission, chunks, length).await
+    Box::pin(stream_of(admission, chunks, length)).await
 }
 
 /// The source of a body's pieces.

@@ -1,9 +1,9 @@
 //! Finds requests that name their bucket in the host, although this node does not know the host.
 //!
-//! SDKs address `http://BUCKET.s3.example.org/KEY` by default. The node recognises the bucket only if
-//! the operator has named `s3.example.org`. Otherwise it would take the first part of the key for
-//! the bucket, and the object would end up in another bucket. So a request is refused if its host
-//! begins with the name of an existing bucket. All other hosts are names of this node, as
+//! SDKs address `http://BUCKET.s3.example.org/KEY` by default. The node recognises the bucket only
+//! if the operator has named `s3.example.org`. Otherwise it would take the first part of the key
+//! for the bucket, and the object would end up in another bucket. So a request is refused if its
+//! host begins with the name of an existing bucket. All other hosts are names of this node, as
 //! `nas.lan`.
 
 use crate::metadata::Failure;
