@@ -8,11 +8,12 @@
 
 use super::disk::Disk;
 use super::gaps::{self, Newer, Ranges, Stretch};
+use super::rules;
 use super::shard::Shard;
 use super::writer::Write;
 use crate::Error;
 use fjall::{Keyspace, Readable, Slice};
-use metadata_state::Rows;
+use metadata_state::{Command, Outcome, Rows};
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -91,45 +92,6 @@ impl Rows for Frozen {
     }
 }
 
-/// Collects the writes of one command, over the rows of one moment.
-struct Gather<'a> {
-    rows: &'a Frozen,
-    writes: Vec<Write>,
-}
-
-impl Rows for Gather<'_> {
-    type Value = Slice;
-
-    fn get(&self, key: &[u8]) -> Result<Option<Slice>, metadata_state::Error> {
-        self.rows.get(key)
-    }
-
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), metadata_state::Error> {
-        self.rows.scan(from, to, visit)
-    }
-}
-
-impl metadata_state::Store for Gather<'_> {
-    fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        self.writes.push(Write {
-            key: self.rows.whole(&key).into(),
-            value: Some(value.into()),
-        });
-    }
-
-    fn delete(&mut self, key: Vec<u8>) {
-        self.writes.push(Write {
-            key: self.rows.whole(&key).into(),
-            value: None,
-        });
-    }
-}
-
 /// Counts a read as running while its caller waits for it.
 struct Reading(Rc<Disk>);
 
@@ -177,15 +139,10 @@ impl Shard {
     /// applied meanwhile.
     pub(super) async fn apply_beside(
         &self,
-        command: Arc<metadata_state::Command>,
-    ) -> Result<(metadata_state::Outcome, Vec<Write>), Error> {
+        command: Arc<Command>,
+    ) -> Result<(Outcome, Vec<Write>), Error> {
         self.beside_in(&self.disk.turns.commands, move |rows| {
-            let mut gather = Gather {
-                rows,
-                writes: Vec::new(),
-            };
-            let outcome = metadata_state::apply(&mut gather, &command)?;
-            Ok((outcome, gather.writes))
+            rules::apply(rows, rows.prefix, &command)
         })
         .await
     }

@@ -1,7 +1,8 @@
 //! A shard's state machine behind openraft's traits. It applies `metadata_state`, which does no
 //! I/O, to the shard's rows.
 
-use super::shard::{Gather, Shard};
+use super::rules;
+use super::shard::Shard;
 use super::snapshot::{Snapshot, View};
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types};
 use crate::Error;
@@ -31,14 +32,7 @@ impl Machine {
         let applied = match metadata_state::searches(&command.change) {
             true => self.shard.apply_beside(command).await,
             false => {
-                let mut gather = Gather {
-                    shard: &self.shard,
-                    writes: Vec::new(),
-                };
-                let outcome = metadata_state::apply(&mut gather, &command);
-                outcome
-                    .map(|outcome| (outcome, gather.writes))
-                    .map_err(Error::from)
+                rules::apply(&*self.shard, self.shard.state_prefix(), &command).map_err(Error::from)
             }
         };
         match applied {

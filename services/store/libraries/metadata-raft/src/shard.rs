@@ -374,46 +374,6 @@ impl Rows for Shard {
     }
 }
 
-/// Collects the writes of one command, over the shard's current rows.
-pub(crate) struct Gather<'a> {
-    pub(crate) shard: &'a Shard,
-    pub(crate) writes: Vec<Write>,
-}
-
-impl Rows for Gather<'_> {
-    type Value = Slice;
-
-    fn get(&self, key: &[u8]) -> Result<Option<Slice>, metadata_state::Error> {
-        self.shard.get(key)
-    }
-
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), metadata_state::Error> {
-        self.shard.scan(from, to, visit)
-    }
-}
-
-// A command reads before it writes (`metadata_state::apply`), so its reads need not see its own
-// writes.
-impl metadata_state::Store for Gather<'_> {
-    fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        let key = self.shard.state_key(&key);
-        self.writes.push(Write {
-            key,
-            value: Some(value.into()),
-        });
-    }
-
-    fn delete(&mut self, key: Vec<u8>) {
-        let key = self.shard.state_key(&key);
-        self.writes.push(Write { key, value: None });
-    }
-}
-
 /// Returns `None` if `bytes` is empty.
 fn decode_some<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<Option<T>, Error> {
     let some = (!bytes.is_empty()).then(|| decode(bytes, what));

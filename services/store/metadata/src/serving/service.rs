@@ -102,11 +102,11 @@ impl Service {
     pub(crate) async fn answer_in(&self, scope: &str, call: Call) -> Answer {
         if matches!(call.operation, Operation::Health) {
             // This also works without any leader, because the operator then needs it most.
-            let health = self.health.of_all().await;
+            let health = Box::pin(self.health.of_all()).await;
             return self.answer_with(Ok(Reply::Overview(Box::new(health))));
         }
         if !self.is_alone() {
-            return self.anywhere(scope, call).await;
+            return Box::pin(self.anywhere(scope, call)).await;
         }
         let result = self.here(scope, call, Guard::Here).await;
         self.answer_with(result.map_err(MetadataError::from))
@@ -150,6 +150,20 @@ impl Service {
             }
             .into());
         }
+        let mut change = match operation {
+            Operation::Change(change) => change,
+            other => return Box::pin(self.administer(other)).await,
+        };
+        self.keyring.wrap(&mut change)?;
+        match change.bucket() {
+            Some(bucket) => self.write(bucket, change, revision, guard).await,
+            None => Box::pin(self.register(change, revision)).await,
+        }
+    }
+
+    /// Carries out the operations that are neither a read nor one command. They are rare, and
+    /// their state is large: callers box it, so that other calls need not move it.
+    async fn administer(&self, operation: Operation) -> Result<Reply, Failure> {
         Ok(match operation {
             Operation::Shards => {
                 let shards = self.proposer.groups().iter().map(|group| group.status());
@@ -203,20 +217,6 @@ impl Service {
                 let outcome = self.buckets.delete(name).await;
                 self.revised(outcome).await?
             }
-            Operation::Change(mut change) => {
-                self.keyring.wrap(&mut change)?;
-                match change.bucket() {
-                    Some(bucket) => self.write(bucket, change, revision, guard).await?,
-                    None => {
-                        let outcome = match self.register(change, revision).await {
-                            Err(Failure::NotHere(leader)) => return Err(Failure::NotHere(leader)),
-                            outcome => outcome.map_err(MetadataError::from),
-                        };
-                        self.revised(outcome).await?
-                    }
-                }
-            }
-            // All reads have been answered above.
             _ => return Err(MetadataError::Refused("no such operation".into()).into()),
         })
     }
@@ -254,15 +254,14 @@ impl Service {
         let answer = match metadata_state::lists(operation) {
             true => {
                 let operation = operation.clone();
-                let listed = rows
-                    .beside(move |rows| metadata_state::read(rows, &operation))
-                    .await;
+                let listed =
+                    Box::pin(rows.beside(move |rows| metadata_raft::read(rows, &operation))).await;
                 // Checked again, because the list may be newer than the revision by which the
                 // caller was admitted.
                 self.admit(revision)?;
                 listed
             }
-            false => metadata_state::read(rows, operation).map_err(metadata_raft::Error::from),
+            false => metadata_raft::read(rows, operation).map_err(metadata_raft::Error::from),
         };
         let mut reply = match answer {
             Ok(Some(outcome)) => outcome?,
@@ -278,7 +277,7 @@ impl Service {
         }
         if let Reply::Buckets { buckets, .. } = &mut reply {
             for (bucket, usage) in buckets {
-                *usage = self.usage(scope, bucket.id).await?;
+                *usage = Box::pin(self.usage(scope, bucket.id)).await?;
             }
         }
         Ok(reply)
@@ -327,17 +326,22 @@ impl Service {
 
     /// Commits a change of the registry.
     async fn register(&self, change: Change, revision: u64) -> Result<Reply, Failure> {
-        let _admitted = self.registry_lease.admit().await;
-        self.admit(revision)?;
-        self.proposer
-            .propose_here(self.proposer.registry(), change)
-            .await
+        let proposed = async {
+            let _admitted = self.registry_lease.admit().await;
+            self.admit(revision)?;
+            let registry = self.proposer.registry();
+            self.proposer.propose_here(registry, change).await
+        };
+        match proposed.await {
+            Err(Failure::NotHere(leader)) => Err(Failure::NotHere(leader)),
+            outcome => Ok(self.revised(outcome.map_err(MetadataError::from)).await?),
+        }
     }
 
     /// Checks that blocks that the sweep has deleted recently exist again.
     pub(crate) async fn exist(&self, doubtful: &[BlockRef]) -> Result<(), MetadataError> {
         for block in doubtful {
-            if !self.sweep.exists(block).await? {
+            if !Box::pin(self.sweep.exists(block)).await? {
                 return Err(sweep::swept_away());
             }
         }
