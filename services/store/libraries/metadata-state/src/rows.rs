@@ -226,9 +226,10 @@ fn storage_class<'de, D: Deserializer<'de>>(headers: D) -> Result<Option<&'de st
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut headers: A) -> Result<Self::Value, A::Error> {
             let mut found = None;
-            while let Some((name, value)) = headers.next_element::<(&str, &str)>()? {
-                if name == STORAGE_CLASS {
-                    found = Some(value);
+            // postcard encodes text as bytes, and bytes need no check.
+            while let Some((name, value)) = headers.next_element::<(&[u8], &[u8])>()? {
+                if name == STORAGE_CLASS.as_bytes() {
+                    found = Some(str::from_utf8(value).map_err(serde::de::Error::custom)?);
                 }
             }
             Ok(found)
@@ -248,7 +249,7 @@ pub(crate) struct ListedChecksum<'a> {
         dead_code,
         reason = "a listing does not show it, but it stands between the fields"
     )]
-    value: &'a str,
+    value: &'a [u8],
 }
 
 /// An upload in progress.

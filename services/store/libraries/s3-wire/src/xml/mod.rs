@@ -200,11 +200,12 @@ impl Document {
 /// a parser would otherwise refuse the whole document. Clients that need such keys in a listing
 /// request `encoding-type=url`, as SDKs do by default.
 fn escape_into(out: &mut String, text: &str) {
+    // Most text is plain. Without a branch, the compiler checks many bytes at once.
+    if !text.bytes().fold(false, |any, byte| any | is_special(byte)) {
+        return out.push_str(text);
+    }
     let mut rest = text;
-    while let Some(at) = rest
-        .bytes()
-        .position(|byte| SPECIAL.get(usize::from(byte)) == Some(&true))
-    {
+    while let Some(at) = rest.bytes().position(is_special) {
         // Special bytes are ASCII or start a character, so `at` is a character boundary.
         let (plain, from) = rest.split_at(at);
         out.push_str(plain);
@@ -229,24 +230,15 @@ fn escape_into(out: &mut String, text: &str) {
     out.push_str(rest);
 }
 
-/// For each byte, whether it needs a closer look: markup, control characters, and the first bytes
-/// of U+0080 to U+00BF (the first half are control characters) and of U+F000 to U+FFFF (the last
-/// two are not allowed in XML).
-const SPECIAL: [bool; 256] = {
-    let mut table = [false; 256];
-    let mut byte = 0_u8;
-    loop {
-        #[allow(clippy::indexing_slicing, reason = "a byte is smaller than 256")]
-        {
-            table[byte as usize] =
-                byte < 32 || matches!(byte, b'&' | b'<' | b'>' | b'"' | 0x7F | 0xC2 | 0xEF);
-        }
-        if byte == u8::MAX {
-            break table;
-        }
-        byte += 1;
-    }
-};
+/// Whether a byte needs a closer look: markup, control characters, and the first bytes of U+0080 to
+/// U+00BF (the first half are control characters) and of U+F000 to U+FFFF (the last two are not
+/// allowed in XML).
+fn is_special(byte: u8) -> bool {
+    let special = [b'&', b'<', b'>', b'"', 0x7F, 0xC2, 0xEF];
+    special
+        .iter()
+        .fold(byte < 32, |is, one| is | (byte == *one))
+}
 
 #[cfg(test)]
 mod tests {
