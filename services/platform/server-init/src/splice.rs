@@ -1,21 +1,64 @@
 //! Joins two connections. The bytes stay in the kernel (splice(2)).
 
 use rustix::net::{Shutdown, shutdown};
-use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, splice};
+use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use std::cell::RefCell;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// More than a pipe takes.
-const PIECE_BYTES: usize = 1 << 20;
-
+/// A pipe that moves this much at once serves a large transfer, and is enlarged.
+const BULK_BYTES: usize = 32 << 10;
+/// The most that the kernel allows by default.
+const LARGE_PIPE_BYTES: usize = 1 << 20;
+/// The pipes of one user may have 64 MiB in all (pipe(7)), and the program has the same user.
+static LARGE_PIPES: Semaphore = Semaphore::const_new(8);
 /// The most empty pipes that are kept, because making one costs more than passing a request.
 const PIPES_MAX: usize = 32;
 
 thread_local! {
-    static PIPES: RefCell<Vec<(OwnedFd, OwnedFd)>> = const { RefCell::new(Vec::new()) };
+    static PIPES: RefCell<Vec<Pipe>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Pipe {
+    output: OwnedFd,
+    input: OwnedFd,
+    large: Option<SemaphorePermit<'static>>,
+}
+
+impl Pipe {
+    fn take() -> io::Result<Self> {
+        if let Some(kept) = PIPES.with_borrow_mut(Vec::pop) {
+            return Ok(kept);
+        }
+        let (output, input) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        Ok(Self {
+            output,
+            input,
+            large: None,
+        })
+    }
+
+    fn enlarge(&mut self) {
+        if self.large.is_none()
+            && let Ok(permit) = LARGE_PIPES.try_acquire()
+        {
+            // It works at its present size, too.
+            let _ = fcntl_setpipe_size(&self.input, LARGE_PIPE_BYTES);
+            self.large = Some(permit);
+        }
+    }
+
+    /// The pipe must be empty.
+    fn give_back(self) {
+        PIPES.with_borrow_mut(|pipes| {
+            if self.large.is_none() && pipes.len() < PIPES_MAX {
+                pipes.push(self);
+            }
+        });
+    }
 }
 
 /// Shut down at its end, because the bus holds a duplicate of a connection that it has dialled.
@@ -36,39 +79,25 @@ pub(crate) async fn join(accepted: TcpStream, opened: TcpStream) {
 async fn pass(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
     to.set_nodelay(true)?;
     rustix::net::sockopt::set_socket_keepalive(from, true)?;
-    let (output, input) = PIPES
-        .with_borrow_mut(Vec::pop)
-        .map_or_else(|| pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK), Ok)?;
+    let mut pipe = Pipe::take()?;
     loop {
-        let fill = || {
-            Ok(splice(
-                from,
-                None,
-                &input,
-                None,
-                PIECE_BYTES,
-                SpliceFlags::NONBLOCK,
-            )?)
-        };
+        let fill = || move_bytes(from, &pipe.input, LARGE_PIPE_BYTES);
         let mut left = from.async_io(Interest::READABLE, fill).await?;
         if left == 0 {
-            PIPES.with_borrow_mut(|pipes| {
-                pipes.extend((pipes.len() < PIPES_MAX).then_some((output, input)))
-            });
+            pipe.give_back();
             return Ok(shutdown(to, Shutdown::Write)?);
         }
+        if left >= BULK_BYTES {
+            pipe.enlarge();
+        }
         while left > 0 {
-            let empty = || {
-                Ok(splice(
-                    &output,
-                    None,
-                    to,
-                    None,
-                    left,
-                    SpliceFlags::NONBLOCK,
-                )?)
-            };
+            let empty = || move_bytes(&pipe.output, to, left);
             left -= to.async_io(Interest::WRITABLE, empty).await?;
         }
     }
+}
+
+fn move_bytes(from: impl AsFd, to: impl AsFd, bytes_max: usize) -> io::Result<usize> {
+    let flags = SpliceFlags::NONBLOCK;
+    Ok(splice(from, None, to, None, bytes_max, flags)?)
 }
