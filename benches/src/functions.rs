@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 const FUNCTIONS: usize = 1_000;
 /// More than one bucket may run at a time, so each call in turn is a start.
 const IN_TURN: usize = 12;
+/// Longer than the node remembers a function.
+const TURN: Duration = Duration::from_millis(1_100);
 const STARTS: usize = 300;
 const ROUNDS: usize = 7;
 const CLIENTS: usize = 8;
@@ -65,21 +67,21 @@ fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<Str
     ])?;
     let mut rows = vec![idle(node, &std::fs::read(probe).map_err(Error::io(path))?)?];
     for (what, different) in [
-        ("its program is read from the bucket", STARTS),
-        ("its program is in memory", IN_TURN),
+        ("it starts; its program is read from the bucket", STARTS),
+        ("it starts; its program is in memory", IN_TURN),
+        ("it runs", 1),
     ] {
         let times = (0..STARTS).map(|number| {
-            // Longer than the node remembers a function.
-            sleep(Duration::from_millis(1_100) / different.min(50) as u32);
+            sleep(TURN / different.clamp(IN_TURN, 50) as u32);
             first_byte(web, &format!("/f{}", STARTS - number % different))
         });
         rows.push(format!(
-            "first byte after a start; {what} | {}",
+            "first byte after a pause; {what} | {}",
             quantiles(times.collect::<Result<_, _>>()?)
         ));
     }
     rows.push(format!(
-        "first byte of a function that runs | {}",
+        "first byte without a pause; it runs | {}",
         quantiles(latencies(web)?)
     ));
     rows.push(format!(

@@ -58,10 +58,12 @@ impl Catalog {
         }
     }
 
+    /// `last_grant` is a guess of the bucket's grant, and changes only the speed.
     pub(crate) async fn find(
         &self,
         store: &Store,
         wanted: OpenFunction,
+        last_grant: Option<Rc<Grant>>,
     ) -> Result<Option<Rc<Function>>> {
         if let Some((asked, known)) = self.known.borrow().get(&wanted)
             && asked.elapsed() < FRESH_WITHIN
@@ -69,21 +71,22 @@ impl Catalog {
             return Ok(known.clone());
         }
         let (asked, name) = (Instant::now(), &wanted.name);
-        let Some(grant) = self
-            .grant(&wanted.bucket)
-            .await?
-            .filter(|_| is_function_name(name))
-        else {
+        if !is_function_name(name) {
+            return Ok(None);
+        }
+        let key = format!("{PROGRAMS}{name}");
+        let head =
+            async |grant: &Grant| store.object(grant, Method::HEAD, &key, Bytes::new()).await;
+        // A grant rarely changes, so both questions are asked at once.
+        let early = async { Some(head(last_grant.as_ref()?).await) };
+        let (early, grant) = tokio::join!(early, self.grant(&wanted.bucket));
+        let Some(grant) = grant? else {
             return Ok(None);
         };
-        let head = store
-            .object(
-                &grant,
-                Method::HEAD,
-                &format!("{PROGRAMS}{name}"),
-                Bytes::new(),
-            )
-            .await?;
+        let head = match early {
+            Some(early) if last_grant.as_ref() == Some(&grant) => early?,
+            _ => head(&grant).await?,
+        };
         let function = found(head)?.map(|head| Function::new(grant, name, head.headers()));
         let mut known = self.known.borrow_mut();
         if known.len() < KNOWN_MAX {

@@ -71,6 +71,11 @@ pub fn run(mut given: Given) -> Result<()> {
 }
 
 impl Service {
+    async fn find(&self, wanted: OpenFunction) -> Result<Option<Rc<catalog::Function>>> {
+        let last_grant = self.programs.last_grant(&wanted.bucket);
+        self.catalog.find(&self.store, wanted, last_grant).await
+    }
+
     async fn tidy(self: Rc<Self>) {
         loop {
             tokio::time::sleep(TIDY_EVERY).await;
@@ -97,7 +102,7 @@ impl Serve<Functions> for Visitors {
         _: Vec<OwnedFd>,
     ) -> (std::result::Result<u32, FunctionError>, Vec<OwnedFd>) {
         let Self(service) = self;
-        let found = service.catalog.find(&service.store, wanted).await;
+        let found = service.find(wanted).await;
         let opened = found.and_then(|found| match found.filter(|one| one.manifest.is_public) {
             Some(function) => Ok((
                 Ok(function.manifest.limits.seconds),

@@ -14,7 +14,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use stored_functions::{PROGRAM_BYTES_MAX, PROGRAMS};
+use stored_functions::{Grant, PROGRAM_BYTES_MAX, PROGRAMS};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Of all programs together; part of `memory_mb` in the manifest.
@@ -59,6 +59,13 @@ impl Programs {
             .insert(0, (Instant::now(), program.clone()));
         self.forget_old();
         Ok(program)
+    }
+
+    /// The grant with which a program of this bucket has run last.
+    pub(crate) fn last_grant(&self, bucket: &str) -> Option<Rc<Grant>> {
+        let kept = self.kept.borrow();
+        let mut grants = kept.iter().map(|(_, program)| &program.function.grant);
+        grants.find(|grant| grant.bucket == bucket).cloned()
     }
 
     async fn read(

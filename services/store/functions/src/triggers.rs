@@ -261,7 +261,7 @@ async fn work(
             bucket: bucket.clone(),
             name: name.clone(),
         };
-        let Some(function) = service.catalog.find(store, wanted).await? else {
+        let Some(function) = service.find(wanted).await? else {
             break;
         };
         if *trigger == Trigger::Clock {
