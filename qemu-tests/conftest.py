@@ -2,6 +2,7 @@
 
 import random
 import secrets
+import subprocess
 import time
 
 import pytest
@@ -10,8 +11,10 @@ from clients import big, run, tree  # noqa: F401 - fixtures
 from cluster import Cluster
 from home import USERS, Home
 from machine import Machine
+from stored import RELEASED
 from wire import Key
 
+COMMITS = sorted(path.stem for path in RELEASED.glob("*.json") if not path.stem.endswith("-cluster"))
 MEASURED = "measured"
 LONGEST = [
     "test_profiles.py", "test_machine.py", "test_machine_guests.py", "test_three_machines.py",
@@ -59,6 +62,14 @@ def pytest_runtest_makereport(item, call):
         if Machine.last_output:
             report.sections.append(("console of a machine that has ended", Machine.last_output))
     Home.last_output = Machine.last_output = None
+
+
+@pytest.fixture(scope="module", params=COMMITS)
+def former(request):
+    """The path of a released program."""
+    done = subprocess.run([RELEASED / "build", request.param], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
 
 
 @pytest.fixture

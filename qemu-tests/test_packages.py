@@ -2,6 +2,7 @@
 from there."""
 
 import os
+import re
 import shutil
 import subprocess
 import tomllib
@@ -156,3 +157,14 @@ def test_dynamically_linked_service_is_refused_with_the_reason(tmp_path):
 def test_install_command_has_the_flags_of_a_checkout(file):
     flags = tomllib.loads((REPOSITORY / ".cargo/config.toml").read_text())["target"][TRIPLE]["rustflags"]
     assert f"RUSTFLAGS='{' '.join(flags)}'" in (REPOSITORY / file).read_text()
+
+
+@pytest.mark.skipif("CARGO_INSTALL" not in os.environ, reason="repeats the whole build: set CARGO_INSTALL=1")
+def test_documented_cargo_install_gives_a_program_that_stores(tmp_path):
+    """It installs the last commit of this clone."""
+    (command,) = re.findall(r"(?s)```sh\n(RUSTFLAGS=.*?)```", (REPOSITORY / "docs/install.md").read_text())
+    variables = os.environ | {"CARGO_INSTALL_ROOT": str(tmp_path)}
+    subprocess.run(command.replace("ADDRESS", REPOSITORY.as_uri()), shell=True, cwd=tmp_path, env=variables, check=True)
+    with Home.start(built=tmp_path / "bin/trousseau") as home:
+        home.put("k", b"installed")
+        assert home.get("k") == b"installed"

@@ -10,20 +10,15 @@ The first run builds the released program (released/build) from the history in t
 """
 
 import random
-import subprocess
 import threading
 import time
 from contextlib import contextmanager
-
-import pytest
 
 from cluster import Cluster, Writers
 from history import FAILED
 from home import Home, program, wait_until
 from samples import INLINE_MAX, KIB, MIB, PACKED_MAX, bytes_of, refused
-from stored import RELEASED
 
-COMMITS = sorted(path.stem for path in RELEASED.glob("*.json") if not path.stem.endswith("-cluster"))
 CLIENTS = 4
 SIZES = [100, INLINE_MAX, 30 * KIB, PACKED_MAX, 200 * KIB, 5 * MIB]
 WEIGHTS = [6, 3, 6, 3, 3, 1]
@@ -31,14 +26,6 @@ PAUSE_S = 0.25
 AGAIN_WITHIN = 180
 ELSEWHERE = 6
 """A client with several addresses makes this number of attempts before it gives up."""
-
-
-@pytest.fixture(scope="module", params=COMMITS)
-def former(request):
-    """The path of a released program."""
-    done = subprocess.run([RELEASED / "build", request.param], capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
 
 
 class Mixture(Cluster):

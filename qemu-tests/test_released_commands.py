@@ -1,0 +1,136 @@
+"""Scripts, node.toml and manifests that were written for a released program work with this one.
+
+Both programs run the same commands, and each answer must have every field of the released one.
+"""
+
+import json
+import re
+import subprocess
+
+import pytest
+
+from home import Home, free_port, program, wait_until
+from stored import RELEASED
+
+POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}
+SCRIPT = """\
+status
+members
+services
+caps
+caps --can web block-store
+caps --can web network
+fds metadata
+logs --service init --lines 2
+metrics
+trace metadata --seconds 1
+shards
+invite --for 1h
+bucket create photos
+bucket alias add photos pictures
+bucket quota photos --max-size 1GB --max-objects 10
+bucket website photos --index index.html --error 404.html --public
+bucket info photos
+bucket list
+bucket alias remove photos pictures
+bucket quota photos --none
+bucket website photos --none
+key create app --create-buckets
+key allow KEY --bucket photos --read --write --owner
+key deny KEY --bucket photos --owner
+key policy KEY --file POLICY
+key policy KEY
+key list
+key policy KEY --none
+key delete KEY
+bucket delete photos
+layout copies 2
+layout revert
+layout assign attic --zone hill --capacity 1GB
+layout preview
+layout apply --version 1
+layout show
+sweep
+lifecycle
+restart web
+"""
+REFUSED = ["bucket info absent", "layout remove absent", "node revoke absent", "node leave absent --force",
+           "node drain absent", "node undrain absent", "bucket quota", "frobnicate"]
+
+
+def differences(released, current, path):
+    """The places at which `current` lacks a field of `released`, or has another type. An element
+    of a list is compared with the most similar one."""
+    if released is None or current is None:
+        return []
+    if type(released) is not type(current) and {type(released), type(current)} != {int, float}:
+        return [f"{path}: {current!r} instead of a value like {released!r}"]
+    if isinstance(released, dict):
+        absent = [f"{path}.{key}: absent" for key in released if key not in current]
+        common = [key for key in released if key in current]
+        return absent + [one for key in common for one in differences(released[key], current[key], f"{path}.{key}")]
+    if isinstance(released, list) and current:
+        nearest = [min((differences(old, new, f"{path}[]") for new in current), key=len) for old in released]
+        return sorted({one for found in nearest for one in found})
+    return []
+
+
+def run_script(built, directory):
+    """Command → exit status and answer, on a node that was started with every released flag."""
+    (directory / "policy.json").write_text(json.dumps(POLICY))
+    options = ["--name", "attic", "--zone", "home", "--capacity", "2GB", "--copies", "1"]
+    options += ["--ssh", f"127.0.0.1:{free_port()}", "--gossip", f"127.0.0.1:{free_port()}"]
+    options += ["--webhook", f"orders=http://user:password@127.0.0.1:{free_port()}/events"]
+    with Home.start(built=built, web_domains=["web.example.org"], mesh=True, options=options) as home:
+        home.invitation()
+        wait_until(lambda: home.ask("members"), 30, "the node is a member")
+        answers, values = {"up": (0, home.ready)}, {"POLICY": directory / "policy.json"}
+        for line in SCRIPT.splitlines() + REFUSED:
+            done = home.trousseau(*(values.get(word, word) for word in line.split()), "--json")
+            answers[line] = done.returncode, json.loads(done.stdout or "null")
+            if line.startswith("key create"):
+                values["KEY"] = answers[line][1]["access_key"]
+        return answers
+
+
+def test_comparison_finds_missing_fields_and_other_types():
+    released = {"nodes": [{"name": "a", "bytes": 1}], "safe": True}
+    assert differences(released, {"nodes": [{"name": "b", "bytes": 0.5, "new": 1}], "safe": False}, "") == []
+    assert differences(released, {"nodes": [{"name": "b"}], "safe": "yes"}, "") == [
+        ".nodes[].bytes: absent", ".safe: 'yes' instead of a value like True",
+    ]
+
+
+def test_commands_keep_their_status_and_json_form(former, tmp_path):
+    released, current = run_script(former, tmp_path), run_script(program(), tmp_path)
+    assert [line for line, (_, answer) in released.items() if answer is None and line not in REFUSED] == []
+    statuses = [{line: status for line, (status, _) in answers.items()} for answers in (released, current)]
+    assert statuses[0] == statuses[1]
+    assert [one for line in released for one in differences(released[line][1], current[line][1], line)] == []
+
+
+def test_every_released_flag_is_still_in_the_help(former):
+    def flags(*command):
+        return set(re.findall(r"(?<![\w-])--?[a-z][a-z-]*", subprocess.check_output(command, text=True)))
+
+    released = flags(former, "--help")
+    assert {"--join", "--max-size", "-o"} <= released
+    assert released - flags(program(), "--help") == set()
+
+
+def written_for(former, kind):
+    return RELEASED / f"{former.rpartition('-')[2]}-{kind}.toml"
+
+
+def test_released_node_toml_is_valid(former):
+    command = [program(), "image", "--node", written_for(former, "node"), "--check"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+def test_released_manifest_runs(former, is_released, tmp_path):
+    manifest = tmp_path / "manifest.toml"
+    manifest.write_text(written_for(former, "manifest").read_text().replace("PROGRAM", str(program("hostile"))))
+    with Home.start(built=former if is_released else None, services=[manifest]) as home:
+        wait_until(lambda: home.services()["mine"]["state"] == "ready", 30, "it serves")
