@@ -25,6 +25,8 @@ logs --service init --lines 2
 metrics
 trace metadata --seconds 1
 shards
+sweep
+lifecycle
 invite --for 1h
 bucket create photos
 bucket alias add photos pictures
@@ -44,18 +46,23 @@ key list
 key policy KEY --none
 key delete KEY
 bucket delete photos
-layout copies 2
 layout revert
+layout copies 2
+layout assign cellar --zone valley --capacity 1GB
 layout assign attic --zone hill --capacity 1GB
 layout preview
-layout apply --version 1
+layout
+layout apply --version VERSION
 layout show
-sweep
-lifecycle
+layout remove cellar
+node drain cellar
+node undrain cellar
+node revoke cellar
 restart web
 """
-REFUSED = ["bucket info absent", "layout remove absent", "node revoke absent", "node leave absent --force",
-           "node drain absent", "node undrain absent", "bucket quota", "frobnicate"]
+REMEMBERED = {"key create app --create-buckets": ("KEY", "access_key"), "layout": ("VERSION", "version")}
+"""Command → a word of later commands, and the field of the answer that replaces it."""
+REFUSED = ["bucket info absent", "node leave absent --force", "bucket quota", "frobnicate"]
 
 
 def differences(released, current, path):
@@ -81,15 +88,19 @@ def run_script(built, directory):
     options = ["--name", "attic", "--zone", "home", "--capacity", "2GB", "--copies", "1"]
     options += ["--ssh", f"127.0.0.1:{free_port()}", "--gossip", f"127.0.0.1:{free_port()}"]
     options += ["--webhook", f"orders=http://user:password@127.0.0.1:{free_port()}/events"]
-    with Home.start(built=built, web_domains=["web.example.org"], mesh=True, options=options) as home:
-        home.invitation()
-        wait_until(lambda: home.ask("members"), 30, "the node is a member")
+    with (
+        Home.start(built=built, web_domains=["web.example.org"], mesh=True, options=options) as home,
+        Home.start(built=built, mesh=True, options=["--name", "cellar", "--join", home.invitation()]),
+    ):
+        wait_until(lambda: "cellar" in home.trousseau("layout", "assign", "cellar").stdout, 60, "it has joined")
         answers, values = {"up": (0, home.ready)}, {"POLICY": directory / "policy.json"}
         for line in SCRIPT.splitlines() + REFUSED:
             done = home.trousseau(*(values.get(word, word) for word in line.split()), "--json")
+            assert done.stdout or line in REFUSED, f"{built} {line}: {done.stderr}"
             answers[line] = done.returncode, json.loads(done.stdout or "null")
-            if line.startswith("key create"):
-                values["KEY"] = answers[line][1]["access_key"]
+            if line in REMEMBERED:
+                word, field = REMEMBERED[line]
+                values[word] = answers[line][1][field]
         return answers
 
 
@@ -103,7 +114,6 @@ def test_comparison_finds_missing_fields_and_other_types():
 
 def test_commands_keep_their_status_and_json_form(former, tmp_path):
     released, current = run_script(former, tmp_path), run_script(program(), tmp_path)
-    assert [line for line, (_, answer) in released.items() if answer is None and line not in REFUSED] == []
     statuses = [{line: status for line, (status, _) in answers.items()} for answers in (released, current)]
     assert statuses[0] == statuses[1]
     assert [one for line in released for one in differences(released[line][1], current[line][1], line)] == []
