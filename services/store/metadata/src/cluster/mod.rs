@@ -2,7 +2,7 @@
 //! the state of all nodes. Which file to read:
 //!
 //! - `roster.rs`: the members of the cluster, and the creation of invitations
-//! - `admission.rs`: how a new node joins with an invitation
+//! - `joining.rs`: how a new node joins with an invitation
 //! - `voter_plan.rs`: which nodes vote in a shard, and which node leads it
 //! - `voter_changes.rs`: how the leader of a shard changes its voters
 //! - `block_layout.rs`: which nodes store which blocks, and how the operator changes that
@@ -13,11 +13,11 @@
 //! - `health.rs`: the state of all nodes, as the operator sees it
 //! - `disk_rollback.rs`: how a node detects that its disk was replaced by an earlier copy
 
-pub(crate) mod admission;
 pub(crate) mod block_layout;
 pub(crate) mod disk_rollback;
 pub(crate) mod duties;
 pub(crate) mod health;
+pub(crate) mod joining;
 pub(crate) mod rolling_restart;
 pub(crate) mod roster;
 pub(crate) mod service_plan;
