@@ -148,7 +148,7 @@ pub fn encode<C: Conversation>(message: &impl Serialize) -> Result<Vec<u8>, Deco
 }
 
 /// Appends the encoding of `value`, without a header.
-pub(crate) fn append(value: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), DecodeError> {
+pub fn append(value: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), DecodeError> {
     postcard::serialize_with_flavor(value, Appending(bytes)).map_err(|_| DecodeError::Malformed)
 }
 

@@ -9,8 +9,9 @@ const USUAL_BYTES: usize = 512;
 
 /// Encodes an entry, a vote or a fact.
 pub(crate) fn encode(row: &impl Serialize) -> Result<Slice, Error> {
-    match postcard::to_extend(row, Vec::with_capacity(USUAL_BYTES)) {
-        Ok(bytes) => Ok(bytes.into()),
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    match protocol::wire::append(row, &mut bytes) {
+        Ok(()) => Ok(bytes.into()),
         Err(_) => Err(Error::Damaged("a row that does not encode")),
     }
 }
