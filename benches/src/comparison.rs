@@ -18,7 +18,7 @@ pub(crate) fn run(options: &Options, node: &Node, program: &Path) -> Result<Stri
         let options = Options {
             connections,
             // A single connection takes long, because it waits for each answer.
-            scale: options.scale * if connections == 1 { 0.05 } else { 1.0 },
+            scale: options.scale * if connections == 1 { 0.2 } else { 1.0 },
             ..options.clone()
         };
         let own = load::run(&options, node.target(), node.root_pid())?;

@@ -108,16 +108,10 @@ fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<Str
             "/probe",
             "80",
         ])?;
-        for (what, address) in [
+        rows.extend(in_turn([
             ("the program alone", alone),
             ("as an installed server", &door),
-        ] {
-            rows.push(format!(
-                "{what}: first byte; download | {}; {} MiB/s",
-                quantiles(latencies(address)?),
-                shown(throughput(address)?)
-            ));
-        }
+        ])?);
     }
     Ok(rows)
 }
@@ -233,16 +227,26 @@ fn rate(address: &str) -> Result<f64, Error> {
     Ok(count? as f64 / begin.elapsed().as_secs_f64())
 }
 
-/// MiB a second.
-fn throughput(address: &str) -> Result<Option<f64>, Error> {
-    let round = |_| {
-        let (begin, stream) = (Instant::now(), request(address, "/?large")?);
-        let bytes = std::io::copy(
-            &mut std::io::BufReader::with_capacity(1 << 20, stream),
-            &mut std::io::sink(),
-        )?;
-        Ok((bytes >> 20) as f64 / begin.elapsed().as_secs_f64())
+/// Rounds with each of two servers, in turn.
+fn in_turn(servers: [(&str, &str); 2]) -> Result<Vec<String>, Error> {
+    let mut rows = servers.map(|server| (server, Vec::new(), Vec::new()));
+    for _ in 0..3 * ROUNDS {
+        for ((_, address), times, rates) in &mut rows {
+            times.extend(latencies(address)?);
+            rates.push(throughput(address).map_err(Error::io("a download"))?);
+        }
+    }
+    let row = |((what, _), times, rates): ((&str, &str), _, Vec<f64>)| {
+        let (times, rate) = (quantiles(times), shown(median(&rates)));
+        format!("{what}: first byte; download | {times}; {rate} MiB/s")
     };
-    let rates: Result<Vec<_>, _> = (0..3 * ROUNDS).map(round).collect();
-    Ok(median(&rates.map_err(Error::io("a download"))?))
+    Ok(rows.map(row).into())
+}
+
+/// MiB a second.
+fn throughput(address: &str) -> std::io::Result<f64> {
+    let (begin, stream) = (Instant::now(), request(address, "/?large")?);
+    let mut stream = std::io::BufReader::with_capacity(1 << 20, stream);
+    let bytes = std::io::copy(&mut stream, &mut std::io::sink())?;
+    Ok((bytes >> 20) as f64 / begin.elapsed().as_secs_f64())
 }

@@ -1,6 +1,6 @@
 //! Lower bounds for any server, measured in the same run as the node: the hashes and a synced write
 //! of a PUT, nginx with the same bytes as static files for a GET, and a signed request without
-//! effect.
+//! effect. nginx sends one file again and again, so the node is also measured with one object.
 
 use crate::client::{Connection, Request};
 use crate::error::Error;
@@ -88,16 +88,24 @@ fn bounds(options: &Options, node: &Node, directory: &Path) -> Result<Vec<(Strin
     };
     let mut control = Connection::open(node.target())?;
     control.expect(&plain("PUT", "/lower-bounds", ""), &[200])?;
-    let empty = plain("HEAD", "/lower-bounds", "");
+    let cost = |count, method, path: &str| {
+        let request = plain(method, path, "");
+        cpu_of(node.target(), root, options.connections, count, &request)
+    };
+    for (name, bytes, count) in SIZES {
+        let path = format!("/lower-bounds/{name}");
+        let put = Request {
+            body: &vec![0x5a; bytes],
+            ..plain("PUT", &path, "")
+        };
+        control.expect(&put, &[200])?;
+        let cpu_us = cost(count, "GET", &path)?;
+        rows.push((format!("get {name}: the node, one object as nginx"), cpu_us));
+        control.expect(&plain("DELETE", &path, ""), &[204])?;
+    }
     rows.push((
         "a signed request without effect (HeadBucket)".to_owned(),
-        cpu_of(
-            node.target(),
-            root,
-            options.connections,
-            EMPTY_REQUESTS,
-            &empty,
-        )?,
+        cost(EMPTY_REQUESTS, "HEAD", "/lower-bounds")?,
     ));
     control.expect(&plain("DELETE", "/lower-bounds", ""), &[204])?;
     Ok(rows)
