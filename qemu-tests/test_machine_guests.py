@@ -114,9 +114,9 @@ tar c $(printf " --exclude %s" bitcode gconv usr/share/[dlm]* usr/bin bin/pg* ba
 def test_disk_without_quotas_as_of_the_first_release_serves(machine):
     machine.s3.create_bucket(Bucket="before")
     machine.s3.put_object(Bucket="before", Key="note", Body=b"kept")
-    machine.cut_power()
+    machine.press_power_button()
+    machine.wait_until_off()
     data = f"{machine.disk}?offset={DATA_AT}"
-    subprocess.run(["/sbin/e2fsck", "-p", "-E", "journal_only", data], capture_output=True)
     for command in ("feature -quota", "ssv usr_quota_inum 0"):
         subprocess.run(["/sbin/debugfs", "-wR", command, data], check=True)
     features = subprocess.check_output(["/sbin/debugfs", "-R", "feature", data], text=True).split()
