@@ -152,7 +152,7 @@ pub fn append(value: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), DecodeE
     postcard::serialize_with_flavor(value, Appending(bytes)).map_err(|_| DecodeError::Malformed)
 }
 
-/// Unlike postcard's `to_extend`, it copies whole slices also in crates that are optimised for size.
+/// Unlike postcard's `to_extend`, it copies whole slices also in crates optimised for size.
 struct Appending<'a>(&'a mut Vec<u8>);
 
 impl postcard::ser_flavors::Flavor for Appending<'_> {
