@@ -408,8 +408,8 @@ class Home(Store):
         return {path.name: path for path in (self.data / "blocks/files").glob("*/*")}
 
     def pending_copies(self):
-        """The number of replicas that this node still has to send to others."""
-        return sum(1 for _ in (self.data / "blocks/owed").iterdir())
+        """The names of the blocks that this node still has to send to others."""
+        return {mark.name for mark in (self.data / "blocks/owed").iterdir()}
 
     def resident_bytes(self, name):
         """The resident memory of a process."""

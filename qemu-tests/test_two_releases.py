@@ -48,16 +48,28 @@ class Mixture(Cluster):
         finally:
             self.away.discard(home)
 
-    def wait_until_in_sync(self):
-        """Waits until every node reports that all others are alive and none is behind."""
-        def is_together(home):
-            nodes = home.ask("status")["cluster"]["nodes"]
-            return len(nodes) == len(self) and all(node["state"] == "alive" and node["behind"] == 0 for node in nodes)
+    def wait_until_each_reports(self, **wanted):
+        """Waits until the `status` of every node shows the values `wanted` for all nodes."""
+        def shown(home):
+            return [{name: node[name] for name in wanted} for node in home.ask("status")["cluster"]["nodes"]]
 
         for home in self:
             wait_until(
-                lambda: is_together(home), AGAIN_WITHIN, f"{home.name} sees the others, and none of them is behind"
+                lambda: shown(home) == [wanted] * len(self),
+                AGAIN_WITHIN,
+                lambda: f"{home.name} reports {wanted} of all nodes, and not {shown(home)}",
             )
+
+    def wait_until_caught_up(self):
+        """Waits until all nodes are alive, and the replicas that are missing now have been made.
+
+        The number `behind` cannot show this while clients delete. Release 0.1 removes garbage at
+        other moments than its neighbours, and counts the difference as missing blocks.
+        """
+        self.wait_until_each_reports(state="alive")
+        for home in self:
+            missing = home.pending_copies()
+            wait_until(lambda: not missing & home.pending_copies(), AGAIN_WITHIN, f"{home.name} has sent its replicas")
 
 
 class Kept:
@@ -120,7 +132,7 @@ def test_cluster_is_updated_node_by_node_during_use(former, report):
         with Writers(CLIENTS, kept.work) as writers:
             wait_until(lambda: min(writers.done) >= 20, AGAIN_WITHIN, "the released program has stored something")
             for number, home in enumerate(cluster):
-                cluster.wait_until_in_sync()
+                cluster.wait_until_caught_up()
                 with cluster.without(home):
                     assert home.stop() == 0
                     home.program = program()
@@ -144,7 +156,7 @@ def test_nodes_of_two_releases_join_each_other(former):
         for number, home in enumerate(cluster):
             for size in SIZES:
                 home.put(f"{number}/{size}", bytes_of(size, number))
-        cluster.wait_until_in_sync()
+        cluster.wait_until_each_reports(state="alive", behind=0)
         for home in cluster:
             for number, _ in enumerate(cluster):
                 for size in SIZES:
