@@ -8,9 +8,9 @@
 
 use super::disk::Disk;
 use super::gaps::{self, Newer, Ranges, Stretch};
+use super::queue::Write;
 use super::rules;
 use super::shard::Shard;
-use super::writer::Write;
 use crate::Error;
 use fjall::{Keyspace, Readable, Slice};
 use metadata_state::{Command, Outcome, Rows};

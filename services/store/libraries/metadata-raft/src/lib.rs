@@ -25,6 +25,7 @@ mod migration;
 mod network;
 mod peer_links;
 mod promises;
+mod queue;
 mod repair;
 mod rules;
 mod serving;

@@ -28,7 +28,7 @@ impl Machine {
     async fn apply_command(
         &self,
         command: Arc<Command>,
-    ) -> Result<(Outcome, Vec<super::writer::Write>), Error> {
+    ) -> Result<(Outcome, Vec<super::queue::Write>), Error> {
         let applied = match metadata_state::searches(&command.change) {
             true => self.shard.apply_beside(command).await,
             false => {

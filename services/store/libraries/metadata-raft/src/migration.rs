@@ -8,9 +8,10 @@
 use super::encoding;
 use super::home::{self, Home, Identity, Opened, Wanted};
 use super::memory::Memory;
+use super::queue::Write;
 use super::tables::{Tables, fact_key};
 use super::types::{Entry, LogId, StoredMembership};
-use super::writer::{Write, to_purged};
+use super::writer::to_purged;
 use crate::Error;
 use fjall::{Keyspace, KeyspaceCreateOptions};
 use openraft::entry::RaftEntry;

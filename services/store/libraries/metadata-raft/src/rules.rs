@@ -3,7 +3,7 @@
 //! Its functions are generic and large. Here they are compiled once, for both kinds of rows, and
 //! optimised for speed.
 
-use super::writer::Write;
+use super::queue::Write;
 use fjall::Slice;
 use metadata_state::{Command, Error, Outcome, Rows, Store};
 use protocol::metadata::Operation;

@@ -14,9 +14,9 @@
 use super::disk::Disk;
 use super::encoding::{decode, encode, read};
 use super::group::LOG_KEPT;
+use super::queue::{Record, When, Write};
 use super::tables::fact_key;
 use super::types::{Entry, LogId, StoredMembership, Vote};
-use super::writer::{Record, When, Write};
 use crate::Error;
 use fjall::Slice;
 use metadata_state::Rows;

@@ -6,10 +6,10 @@
 //! removes the rows that it had received.
 
 use super::encoding;
+use super::queue::Write;
 use super::shard::Shard;
 use super::tables::fact_key;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
-use super::writer::Write;
 use crate::Error;
 use fjall::{Readable, Slice};
 use serde::{Deserialize, Serialize};

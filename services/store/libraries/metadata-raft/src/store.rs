@@ -3,7 +3,7 @@
 use super::disk::Disk;
 use super::group::Group;
 use super::home::{Home, Wanted};
-use super::writer::Record;
+use super::queue::Record;
 use crate::Error;
 use crate::peer_links::PeerLinks;
 use protocol::cluster::NodeKey;

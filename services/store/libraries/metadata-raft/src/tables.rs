@@ -12,8 +12,8 @@
 //! This code depends on one version of fjall, because these calls are not documented.
 
 use super::encoding;
+use super::queue::Write;
 use super::types::LogId;
-use super::writer::Write;
 use crate::Error;
 use fjall::compaction::Leveled;
 use fjall::{
