@@ -1,6 +1,8 @@
 //! Tests of several messages in one packet.
 
 use super::*;
+use crate::batch::Incoming;
+use proptest::prelude::*;
 use tokio::task::{JoinHandle, spawn_local};
 
 /// As [`Echo`], in batches.
@@ -119,4 +121,33 @@ fn full_queue_and_cancelled_calls_lose_no_other_call() {
             }
         }
     });
+}
+
+/// The messages of a packet before the first invalid one, and whether there is none.
+fn read_all(packet: &[u8]) -> (Vec<Vec<u8>>, bool) {
+    let take = wire::take::<Batched, Vec<u8>>;
+    let (mut incoming, mut messages) = (Incoming::default(), Vec::new());
+    let mut next = incoming.first(packet, take).map(Some);
+    while let Ok(Some(message)) = next {
+        messages.push(message);
+        next = incoming.next(take);
+    }
+    (messages, next.is_ok())
+}
+
+proptest! {
+    #[test]
+    fn batch_gives_its_messages_whatever_follows_them(
+        bodies in prop::collection::vec(any::<Vec<u8>>(), 1..9),
+        rest in any::<Vec<u8>>(),
+    ) {
+        let encode = |body| wire::encode::<Batched>(body).unwrap();
+        let packet: Vec<u8> = bodies.iter().flat_map(encode).collect();
+        prop_assert_eq!(read_all(&packet), (bodies.clone(), true));
+        let all_but_last = bodies[..bodies.len() - 1].to_vec();
+        prop_assert_eq!(read_all(&packet[..packet.len() - 1]), (all_but_last, false));
+        let header = [Batched::NUMBER, Batched::VERSION];
+        let (messages, _) = read_all(&[&packet[..], &header, &rest].concat());
+        prop_assert!(messages.starts_with(&bodies));
+    }
 }
