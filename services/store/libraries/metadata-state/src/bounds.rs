@@ -1,5 +1,6 @@
 //! Checks calls against the bounds of the protocol before they enter the log.
 
+use super::objects::{is_long, is_small};
 use super::rows::{self, UPLOAD_BYTES_MAX};
 use object_encryption::sealed_bytes;
 use protocol::block::{BLOCK_BYTES_MAX, BlockRef};
@@ -345,8 +346,13 @@ fn restored_object(restored: &NewObject) -> Result<(), MetadataError> {
     )
 }
 
-/// Checks everything except the content.
+/// Checks everything that does not depend on the kind of the content.
 fn described(object: &NewObject) -> Result<(), MetadataError> {
+    let has_pieces = !matches!(object.content, Content::Inline(_));
+    bound(
+        !(has_pieces && is_small(object.size) && is_long(&object.content)),
+        "count of a small object's blocks or parts",
+    )?;
     headers(&object.headers)?;
     tags(&object.attributes.tags)?;
     checksum(object.checksum.as_ref())?;

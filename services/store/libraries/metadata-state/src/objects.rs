@@ -13,8 +13,8 @@ use super::versions::{self, Removed};
 use crate::Error;
 use protocol::block::BlockRef;
 use protocol::metadata::{
-    BucketId, Content, EventKind, MetadataError, NewObject, Object, Precondition, Reply, VersionId,
-    Versioning,
+    BucketId, Content, EventKind, INLINE_BYTES_MAX, MetadataError, NewObject, Object, Precondition,
+    Reply, VersionId, Versioning,
 };
 
 /// The key of an object, with the row of its open bucket. Each change writes this row back.
@@ -270,6 +270,10 @@ pub(super) fn drop_version<R: Rows>(
         return Ok(Err(MetadataError::Locked));
     }
     forget(changes, place, &old);
+    if old.content.is_none() && is_small(old.size) {
+        // Its `c` row refers to nothing, so it need not be read from the disk.
+        return Ok(Ok(()));
+    }
     let (bucket, key) = (place.bucket, place.key);
     let content = content(changes.rows, bucket, key, old.version, old.content)?;
     release(changes, bucket, content)?;
@@ -332,8 +336,13 @@ pub(super) fn all_referenced<R: Rows>(rows: &R, blocks: &[BlockRef]) -> Result<b
     Ok(true)
 }
 
+/// Whether an object is so small that long content of it can only be inline.
+pub(super) fn is_small(size: u64) -> bool {
+    size <= INLINE_BYTES_MAX as u64
+}
+
 /// Whether content is too long for the head. Listings read the heads, so these must be short.
-fn is_long(content: &Content) -> bool {
+pub(super) fn is_long(content: &Content) -> bool {
     let bytes = match content {
         Content::Inline(bytes) => bytes.len(),
         Content::Blocks(blocks) => blocks.len() * 48,

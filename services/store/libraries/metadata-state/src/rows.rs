@@ -60,8 +60,11 @@
 //!   delete marker.
 //! - A version keeps its order when a newer version is written, so its content stays in the same
 //!   `c` row. Only its head moves.
+//! - The `c` row of an object of at most [`INLINE_BYTES_MAX`] bytes has inline content.
 //! - Every webhook in an `e` row has a `W` row.
 //! - A bucket without snapshots has no `h` rows.
+//!
+//! [`INLINE_BYTES_MAX`]: protocol::metadata::INLINE_BYTES_MAX
 
 mod cluster;
 mod events;
@@ -83,6 +86,7 @@ use protocol::metadata::{
     Salt, VersionId, Versioning,
 };
 use protocol::settings::SettingKind;
+use protocol::wire;
 use serde::de::{DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -277,8 +281,9 @@ pub(crate) struct PartHead {
 
 /// Encodes a row. The types of this project always encode.
 pub(crate) fn encode(row: &impl Serialize) -> Result<Vec<u8>, Error> {
-    postcard::to_extend(row, Vec::with_capacity(USUAL_BYTES))
-        .map_err(|_| Error::Damaged("a row that does not encode"))
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    wire::append(row, &mut bytes).map_err(|_| Error::Damaged("a row that does not encode"))?;
+    Ok(bytes)
 }
 
 /// Decodes a row. `what` names the row in the error.

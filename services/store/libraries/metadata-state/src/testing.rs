@@ -6,6 +6,7 @@
     reason = "a panic is how a test fails"
 )]
 
+use super::objects::is_small;
 use crate::MemoryStore;
 use crate::rows::{self, BucketRow, ObjectHead, Older, PartHead, Queue};
 use protocol::block::BlockRef;
@@ -127,6 +128,11 @@ pub fn check_invariants(store: &MemoryStore) {
                 usage.bytes += head.size;
                 let content = rows::content(bucket(), &name, head.version);
                 match head.content {
+                    None if is_small(head.size) => {
+                        let apart = rows::decode(&store.rows[&content], "content");
+                        assert!(matches!(apart, Ok(Content::Inline(_))), "{name}");
+                        heads_apart.insert(content);
+                    }
                     None => drop(heads_apart.insert(content)),
                     Some(Content::Blocks(blocks)) => refer(&blocks),
                     Some(_) => {}

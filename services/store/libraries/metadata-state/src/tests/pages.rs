@@ -160,6 +160,14 @@ fn calls_out_of_bounds_are_refused_before_the_log() {
     check(put("a", NewObject { size: 5, ..good() }));
     check(put("a", object(Content::Inline(vec![0; 8 * 1024 + 1]))));
     check(put("a", object(Content::Blocks(vec![block(1); 2_601]))));
+    // A removal would not look for the blocks of a small object in a row of their own.
+    let in_pieces = |count, length| {
+        let piece = BlockRef { length, ..block(1) };
+        put("a", object(Content::Blocks(vec![piece; count])))
+    };
+    check(in_pieces(16, 512));
+    assert_eq!(judge(in_pieces(16, 513)), Ok(()));
+    assert_eq!(judge(in_pieces(1, 8 * 1024)), Ok(()));
     check(put(
         "a",
         object(Content::Blocks(vec![BlockRef {
