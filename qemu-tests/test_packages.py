@@ -159,6 +159,12 @@ def test_install_command_has_the_flags_of_a_checkout(file):
     assert f"RUSTFLAGS='{' '.join(flags)}'" in (REPOSITORY / file).read_text()
 
 
+def test_program_is_placed_at_random_and_protects_its_relocated_data():
+    shown = subprocess.run(["readelf", "-ldW", program()], capture_output=True, text=True, check=True).stdout
+    assert "GNU_RELRO" in shown
+    assert "Flags: NOW PIE" in shown
+
+
 @pytest.mark.skipif("CARGO_INSTALL" not in os.environ, reason="repeats the whole build: set CARGO_INSTALL=1")
 def test_documented_cargo_install_gives_a_program_that_stores(tmp_path):
     """It installs the last commit of this clone."""

@@ -13,7 +13,7 @@ const HEADERS_BYTES_MAX: usize = 4_096;
 /// The error for `trousseau` itself. The flags are those of `.cargo/config.toml`, which cargo reads
 /// in a checkout only, and ignores if RUSTFLAGS is set. qemu-tests/test_packages.py compares them.
 pub(crate) const BUILD_IT_STATICALLY: &str = r#"this program is dynamically linked, and its sandboxed processes could not start. Build it in a checkout with RUSTFLAGS unset, or install it with
-  RUSTFLAGS='-C target-feature=+crt-static --cfg getrandom_backend="linux_getrandom"' \
+  RUSTFLAGS='-C target-feature=+crt-static -C relro-level=partial -C link-arg=-Wl,-z,now --cfg getrandom_backend="linux_getrandom"' \
     cargo install --locked --target x86_64-unknown-linux-gnu --git ADDRESS trousseau"#;
 
 /// Whether `program` needs a dynamic loader, which its program header PT_INTERP names (elf(5)).
