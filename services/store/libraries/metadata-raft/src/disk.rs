@@ -121,6 +121,7 @@ impl Disk {
         let writer = Writer {
             log,
             tables,
+            merger: merger.clone(),
             queue: queue.clone(),
             progress: sender,
         };
@@ -310,7 +311,7 @@ impl Disk {
 
     fn fail(&self, error: Error) {
         if matches!(error, Error::Database(fjall::Error::Poisoned)) {
-            // A worker of the database has failed, and does not report the reason.
+            // A write or a merge of tables has failed, and the reason is not known here.
             let _ = self.memory.change(|known| known.unsure = true);
         }
         // Dropping a poisoned database can wait forever for its workers, and the process ends

@@ -1,35 +1,54 @@
-//! The thread that merges all tables of the state on request, which frees the space of removed
-//! rows.
+//! The thread for the merges of tables that the database does not make on its own.
 //!
-//! The database merges on its own when rows are written. On a full disk only removals are written,
-//! which are small. So without a request, the removed rows would stay on the disk forever.
+//! The database makes one merge for each memtable that it writes. That is too little in two cases:
+//! - A large state with keys in random order needs about one merge for each of its levels.
+//! - On a full disk only removals are written, which are small. Without a merge of all tables, the
+//!   removed rows would stay on the disk forever.
 
-use super::tables::Turn;
-use fjall::Keyspace;
+use super::tables::{Tables, Turn};
+use crate::Error;
+use fjall::{AbstractTree, Keyspace};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
+/// This thread helps when this many files of memtables are not merged. An earlier start would
+/// rewrite each row more often.
+pub(super) const FILES_LAGGING: usize = 8;
+/// Writes wait while this many are not merged.
+pub(super) const FILES_WAITING_MAX: usize = 30;
 /// How long the write of the memtables to files may take. After that the merge starts without them.
 const WRITE_OUT_MAX: Duration = Duration::from_secs(30);
 /// The first merge detects which files of long values are unused. The second one removes them.
 const MERGES: usize = 2;
 /// The key of a row without meaning, after the rows of all shards.
 const MARK: [u8; 5] = [u8::MAX; 5];
-/// The interval of the checks whether the memtables are in files.
+/// The interval of the checks whether files are written or merged.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// The channel to the thread. The thread ends when this is dropped.
+/// The channel to the thread. The thread ends when all clones are dropped.
+#[derive(Clone)]
 pub(super) struct Merger {
     requests: Sender<Request>,
-    /// A merge is already requested.
-    merging: Arc<AtomicBool>,
+    flags: Arc<Flags>,
+}
+
+#[derive(Default)]
+struct Flags {
+    /// A [`Request::MergeAll`] is queued.
+    merging: AtomicBool,
+    /// A [`Request::MergeNext`] is queued or under way.
+    helping: AtomicBool,
+    /// A [`Request::MergeNext`] has failed.
+    failed: AtomicBool,
 }
 
 enum Request {
-    Merge,
+    MergeAll,
+    /// Make the merge that is most urgent. Contains [`Tables::unread_before`].
+    MergeNext(u64),
     /// Write the memtables to files, and notify the sender of the request when that is done.
     WriteOut(oneshot::Sender<()>),
 }
@@ -37,19 +56,40 @@ enum Request {
 impl Merger {
     pub(super) fn start(state: Keyspace, turn: Turn) -> Result<Self, std::io::Error> {
         let (requests, requested) = channel();
-        let merging = Arc::new(AtomicBool::default());
-        let asked = merging.clone();
+        let flags = Arc::new(Flags::default());
+        let shared = flags.clone();
         std::thread::Builder::new()
             .name("merger".into())
-            .spawn(move || run(&state, &turn, &requested, &asked))?;
-        Ok(Self { requests, merging })
+            .spawn(move || run(&state, &turn, &requested, &shared))?;
+        Ok(Self { requests, flags })
     }
 
-    /// Requests a merge, without waiting for it.
+    /// Requests a merge of all tables, without waiting for it.
     pub(super) fn request(&self) {
-        if !self.merging.swap(true, Ordering::Relaxed) {
+        if !self.flags.merging.swap(true, Ordering::Relaxed) {
             // An error means that the process is ending.
-            let _ = self.requests.send(Request::Merge);
+            let _ = self.requests.send(Request::MergeAll);
+        }
+    }
+
+    /// For the writing thread, after each batch: requests a merge if the database lags, and waits
+    /// while it lags too much.
+    pub(super) fn keep_up(&self, tables: &Tables) -> Result<(), Error> {
+        loop {
+            if self.flags.failed.load(Ordering::Relaxed) {
+                return Err(fjall::Error::Poisoned.into());
+            }
+            let files = tables.state.tree.l0_run_count();
+            if files >= FILES_LAGGING && !self.flags.helping.swap(true, Ordering::Relaxed) {
+                // An error means that the process is ending.
+                let _ = self
+                    .requests
+                    .send(Request::MergeNext(tables.unread_before()));
+            }
+            if files < FILES_WAITING_MAX {
+                return Ok(());
+            }
+            std::thread::sleep(LOOK_EVERY);
         }
     }
 
@@ -62,20 +102,26 @@ impl Merger {
     }
 }
 
-fn run(state: &Keyspace, turn: &Turn, requested: &Receiver<Request>, asked: &AtomicBool) {
+fn run(state: &Keyspace, turn: &Turn, requested: &Receiver<Request>, flags: &Flags) {
     while let Ok(request) = requested.recv() {
-        let written = match request {
-            Request::Merge => {
-                asked.store(false, Ordering::Relaxed);
+        match request {
+            Request::MergeAll => {
+                flags.merging.store(false, Ordering::Relaxed);
                 report(merge(state, turn), state);
-                continue;
             }
-            Request::WriteOut(written) => written,
-        };
-        match write_out(state, turn, None) {
-            // An error means that the caller no longer waits.
-            Ok(()) => drop(written.send(())),
-            Err(error) => runtime::error!("writing tables: {error}"),
+            Request::MergeNext(unread_before) => {
+                let strategy = state.config.compaction_strategy.clone();
+                if let Err(error) = state.tree.compact(strategy, unread_before) {
+                    runtime::error!("merging tables: {error}");
+                    flags.failed.store(true, Ordering::Relaxed);
+                }
+                flags.helping.store(false, Ordering::Relaxed);
+            }
+            Request::WriteOut(written) => match write_out(state, turn, None) {
+                // An error means that the caller no longer waits.
+                Ok(()) => drop(written.send(())),
+                Err(error) => runtime::error!("writing tables: {error}"),
+            },
         }
     }
 }
@@ -91,7 +137,7 @@ fn report(merged: Result<u64, fjall::Error>, state: &Keyspace) {
     }
 }
 
-// fjall's documentation hides some of these calls, but fjall's own workers use them.
+// fjall's documentation hides some of these calls, but fjall's own worker uses them.
 fn merge(state: &Keyspace, turn: &Turn) -> Result<u64, fjall::Error> {
     let before = state.disk_space();
     for _ in 0..MERGES {

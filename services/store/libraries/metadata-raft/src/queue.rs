@@ -4,7 +4,7 @@ use super::types::LogId;
 use fjall::Slice;
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// After this long without a record, the writing thread marks the end of the durable log.
 const QUIET: Duration = Duration::from_secs(1);
@@ -56,6 +56,8 @@ struct Queued {
     committed: BTreeMap<u16, Slice>,
     /// The last entry that each shard no longer needs. The log may still need it to reproduce rows.
     purged: BTreeMap<u16, LogId>,
+    /// While the writing thread [gathers](Queue::gather) records: their number that wakes it.
+    awaited: usize,
     closed: bool,
     #[cfg(any(test, feature = "testing"))]
     abandoned: bool,
@@ -154,10 +156,11 @@ impl Queue {
             return;
         }
         add(&mut queued);
+        let wakes = due && queued.records.items.len() >= queued.awaited;
         // The lock is released before the thread is woken. Otherwise the thread would have to wait
         // for it.
         drop(queued);
-        if due {
+        if wakes {
             self.wake.notify_one();
         }
     }
@@ -182,6 +185,21 @@ impl Queue {
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn is_abandoned(&self) -> bool {
         self.lock().abandoned
+    }
+
+    /// The number of queued records.
+    pub(super) fn records(&self) -> usize {
+        self.lock().records.items.len()
+    }
+
+    /// Waits until `count` records are queued, but not beyond `until`.
+    pub(super) fn gather(&self, count: usize, until: Instant) {
+        let mut queued = self.lock();
+        queued.awaited = count;
+        let within = until.saturating_duration_since(Instant::now());
+        let is_short = |queued: &mut Queued| queued.records.items.len() < count && !queued.closed;
+        let woken = self.wake.wait_timeout_while(queued, within, is_short);
+        woken.unwrap_or_else(PoisonError::into_inner).0.awaited = 0;
     }
 
     /// Waits for work. Returns `Some(None)` if there is none for [`QUIET`] and `marked` is false,

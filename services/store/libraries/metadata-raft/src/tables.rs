@@ -41,14 +41,14 @@ const APART_FILE_BYTES: u64 = 16 << 20;
 /// The unused part of such a file from which on it is rewritten. The rewrite also needs space: at
 /// most half of a quarter (fjall's `age_cutoff`) of the files that a merge processes.
 const APART_DEAD_PART: f32 = 0.5;
-/// With one worker, fjall can hang (fjall-rs/fjall#323).
-const WORKERS: usize = 2;
+/// Of two workers, one would spin on a core while the other merges: it returns each request for a
+/// merge to their queue. A single one hangs if that queue of 1,000 is full (fjall-rs/fjall#323).
+/// Here it has one request for each memtable, and writes wait long before that (`merger.rs`).
+const WORKERS: usize = 1;
 /// The limit of open table files.
 const FILES_MAX: usize = 256;
-/// Writes wait while this many memtables are not written to files, or this many files are not
-/// merged.
+/// When this many memtables wait for the worker, the writing thread writes them to a file itself.
 const WAITING_MAX: usize = 4;
-const FILES_WAITING_MAX: usize = 30;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// The limit of [`InFiles::samples`].
 const SAMPLES_MAX: usize = 8;
@@ -78,9 +78,13 @@ impl Turn {
 impl Tables {
     /// Opens or creates the database in the directory `path`, and replays its journal.
     pub(super) fn open(path: &Path) -> Result<Self, Error> {
+        Self::with_workers(path, WORKERS)
+    }
+
+    pub(super) fn with_workers(path: &Path, workers: usize) -> Result<Self, Error> {
         let database = Database::builder(path)
             .cache_size(CACHE_BYTES)
-            .worker_threads(WORKERS)
+            .worker_threads_unchecked(workers)
             .max_cached_files(Some(FILES_MAX))
             .manual_journal_persist(true)
             .open()?;
@@ -116,7 +120,7 @@ impl Tables {
         for write in writes {
             rows.insert(write.key, write.value);
         }
-        // Also returns an error if a worker has failed.
+        // Also returns an error if the worker has failed.
         self.database.persist(PersistMode::Buffer)?;
         if rows.is_empty() {
             return Ok(self.database.supervisor.seqno.get().saturating_sub(1));
@@ -137,16 +141,20 @@ impl Tables {
         if tree.active_memtable().size() > MEMTABLE_BYTES {
             self.begin_file()?;
         }
-        while tree.sealed_memtable_count() >= WAITING_MAX
-            || tree.l0_run_count() >= FILES_WAITING_MAX
-        {
-            std::thread::sleep(LOOK_EVERY);
-            self.database.persist(PersistMode::Buffer)?;
+        if tree.sealed_memtable_count() >= WAITING_MAX {
+            let written = tree.flush(&tree.get_flush_lock(), self.unread_before());
+            written.map_err(fjall::Error::from)?;
         }
         Ok(number)
     }
 
-    /// Makes a worker write the memtable to a file, without waiting for it.
+    /// The number of a batch before which no reader needs replaced rows.
+    pub(super) fn unread_before(&self) -> u64 {
+        let readers = &self.database.supervisor.snapshot_tracker;
+        readers.get_seqno_safe_to_gc()
+    }
+
+    /// Makes the worker write the memtable to a file, without waiting for it.
     pub(super) fn begin_file(&self) -> Result<(), Error> {
         let _turn = self.turn.hold();
         self.state.rotate_memtable()?;

@@ -9,6 +9,7 @@
 )]
 
 mod damage;
+mod lagging;
 
 use super::disk::Disk;
 use super::home::{Home, Wanted};

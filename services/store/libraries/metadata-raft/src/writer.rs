@@ -7,14 +7,22 @@
 //! Absent on purpose: any retry. After a failed write the thread reports the error and ends, and
 //! then the process ends.
 
+use super::merger::Merger;
 use super::queue::{Queue, Record};
 use super::tables::{InFiles, Tables, applied_of};
 use super::types::LogId;
 use crate::Error;
+use fjall::Slice;
 use raft_log::{Log, OnDisk, Purged};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc::UnboundedSender;
+
+/// After a sync, the wait for further records takes at most as long as this many such syncs …
+const GATHER_SYNCS: u32 = 4;
+/// … and at most this long. A wait that ends before the clients are back gains nothing.
+const GATHER_MAX: Duration = Duration::from_millis(2);
 
 /// A report of the writing thread.
 #[derive(Debug)]
@@ -31,6 +39,7 @@ pub(crate) enum Progress {
 pub(crate) struct Writer {
     pub(crate) log: Log<OnDisk>,
     pub(crate) tables: Tables,
+    pub(crate) merger: Merger,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: UnboundedSender<Progress>,
 }
@@ -61,14 +70,9 @@ impl Writer {
                 continue;
             };
             purged.extend(work.purged);
+            let mut next_group = None;
             if let Some((records, last)) = work.records {
-                for (shard, record) in records {
-                    self.add(shard, record)?;
-                }
-                for (shard, committed) in work.committed {
-                    self.log.committed(shard, &committed)?;
-                }
-                self.log.commit()?;
+                next_group = self.write_records(records, work.committed)?;
                 marked = false;
                 self.say(Progress::Logged(last));
             }
@@ -77,10 +81,14 @@ impl Writer {
                 let number = self.tables.store(rows)?;
                 in_files.stored(applied, number);
                 self.say(Progress::Stored(last));
+                self.merger.keep_up(&self.tables)?;
             }
             if self.log.segment() != segment {
                 self.tidy(&purged, in_files.look(&self.tables)?)?;
                 segment = self.log.segment();
+            }
+            if let Some((count, until)) = next_group {
+                self.queue.gather(count, until);
             }
         }
         #[cfg(any(test, feature = "testing"))]
@@ -90,6 +98,30 @@ impl Writer {
         self.log.close()?;
         // After this the next start need not reproduce any rows.
         self.tables.write_out()
+    }
+
+    /// Makes records durable. If several clients write at the same time, returns how many records
+    /// the next sync should wait for, and until when.
+    ///
+    /// Clients send their next write soon after an answer. Without this wait they would split into
+    /// groups that sync in turns, and each write would wait for two syncs.
+    fn write_records(
+        &mut self,
+        records: Vec<(u16, Record)>,
+        committed: BTreeMap<u16, Slice>,
+    ) -> Result<Option<(usize, Instant)>, Error> {
+        let synced = records.len();
+        for (shard, record) in records {
+            self.add(shard, record)?;
+        }
+        for (shard, committed) in committed {
+            self.log.committed(shard, &committed)?;
+        }
+        let begun = Instant::now();
+        self.log.commit()?;
+        let until = Instant::now() + (begun.elapsed() * GATHER_SYNCS).min(GATHER_MAX);
+        let writers = synced + self.queue.records();
+        Ok((writers > 1).then_some((writers, until)))
     }
 
     fn add(&mut self, shard: u16, record: Record) -> Result<(), Error> {

@@ -1,0 +1,76 @@
+//! Tests of the writing thread's waits: for the database's worker, and for further records.
+
+use crate::merger::{FILES_LAGGING, FILES_WAITING_MAX, Merger};
+use crate::queue::{Queue, Record, Write};
+use crate::tables::Tables;
+use fjall::AbstractTree;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+/// Tables whose worker never gets to its work, as during a long merge.
+fn without_worker() -> (TempDir, Tables) {
+    let directory = tempfile::tempdir().unwrap();
+    let tables = Tables::with_workers(directory.path(), 0).unwrap();
+    (directory, tables)
+}
+
+/// Stores rows that overlap those of every other number, in a memtable of their own.
+fn store_memtable(tables: &Tables, number: u8) {
+    let writes = [[0, number], [9, number]].map(|key| Write {
+        key: key.into(),
+        value: Some([number].into()),
+    });
+    tables.store(writes.into()).unwrap();
+    tables.begin_file().unwrap();
+}
+
+#[test]
+fn memtables_do_not_pile_up_while_the_worker_is_busy() {
+    let (_directory, tables) = without_worker();
+    for number in 0..10 {
+        store_memtable(&tables, number);
+        assert!(tables.state.sealed_memtable_count() <= 4);
+    }
+    assert_eq!(tables.state.len().unwrap(), 20);
+}
+
+#[test]
+fn writes_go_on_after_too_many_files_have_piled_up() {
+    let (_directory, tables) = without_worker();
+    let tree = &tables.state.tree;
+    for number in 0..u8::try_from(FILES_WAITING_MAX).unwrap() {
+        store_memtable(&tables, number);
+        tree.flush(&tree.get_flush_lock(), 0).unwrap();
+    }
+    assert_eq!(tree.l0_run_count(), FILES_WAITING_MAX);
+    let merger = Merger::start(tables.state.clone(), tables.turn().clone()).unwrap();
+    merger.keep_up(&tables).unwrap();
+    assert!(tree.l0_run_count() < FILES_LAGGING);
+    assert_eq!(tables.state.len().unwrap(), 2 * FILES_WAITING_MAX);
+}
+
+#[test]
+fn gathering_ends_with_enough_records_or_at_its_time() {
+    let queue = Queue::default();
+    let log = |number| queue.log(number, 0, vec![Record::Cut(number)], true);
+    let far = Instant::now() + Duration::from_secs(120);
+    std::thread::scope(|scope| {
+        let gathered = scope.spawn(|| {
+            queue.gather(3, far);
+            queue.records()
+        });
+        for number in 1..=3 {
+            std::thread::sleep(Duration::from_millis(10));
+            log(number);
+        }
+        assert_eq!(gathered.join().unwrap(), 3);
+        queue.gather(9, Instant::now() + Duration::from_millis(10));
+        assert_eq!(queue.take(true).flatten().unwrap().records.unwrap().1, 3);
+        // After that, a single record wakes the thread again.
+        let taken = scope.spawn(|| queue.take(true).flatten().unwrap().records.unwrap().1);
+        std::thread::sleep(Duration::from_millis(10));
+        log(4);
+        assert_eq!(taken.join().unwrap(), 4);
+    });
+    assert!(Instant::now() < far);
+}
