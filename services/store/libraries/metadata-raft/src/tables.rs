@@ -42,8 +42,8 @@ const APART_FILE_BYTES: u64 = 16 << 20;
 /// most half of a quarter (fjall's `age_cutoff`) of the files that a merge processes.
 const APART_DEAD_PART: f32 = 0.5;
 /// Of two workers, one would spin on a core while the other merges: it returns each request for a
-/// merge to their queue. A single one hangs if that queue of 1,000 is full (fjall-rs/fjall#323).
-/// Here it has one request for each memtable, and writes wait long before that (`merger.rs`).
+/// merge to their queue. A single one can hang when it seals a memtable (fjall-rs/fjall#323), but
+/// here other threads do that.
 const WORKERS: usize = 1;
 /// The limit of open table files.
 const FILES_MAX: usize = 256;
