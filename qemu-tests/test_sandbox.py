@@ -161,18 +161,13 @@ def test_only_the_frontend_and_its_supervisors_hold_the_s3_listener(home):
         if int(fields[1].split(":")[1], 16) == home.port and fields[3] == "0A":
             inodes.add(f"socket:[{fields[9]}]")
     assert inodes
-    holders = set()
-    for name in home.services():
-        for descriptor in Path(f"/proc/{home.pid(name)}/fd").iterdir():
-            if os.readlink(descriptor) in inodes:
-                holders.add(name)
+    holders = {name for name in home.services() if inodes & open_files_of(home.pid(name))}
     assert holders == {"init", "bus", "s3-frontend"}
 
 
 def test_no_descriptor_is_outside_the_data_directory(home):
     for name in SERVICES:
-        for descriptor in Path(f"/proc/{home.pid(name)}/fd").iterdir():
-            what = os.readlink(descriptor)
+        for what in open_files_of(home.pid(name)):
             inside = (what.startswith("/") and MANIFESTS[name].get("root")) or what == "/dev/null"
             kernel = re.match(r"(socket|pipe|anon_inode|net|/memfd)[:\[]", what) or what.startswith("/memfd:")
             # The block-store lends files of blocks, and nothing else, to these two.
@@ -226,6 +221,13 @@ def test_caps_show_declared_and_actual_descriptors(home):
         assert reported["system_calls"] and reported["allowed_calls"] == len(reported["system_calls"])
         defaults = {"cpu_weight": 100, "disk_weight": 100, "disk_mb": None, "disk_mb_per_s": None}
         assert reported["limits"] == defaults | MANIFESTS[name]["limits"]
+
+
+def open_files_of(pid):
+    """What the descriptors of a process refer to, without those that it closes meanwhile."""
+    found = {entry.partition(" ")[2] for entry in descriptors_of(pid)}
+    assert found, f"process {pid} has no descriptor"
+    return found
 
 
 def descriptors_of(pid):
