@@ -346,7 +346,7 @@ fn restored_object(restored: &NewObject) -> Result<(), MetadataError> {
     )
 }
 
-/// Checks everything that does not depend on the kind of the content.
+/// The checks that an object of a put and one from a backup have in common.
 fn described(object: &NewObject) -> Result<(), MetadataError> {
     let has_pieces = !matches!(object.content, Content::Inline(_));
     bound(
