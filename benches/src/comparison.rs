@@ -21,10 +21,9 @@ pub(crate) fn run(options: &Options, node: &Node, program: &Path) -> Result<Stri
             scale: options.scale * if connections == 1 { 0.2 } else { 1.0 },
             ..options.clone()
         };
-        let own = load::run(&options, node.target(), node.root_pid())?;
-        // A new one each time, so that its work in the background does not slow the node.
+        // A new one each time, so that the work that it puts off does not slow the node.
         let garage = Garage::start(program, &options.data)?;
-        let peer = load::run(&options, &garage.target, garage.pid())?;
+        let [own, peer] = load::run(&options, [node.server(), (&garage.target, garage.pid())])?;
         let pairs = own.cases.iter().zip(&peer.cases);
         rows.extend(
             pairs

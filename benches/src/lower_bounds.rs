@@ -4,12 +4,13 @@
 
 use crate::client::{Connection, Request};
 use crate::error::Error;
-use crate::load::worker::plain;
-use crate::load::{self, difference};
+use crate::load::worker::{in_threads, plain};
+use crate::load::{self, cpu_us_since};
 use crate::nginx::Nginx;
 use crate::node::{Node, Target};
 use crate::options::Options;
-use crate::{comparison, process_tree, report};
+use crate::report::{self, float, median, shown};
+use crate::{comparison, process_tree};
 use md5_lanes::Md5;
 use nix::time::{ClockId, clock_gettime};
 use object_http::answer;
@@ -31,15 +32,16 @@ const SIZES: [(&str, usize, usize); 4] = [
 ];
 /// The number of signed requests without effect.
 const EMPTY_REQUESTS: usize = 8000;
+const BUCKET: &str = "/lower-bounds";
 
 /// Runs the main measurements, then the lower bounds.
 pub(crate) fn run(options: &Options, node: &Node) -> Result<String, Error> {
-    let mut out = match &options.garage {
+    let operations = match &options.garage {
         Some(program) => comparison::run(options, node, program)?,
-        None => report::markdown(
-            options,
-            &load::run(options, node.target(), node.root_pid())?,
-        ),
+        None => {
+            let [measured] = load::run(options, [node.server()])?;
+            report::markdown(options, &measured)
+        }
     };
     let directory = options
         .data
@@ -47,68 +49,58 @@ pub(crate) fn run(options: &Options, node: &Node) -> Result<String, Error> {
     fs::create_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
     let bounds = bounds(options, node, &directory);
     fs::remove_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
-    let _ = write!(out, "\n| lower bound | CPU µs |\n|---|---:|\n");
-    for (name, cpu_us) in bounds? {
-        let _ = writeln!(out, "| {name} | {cpu_us:.0} |");
-    }
-    let _ = writeln!(
-        out,
-        "\nCounting and logging a request: {:.2} µs.",
+    Ok(format!(
+        "{operations}\n{}Counting and logging a request: {:.2} µs.",
+        bounds?,
         logging()
-    );
-    Ok(out)
+    ))
 }
 
-fn bounds(options: &Options, node: &Node, directory: &Path) -> Result<Vec<(String, f64)>, Error> {
-    let mut rows = Vec::new();
-    for (name, bytes, count) in SIZES {
-        rows.push((
-            format!("put {name}: MD5, BLAKE3, one synced write"),
-            put(directory, bytes, count / 4)?,
-        ));
-    }
+/// The table of the bounds. What is compared is measured in turns; the cells are medians.
+fn bounds(options: &Options, node: &Node, directory: &Path) -> Result<String, Error> {
     for (name, bytes, _) in SIZES {
         fs::write(directory.join(name), vec![0x5a; bytes]).map_err(Error::io(name))?;
     }
-    if let Some(nginx) = Nginx::start(directory, None)? {
-        for (name, _, count) in SIZES {
-            let path = format!("/{name}");
-            let cpu_us = cpu_of(
-                nginx.target(),
-                nginx.pid(),
-                options.connections,
-                count,
-                &plain("GET", &path, ""),
-            )?;
-            rows.push((format!("get {name}: nginx"), cpu_us));
-        }
-    }
-    let Some(root) = node.root_pid() else {
-        return Ok(rows);
+    let nginx = Nginx::start(directory, None)?;
+    let root = node.root_pid().unwrap_or(0);
+    let of_node = |count, request: &Request<'_>| {
+        cpu_of(node.target(), root, options.connections, count, request)
     };
-    let mut control = Connection::open(node.target())?;
-    control.expect(&plain("PUT", "/lower-bounds", ""), &[200])?;
-    let cost = |count, method, path: &str| {
-        let request = plain(method, path, "");
-        cpu_of(node.target(), root, options.connections, count, &request)
-    };
+    Connection::open(node.target())?.expect(&plain("PUT", BUCKET, ""), &[200])?;
+    let mut out = String::from(
+        "| CPU µs | PUT: MD5, BLAKE3, one synced write | GET: nginx | GET: the node, one object |\n\
+         |---|---:|---:|---:|\n",
+    );
     for (name, bytes, count) in SIZES {
-        let path = format!("/lower-bounds/{name}");
-        let put = Request {
+        let (file, object) = (format!("/{name}"), format!("{BUCKET}/{name}"));
+        let upload = Request {
             body: &vec![0x5a; bytes],
-            ..plain("PUT", &path, "")
+            ..plain("PUT", &object, "")
         };
-        control.expect(&put, &[200])?;
-        let cpu_us = cost(count, "GET", &path)?;
-        rows.push((format!("get {name}: the node, one object as nginx"), cpu_us));
-        control.expect(&plain("DELETE", &path, ""), &[204])?;
+        Connection::open(node.target())?.expect(&upload, &[200])?;
+        let (mut puts, mut files, mut objects) = (Vec::new(), Vec::new(), Vec::new());
+        for _ in 0..options.passes {
+            puts.push(put(directory, bytes, count / 4)?);
+            if let Some(nginx) = &nginx {
+                let (target, get) = (nginx.target(), plain("GET", &file, ""));
+                files.push(cpu_of(
+                    target,
+                    nginx.pid(),
+                    options.connections,
+                    count,
+                    &get,
+                )?);
+            }
+            objects.push(of_node(count, &plain("GET", &object, ""))?);
+        }
+        let cells = [puts, files, objects].map(|values| shown(median(&values)));
+        let _ = writeln!(out, "| {name} | {} |", cells.join(" | "));
     }
-    rows.push((
-        "a signed request without effect (HeadBucket)".to_owned(),
-        cost(EMPTY_REQUESTS, "HEAD", "/lower-bounds")?,
-    ));
-    control.expect(&plain("DELETE", "/lower-bounds", ""), &[204])?;
-    Ok(rows)
+    let empty = (0..options.passes).map(|_| of_node(EMPTY_REQUESTS, &plain("HEAD", BUCKET, "")));
+    let empty = shown(median(&empty.collect::<Result<Vec<_>, _>>()?));
+    Ok(format!(
+        "{out}\nA signed request without effect (HeadBucket): {empty} µs.\n"
+    ))
 }
 
 /// This thread's CPU time for the hashes and the synced write of one PUT.
@@ -168,29 +160,13 @@ fn cpu_of(
 ) -> Result<f64, Error> {
     let next = AtomicUsize::new(0);
     let before = process_tree::usage(root);
-    std::thread::scope(|scope| {
-        let work = || -> Result<(), Error> {
-            let mut connection = Connection::open(target)?;
-            while next.fetch_add(1, Ordering::Relaxed) < count {
-                connection.expect(request, &[200])?;
-            }
-            Ok(())
-        };
-        let threads: Vec<_> = (0..connections).map(|_| scope.spawn(work)).collect();
-        for thread in threads {
-            let ended = thread.join();
-            ended.map_err(|_| Error::Answer("a thread of the client panicked".to_owned()))??;
+    let work = || -> Result<(), Error> {
+        let mut connection = Connection::open(target)?;
+        while next.fetch_add(1, Ordering::Relaxed) < count {
+            connection.expect(request, &[200])?;
         }
-        Ok::<(), Error>(())
-    })?;
-    let cpu_us: f64 = difference(&before, &process_tree::usage(root))
-        .1
-        .values()
-        .sum();
-    Ok(cpu_us / float(count))
-}
-
-#[allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
-fn float(count: usize) -> f64 {
-    count as f64
+        Ok(())
+    };
+    in_threads("bounds", vec![work; connections])?;
+    Ok(cpu_us_since(&before, root) / float(count))
 }

@@ -76,9 +76,9 @@ fn run(options: &Options) -> Result<(), Error> {
         println!("{}", report?);
         return stopped;
     }
-    let measured = load::run(options, node.target(), node.root_pid());
+    let measured = load::run(options, [node.server()]);
     let stopped = node.stop();
-    let measured = measured?;
+    let [measured] = measured?;
     if options.json {
         println!("{}", report::json(options, &measured));
     } else {

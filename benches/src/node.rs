@@ -1,6 +1,7 @@
 //! The measured node: started for this run, or already running.
 
 use crate::error::Error;
+use crate::load::Server;
 use crate::options::{Mode, Options, Subject};
 use crate::tls::Certificate;
 use nix::sys::signal::{Signal, kill};
@@ -80,6 +81,10 @@ impl Node {
         self.root_pid
     }
 
+    pub(crate) fn server(&self) -> Server<'_> {
+        (&self.target, self.root_pid)
+    }
+
     /// The address of web sites; only with `--visitors` and `--functions`.
     pub(crate) fn web(&self) -> Option<&str> {
         self.started.as_ref()?.web.as_deref()
@@ -117,12 +122,12 @@ impl Node {
     }
 
     fn start(options: &Options, binary: PathBuf) -> Result<Node, Error> {
-        let directory = options
-            .data
-            .join(format!("trousseau-bench-{}", std::process::id()));
+        let address = free_address()?;
+        let port = address.rsplit(':').next().unwrap_or_default();
+        let name = format!("trousseau-bench-{}-{port}", std::process::id());
+        let directory = options.data.join(name);
         let shown = directory.display().to_string();
         fs::create_dir_all(&directory).map_err(Error::io(shown))?;
-        let address = free_address()?;
         let web = match options.mode {
             Mode::Visitors(_) | Mode::Functions(_) => Some(free_address()?),
             _ => None,

@@ -1,13 +1,14 @@
 //! Many small objects in one bucket: the cost of each, the speed of listing, and what grows with
 //! their number.
 
-use crate::client::Connection;
+use crate::client::{Connection, Request};
 use crate::error::Error;
-use crate::load::difference;
-use crate::load::worker::plain;
+use crate::load::cpu_us_since;
+use crate::load::worker::{in_threads, plain};
 use crate::node::{Node, Target};
 use crate::options::Options;
 use crate::process_tree;
+use crate::report::{float, mib, totals};
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,9 +18,23 @@ use std::time::{Duration, Instant};
 const BYTES: usize = 128;
 /// Keys per page of a listing.
 const PAGE: usize = 1000;
-/// The time for background work of the PUTs before memory is measured.
+/// The time for background work of the PUTs before anything else is measured.
 const REST: Duration = Duration::from_secs(3);
-const BUCKET: &str = "many-objects";
+const BUCKET: &str = "/many-objects";
+/// Connections for the PUTs that are not measured.
+const FILLING_CONNECTIONS: usize = 128;
+/// The nodes take turns this many times, because the speed of a machine drifts.
+const ROUNDS: usize = 10;
+
+/// A node with its bucket.
+struct Filled<'a> {
+    node: &'a mut Node,
+    /// The number of objects in the middle of the measurement.
+    objects: usize,
+    stored: usize,
+    /// Of the measured PUTs.
+    took: Duration,
+}
 
 /// The measurements at one number of objects.
 struct Row {
@@ -28,107 +43,110 @@ struct Row {
     put_cpu_us: f64,
     list_keys_per_s: f64,
     list_cpu_us: f64,
-    metadata_pss: u64,
     node_pss: u64,
     disk_bytes: u64,
     start: Duration,
     idle_pss: u64,
 }
 
-/// Puts a tenth of `count` objects, measures, puts the rest, measures again.
+/// Compares `node` with `count` objects to a second node with a tenth of them. Each gets as many
+/// measured PUTs as that tenth: half of them before it has its number, and half after.
 pub(crate) fn run(options: &Options, node: &mut Node, count: usize) -> Result<String, Error> {
-    let mut control = Connection::open(node.target())?;
-    control.expect(&plain("PUT", &format!("/{BUCKET}"), ""), &[200])?;
-    drop(control);
-    let mut rows = Vec::new();
-    let mut there = 0;
-    for objects in [count / 10, count] {
-        rows.push(step(options, node, there, objects)?);
-        there = objects;
+    let mut second = Node::start_or_attach(options)?;
+    let rows = compare(options, [(&mut second, count / 10), (node, count)]);
+    let stopped = second.stop();
+    let rows = rows?;
+    stopped.map(|()| table(options, &rows))
+}
+
+fn compare(options: &Options, nodes: [(&mut Node, usize); 2]) -> Result<Vec<Row>, Error> {
+    let puts = nodes[0].1.div_ceil(ROUNDS) * ROUNDS;
+    let mut nodes = nodes.map(|(node, objects)| Filled {
+        node,
+        objects,
+        stored: 0,
+        took: Duration::ZERO,
+    });
+    for one in &mut nodes {
+        let create = plain("PUT", BUCKET, "");
+        Connection::open(one.node.target())?.expect(&create, &[200])?;
+        let count = one.objects.saturating_sub(puts / 2);
+        one.put("filling", FILLING_CONNECTIONS, count)?;
     }
-    Ok(table(options, &rows))
+    let before = nodes.each_ref().map(|one| process_tree::usage(one.root()));
+    for _ in 0..ROUNDS {
+        for one in &mut nodes {
+            let took = one.put(&one.objects.to_string(), options.connections, puts / ROUNDS)?;
+            one.took += took;
+        }
+    }
+    let costs = nodes.iter().zip(&before);
+    let costs: Vec<f64> = costs
+        .map(|(one, before)| cpu_us_since(before, one.root()))
+        .collect();
+    let rows = nodes.iter_mut().zip(costs);
+    rows.map(|(one, cpu_us)| one.row(puts, cpu_us)).collect()
 }
 
-fn step(options: &Options, node: &mut Node, from: usize, to: usize) -> Result<Row, Error> {
-    let root = node.root_pid().unwrap_or(0);
-    let target = node.target().clone();
-    let cpu_us = |before: &_| -> f64 {
-        difference(before, &process_tree::usage(root))
-            .1
-            .values()
-            .sum()
-    };
-    let before = process_tree::usage(root);
-    let begin = Instant::now();
-    put(&target, options.connections, from, to)?;
-    let elapsed = begin.elapsed();
-    std::thread::sleep(REST);
-    // Merges that the PUTs caused count for the PUTs.
-    let put_cpu_us = cpu_us(&before) / float(to - from);
-    let put_per_s = float(to - from) / elapsed.as_secs_f64();
-    let memory = process_tree::memory(root);
-    let pss = |name: &str| {
-        let of_name = memory
-            .iter()
-            .filter(|one| name.is_empty() || one.name == name);
-        of_name.map(|one| one.pss_bytes).sum()
-    };
-    let before = process_tree::usage(root);
-    let begin = Instant::now();
-    list(&target, to)?;
-    let elapsed = begin.elapsed();
-    let list_cpu_us = cpu_us(&before) / float(to) * float(PAGE);
-    let start = node.restart()?;
-    std::thread::sleep(REST);
-    let again = process_tree::memory(node.root_pid().unwrap_or(0));
-    Ok(Row {
-        objects: to,
-        put_per_s,
-        put_cpu_us,
-        list_keys_per_s: float(to) / elapsed.as_secs_f64(),
-        list_cpu_us,
-        metadata_pss: pss("metadata"),
-        node_pss: pss(""),
-        disk_bytes: node.data().map_or(0, |data| bytes_below(&data)),
-        start,
-        idle_pss: again.iter().map(|one| one.pss_bytes).sum(),
-    })
-}
+impl Filled<'_> {
+    fn root(&self) -> i32 {
+        self.node.root_pid().unwrap_or(0)
+    }
 
-/// Puts the objects `from` to `to` in random order of their keys.
-fn put(target: &Target, connections: usize, from: usize, to: usize) -> Result<(), Error> {
-    let next = AtomicUsize::new(from);
-    std::thread::scope(|scope| {
+    /// Puts further objects in random order of their keys, and returns how long that took. Then
+    /// waits for the merges that they cause. `benches/profile.py` finds the threads by `name`.
+    fn put(&mut self, name: &str, connections: usize, count: usize) -> Result<Duration, Error> {
+        let next = AtomicUsize::new(self.stored);
+        self.stored += count;
         let work = || -> Result<(), Error> {
-            let mut connection = Connection::open(target)?;
+            let mut connection = Connection::open(self.node.target())?;
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
-                if number >= to {
+                if number >= self.stored {
                     return Ok(());
                 }
-                let name = scattered(number);
-                let path = format!("/{BUCKET}/{name:016x}");
-                let body = name.to_le_bytes().repeat(BYTES / 8);
-                let request = crate::client::Request {
-                    body: &body,
+                let key = scattered(number);
+                let path = format!("{BUCKET}/{key:016x}");
+                let request = Request {
+                    body: &key.to_le_bytes().repeat(BYTES / 8),
                     ..plain("PUT", &path, "")
                 };
                 connection.expect(&request, &[200])?;
             }
         };
-        let threads: Vec<_> = (0..connections).map(|_| scope.spawn(work)).collect();
-        for thread in threads {
-            let ended = thread.join();
-            ended.map_err(|_| Error::Answer("a thread of the client panicked".to_owned()))??;
-        }
-        Ok(())
-    })
+        let begin = Instant::now();
+        in_threads(name, vec![work; connections])?;
+        let took = begin.elapsed();
+        std::thread::sleep(REST);
+        Ok(took)
+    }
+
+    /// Measures all but the PUTs, of which `puts` have cost `cpu_us`.
+    fn row(&mut self, puts: usize, cpu_us: f64) -> Result<Row, Error> {
+        let node_pss = totals(&process_tree::memory(self.root())).1;
+        let (before, begin) = (process_tree::usage(self.root()), Instant::now());
+        list(self.node.target(), self.stored)?;
+        let list_keys_per_s = float(self.stored) / begin.elapsed().as_secs_f64();
+        let list_cpu_us = cpu_us_since(&before, self.root()) / float(self.stored) * float(PAGE);
+        let start = self.node.restart()?;
+        std::thread::sleep(REST);
+        Ok(Row {
+            objects: self.objects,
+            put_per_s: float(puts) / self.took.as_secs_f64(),
+            put_cpu_us: cpu_us / float(puts),
+            list_keys_per_s,
+            list_cpu_us,
+            node_pss,
+            disk_bytes: self.node.data().map_or(0, |data| bytes_below(&data)),
+            start,
+            idle_pss: totals(&process_tree::memory(self.root())).1,
+        })
+    }
 }
 
 /// Lists the whole bucket page by page on one connection and checks the number of keys.
 fn list(target: &Target, expected: usize) -> Result<(), Error> {
     let mut connection = Connection::open(target)?;
-    let path = format!("/{BUCKET}");
     let (mut keys, mut token) = (0, None::<String>);
     loop {
         let mut query = format!("list-type=2&max-keys={PAGE}");
@@ -139,7 +157,7 @@ fn list(target: &Target, expected: usize) -> Result<(), Error> {
                 s3_wire::query::encode(token)
             );
         }
-        connection.expect(&plain("GET", &path, &query), &[200])?;
+        connection.expect(&plain("GET", BUCKET, &query), &[200])?;
         let text = String::from_utf8_lossy(connection.body());
         keys += text.matches("<Contents>").count();
         token = between(&text, "<NextContinuationToken>", "</NextContinuationToken>");
@@ -179,33 +197,22 @@ fn bytes_below(directory: &Path) -> u64 {
         .sum()
 }
 
-#[allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
-fn float(count: usize) -> f64 {
-    count as f64
-}
-
-#[allow(clippy::cast_precision_loss, reason = "memory is far below 2^52 bytes")]
-fn mib(bytes: u64) -> f64 {
-    bytes as f64 / 1_048_576.0
-}
-
 fn table(options: &Options, rows: &[Row]) -> String {
     let mut out = format!(
         "Objects of {BYTES} bytes in one bucket, put in random order on {} connections, listed in pages of {PAGE} on one.\n\n\
-         | objects | puts per s | CPU µs per put | keys listed per s | CPU µs per {PAGE} keys | PSS of metadata, MiB | PSS of the node | disk, MiB | start, ms | PSS after the start |\n\
-         |---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
+         | objects | puts per s | CPU µs per put | keys listed per s | CPU µs per {PAGE} keys | PSS, MiB | disk, MiB | start, ms | PSS after the start |\n\
+         |---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
         options.connections
     );
     for row in rows {
         let _ = writeln!(
             out,
-            "| {} | {:.0} | {:.0} | {:.0} | {:.0} | {:.1} | {:.1} | {:.0} | {} | {:.1} |",
+            "| {} | {:.0} | {:.0} | {:.0} | {:.0} | {:.1} | {:.0} | {} | {:.1} |",
             row.objects,
             row.put_per_s,
             row.put_cpu_us,
             row.list_keys_per_s,
             row.list_cpu_us,
-            mib(row.metadata_pss),
             mib(row.node_pss),
             mib(row.disk_bytes),
             row.start.as_millis(),

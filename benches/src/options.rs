@@ -24,7 +24,7 @@ usage: benches --binary PATH [options]
                       chunked: aws-chunked with a CRC64NVME trailer, as over https
   --only NAMES        only these sizes, separated by commas: 4KiB,64KiB,1MiB,16MiB
   --objects N         instead: N objects of 128 bytes in one bucket; PUTs, listing, memory and start-up
-                      with a tenth of them and with all
+                      beside a second node with a tenth of them
   --idle N            instead: latency and memory with N idle keep-alive connections …
   --slow M            … and M that send one byte of a request every five seconds
   --visitors N        instead: N concurrent visitors of a web site, each fetching the 8 files of a page on a

@@ -38,6 +38,11 @@ pub(crate) fn mib(bytes: u64) -> f64 {
     bytes / MIB
 }
 
+#[allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
+pub(crate) fn float(count: usize) -> f64 {
+    count as f64
+}
+
 fn size_mib(bytes: usize) -> f64 {
     mib(u64::try_from(bytes).unwrap_or(u64::MAX))
 }

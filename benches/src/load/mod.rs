@@ -17,6 +17,9 @@ use worker::{Job, LIST_KEYS, Verb, Worker, plain, run_job};
 const REST: Duration = Duration::from_millis(300);
 /// How long an idle node is observed.
 const IDLE: Duration = Duration::from_secs(3);
+/// Listings per pass.
+const LISTS: usize = 100;
+
 /// An object size with its numbers of operations per pass.
 struct Size {
     name: &'static str,
@@ -86,52 +89,111 @@ pub(crate) struct Measured {
     pub(crate) idle_cpu_us_per_s: Option<f64>,
 }
 
-/// Runs all operations and measures.
-pub(crate) fn run(
+/// A server, and its first process if that is known.
+pub(crate) type Server<'a> = (&'a Target, Option<i32>);
+
+/// Runs all operations and measures. Several servers take turns at each case, because the speed of
+/// a machine drifts.
+pub(crate) fn run<const N: usize>(
     options: &Options,
-    target: &Target,
-    root: Option<i32>,
-) -> Result<Measured, Error> {
-    let mut measured = Measured::default();
-    if let Some(root) = root {
-        std::thread::sleep(IDLE);
-        measured.memory_idle = process_tree::memory(root);
-        let before = process_tree::usage(root);
-        std::thread::sleep(IDLE);
-        let cpu_us: f64 = difference(&before, &process_tree::usage(root))
-            .1
-            .values()
-            .sum();
-        measured.idle_cpu_us_per_s = Some(cpu_us / IDLE.as_secs_f64());
-    }
-    let mut driver = Driver::new(options, target, root)?;
-    let result = driver.passes();
-    let cleaned = driver.clean();
+    servers: [Server<'_>; N],
+) -> Result<[Measured; N], Error> {
+    let mut measured = servers.map(|(_, root)| root.map(idle).unwrap_or_default());
+    let drivers = servers.map(|server| Driver::new(options, server));
+    let mut drivers: Vec<_> = drivers.into_iter().collect::<Result<_, _>>()?;
+    let result = passes(options, &mut drivers);
+    let cleaned = drivers.iter_mut().try_for_each(Driver::clean);
     result?;
     cleaned?;
-    measured.cases = driver.cases;
-    if let Some(root) = root {
-        std::thread::sleep(IDLE);
-        measured.memory_after = process_tree::memory(root);
-    }
-    for case in &mut measured.cases {
-        case.latency_ns.sort_unstable();
+    std::thread::sleep(IDLE);
+    for (measured, driver) in measured.iter_mut().zip(drivers) {
+        measured.memory_after = driver.root.map(process_tree::memory).unwrap_or_default();
+        measured.cases = driver.cases;
+        for case in &mut measured.cases {
+            case.latency_ns.sort_unstable();
+        }
     }
     Ok(measured)
 }
 
+/// Measures a server before its first request.
+fn idle(root: i32) -> Measured {
+    std::thread::sleep(IDLE);
+    let memory_idle = process_tree::memory(root);
+    let before = process_tree::usage(root);
+    std::thread::sleep(IDLE);
+    Measured {
+        memory_idle,
+        idle_cpu_us_per_s: Some(cpu_us_since(&before, root) / IDLE.as_secs_f64()),
+        ..Measured::default()
+    }
+}
+
+fn passes(options: &Options, drivers: &mut [Driver<'_>]) -> Result<(), Error> {
+    let is_wanted = |size: &&Size| {
+        let is_named = |name: &String| name.eq_ignore_ascii_case(size.name);
+        let only = options.only.as_ref();
+        only.is_none_or(|names| names.iter().any(is_named))
+    };
+    let sizes: Vec<&Size> = SIZES.iter().filter(is_wanted).collect();
+    if sizes.is_empty() {
+        return Err(Error::Usage("--only names no size".to_owned()));
+    }
+    for pass in 0..options.passes {
+        for size in &sizes {
+            one_size(options, drivers, pass, size)?;
+        }
+    }
+    Ok(())
+}
+
+/// Puts, gets and deletes the objects of one size. HEAD and listing are measured with the smallest
+/// size only, because they do not depend on the size.
+fn one_size(
+    options: &Options,
+    drivers: &mut [Driver<'_>],
+    pass: usize,
+    size: &Size,
+) -> Result<(), Error> {
+    #[allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        clippy::cast_precision_loss,
+        reason = "a count is small and positive"
+    )]
+    let scaled = |count: usize| ((count as f64 * options.scale) as usize).max(options.connections);
+    let prefix = format!("pass-{pass}/{}/", size.name);
+    let smallest = size.bytes == 4 << 10;
+    // The listing needs its thousand keys at any scale.
+    let keys = scaled(size.puts).max(if smallest { LIST_KEYS } else { 0 });
+    let mut cases = vec![(Verb::Put, keys), (Verb::Get, scaled(size.gets))];
+    if smallest {
+        cases.extend([(Verb::Head, scaled(size.gets)), (Verb::List, scaled(LISTS))]);
+    }
+    cases.push((Verb::Delete, keys));
+    for (verb, count) in cases {
+        for driver in &mut *drivers {
+            driver.stored = Some((prefix.clone(), keys));
+            driver.case(verb, size, &prefix, keys, count)?;
+            driver.stored.take_if(|_| matches!(verb, Verb::Delete));
+        }
+    }
+    Ok(())
+}
+
+/// The connections to one server, and its measurements.
 struct Driver<'a> {
     options: &'a Options,
     root: Option<i32>,
     bucket: String,
     workers: Vec<Worker>,
     cases: Vec<Case>,
-    /// Stored keys by size, to be deleted after an error.
-    stored: Vec<(String, usize)>,
+    /// The prefix and the number of the stored keys, to be deleted after an error.
+    stored: Option<(String, usize)>,
 }
 
 impl<'a> Driver<'a> {
-    fn new(options: &'a Options, target: &Target, root: Option<i32>) -> Result<Driver<'a>, Error> {
+    fn new(options: &'a Options, (target, root): Server<'_>) -> Result<Driver<'a>, Error> {
         let mut workers = Vec::new();
         for _ in 0..options.connections {
             let connection = Connection::open(target)?;
@@ -148,7 +210,7 @@ impl<'a> Driver<'a> {
             bucket,
             workers,
             cases: Vec::new(),
-            stored: Vec::new(),
+            stored: None,
         };
         driver.bucket_request("PUT", &[200])?;
         Ok(driver)
@@ -164,64 +226,6 @@ impl<'a> Driver<'a> {
             .connection
             .expect(&plain(method, &path, ""), statuses)
             .map(drop)
-    }
-
-    fn passes(&mut self) -> Result<(), Error> {
-        let sizes: Vec<&Size> = SIZES
-            .iter()
-            .filter(|size| {
-                let only = self.options.only.as_ref();
-                only.is_none_or(|names| {
-                    names
-                        .iter()
-                        .any(|name| name.eq_ignore_ascii_case(size.name))
-                })
-            })
-            .collect();
-        if sizes.is_empty() {
-            return Err(Error::Usage("--only names no size".to_owned()));
-        }
-        for pass in 0..self.options.passes {
-            for size in &sizes {
-                self.one_size(pass, size)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Puts, gets and deletes the objects of one size. HEAD and listing are measured with the
-    /// smallest size only, because they do not depend on the size.
-    fn one_size(&mut self, pass: usize, size: &Size) -> Result<(), Error> {
-        let scaled = |count: usize| {
-            // A count is small and positive, so the conversion loses nothing.
-            #[allow(
-                clippy::cast_possible_truncation,
-                clippy::cast_sign_loss,
-                clippy::cast_precision_loss,
-                reason = "as said"
-            )]
-            let scaled = (count as f64 * self.options.scale) as usize;
-            scaled.max(self.options.connections)
-        };
-        let prefix = format!("pass-{pass}/{}/", size.name);
-        let smallest = size.bytes == 4 << 10;
-        // The listing needs its thousand keys at any scale.
-        let puts = if smallest {
-            scaled(size.puts).max(LIST_KEYS)
-        } else {
-            scaled(size.puts)
-        };
-        let gets = scaled(size.gets);
-        self.stored.push((prefix.clone(), puts));
-        self.case(Verb::Put, size, &prefix, puts, puts)?;
-        self.case(Verb::Get, size, &prefix, puts, gets)?;
-        if smallest {
-            self.case(Verb::Head, size, &prefix, puts, gets)?;
-            self.case(Verb::List, size, &prefix, puts, scaled(40))?;
-        }
-        self.case(Verb::Delete, size, &prefix, puts, puts)?;
-        self.stored.pop();
-        Ok(())
     }
 
     /// Runs one case on all connections and adds its measurements to the case.
@@ -285,7 +289,7 @@ impl<'a> Driver<'a> {
 
     /// Deletes the objects that a failed pass left, then the bucket.
     fn clean(&mut self) -> Result<(), Error> {
-        for (prefix, keys) in std::mem::take(&mut self.stored) {
+        if let Some((prefix, keys)) = self.stored.take() {
             let job = Job {
                 name: "cleaning",
                 verb: Verb::Delete,
@@ -310,6 +314,12 @@ fn describe(verb: Verb, size: &Size) -> (String, usize) {
         Verb::Head => ("head".to_owned(), 0),
         Verb::List => (format!("list {LIST_KEYS} keys"), 0),
     }
+}
+
+/// The CPU microseconds of all processes below `root` since a sample.
+pub(crate) fn cpu_us_since(before: &BTreeMap<i32, Usage>, root: i32) -> f64 {
+    let (_, by_process) = difference(before, &process_tree::usage(root));
+    by_process.values().sum()
 }
 
 /// The written bytes and the CPU microseconds per process name between two samples.

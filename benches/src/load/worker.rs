@@ -49,22 +49,29 @@ pub(super) struct Job<'a> {
 /// Runs the operations of a job; each worker takes the next one.
 pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error> {
     let next = AtomicUsize::new(0);
+    let next = &next;
+    let works = workers.iter_mut().map(|worker| {
+        move || loop {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            if number >= job.count {
+                return Ok(());
+            }
+            worker.operation(job, number)?;
+        }
+    });
+    in_threads(job.name, works)
+}
+
+/// Runs each of `works` in a thread with this name, and waits for all of them.
+pub(crate) fn in_threads(
+    name: &str,
+    works: impl IntoIterator<Item = impl FnOnce() -> Result<(), Error> + Send>,
+) -> Result<(), Error> {
     std::thread::scope(|scope| {
-        let threads: Vec<_> = workers
-            .iter_mut()
-            .map(|worker| {
-                let next = &next;
-                let thread = std::thread::Builder::new().name(job.name.into());
-                thread.spawn_scoped(scope, move || -> Result<(), Error> {
-                    loop {
-                        let number = next.fetch_add(1, Ordering::Relaxed);
-                        if number >= job.count {
-                            return Ok(());
-                        }
-                        worker.operation(job, number)?;
-                    }
-                })
-            })
+        let builder = || std::thread::Builder::new().name(name.into());
+        let threads: Vec<_> = works
+            .into_iter()
+            .map(|work| builder().spawn_scoped(scope, work))
             .collect();
         for thread in threads {
             thread
