@@ -35,6 +35,9 @@ mod up;
 use runtime::Given;
 use std::process::ExitCode;
 
+#[global_allocator]
+static ALLOCATOR: runtime::heap::Allocator = runtime::heap::Allocator;
+
 /// A role. All its capabilities come in [`Given`].
 type Role = fn(Given) -> Result<(), Box<dyn std::error::Error>>;
 

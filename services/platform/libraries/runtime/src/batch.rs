@@ -33,7 +33,7 @@ impl Outgoing {
         });
         let batch = match open {
             Some(batch) => {
-                batch.bytes.borrow_mut().extend(message);
+                batch.bytes.borrow_mut().extend_from_slice(&message);
                 batch
             }
             None => {
@@ -65,8 +65,9 @@ impl Batch {
     }
 }
 
-/// Unlike tokio's `yield_now`, this makes no system call to look for events.
-async fn let_others_run() {
+/// Lets every other task that is ready have one turn. Unlike tokio's `yield_now`, this makes no
+/// system call to look for events.
+pub async fn let_others_run() {
     let mut has_waited = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {

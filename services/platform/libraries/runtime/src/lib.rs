@@ -17,6 +17,7 @@ mod channel;
 mod client;
 mod clock;
 mod given;
+pub mod heap;
 pub mod log;
 mod operator;
 mod poll_server;
@@ -29,6 +30,7 @@ pub mod trace;
 mod wait;
 
 pub use abuse::AbuseReports;
+pub use batch::let_others_run;
 pub use channel::AsyncChannel;
 pub use client::{Bus, CallError, Client, Link};
 pub use clock::{since_boot_ms, unix_ms};

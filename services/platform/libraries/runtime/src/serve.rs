@@ -216,6 +216,7 @@ pub async fn supervise(supervisor: &Supervisor, turning: impl Fn() -> bool) -> R
             biased;
             ready = orders.readable() => ready.map_err(Error::Loop)?,
             _ = beat.tick() => {
+                crate::heap::release();
                 if turning() {
                     supervisor.alive()?;
                 }
@@ -250,7 +251,8 @@ async fn answer_calls<C: Conversation, S: Serve<C>>(
         wire::admit::<C>(&granted, &body).map_err(MessageError::Decode)?;
         let (service, session, channel) = (service.clone(), session.clone(), channel.clone());
         let under_way = under_way.clone();
-        tokio::task::spawn_local(async move {
+        // Boxed, because tokio copies the future of a task several times.
+        tokio::task::spawn_local(Box::pin(async move {
             let _permit = permit;
             let _counted = under_way.acquire().await;
             let begun = trace::begin(Side::Served, C::NAME, C::kind(&body));
@@ -273,6 +275,6 @@ async fn answer_calls<C: Conversation, S: Serve<C>>(
                     channel.hang_up();
                 }
             }
-        });
+        }));
     }
 }

@@ -89,8 +89,6 @@ struct UnderWay {
 
 struct Job {
     number: u64,
-    /// Its keys in [`UnderWay::rows`].
-    keys: Vec<Slice>,
     done: Option<Done>,
     #[cfg(any(test, feature = "testing"))]
     _stop: Option<std::sync::mpsc::Sender<()>>,
@@ -168,7 +166,6 @@ impl Disk {
         let (number, due) = (self.number(), done.is_some());
         self.under_way.borrow_mut().logging.push_back(Job {
             number,
-            keys: Vec::new(),
             done,
             #[cfg(any(test, feature = "testing"))]
             _stop: due.then(stop_time).flatten(),
@@ -204,7 +201,6 @@ impl Disk {
         }
         let number = self.number();
         let mut under_way = self.under_way.borrow_mut();
-        let keys: Vec<Slice> = writes.iter().map(|write| write.key.clone()).collect();
         let mut gaps = self.gaps.borrow_mut();
         for write in &writes {
             gaps.follow(&write.key, write.value.is_some(), number);
@@ -215,7 +211,6 @@ impl Disk {
         drop(gaps);
         under_way.storing.push_back(Job {
             number,
-            keys,
             done,
             #[cfg(any(test, feature = "testing"))]
             _stop: (when > When::Lazily).then(stop_time).flatten(),
@@ -344,16 +339,8 @@ impl Disk {
     fn confirm_rows(&self, last: u64) {
         let mut under_way = self.under_way.borrow_mut();
         let jobs = done(&mut under_way.storing, last);
-        for key in jobs.iter().flat_map(|job| &job.keys) {
-            // A later job may have written the row again.
-            let rewritten = under_way
-                .rows
-                .get(key)
-                .is_none_or(|(number, _)| *number > last);
-            if !rewritten {
-                under_way.rows.remove(key);
-            }
-        }
+        // A later job may have written a row again.
+        under_way.rows.retain(|_, (number, _)| *number > last);
         drop(under_way);
         finish(jobs);
     }

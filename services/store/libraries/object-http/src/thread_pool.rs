@@ -382,7 +382,8 @@ impl Thread {
 }
 
 /// Once a second: reports that this thread is alive, closes or parks connections whose time limit
-/// has passed, removes expired entries from the block cache, and calls the handler.
+/// has passed, removes expired entries from the block cache, calls the handler, and releases
+/// freed memory.
 async fn run_timer<H: Handler>(
     worker: Rc<Worker>,
     handler: H,
@@ -391,6 +392,7 @@ async fn run_timer<H: Handler>(
 ) {
     let mut second = tokio::time::interval(Duration::from_secs(1));
     let mut trimmed_s = 0;
+    runtime::heap::keep_freed();
     loop {
         second.tick().await;
         let now_s = started.elapsed().as_secs();
@@ -398,6 +400,7 @@ async fn run_timer<H: Handler>(
         worker.connections.tick(now_s);
         worker.blocks.tick(now_s);
         handler.tick(&worker);
+        runtime::heap::release();
         let parked = worker.connections.parked_count();
         if now_s.saturating_sub(trimmed_s) > TRIM_S && parked > TRIM_PARKED {
             trimmed_s = now_s;

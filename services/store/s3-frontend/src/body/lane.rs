@@ -38,6 +38,9 @@ impl Lane {
         // The thread has one reference, and each upload another.
         if Rc::strong_count(&self.0) > 2 {
             tokio::task::yield_now().await;
+        } else {
+            // Small uploads never meet otherwise: each is received in one turn.
+            runtime::let_others_run().await;
         }
         *md5 = loop {
             match result.get() {

@@ -1,0 +1,201 @@
+//! The lists of kept blocks. Every block comes from [`System`] in the layout of its class, so any
+//! thread can keep it, use it again, or return it.
+#![allow(unsafe_code, reason = "an allocator has no safe form")]
+
+use super::{BYTES_MIN, CLASSES, KEPT_BYTES_MAX, class_of};
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::ptr::NonNull;
+
+/// For `#[global_allocator]`.
+pub struct Allocator;
+
+/// The beginning of a kept block, which belongs to its list alone.
+#[derive(Clone, Copy)]
+struct Freed {
+    next: Option<NonNull<Freed>>,
+    layout: Layout,
+}
+const _: () = assert!(size_of::<Freed>() <= BYTES_MIN);
+
+/// The blocks of one thread, by class.
+struct Kept {
+    is_on: Cell<bool>,
+    bytes: Cell<usize>,
+    lists: [Cell<Option<NonNull<Freed>>>; CLASSES],
+}
+
+thread_local! {
+    // Without a destructor, so that it can be used at any time, and allocates nothing itself.
+    static KEPT: Kept = const {
+        Kept {
+            is_on: Cell::new(false),
+            bytes: Cell::new(0),
+            lists: [const { Cell::new(None) }; CLASSES],
+        }
+    };
+}
+
+/// Makes this thread keep the blocks that it frees. For threads that serve requests, call
+/// [`release`] once a second, and end with their process.
+pub fn keep_freed() {
+    KEPT.with(|kept| kept.is_on.set(true));
+}
+
+/// Returns the blocks that this thread keeps to the C library. [`crate::supervise`] calls it.
+pub fn release() {
+    KEPT.with(Kept::release);
+}
+
+impl Kept {
+    #[inline(always)]
+    fn take(&self, class: usize) -> Option<(*mut u8, Layout)> {
+        let list = self.lists.get(class)?;
+        let block = list.get()?;
+        // SAFETY: `add` has written a `Freed` to each block of a list, and nobody else uses it.
+        let Freed { next, layout } = unsafe { block.read() };
+        list.set(next);
+        self.bytes.set(self.bytes.get() - layout.size());
+        Some((block.as_ptr().cast(), layout))
+    }
+
+    /// Returns whether the block is kept.
+    ///
+    /// # Safety
+    /// `block` comes from [`System`] in `layout`, which is that of `class`, and is no longer used.
+    #[inline(always)]
+    unsafe fn add(&self, class: usize, block: *mut u8, layout: Layout) -> bool {
+        let Some(list) = self.lists.get(class).filter(|_| self.is_on.get()) else {
+            return false;
+        };
+        // All of them, or sizes that are no longer needed would take the room of the others.
+        if self.bytes.get() + layout.size() > KEPT_BYTES_MAX {
+            self.release();
+        }
+        let (block, next) = (block.cast::<Freed>(), list.get());
+        // SAFETY: the caller gives the block up; each class is large and aligned enough.
+        unsafe { block.write(Freed { next, layout }) };
+        list.set(NonNull::new(block));
+        self.bytes.set(self.bytes.get() + layout.size());
+        true
+    }
+
+    #[cold]
+    fn release(&self) {
+        for class in 0..CLASSES {
+            while let Some((block, layout)) = self.take(class) {
+                // SAFETY: the condition of `add`.
+                unsafe { System.dealloc(block, layout) };
+            }
+        }
+    }
+}
+
+// SAFETY: a block has at least the wanted size and alignment (`class_of`), and is either in one
+// list or with one caller. Nothing here unwinds.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, wanted: Layout) -> *mut u8 {
+        let (class, layout) = class_of(wanted);
+        match class.and_then(|class| KEPT.with(|kept| kept.take(class))) {
+            Some((block, _)) => block,
+            // SAFETY: `layout` is not smaller than `wanted`, which is not empty.
+            None => unsafe { System.alloc(layout) },
+        }
+    }
+
+    // calloc(3) does not touch new pages, so large buffers take no memory until they are used.
+    unsafe fn alloc_zeroed(&self, wanted: Layout) -> *mut u8 {
+        // SAFETY: as in `alloc`.
+        unsafe { System.alloc_zeroed(class_of(wanted).1) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, wanted: Layout) {
+        let (class, layout) = class_of(wanted);
+        // SAFETY: the caller gives up a block that was allocated for `wanted`, so in `layout`.
+        let add = |class| KEPT.with(|kept| unsafe { kept.add(class, block, layout) });
+        if !class.is_some_and(add) {
+            // SAFETY: the same.
+            unsafe { System.dealloc(block, layout) };
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, old: Layout, bytes: usize) -> *mut u8 {
+        // SAFETY: the caller guarantees that this is a valid layout.
+        let new = unsafe { Layout::from_size_align_unchecked(bytes, old.align()) };
+        match (class_of(old).0, class_of(new).0) {
+            // SAFETY: blocks without a class are allocated exactly as they are wanted.
+            (None, None) => unsafe { System.realloc(block, old, bytes) },
+            (from, to) if from == to => block,
+            _ => {
+                // SAFETY: the caller guarantees that `bytes` is not zero.
+                let moved = unsafe { self.alloc(new) };
+                if !moved.is_null() {
+                    // SAFETY: two different blocks, which both have this many bytes.
+                    unsafe { moved.copy_from_nonoverlapping(block, bytes.min(old.size())) };
+                    // SAFETY: on success the caller gives up `block`.
+                    unsafe { self.dealloc(block, old) };
+                }
+                moved
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Allocator = Allocator;
+
+    fn kept_bytes() -> usize {
+        KEPT.with(|kept| kept.bytes.get())
+    }
+
+    #[test]
+    fn only_a_thread_that_asks_keeps_blocks_and_within_its_limit() {
+        let blocks = || vec![vec![7_u8; 70_000]; 100];
+        drop(blocks());
+        assert_eq!(kept_bytes(), 0);
+        keep_freed();
+        for block in blocks() {
+            drop(block);
+            assert!((70_000..=KEPT_BYTES_MAX).contains(&kept_bytes()));
+        }
+        let before = kept_bytes();
+        let again = std::hint::black_box(Vec::<u8>::with_capacity(69_999));
+        assert!(kept_bytes() + again.capacity() <= before);
+        release();
+        assert_eq!(kept_bytes(), 0);
+    }
+
+    #[derive(Clone, Copy, PartialEq, Debug)]
+    #[repr(align(128))]
+    struct Wide(u8);
+
+    proptest! {
+        #[test]
+        fn blocks_keep_their_bytes_through_any_changes_of_size(
+            steps in prop::collection::vec((0..8_usize, 0..600_000_usize, 0..20_u32), 0..60),
+        ) {
+            keep_freed();
+            let mut all: [(Vec<u8>, Vec<Wide>); 8] = Default::default();
+            for (place, bytes, shift) in steps {
+                let (bytes, mark) = (bytes >> shift, place as u8);
+                let Some((plain, wide)) = all.get_mut(place) else { continue };
+                plain.resize(bytes, mark);
+                plain.shrink_to_fit();
+                wide.resize(bytes / 128, Wide(mark));
+                wide.shrink_to_fit();
+                prop_assert!(wide.as_ptr().is_aligned());
+            }
+            for (mark, (plain, wide)) in (0..).zip(&all) {
+                // With the mark 0, the first of these comes from `alloc_zeroed`.
+                prop_assert!(*plain == vec![mark; plain.len()]);
+                prop_assert!(*wide == vec![Wide(mark); wide.len()]);
+            }
+            std::thread::spawn(move || drop(all)).join().map_err(|_| TestCaseError::fail("panic"))?;
+        }
+    }
+}
