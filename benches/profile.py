@@ -2,9 +2,10 @@
 """Divides the processor time of each operation by where it is spent. Needs perf, nm and root.
 
 benches/profile.py BENCHES TROUSSEAU [OPTION OF BENCHES]...
+
+For the usual operations, or with --objects.
 """
 
-import json
 import re
 import subprocess
 import sys
@@ -12,15 +13,23 @@ import tempfile
 from bisect import bisect
 from collections import Counter, defaultdict
 
-# Each function counts for the first part that matches.
-PARTS = {
-    "kernel": "^kernel$",
+# A sample in the kernel counts for the innermost function of its stack that matches.
+KERNEL = {
+    "TCP": re.compile("^(tcp_|inet_|net_rx_action|do_sendfile)"),
+    "files": re.compile("^(ext4_|xfs_|btrfs_|filemap_|blk_|do_fsync|do_sys_open|io_wq_|__do_sys_io_uring)"),
+}
+OTHER_KERNEL = "messages, wake-ups"
+# A function of the program counts for the first part that matches.
+PROGRAM = {
     "hashes": "md5|blake3|sha2|crc_fast|xxh",
-    "copies, allocator": "memmove|memset|malloc|realloc|^c?free|_int_free|unlink_chunk",
-    "database, Raft": "fjall|lsm_tree|byteview|skiplist|crossbeam|quick_cache|interval_heap|openraft",
+    "database, Raft": "fjall|lsm_tree|byteview|skiplist|crossbeam|quick_cache|interval_heap|memcmp|openraft",
     "HTTP, event loop": r"\b(hyper|http|httparse|bytes|tokio|tokio_uring|mio)::",
+    "copies, allocator": "memmove|memset|malloc|realloc|^c?free|_int_|unlink_chunk|runtime::heap",
     "rest": "",
 }
+PARTS = [*KERNEL, OTHER_KERNEL, *PROGRAM]
+# For this many seconds after an operation, work in the background counts for it.
+REST_S = 3
 
 
 def output(*command):
@@ -36,30 +45,63 @@ def function_at(program):
     return lambda offset: symbols[bisect(starts, offset) - 1][1]
 
 
-def main(benches, program, *options):
-    with tempfile.TemporaryDirectory() as directory:
-        record = ["perf", "record", "-qg", "-F", "2000", "-o", f"{directory}/data"]
-        report = json.loads(output(*record, benches, "--binary", program, "--json", *options))
-        samples = output("perf", "script", "-i", f"{directory}/data", "-F", "comm,pid,ip", "--max-stack", "1")
-    costs = {one["name"]: one["cpu_us"] for one in report["operations"]}
-    name_of, counts, operation, client, since = function_at(program), defaultdict(Counter), None, None, []
-    for thread, process, address in re.findall(r"(?m)^(\S.*?) +(\d+) *\n\s+(\w+)$", samples):
-        if thread in costs:  # the client's threads have the name of their operation
-            counts[thread].update(since if thread == operation else [])
-            operation, client, since = thread, process, []
-        elif process != client:
-            since.append("kernel" if len(address) == 16 else name_of(int(address, 16)))
-    print("| µs | all |", " | ".join(PARTS), "|\n|---" + "|---:" * (len(PARTS) + 1) + "|")
-    for operation, functions in counts.items():
-        parts = Counter()
-        for name, count in functions.items():
-            parts[next(part for part, names in PARTS.items() if re.search(names, name))] += count
-        shares = [1] + [parts[part] / max(parts.total(), 1) for part in PARTS]
+def costs_in(report):
+    """The processor time of each operation, from the first table."""
+    rows = [line.strip("| ").split(" | ") for line in re.search(r"(?m)(^\|.*\n)+", report)[0].splitlines()]
+    column = next(number for number, title in enumerate(rows[0]) if title.startswith("CPU µs"))
+    return {row[0]: float(row[column]) for row in rows[2:]}
+
+
+def samples(data):
+    """Thread, process, time and stack of each sample. A stack has addresses and names."""
+    for sample in output("perf", "script", "-i", data, "-F", "comm,pid,time,ip,sym").split("\n\n"):
+        head, *stack = sample.strip().split("\n")
+        if stack:
+            thread, process, time = head.rsplit(maxsplit=2)
+            yield thread, process, float(time.rstrip(":")), [frame.split()[:2] for frame in stack]
+
+
+def place_of(stack, name_of):
+    """The part for which a sample counts, and its function."""
+    address, _ = stack[0]
+    if len(address) < 16:
+        name = name_of(int(address, 16))
+        return next(part for part, names in PROGRAM.items() if re.search(names, name)), name
+    parts = (part for _, name in stack for part, names in KERNEL.items() if names.match(name))
+    part = next(parts, OTHER_KERNEL)
+    return part, f"kernel: {part}"
+
+
+def print_table(costs, counts, columns):
+    print("\n| µs | all |", " | ".join(columns), "|\n|---" + "|---:" * (len(columns) + 1) + "|")
+    for operation, count in counts.items():
+        shares = [1] + [count[column] / count.total() for column in columns]
         print("|", operation, "|", " | ".join(f"{costs[operation] * share:.0f}" for share in shares), "|")
-    for operation, functions in counts.items():
-        print(f"\n{operation}")
-        for name, count in functions.most_common(10):
-            print(f"{count / functions.total():6.1%} {name[:100]}")
+
+
+def main(benches, program, *options):
+    name_of, operation, client, seen = function_at(program), None, None, 0
+    parts, threads, functions = (defaultdict(Counter) for _ in range(3))
+    with tempfile.TemporaryDirectory() as directory:
+        per_second = "250" if "--objects" in options else "2000"
+        record = ["perf", "record", "-qg", "-F", per_second, "-o", f"{directory}/data"]
+        report = output(*record, benches, "--binary", program, *options)
+        print(report, end="", flush=True)
+        costs = costs_in(report)
+        for thread, process, time, stack in samples(f"{directory}/data"):
+            if thread in costs:  # the client's threads have the name of their operation
+                operation, client, seen = thread, process, time
+            elif operation and process != client and time - seen < REST_S:
+                part, function = place_of(stack, name_of)
+                parts[operation][part] += 1
+                threads[operation][re.sub(r"-\d+$", "", thread)] += 1
+                functions[operation][function] += 1
+    print_table(costs, parts, PARTS)
+    print_table(costs, threads, [name for name, _ in sum(threads.values(), Counter()).most_common(7)])
+    for operation, count in functions.items():
+        print(f"\n{operation}: {len(count)} functions")
+        for name, number in count.most_common(10):
+            print(f"{number / count.total():6.1%} {name[:100]}")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 //! A node with few and with many sites: its start, its handshakes and its memory.
 
 use crate::error::Error;
-use crate::load::difference;
+use crate::load::cpu_us_since;
+use crate::load::worker::in_threads;
 use crate::nginx::Nginx;
 use crate::node::{Node, SITE};
 use crate::process_tree;
@@ -43,10 +44,7 @@ pub(crate) fn run(
                 .map_err(Error::io(host(number)))
         })?;
         let rate = HANDSHAKES as f64 / begin.elapsed().as_secs_f64();
-        let cpu_us: f64 = difference(&before, &process_tree::usage(root))
-            .1
-            .values()
-            .sum();
+        let cpu_us = cpu_us_since(&before, root);
         Ok::<_, Error>(format!("{rate:.0} | {:.0}", cpu_us / HANDSHAKES as f64))
     };
     if let Some(nginx) = Nginx::start(directory, Some(&certificate))? {
@@ -116,13 +114,5 @@ pub(crate) fn in_parallel(
             .step_by(threads)
             .try_for_each(&work)
     };
-    std::thread::scope(|scope| {
-        let all: Vec<_> = (0..threads)
-            .map(|first| scope.spawn(move || share(first)))
-            .collect();
-        all.into_iter().try_for_each(|one| {
-            one.join()
-                .unwrap_or(Err(Error::Answer("a client panicked".into())))
-        })
-    })
+    in_threads("sites", (0..threads).map(|first| move || share(first)))
 }

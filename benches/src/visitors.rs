@@ -9,6 +9,7 @@ use crate::nginx::Nginx;
 use crate::node::{Node, SITE};
 use crate::options::Options;
 use crate::process_tree;
+use crate::report::float;
 use crate::tls::{Certificate, Stream};
 use nix::sys::socket::{MsgFlags, recv};
 use std::collections::BTreeMap;
@@ -330,11 +331,6 @@ impl<'a> Visitor<'a> {
         }
         Ok(())
     }
-}
-
-#[allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
-fn float(count: usize) -> f64 {
-    count as f64
 }
 
 fn table(measured: &[(&str, Vec<Round>)], visitors: usize) -> String {

@@ -56,14 +56,11 @@ pub trait Headers: Sync {
 
 impl Headers for HeaderMap {
     fn values<'a>(&'a self, name: &str, visit: &mut dyn FnMut(&'a [u8])) {
-        // Most names are absent, and comparing with the few that are there costs less than hashing.
-        if let Some(name) = self
-            .keys()
-            .find(|one| one.as_str().eq_ignore_ascii_case(name))
-        {
-            self.get_all(name)
-                .iter()
-                .for_each(|value| visit(value.as_bytes()));
+        // Comparing with the few names that are there costs less than hashing.
+        for (one, value) in self {
+            if one.as_str().eq_ignore_ascii_case(name) {
+                visit(value.as_bytes());
+            }
         }
     }
 
