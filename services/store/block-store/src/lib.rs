@@ -96,7 +96,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let bus = given.channel("bus").map_err(Error::Given)?;
     let supervisor = given.finish().map_err(Error::Given)?;
 
-    runtime::heap::keep_freed();
+    runtime::heap::keep_freed(runtime::heap::USUAL_KIB);
     let mut ring = tokio_uring::builder();
     ring.entries(RING_ENTRIES);
     // Not shut down: the process ends after this function, and the kernel cancels the operations in

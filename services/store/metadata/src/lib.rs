@@ -71,7 +71,7 @@ const HOME: &str = "/";
 
 /// Takes the descriptors, opens the database, and serves until the supervisor stops the service.
 pub fn run(given: Given) -> Result<(), Error> {
-    runtime::heap::keep_freed();
+    runtime::heap::keep_freed(runtime::heap::USUAL_KIB);
     run_in(given, Path::new(HOME), Rc::new(runtime::unix_ms))
 }
 

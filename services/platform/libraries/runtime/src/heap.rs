@@ -13,8 +13,8 @@ pub use sys::{Allocator, keep_freed, release};
 
 use std::alloc::Layout;
 
-/// What a thread keeps at most, in bytes: the buffers of 16 small blocks and their messages.
-const KEPT_BYTES_MAX: usize = 3 << 20;
+/// A limit that suits a busy thread, in KiB: the buffers of 16 small blocks and their messages.
+pub const USUAL_KIB: usize = 3 * 1024;
 /// The smallest block, in bytes. A kept block contains its layout and the address of the next one.
 const BYTES_MIN: usize = 24;
 /// Up to this size the classes are those of glibc: 24, 40, 56 and so on.

@@ -109,6 +109,9 @@ const _: () = assert!(protocol::block::PACKED_BYTES_MAX <= PACKED_KIB as usize *
 pub const BUDGET_KIB: u32 = 76 * 1024;
 /// Memory for cached packed blocks in KiB. The threads share it evenly; see [`crate::blocks`].
 pub const CACHED_KIB: usize = 4 * 1024;
+/// Freed memory in KiB that is kept for the next requests. The threads share it evenly; see
+/// [`runtime::heap`].
+pub const FREED_KIB: usize = 2 * runtime::heap::USUAL_KIB;
 /// Block files that one thread keeps in its cache.
 pub const CACHED_FILES_MAX: usize = 64;
 /// Blocks that the cache of one thread has a note of.
@@ -120,13 +123,14 @@ pub const LOGGED_BYTES_MAX: usize = 1_536 * 1024;
 /// Memory of the process without connections, with its cache of keys and policies.
 const BASE_KIB: usize = 10 * 1024;
 /// `memory_mb` in the manifests.
-const MEMORY_KIB: usize = 336 * 1024;
+const MEMORY_KIB: usize = 344 * 1024;
 const _: () = assert!(
     CONNECTIONS_MAX * PARKED_KIB
         + ACTIVE_MAX * (ACTIVE_KIB + TLS_KIB)
         + BUDGET_KIB as usize
         + LARGE_BUFFERS_MAX * 3 * LARGE_BUFFER_BYTES / 1024
         + CACHED_KIB
+        + FREED_KIB
         + 2 * LOGGED_BYTES_MAX / 1024
         + BASE_KIB
         <= MEMORY_KIB,

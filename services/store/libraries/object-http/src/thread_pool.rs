@@ -10,8 +10,8 @@ use crate::body::file_range::Placeholders;
 use crate::client::Peer;
 use crate::connections::Connections;
 use crate::limits::{
-    BUDGET_KIB, CACHED_KIB, ConnectionLimits, FILES_PER_CONNECTION, FINISH, HANDED_OVER_MAX,
-    TICK_S_MAX, TRIM_PARKED, TRIM_S, WORKERS_MAX,
+    BUDGET_KIB, CACHED_KIB, ConnectionLimits, FILES_PER_CONNECTION, FINISH, FREED_KIB,
+    HANDED_OVER_MAX, TICK_S_MAX, TRIM_PARKED, TRIM_S, WORKERS_MAX,
 };
 use crate::relay;
 use crate::server::{self, Handler};
@@ -139,6 +139,7 @@ impl ThreadPool {
                 memory: Memory {
                     budget_kib: BUDGET_KIB / u32::try_from(count).unwrap_or(u32::MAX),
                     cached_kib: CACHED_KIB / count,
+                    freed_kib: FREED_KIB / count,
                 },
                 seed: u64::from_ne_bytes(seed),
                 _end: end.clone(),
@@ -351,6 +352,7 @@ impl Thread {
                 return;
             }
         };
+        runtime::heap::keep_freed(self.memory.freed_kib);
         LocalSet::new().block_on(&runtime, async move {
             let bus = match Bus::new(self.bus) {
                 Ok(bus) => bus,
@@ -392,7 +394,6 @@ async fn run_timer<H: Handler>(
 ) {
     let mut second = tokio::time::interval(Duration::from_secs(1));
     let mut trimmed_s = 0;
-    runtime::heap::keep_freed();
     loop {
         second.tick().await;
         let now_s = started.elapsed().as_secs();

@@ -52,6 +52,8 @@ pub struct Memory {
     pub budget_kib: u32,
     /// The cache of open blocks.
     pub cached_kib: usize,
+    /// For freed memory that is kept for the next requests, in KiB.
+    pub freed_kib: usize,
 }
 
 /// Parses the setting `host`: names separated by commas; ports and case are ignored.

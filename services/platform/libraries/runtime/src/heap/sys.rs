@@ -2,7 +2,7 @@
 //! thread can keep it, use it again, or return it.
 #![allow(unsafe_code, reason = "an allocator has no safe form")]
 
-use super::{BYTES_MIN, CLASSES, KEPT_BYTES_MAX, class_of};
+use super::{BYTES_MIN, CLASSES, class_of};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::ptr::NonNull;
@@ -20,8 +20,8 @@ const _: () = assert!(size_of::<Freed>() <= BYTES_MIN);
 
 /// The blocks of one thread, by class.
 struct Kept {
-    is_on: Cell<bool>,
     bytes: Cell<usize>,
+    bytes_max: Cell<usize>,
     lists: [Cell<Option<NonNull<Freed>>>; CLASSES],
 }
 
@@ -29,17 +29,17 @@ thread_local! {
     // Without a destructor, so that it can be used at any time, and allocates nothing itself.
     static KEPT: Kept = const {
         Kept {
-            is_on: Cell::new(false),
             bytes: Cell::new(0),
+            bytes_max: Cell::new(0),
             lists: [const { Cell::new(None) }; CLASSES],
         }
     };
 }
 
-/// Makes this thread keep the blocks that it frees. For threads that serve requests, call
-/// [`release`] once a second, and end with their process.
-pub fn keep_freed() {
-    KEPT.with(|kept| kept.is_on.set(true));
+/// Makes this thread keep up to this many KiB of the blocks that it frees. For threads that serve
+/// requests, call [`release`] once a second, and end with their process.
+pub fn keep_freed(kib: usize) {
+    KEPT.with(|kept| kept.bytes_max.set(kib * 1024));
 }
 
 /// Returns the blocks that this thread keeps to the C library. [`crate::supervise`] calls it.
@@ -65,11 +65,12 @@ impl Kept {
     /// `block` comes from [`System`] in `layout`, which is that of `class`, and is no longer used.
     #[inline(always)]
     unsafe fn add(&self, class: usize, block: *mut u8, layout: Layout) -> bool {
-        let Some(list) = self.lists.get(class).filter(|_| self.is_on.get()) else {
+        let bytes_max = self.bytes_max.get();
+        let Some(list) = self.lists.get(class).filter(|_| layout.size() <= bytes_max) else {
             return false;
         };
         // All of them, or sizes that are no longer needed would take the room of the others.
-        if self.bytes.get() + layout.size() > KEPT_BYTES_MAX {
+        if self.bytes.get() + layout.size() > bytes_max {
             self.release();
         }
         let (block, next) = (block.cast::<Freed>(), list.get());
@@ -155,13 +156,17 @@ mod tests {
 
     #[test]
     fn only_a_thread_that_asks_keeps_blocks_and_within_its_limit() {
+        assert!(std::thread::spawn(keep_in_new_thread).join().is_ok());
+    }
+
+    fn keep_in_new_thread() {
         let blocks = || vec![vec![7_u8; 70_000]; 100];
         drop(blocks());
         assert_eq!(kept_bytes(), 0);
-        keep_freed();
+        keep_freed(1024);
         for block in blocks() {
             drop(block);
-            assert!((70_000..=KEPT_BYTES_MAX).contains(&kept_bytes()));
+            assert!((70_000..=1 << 20).contains(&kept_bytes()));
         }
         let before = kept_bytes();
         let again = std::hint::black_box(Vec::<u8>::with_capacity(69_999));
@@ -179,7 +184,7 @@ mod tests {
         fn blocks_keep_their_bytes_through_any_changes_of_size(
             steps in prop::collection::vec((0..8_usize, 0..600_000_usize, 0..20_u32), 0..60),
         ) {
-            keep_freed();
+            keep_freed(1024);
             let mut all: [(Vec<u8>, Vec<Wide>); 8] = Default::default();
             for (place, bytes, shift) in steps {
                 let (bytes, mark) = (bytes >> shift, place as u8);
