@@ -2,10 +2,11 @@
 
 use crate::client::Connection;
 use crate::error::Error;
-use crate::load::difference;
+use crate::load::cpu_us_since;
 use crate::load::worker::plain;
 use crate::node::{Node, Target};
 use crate::process_tree;
+use crate::report::float;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::fmt::Write as _;
 use std::io::Write;
@@ -139,8 +140,7 @@ impl Row {
 
 /// The CPU time that the node has used, in microseconds.
 fn cpu_us(node: &Node) -> f64 {
-    let used = process_tree::usage(node.root_pid().unwrap_or(0));
-    difference(&Default::default(), &used).1.values().sum()
+    cpu_us_since(&Default::default(), node.root_pid().unwrap_or(0))
 }
 
 /// The memory of the process that owns the connections, without the kernel's socket buffers.
@@ -161,8 +161,7 @@ fn measure(node: &Node, connection: &mut Connection) -> Result<((u64, u64), f64)
             let answer = connection.expect(&plain("GET", PATH, ""), &[200])?;
             latencies.push(answer.elapsed_ns / 1000);
         }
-        #[allow(clippy::cast_precision_loss, reason = "a count far below 2^52")]
-        let cpu_us = (cpu_us(node) - before) / REQUESTS as f64;
+        let cpu_us = (cpu_us(node) - before) / float(REQUESTS);
         latencies.sort_unstable();
         let at = |share: usize| latencies.get(REQUESTS * share / 100).copied().unwrap_or(0);
         best.0.0 = best.0.0.min(at(50));

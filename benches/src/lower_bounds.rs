@@ -4,12 +4,13 @@
 
 use crate::client::{Connection, Request};
 use crate::error::Error;
-use crate::load::worker::{in_threads, plain};
+use crate::load::worker::plain;
 use crate::load::{self, cpu_us_since};
 use crate::nginx::Nginx;
 use crate::node::{Node, Target};
 use crate::options::Options;
 use crate::report::{self, float, median, shown};
+use crate::threads::{connect, share};
 use crate::{comparison, process_tree};
 use md5_lanes::Md5;
 use nix::time::{ClockId, clock_gettime};
@@ -20,7 +21,6 @@ use std::fs::{self, File};
 use std::hint::black_box;
 use std::io::Write;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// Names, sizes and repetitions; the names are those of the main report.
@@ -158,15 +158,12 @@ fn cpu_of(
     count: usize,
     request: &Request<'_>,
 ) -> Result<f64, Error> {
-    let next = AtomicUsize::new(0);
     let before = process_tree::usage(root);
-    let work = || -> Result<(), Error> {
-        let mut connection = Connection::open(target)?;
-        while next.fetch_add(1, Ordering::Relaxed) < count {
-            connection.expect(request, &[200])?;
-        }
-        Ok(())
-    };
-    in_threads("bounds", vec![work; connections])?;
+    share(
+        "bounds",
+        connect(target, connections)?,
+        0..count,
+        |connection, _| connection.expect(request, &[200]).map(drop),
+    )?;
     Ok(cpu_us_since(&before, root) / float(count))
 }

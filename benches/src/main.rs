@@ -26,6 +26,7 @@ mod options;
 mod process_tree;
 mod report;
 mod sites;
+mod threads;
 mod tls;
 mod visitors;
 

@@ -4,14 +4,14 @@
 use crate::client::{Connection, Request};
 use crate::error::Error;
 use crate::load::cpu_us_since;
-use crate::load::worker::{in_threads, plain};
+use crate::load::worker::plain;
 use crate::node::{Node, Target};
 use crate::options::Options;
 use crate::process_tree;
 use crate::report::{float, mib, totals};
+use crate::threads::{connect, share};
 use std::fmt::Write;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// The size of one object.
@@ -94,28 +94,21 @@ impl Filled<'_> {
     }
 
     /// Puts further objects in random order of their keys, and returns how long that took. Then
-    /// waits for the merges that they cause. `benches/profile.py` finds the threads by `name`.
+    /// waits for the merges that they cause. `name` is that of the threads.
     fn put(&mut self, name: &str, connections: usize, count: usize) -> Result<Duration, Error> {
-        let next = AtomicUsize::new(self.stored);
-        self.stored += count;
-        let work = || -> Result<(), Error> {
-            let mut connection = Connection::open(self.node.target())?;
-            loop {
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                if number >= self.stored {
-                    return Ok(());
-                }
-                let key = scattered(number);
-                let path = format!("{BUCKET}/{key:016x}");
-                let request = Request {
-                    body: &key.to_le_bytes().repeat(BYTES / 8),
-                    ..plain("PUT", &path, "")
-                };
-                connection.expect(&request, &[200])?;
-            }
-        };
+        let numbers = self.stored..self.stored + count;
+        self.stored = numbers.end;
         let begin = Instant::now();
-        in_threads(name, vec![work; connections])?;
+        let connections = connect(self.node.target(), connections)?;
+        share(name, connections, numbers, |connection, number| {
+            let key = scattered(number);
+            let path = format!("{BUCKET}/{key:016x}");
+            let request = Request {
+                body: &key.to_le_bytes().repeat(BYTES / 8),
+                ..plain("PUT", &path, "")
+            };
+            connection.expect(&request, &[200]).map(drop)
+        })?;
         let took = begin.elapsed();
         std::thread::sleep(REST);
         Ok(took)

@@ -124,8 +124,7 @@ pub(crate) fn markdown(options: &Options, measured: &Measured) -> String {
 
 /// CPU time per process and operation.
 fn by_process(out: &mut String, options: &Options, measured: &Measured) {
-    #[allow(clippy::cast_precision_loss, reason = "a handful of passes")]
-    let passes = options.passes as f64;
+    let passes = float(options.passes);
     out.push_str("\nCPU µs by process (means of the passes):\n\n");
     for case in &measured.cases {
         let parts: Vec<String> = case
@@ -178,8 +177,7 @@ fn memory(out: &mut String, measured: &Measured) {
 
 /// The report as JSON, without rounding.
 pub(crate) fn json(options: &Options, measured: &Measured) -> Value {
-    #[allow(clippy::cast_precision_loss, reason = "a handful of passes")]
-    let passes = options.passes as f64;
+    let passes = float(options.passes);
     let operations: Vec<Value> = measured
         .cases
         .iter()

@@ -2,10 +2,10 @@
 
 use crate::error::Error;
 use crate::load::cpu_us_since;
-use crate::load::worker::in_threads;
 use crate::nginx::Nginx;
 use crate::node::{Node, SITE};
 use crate::process_tree;
+use crate::threads::in_threads;
 use crate::tls::Certificate;
 use std::io::Write;
 use std::net::TcpStream;
@@ -114,5 +114,5 @@ pub(crate) fn in_parallel(
             .step_by(threads)
             .try_for_each(&work)
     };
-    in_threads("sites", (0..threads).map(|first| move || share(first)))
+    in_threads("sites", (0..threads).map(|first| move || share(first))).map(drop)
 }

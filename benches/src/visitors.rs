@@ -10,6 +10,7 @@ use crate::node::{Node, SITE};
 use crate::options::Options;
 use crate::process_tree;
 use crate::report::float;
+use crate::threads::in_threads;
 use crate::tls::{Certificate, Stream};
 use nix::sys::socket::{MsgFlags, recv};
 use std::collections::BTreeMap;
@@ -199,29 +200,21 @@ fn round(server: &Server, visitors: usize) -> Result<Round, Error> {
     let next = AtomicUsize::new(0);
     let before = process_tree::usage(server.root);
     let begin = Instant::now();
-    let mut visits = std::thread::scope(|scope| {
-        let work = || -> Result<Vec<Duration>, Error> {
-            let mut lasted = Vec::new();
-            let mut buffer = vec![0; PIECE_BYTES];
-            while next.fetch_add(1, Ordering::Relaxed) < VISITS {
-                let begin = Instant::now();
-                let mut visitor = Visitor::new(server, &mut buffer)?;
-                for number in 0..FILES.len() {
-                    visitor.fetch(number, None)?;
-                }
-                drop(visitor);
-                lasted.push(begin.elapsed());
+    let work = || -> Result<Vec<Duration>, Error> {
+        let mut lasted = Vec::new();
+        let mut buffer = vec![0; PIECE_BYTES];
+        while next.fetch_add(1, Ordering::Relaxed) < VISITS {
+            let begin = Instant::now();
+            let mut visitor = Visitor::new(server, &mut buffer)?;
+            for number in 0..FILES.len() {
+                visitor.fetch(number, None)?;
             }
-            Ok(lasted)
-        };
-        let threads: Vec<_> = (0..visitors).map(|_| scope.spawn(work)).collect();
-        let mut all = Vec::with_capacity(VISITS);
-        for thread in threads {
-            let ended = thread.join();
-            all.extend(ended.map_err(|_| Error::Answer("a visitor panicked".to_owned()))??);
+            drop(visitor);
+            lasted.push(begin.elapsed());
         }
-        Ok::<_, Error>(all)
-    })?;
+        Ok(lasted)
+    };
+    let mut visits = in_threads("visitors", vec![work; visitors])?.concat();
     let elapsed = begin.elapsed();
     let requests = float(VISITS * FILES.len());
     let mut by_process = difference(&before, &process_tree::usage(server.root)).1;

@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::node::Target;
 use crate::options::{Options, Payload};
 use crate::process_tree::{self, Memory, Usage};
+use crate::report::float;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use worker::{Job, LIST_KEYS, Verb, Worker, plain, run_job};
@@ -158,10 +159,9 @@ fn one_size(
     #[allow(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        clippy::cast_precision_loss,
         reason = "a count is small and positive"
     )]
-    let scaled = |count: usize| ((count as f64 * options.scale) as usize).max(options.connections);
+    let scaled = |count: usize| ((float(count) * options.scale) as usize).max(options.connections);
     let prefix = format!("pass-{pass}/{}/", size.name);
     let smallest = size.bytes == 4 << 10;
     // The listing needs its thousand keys at any scale.
@@ -171,12 +171,16 @@ fn one_size(
         cases.extend([(Verb::Head, scaled(size.gets)), (Verb::List, scaled(LISTS))]);
     }
     cases.push((Verb::Delete, keys));
+    for driver in &mut *drivers {
+        driver.stored = Some((prefix.clone(), keys));
+    }
     for (verb, count) in cases {
         for driver in &mut *drivers {
-            driver.stored = Some((prefix.clone(), keys));
             driver.case(verb, size, &prefix, keys, count)?;
-            driver.stored.take_if(|_| matches!(verb, Verb::Delete));
         }
+    }
+    for driver in drivers {
+        driver.stored = None;
     }
     Ok(())
 }
@@ -269,8 +273,7 @@ impl<'a> Driver<'a> {
         let Some(case) = self.cases.get_mut(index) else {
             return Ok(());
         };
-        #[allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
-        let operations = count as f64;
+        let operations = float(count);
         case.rate.push(operations / elapsed.as_secs_f64());
         for worker in &mut self.workers {
             case.latency_ns.append(&mut worker.latency_ns);

@@ -3,11 +3,11 @@
 use crate::client::{Answer, Connection, Request};
 use crate::error::Error;
 use crate::options::Payload;
+use crate::threads::share;
 use s3_wire::aws_chunked;
 use s3_wire::checksum::{Algorithm, of};
 use s3_wire::sigv4::PayloadHash;
 use sha2::{Digest, Sha256};
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Keys per listing.
 pub(super) const LIST_KEYS: usize = 1000;
@@ -48,38 +48,8 @@ pub(super) struct Job<'a> {
 
 /// Runs the operations of a job; each worker takes the next one.
 pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error> {
-    let next = AtomicUsize::new(0);
-    let next = &next;
-    let works = workers.iter_mut().map(|worker| {
-        move || loop {
-            let number = next.fetch_add(1, Ordering::Relaxed);
-            if number >= job.count {
-                return Ok(());
-            }
-            worker.operation(job, number)?;
-        }
-    });
-    in_threads(job.name, works)
-}
-
-/// Runs each of `works` in a thread with this name, and waits for all of them.
-pub(crate) fn in_threads(
-    name: &str,
-    works: impl IntoIterator<Item = impl FnOnce() -> Result<(), Error> + Send>,
-) -> Result<(), Error> {
-    std::thread::scope(|scope| {
-        let builder = || std::thread::Builder::new().name(name.into());
-        let threads: Vec<_> = works
-            .into_iter()
-            .map(|work| builder().spawn_scoped(scope, work))
-            .collect();
-        for thread in threads {
-            thread
-                .map_err(Error::io("a thread of the client"))?
-                .join()
-                .map_err(|_| Error::Answer("a thread of the client panicked".to_owned()))??;
-        }
-        Ok(())
+    share(job.name, workers, 0..job.count, |worker, number| {
+        worker.operation(job, number)
     })
 }
 
