@@ -41,12 +41,12 @@ SERVES = re.compile(r"trousseau: serves (\d+) ms after the kernel began, (\d+) m
 KERNEL_ENTRY = "Linux version "
 FIRMWARE_LINE = "BdsDxe: starting "
 
-PROCESSOR = "max,-tsc,-tsc-deadline"
+WITHOUT_TSC = "-tsc,-tsc-deadline"
 BOARD = "q35,hpet=off"
-"""Everything that QEMU can emulate, except two clocks. The kernel measures the speed of the time
-stamp counter against another timer. If the emulation is preempted, the result is wrong by a factor,
-and so is the kernel's clock. An emulated HPET that misses its own first tick never ticks. Without
-them, the kernel uses the ACPI timer and the i8254."""
+"""The machines lack two clocks. The kernel measures the speed of the time stamp counter against
+another timer. If the emulation is preempted, the result is wrong by a factor, and so is the
+kernel's clock. An emulated HPET that misses its own first tick never ticks. Without them, the
+kernel uses the ACPI timer and the i8254."""
 
 DISKS = {
     "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on"],
@@ -130,13 +130,14 @@ class Machine(Store):
         return machine
 
     def __init__(
-        self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=2, devices=()
-    ):
-        """`bus`: one of DISKS. `card`: QEMU's name of a network card. `write_log`: a file that
-        records every write and flush."""
+        self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=2, devices=(),
+        model="max",
+    ):  # fmt: skip
+        """`bus`: one of DISKS. `card`, `model`: QEMU's names of a network card and of a processor.
+        `write_log`: a file that records every write and flush."""
         self.own = Path(tempfile.mkdtemp(prefix="trousseau-machine-"))
         self.disk = Path(disk)
-        self.bus, self.card, self.write_log = bus, card, write_log
+        self.bus, self.card, self.model, self.write_log = bus, card, model, write_log
         self.memory_mb, self.processors, self.devices = memory_mb, processors, list(devices)
         self.port, self.ssh_port, self.https_port, self.pages_port = (free_port() for _ in range(4))
         self.guest_ports = {inside: free_port() for inside in (80, 5432, 8080)}
@@ -166,7 +167,7 @@ class Machine(Store):
         self.seen = 0
         self.process = subprocess.Popen([
             "qemu-system-x86_64", "-name", "trousseau", "-nodefaults", "-display", "none",
-            "-machine", BOARD, "-accel", "tcg,thread=multi", "-cpu", PROCESSOR,
+            "-machine", BOARD, "-accel", "tcg,thread=multi", "-cpu", f"{self.model},{WITHOUT_TSC}",
             "-smp", str(self.processors), "-m", str(self.memory_mb),
             "-drive", f"if=pflash,format=raw,unit=0,readonly=on,file={FIRMWARE / 'OVMF_CODE_4M.fd'}",
             "-drive", f"if=pflash,format=raw,unit=1,file={settings}",

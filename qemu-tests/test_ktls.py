@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from home import REPOSITORY, program
-from machine import BOARD, PROCESSOR
+from machine import BOARD, WITHOUT_TSC
 
 ENDINGS = {"hang-up": "it was hung up in order", "crash": "it was cut off", "half-message": "it was cut off"}
 """How a client ends its connection, and what the server on the other node finds."""
@@ -50,7 +50,7 @@ def test_processes_without_tls_code_communicate_over_tls(tmp_path):
             "-accel",
             "tcg",
             "-cpu",
-            PROCESSOR,
+            f"max,{WITHOUT_TSC}",
             "-m",
             "256",
             "-kernel",

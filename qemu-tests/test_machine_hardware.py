@@ -1,9 +1,12 @@
-"""The image on other disks and network cards, each with another node.toml. (test_machine_limits.py
-uses SATA, all other tests use virtio.)"""
+"""The image on other disks, network cards and processors, each with another node.toml.
+(test_machine_limits.py uses SATA, all other tests use virtio.)"""
 
+import hashlib
 import json
+import random
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -16,6 +19,8 @@ STATIC = """
 addresses = ["10.0.2.15/24", "fd00:5::15/64"]
 gateways = ["10.0.2.2"]
 """
+OLD_PROCESSOR = "IvyBridge"
+"""Of 2012: it has no SHA instructions, AVX2 or AVX-512, so every hash takes another path."""
 
 
 @pytest.fixture(scope="module")
@@ -34,10 +39,22 @@ def disk_with(image, text):
     return disk
 
 
+def check_simultaneous_uploads(machine):
+    machine.s3.create_bucket(Bucket="home")
+
+    def upload(number):
+        body = random.Random(number).randbytes(300_000 + number)
+        assert machine.put(str(number), body)["ETag"] == f'"{hashlib.md5(body).hexdigest()}"'
+        assert machine.get(str(number)) == body
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(upload, range(8)))
+
+
 def test_wrong_node_toml_is_reported_and_ssh_shows_the_made_key(image):
     text = node_toml(more='zones = "home"', admin=[public(ssh_key())])
     disk = disk_with(image, re.sub(r"\w+_key = .*", "", text))
-    with Machine.start(disk, bus="nvme", card="e1000e") as machine:
+    with Machine.start(disk, bus="nvme", card="e1000e", model=OLD_PROCESSOR) as machine:
         assert "node.toml:2: unknown field `zones`" in machine.console()
         done = machine.ssh(ssh_key(), "logs", "init")
         assert done.returncode == 0, done
@@ -45,8 +62,7 @@ def test_wrong_node_toml_is_reported_and_ssh_shows_the_made_key(image):
         key = json.loads(machine.ssh(ssh_key(), "first-key", "--json").stdout)
         assert "first-key` shows" in machine.console() and key["secret_key"] not in machine.console()
         machine._s3 = s3_client(f"http://127.0.0.1:{machine.port}", **key)
-        machine.put("hello", b"x" * 300_000)
-        assert machine.get("hello") == b"x" * 300_000
+        check_simultaneous_uploads(machine)
 
 
 def test_static_addresses_and_a_time_server_that_refuses(image):

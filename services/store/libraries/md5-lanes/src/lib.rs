@@ -2,15 +2,17 @@
 //! upload.
 //!
 //! Each step of MD5 waits for the one before, so one stream leaves a core half idle. Eight streams
-//! in the lanes of vector registers take about twice as long as one. This needs only SSE2, which
-//! every x86-64 processor has. Absent: I/O, and any choice by the kind of processor.
+//! in the lanes of vector registers take at most twice as long as one. They use AVX2 if the
+//! processor has it, and otherwise SSE2, which every x86-64 processor has. Absent: I/O.
 //!
 //! Source: RFC 1321.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod rounds;
+mod sys;
 
-use rounds::{BLOCK_BYTES, Block, LANES, State};
+pub use rounds::LANES;
+use rounds::{BLOCK_BYTES, Block, State};
 
 /// The digest of one stream so far.
 #[derive(Clone, Copy, Debug)]

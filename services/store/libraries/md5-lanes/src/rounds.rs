@@ -1,13 +1,14 @@
 //! The compression function of MD5 (RFC 1321, 3.4), for one word or for a vector of words.
 #![allow(clippy::indexing_slicing, reason = "no index depends on the data")]
 
+use crate::sys::with_avx2;
 use std::array::from_fn;
 use std::ops::{BitAnd, BitOr, BitXor, Not};
 use wide::u32x4;
 
 pub(crate) const BLOCK_BYTES: usize = 64;
-/// The streams of two vectors, whose steps the processor overlaps.
-pub(crate) const LANES: usize = 8;
+/// The most streams that are hashed at once: one vector of AVX2, or two of SSE2.
+pub const LANES: usize = 8;
 pub(crate) type Block = [u8; BLOCK_BYTES];
 pub(crate) type State = [u32; 4];
 
@@ -38,7 +39,7 @@ const ROTATIONS: [[u32; 4]; 4] = [
     [6, 10, 15, 21],
 ];
 
-trait Word:
+pub(crate) trait Word:
     Copy
     + From<u32>
     + BitAnd<Output = Self>
@@ -91,7 +92,7 @@ fn step<W: Word>(number: usize, [a, b, c, d]: [W; 4], words: &[W; 16], sines: &[
 
 /// Adds `count` blocks to each of `N` states. `words` gives a block by its number and its state.
 #[inline(always)]
-fn compress<W: Word, const N: usize>(
+pub(crate) fn compress<W: Word, const N: usize>(
     mut states: [[W; 4]; N],
     count: usize,
     words: impl Fn(usize, usize) -> [W; 16],
@@ -132,39 +133,64 @@ pub(crate) fn alone(state: &mut State, blocks: &[Block]) {
 
 /// Adds as many blocks as the shortest has to each of 1 to [`LANES`] streams, and takes them off.
 pub(crate) fn together(streams: &mut [(&mut State, &[Block])]) {
-    match streams.len() {
-        ..=4 => in_vectors::<1>(streams),
-        _ => in_vectors::<2>(streams),
+    let lengths = streams.iter().map(|(_, blocks)| blocks.len());
+    let count = lengths.min().unwrap_or(0);
+    // Spare lanes repeat other streams.
+    let states = from_fn(|lane| *streams[lane % streams.len()].0);
+    let blocks = from_fn(|lane| &streams[lane % streams.len()].1[..count]);
+    let states = with_avx2(states, blocks).unwrap_or_else(|| match streams.len() {
+        ..=4 => with_sse2::<1>(states, blocks),
+        _ => with_sse2::<2>(states, blocks),
+    });
+    for ((state, blocks), new) in streams.iter_mut().zip(states) {
+        (**state, *blocks) = (new, &blocks[count..]);
     }
 }
 
-fn in_vectors<const N: usize>(streams: &mut [(&mut State, &[Block])]) {
-    let count = streams
-        .iter()
-        .map(|(_, blocks)| blocks.len())
-        .min()
-        .unwrap_or(0);
-    // Spare lanes repeat other streams.
-    let lanes: [[_; 4]; N] =
-        from_fn(|at| from_fn(|lane| &streams[(4 * at + lane) % streams.len()]));
-    let states =
-        lanes.map(|four| u32x4::transpose(four.map(|(state, _)| u32x4::from_array(**state))));
-    let states = compress(states, count, |block, at| {
+/// Adds its blocks to each of the first `4 * N` states. All have the same number of blocks.
+pub(crate) fn with_sse2<const N: usize>(
+    mut states: [State; LANES],
+    blocks: [&[Block]; LANES],
+) -> [State; LANES] {
+    let fours = states.as_chunks_mut::<4>().0;
+    let vectors: [_; N] = from_fn(|at| u32x4::transpose(fours[at].map(u32x4::from_array)));
+    let vectors = compress(vectors, blocks[0].len(), |block, at| {
         let mut words = [u32x4::default(); 16];
         for (quarter, words) in words.as_chunks_mut().0.iter_mut().enumerate() {
             let row = |lane: usize| {
                 u32x4::from_array(from_fn(|word| {
-                    word_of(&lanes[at][lane].1[block], 4 * quarter + word)
+                    word_of(&blocks[4 * at + lane][block], 4 * quarter + word)
                 }))
             };
             *words = u32x4::transpose([row(0), row(1), row(2), row(3)]);
         }
         words
     });
-    for ((state, blocks), new) in streams
-        .iter_mut()
-        .zip(states.into_iter().flat_map(u32x4::transpose))
-    {
-        (**state, *blocks) = (new.to_array(), &blocks[count..]);
+    for (four, vectors) in fours.iter_mut().zip(vectors) {
+        *four = u32x4::transpose(vectors).map(u32x4::to_array);
+    }
+    states
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn all_instruction_sets_agree(
+            states in any::<[State; LANES]>(),
+            blocks in any::<[[Block; 3]; LANES]>(),
+        ) {
+            let (blocks, mut expected) = (blocks.each_ref().map(|all| &all[..]), states);
+            for (state, blocks) in expected.iter_mut().zip(blocks) {
+                alone(state, blocks);
+            }
+            prop_assert_eq!(&with_sse2::<1>(states, blocks)[..4], &expected[..4]);
+            prop_assert_eq!(with_sse2::<2>(states, blocks), expected);
+            let expected = is_x86_feature_detected!("avx2").then_some(expected);
+            prop_assert_eq!(with_avx2(states, blocks), expected);
+        }
     }
 }
