@@ -69,8 +69,15 @@ impl Request<'_> {
         digests: Expected,
         default: Algorithm,
     ) -> Result<Upload<'_>, S3Error> {
-        let headers = self.parameters.headers;
-        Upload::new(self.body, headers, &self.verified, digests, Some(default))
+        let (budget, headers) = (&self.worker.budget, self.parameters.headers);
+        Upload::new(
+            self.body,
+            budget,
+            headers,
+            &self.verified,
+            digests,
+            Some(default),
+        )
     }
 
     /// An estimate of the memory for a document of at most `bytes_max` bytes and its parsed form,
@@ -99,8 +106,8 @@ impl Request<'_> {
         digests: Expected,
         bytes_max: usize,
     ) -> Result<Vec<u8>, S3Error> {
-        let headers = self.parameters.headers;
-        Upload::document(self.body, headers, &self.verified, digests)?
+        let (budget, headers) = (&self.worker.budget, self.parameters.headers);
+        Upload::document(self.body, budget, headers, &self.verified, digests)?
             .collect(bytes_max)
             .await
     }

@@ -25,6 +25,16 @@ impl Budget {
         }
     }
 
+    /// Takes `kib` that a request can do without, if two thirds of the budget stay free.
+    pub fn take_spare(&self, kib: u32) -> Option<Share> {
+        let needed = kib + self.all_kib / 3 * 2;
+        if self.kib.available_permits() < needed as usize {
+            return None;
+        }
+        let permit = self.kib.clone().try_acquire_many_owned(kib).ok()?;
+        Some(Share { _permit: permit })
+    }
+
     /// Takes `kib` from the budget (at most all of it), and waits for a limited time if less is
     /// left.
     ///

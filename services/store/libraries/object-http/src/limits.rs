@@ -100,6 +100,10 @@ pub const WRITE_BYTES: usize = 128 * 1024;
 /// Memory of one upload: hyper's buffer, the current piece, a chunk that is being encrypted, and a
 /// block that is too small for a file, or [`WRITE_BYTES`].
 pub const UPLOAD_KIB: u32 = 256;
+/// Memory of a piece of an upload that waits for its MD5. It may keep a whole buffer of hyper.
+pub const PIECE_KIB: u32 = (LARGE_BUFFER_BYTES / 1024) as u32;
+/// The most such pieces of one upload.
+pub const BACKLOG_PIECES_MAX: usize = 16;
 /// Memory of one answer with packed blocks: one that is being sent and one that waits,
 /// [`protocol::block::PACKED_BYTES_MAX`] each.
 pub const PACKED_KIB: u32 = 64;

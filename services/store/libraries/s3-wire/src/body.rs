@@ -57,12 +57,12 @@ impl BodyChecks {
 
     /// Adds data.
     pub fn update(&mut self, data: &[u8]) {
-        self.update_except_md5(data).update(data);
+        self.update_except_md5(data);
+        self.md5.update(data);
     }
 
-    /// Adds data to all digests but the returned one, to which the caller must add it.
-    #[must_use]
-    pub fn update_except_md5(&mut self, data: &[u8]) -> &mut Md5 {
+    /// Adds data to all digests but MD5, for a caller that uses [`BodyChecks::set_md5`].
+    pub fn update_except_md5(&mut self, data: &[u8]) {
         self.bytes = self
             .bytes
             .saturating_add(u64::try_from(data.len()).unwrap_or(u64::MAX));
@@ -72,7 +72,11 @@ impl BodyChecks {
         if let Some(sha256) = &mut self.sha256 {
             sha256.update(data);
         }
-        &mut self.md5
+    }
+
+    /// Sets the MD5 of all data so far.
+    pub fn set_md5(&mut self, md5: Md5) {
+        self.md5 = md5;
     }
 
     /// The bytes so far.

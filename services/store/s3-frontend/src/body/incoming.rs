@@ -5,10 +5,11 @@ use super::lane::Lane;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
+use object_http::budget::Budget;
 use object_http::limits::{BODY_BYTES_PER_S_MIN, BODY_STALL, DRAIN, DRAIN_BYTES_MAX};
 use s3_wire::aws_chunked::{Decoder, decoded_content_length};
 use s3_wire::body::{BodyChecks, BodySummary};
-use s3_wire::checksum::{Algorithm, Expected};
+use s3_wire::checksum::{Algorithm, Checksum, Expected};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::{Headers, single};
 use s3_wire::sigv4::{PayloadHash, Verified};
@@ -18,9 +19,12 @@ use std::time::{Duration, Instant};
 /// the client waits for that.
 pub(crate) struct Upload<'a> {
     body: &'a mut Incoming,
-    decoder: Option<Decoder>,
-    checks: BodyChecks,
-    lane: Lane,
+    /// This and `checks` are boxed, because an upload moves through several futures.
+    decoder: Option<Box<Decoder>>,
+    /// The checksum behind the data.
+    trailer: Option<Checksum>,
+    checks: Box<BodyChecks>,
+    lane: Lane<'a>,
     /// The announced number of decoded bytes.
     length: u64,
     /// Received and not yet decoded.
@@ -37,6 +41,7 @@ impl<'a> Upload<'a> {
     /// for headers that contradict each other.
     pub(crate) fn new(
         body: &'a mut Incoming,
+        budget: &'a Budget,
         headers: &dyn Headers,
         verified: &Verified,
         digests: Expected,
@@ -46,24 +51,26 @@ impl<'a> Upload<'a> {
             PayloadHash::Streaming { .. } => decoded_content_length(headers)?,
             _ => content_length(headers)?.ok_or(ErrorCode::MissingContentLength)?,
         };
-        Self::of_length(body, headers, verified, digests, default, length)
+        Self::of_length(body, budget, headers, verified, digests, default, length)
     }
 
     /// The same for a body that is a document. A request without a body needs no `Content-Length`.
     pub(crate) fn document(
         body: &'a mut Incoming,
+        budget: &'a Budget,
         headers: &dyn Headers,
         verified: &Verified,
         digests: Expected,
     ) -> Result<Self, S3Error> {
         if body.is_end_stream() && content_length(headers)?.is_none() {
-            return Self::of_length(body, headers, verified, digests, None, 0);
+            return Self::of_length(body, budget, headers, verified, digests, None, 0);
         }
-        Self::new(body, headers, verified, digests, None)
+        Self::new(body, budget, headers, verified, digests, None)
     }
 
     fn of_length(
         body: &'a mut Incoming,
+        budget: &'a Budget,
         headers: &dyn Headers,
         verified: &Verified,
         digests: Expected,
@@ -80,10 +87,11 @@ impl<'a> Upload<'a> {
         let decoder = Decoder::for_request(payload, chunks, digests.trailer, headers)?;
         Ok(Self {
             body,
-            decoder,
-            checks: BodyChecks::new(digests, payload, default),
+            decoder: decoder.map(Box::new),
+            trailer: None,
+            checks: Box::new(BodyChecks::new(digests, payload, default)),
             length,
-            lane: Lane::new(),
+            lane: Lane::new(budget),
             undecoded: Bytes::new(),
             pace: Pace::default(),
         })
@@ -97,7 +105,7 @@ impl<'a> Upload<'a> {
     /// The next decoded bytes; `None` at the end. [`Upload::finish`] compares the digests.
     ///
     /// # Errors
-    /// `RequestTimeout`, `IncompleteBody`, and those of [`Decoder::decode`].
+    /// `RequestTimeout`, `IncompleteBody`, and those of the [`Decoder`].
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
         loop {
             let piece = match &mut self.decoder {
@@ -105,8 +113,8 @@ impl<'a> Upload<'a> {
                 None => Some(std::mem::take(&mut self.undecoded)).filter(|rest| !rest.is_empty()),
             };
             if let Some(piece) = piece {
-                let md5 = self.checks.update_except_md5(&piece);
-                self.lane.update(md5, &piece).await;
+                self.checks.update_except_md5(&piece);
+                self.lane.update(&piece).await;
                 if self.checks.bytes() > self.length {
                     return Err(ErrorCode::IncompleteBody.into());
                 }
@@ -114,24 +122,30 @@ impl<'a> Upload<'a> {
             }
             match self.pace.next_frame(self.body).await? {
                 Some(data) => self.undecoded = data,
-                None => return Ok(None),
+                None => return self.end().map(|()| None),
             }
         }
+    }
+
+    /// Checks that the body is complete.
+    fn end(&mut self) -> Result<(), S3Error> {
+        if let Some(decoder) = self.decoder.take() {
+            self.trailer = decoder.finish()?;
+        }
+        if self.checks.bytes() != self.length {
+            return Err(ErrorCode::IncompleteBody.into());
+        }
+        Ok(())
     }
 
     /// Compares length and digests after the last byte.
     ///
     /// # Errors
     /// `IncompleteBody` and those of [`Decoder::finish`] and [`BodyChecks::finish`].
-    pub(crate) fn finish(self) -> Result<BodySummary, S3Error> {
-        let trailer = match self.decoder {
-            Some(decoder) => decoder.finish()?,
-            None => None,
-        };
-        if self.checks.bytes() != self.length {
-            return Err(ErrorCode::IncompleteBody.into());
-        }
-        self.checks.finish(trailer)
+    pub(crate) async fn finish(mut self) -> Result<BodySummary, S3Error> {
+        self.end()?;
+        self.checks.set_md5(self.lane.finish().await);
+        self.checks.finish(self.trailer)
     }
 
     /// Reads the whole body: a document of at most `bytes_max` bytes.
@@ -147,7 +161,7 @@ impl<'a> Upload<'a> {
         while let Some(piece) = self.next().await? {
             document.extend_from_slice(&piece);
         }
-        self.finish()?;
+        self.finish().await?;
         Ok(document)
     }
 }
@@ -174,7 +188,7 @@ impl Pace {
         &mut self,
         body: &mut Incoming,
     ) -> Result<Option<Bytes>, S3Error> {
-        loop {
+        while !body.is_end_stream() {
             let earned = Duration::from_secs(self.bytes / BODY_BYTES_PER_S_MIN);
             let patience = (BODY_STALL + earned)
                 .saturating_sub(self.waited)
@@ -196,6 +210,7 @@ impl Pace {
                 },
             }
         }
+        Ok(None)
     }
 }
 

@@ -1,86 +1,156 @@
 //! Lets the uploads of one thread compute their MD5 together ([`md5_lanes`]).
 //!
-//! An upload queues its piece, and lets every other task that is ready have one turn. The first to
-//! continue hashes the whole queue. So no upload ever waits for the client of another one.
+//! Most uploads wait for the disk most of the time, so few have a new piece at the same moment.
+//! Therefore an upload keeps its pieces as a *backlog*, and goes on. They are hashed when all lanes
+//! have work, when there is no room for more, or when an upload needs its digest. So no upload ever
+//! waits for the client of another one.
 
-use bytes::Bytes;
-use md5_lanes::Md5;
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use bytes::{Buf, Bytes};
+use md5_lanes::{LANES, Md5};
+use object_http::budget::{Budget, Share};
+use object_http::limits::{BACKLOG_PIECES_MAX, PIECE_KIB};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::{Rc, Weak};
 
-/// A shorter piece costs less than the turn.
+/// A shorter piece costs less than its place in a backlog.
 const PIECE_BYTES_MIN: usize = 2 * 1024;
 
-/// A digest, its next piece, and the place for the result.
-type Job = (Md5, Bytes, Rc<Cell<Option<Md5>>>);
-
-thread_local! {
-    static QUEUE: Rc<RefCell<Vec<Job>>> = Rc::default();
+#[derive(Default)]
+struct Stream {
+    md5: Md5,
+    /// The pieces that `md5` lacks. One without a share is hashed before its upload goes on.
+    backlog: VecDeque<(Bytes, Option<Share>)>,
 }
 
-/// One upload's access to the queue of its thread.
-pub(super) struct Lane(Rc<RefCell<Vec<Job>>>);
+thread_local! {
+    /// The streams with a backlog.
+    static BEHIND: RefCell<Vec<Weak<RefCell<Stream>>>> = RefCell::default();
+}
 
-impl Lane {
-    pub(super) fn new() -> Self {
-        Self(QUEUE.with(Rc::clone))
+/// The MD5 of one upload.
+pub(super) struct Lane<'a> {
+    stream: Rc<RefCell<Stream>>,
+    budget: &'a Budget,
+}
+
+impl<'a> Lane<'a> {
+    pub(super) fn new(budget: &'a Budget) -> Self {
+        let stream = Rc::default();
+        Self { stream, budget }
     }
 
-    /// Adds a piece to a digest.
-    pub(super) async fn update(&self, md5: &mut Md5, piece: &Bytes) {
-        if piece.len() < PIECE_BYTES_MIN {
-            return md5.update(piece);
-        }
-        let result = Rc::default();
-        self.0
-            .borrow_mut()
-            .push((*md5, piece.clone(), Rc::clone(&result)));
-        // The thread has one reference, and each upload another.
-        if Rc::strong_count(&self.0) > 2 {
-            tokio::task::yield_now().await;
-        } else {
-            // Small uploads never meet otherwise: each is received in one turn.
-            runtime::let_others_run().await;
-        }
-        *md5 = loop {
-            match result.get() {
-                Some(done) => break done,
-                None => self.hash_queue(),
+    /// Adds a piece.
+    pub(super) async fn update(&self, piece: &Bytes) {
+        let before = self.pieces();
+        if before == 0 {
+            if piece.len() < PIECE_BYTES_MIN {
+                return self.stream.borrow_mut().md5.update(piece);
             }
+            BEHIND.with_borrow_mut(|behind| behind.push(Rc::downgrade(&self.stream)));
+        }
+        let share = self.budget.take_spare(PIECE_KIB);
+        let pieces_max = match share {
+            None => 0,
+            Some(_) if BEHIND.with_borrow(Vec::len) >= LANES => before,
+            Some(_) => BACKLOG_PIECES_MAX,
         };
+        let piece = (piece.clone(), share);
+        self.stream.borrow_mut().backlog.push_back(piece);
+        self.catch_up(pieces_max).await;
     }
 
-    fn hash_queue(&self) {
-        let mut jobs = self.0.borrow_mut();
-        Md5::update_all(jobs.iter_mut().map(|(md5, piece, _)| (md5, &**piece)));
-        for (md5, _, result) in jobs.drain(..) {
-            result.set(Some(md5));
+    /// The digest of all pieces.
+    pub(super) async fn finish(&self) -> Md5 {
+        self.catch_up(0).await;
+        self.stream.borrow().md5
+    }
+
+    fn pieces(&self) -> usize {
+        self.stream.borrow().backlog.len()
+    }
+
+    /// Hashes until the backlog has at most `pieces_max` pieces. Other tasks run before each piece.
+    async fn catch_up(&self, pieces_max: usize) {
+        while self.pieces() > pieces_max {
+            tokio::task::yield_now().await;
+            let pieces = self.pieces();
+            while pieces > pieces_max && self.pieces() == pieces {
+                BEHIND.with_borrow_mut(|behind| self.hash_with(behind));
+            }
         }
+    }
+
+    /// Hashes the first pieces of this stream and of others, as far as the shortest goes.
+    fn hash_with(&self, behind: &mut Vec<Weak<RefCell<Stream>>>) {
+        let others = behind.iter().filter_map(Weak::upgrade);
+        let others = others.filter(|other| !Rc::ptr_eq(other, &self.stream));
+        let chosen: Vec<_> = others.take(LANES - 1).collect();
+        let chosen = chosen.iter().chain([&self.stream]);
+        let mut streams: Vec<_> = chosen.map(|stream| stream.borrow_mut()).collect();
+        let firsts = streams.iter().filter_map(|stream| stream.backlog.front());
+        let bytes = firsts.map(|(piece, _)| piece.len()).min().unwrap_or(0);
+        Md5::update_all(streams.iter_mut().filter_map(|stream| {
+            let Stream { md5, backlog } = &mut **stream;
+            Some((md5, backlog.front()?.0.get(..bytes)?))
+        }));
+        for mut stream in streams {
+            match stream.backlog.front_mut() {
+                Some((piece, _)) if piece.len() > bytes => piece.advance(bytes),
+                _ => drop(stream.backlog.pop_front()),
+            }
+        }
+        behind.retain(|one| {
+            one.upgrade()
+                .is_some_and(|one| !one.borrow().backlog.is_empty())
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::future::join_all;
 
-    async fn upload(byte: u8, pieces: usize) {
-        let (lane, mut together, mut alone) = (Lane::new(), Md5::default(), Md5::default());
-        for number in 0..pieces {
-            let piece = Bytes::from(vec![byte; 5_001 >> (number % 3)]);
-            lane.update(&mut together, &piece).await;
+    /// Returns the most pieces that its backlog had.
+    async fn upload(budget: &Budget, byte: u8) -> usize {
+        let (lane, mut alone, mut pieces_max) = (Lane::new(budget), Md5::default(), 0);
+        for number in 0..usize::from(byte) * 3 {
+            let length = (5_001 + usize::from(byte)) >> (number % 3);
+            let piece: Bytes = (0..length).map(|at| (at + number) as u8 ^ byte).collect();
+            lane.update(&piece).await;
             alone.update(&piece);
+            pieces_max = pieces_max.max(lane.pieces());
         }
-        assert_eq!(together.finish(), alone.finish());
+        assert_eq!(lane.finish().await.finish(), alone.finish());
+        pieces_max
     }
 
     #[tokio::test]
-    async fn each_upload_gets_its_digest_beside_silent_and_ended_ones() {
-        let _silent = Lane::new();
-        tokio::select! {
-            biased;
-            () = upload(9, 1) => panic!("it has not waited for its turn"),
-            () = async {} => {}
+    async fn each_upload_gets_its_digest_with_any_spare_memory() {
+        for pieces in [0, 1, 5, 1_000] {
+            let budget = Budget::new(3 * pieces * PIECE_KIB);
+            let longest = join_all((0..20).map(|byte| upload(&budget, byte))).await;
+            let limit = BACKLOG_PIECES_MAX.min(pieces as usize);
+            assert!(longest.iter().all(|longest| *longest <= limit));
+            assert_eq!(upload(&budget, 20).await, limit);
         }
-        tokio::join!(upload(1, 9), upload(2, 3), upload(3, 20));
+    }
+
+    #[tokio::test]
+    async fn upload_hashes_for_a_silent_one_and_not_for_an_ended_one() {
+        let budget = Budget::new(1 << 20);
+        let (silent, ended) = (Lane::new(&budget), Lane::new(&budget));
+        let piece = Bytes::from(vec![7; 4_000]);
+        silent.update(&piece).await;
+        ended.update(&piece).await;
+        assert_eq!((silent.pieces(), ended.pieces()), (1, 1));
+        drop(ended);
+        assert!(!piece.is_unique());
+        upload(&budget, 1).await;
+        assert!(piece.is_unique(), "no backlog has it");
+        let mut alone = Md5::default();
+        alone.update(&piece);
+        assert_eq!(silent.finish().await.finish(), alone.finish());
     }
 }

@@ -99,10 +99,9 @@ pub(super) async fn receive(
     while let Some(data) = upload.next().await? {
         writer.write(&data).await?;
     }
-    // Compare the digests first, because that is cheap; then wait for the disk.
-    let summary = upload.finish()?;
+    // The disk first: meanwhile other uploads compute this one's MD5 together with their own.
     let placed = writer.finish().await?;
-    Ok((placed, summary))
+    Ok((placed, upload.finish().await?))
 }
 
 /// Copies the bytes `range` of the source into `writer` and updates the digests. Decrypts them if
