@@ -117,10 +117,20 @@ impl Channel {
         descriptors: &[BorrowedFd<'_>],
         flags: SendFlags,
     ) -> Result<(), Errno> {
+        self.send_parts(&[IoSlice::new(bytes)], descriptors, flags)
+    }
+
+    /// As [`Channel::send`], for a packet that consists of several parts.
+    pub fn send_parts(
+        &self,
+        parts: &[IoSlice<'_>],
+        descriptors: &[BorrowedFd<'_>],
+        flags: SendFlags,
+    ) -> Result<(), Errno> {
         if descriptors.len() > DESCRIPTORS_MAX {
             return Err(Errno::INVAL);
         }
-        if bytes.len() > MESSAGE_BYTES_MAX {
+        if parts.iter().map(|part| part.len()).sum::<usize>() > MESSAGE_BYTES_MAX {
             return Err(Errno::MSGSIZE);
         }
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
@@ -130,7 +140,7 @@ impl Channel {
         }
         let flags = flags | SendFlags::NOSIGNAL;
         loop {
-            match sendmsg(&self.socket, &[IoSlice::new(bytes)], &mut control, flags) {
+            match sendmsg(&self.socket, parts, &mut control, flags) {
                 Err(Errno::INTR) => continue,
                 Ok(_) => return Ok(()),
                 Err(errno) => return Err(errno),

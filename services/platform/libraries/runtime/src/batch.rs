@@ -1,82 +1,102 @@
 //! Several messages in one packet. A packet costs two system calls and often wakes the receiver,
 //! whatever its length.
 //!
-//! A sender adds its message to the open batch, and lets every other task that is ready have one
-//! turn. The first to continue sends the batch. So no message waits for a timer or for the network.
+//! A sender queues its message. That wakes the task of the connection, which runs after every other
+//! task that is ready, and sends what is queued by then. No message waits for a timer or for the
+//! network.
 
+use crate::AsyncChannel;
+use crate::channel::while_full;
+use protocol::channel::MessageError;
 use protocol::wire::DecodeError;
 use rustix::io::Errno;
-use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
-use std::rc::{Rc, Weak};
-use std::task::Poll;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io::IoSlice;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
-/// A batch takes no message that would make it longer.
-const BATCH_BYTES_MAX: usize = 32 * 1024;
+/// A batch takes no further message that would make it longer.
+const BATCH_BYTES_MAX: usize = 64 * 1024;
+/// The most messages in a batch. sendmsg(2) takes up to 1,024 slices.
+const BATCH_MESSAGES_MAX: usize = 256;
+/// Gathering ends after this many turns of the event loop in a row without a new message …
+const GATHER_IDLE_TURNS: u32 = 2;
+/// … or with the first turn that ends later than this.
+const GATHER_MAX: Duration = Duration::from_micros(500);
 
-/// The batch that takes further messages. It belongs to its senders, and ends with the last one.
-#[derive(Default)]
-pub(crate) struct Outgoing(RefCell<Weak<Batch>>);
-
-/// Messages that are sent together or not at all.
-pub(crate) struct Batch {
-    bytes: RefCell<Vec<u8>>,
-    result: Cell<Option<Result<(), Errno>>>,
+/// The messages that are not sent yet. Each has a `T`, which is dropped when it is sent.
+pub(crate) struct Outgoing<T> {
+    messages: RefCell<VecDeque<(Vec<u8>, T)>>,
+    added: Notify,
 }
 
-impl Outgoing {
-    /// Adds a message, and returns its batch after the turn of the other tasks.
-    pub(crate) async fn add(&self, message: Vec<u8>) -> Rc<Batch> {
-        let open = self.0.borrow().upgrade().filter(|batch| {
-            let bytes = batch.bytes.borrow().len() + message.len();
-            batch.result.get().is_none() && bytes <= BATCH_BYTES_MAX
-        });
-        let batch = match open {
-            Some(batch) => {
-                batch.bytes.borrow_mut().extend_from_slice(&message);
-                batch
-            }
-            None => {
-                let batch = Rc::new(Batch {
-                    bytes: message.into(),
-                    result: Cell::new(None),
-                });
-                self.0.replace(Rc::downgrade(&batch));
-                batch
-            }
-        };
-        let_others_run().await;
-        batch
+impl<T> Default for Outgoing<T> {
+    fn default() -> Self {
+        Self {
+            messages: RefCell::default(),
+            added: Notify::new(),
+        }
     }
 }
 
-impl Batch {
-    /// Calls `send`, unless another sender has done so with a result other than `EAGAIN`.
-    pub(crate) fn send_once(
-        &self,
-        send: impl FnOnce(&[u8]) -> Result<(), Errno>,
-    ) -> Result<(), Errno> {
-        let result = self.result.get();
-        let result = result.unwrap_or_else(|| send(&self.bytes.borrow()));
-        if result != Err(Errno::AGAIN) {
-            self.result.set(Some(result));
-        }
-        result
+impl<T> Outgoing<T> {
+    pub(crate) fn add(&self, message: Vec<u8>, attached: T) {
+        self.messages.borrow_mut().push_back((message, attached));
+        self.added.notify_one();
     }
-}
 
-/// Lets every other task that is ready have one turn. Unlike tokio's `yield_now`, this makes no
-/// system call to look for events.
-pub async fn let_others_run() {
-    let mut has_waited = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_waited, true) {
-            return Poll::Ready(());
+    /// Removes the messages for which `is_withdrawn` is true. They are never sent.
+    pub(crate) fn withdraw(&self, mut is_withdrawn: impl FnMut(&T) -> bool) {
+        let mut messages = self.messages.borrow_mut();
+        messages.retain(|(_, attached)| !is_withdrawn(attached));
+    }
+
+    /// Waits until a message is queued.
+    pub(crate) async fn queued(&self) {
+        while self.messages.borrow().is_empty() {
+            self.added.notified().await;
         }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+    }
+
+    /// Lets the event loop turn as long as that brings further messages. It never sleeps. A turn
+    /// costs one system call, a further packet a wake-up of each side and cold caches.
+    pub(crate) async fn gather(&self) {
+        let (begun, mut idle_turns) = (Instant::now(), 0);
+        loop {
+            let before = self.messages.borrow().len();
+            tokio::task::yield_now().await;
+            let has_grown = self.messages.borrow().len() > before;
+            idle_turns = if has_grown { 0 } else { idle_turns + 1 };
+            if idle_turns == GATHER_IDLE_TURNS || begun.elapsed() > GATHER_MAX {
+                return;
+            }
+        }
+    }
+
+    /// Sends all messages. After an error, those of the failed batch are still queued.
+    pub(crate) async fn send(&self, channel: &AsyncChannel) -> Result<(), MessageError> {
+        while_full(|| self.send_queued(channel)).await
+    }
+
+    fn send_queued(&self, channel: &AsyncChannel) -> Result<(), Errno> {
+        let mut messages = self.messages.borrow_mut();
+        while !messages.is_empty() {
+            let mut batch = Vec::with_capacity(messages.len().min(BATCH_MESSAGES_MAX));
+            let mut bytes = 0;
+            for (message, _) in messages.iter().take(BATCH_MESSAGES_MAX) {
+                bytes += message.len();
+                if bytes > BATCH_BYTES_MAX && !batch.is_empty() {
+                    break;
+                }
+                batch.push(IoSlice::new(message));
+            }
+            channel.try_send(&batch, &[])?;
+            let sent = batch.len();
+            messages.drain(..sent);
+        }
+        Ok(())
+    }
 }
 
 /// Decodes the first message of some bytes, and returns the rest.

@@ -2,13 +2,14 @@
 //! stream between nodes.
 
 use crate::Stream;
-use crate::batch::{Incoming, Outgoing, Take};
+use crate::batch::{Incoming, Take};
 use crate::sys::Watchable;
 use protocol::channel::{MessageError, ReceiveBuffer, ReceiveError};
 use protocol::{Channel, Packet};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use std::cell::RefCell;
+use std::io::IoSlice;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::time::Duration;
@@ -51,7 +52,6 @@ struct Watched {
     /// For streams: ensures that frames are sent one after the other.
     sending: Mutex<()>,
     incoming: RefCell<Incoming>,
-    outgoing: Outgoing,
 }
 
 impl AsyncChannel {
@@ -72,7 +72,6 @@ impl AsyncChannel {
                 closed: Notify::new(),
                 sending: Mutex::new(()),
                 incoming: RefCell::default(),
-                outgoing: Outgoing::default(),
             }),
         })
     }
@@ -108,7 +107,8 @@ impl AsyncChannel {
         self.receive_with(copy).await
     }
 
-    async fn receive_with<T>(
+    /// As [`AsyncChannel::receive`], but `read` gets the bytes in the receive buffer.
+    pub(crate) async fn receive_with<T>(
         &self,
         read: impl Fn(&[u8], Vec<OwnedFd>) -> T,
     ) -> Result<Option<T>, ReceiveError> {
@@ -149,8 +149,8 @@ impl AsyncChannel {
     }
 
     /// Whether the peer has shown that it reads batches.
-    pub(crate) fn has_seen_batch(&self) -> bool {
-        self.shared.incoming.borrow().has_seen_batch
+    pub(crate) fn reads_batches(&self) -> bool {
+        self.shared.incoming.borrow().has_seen_batch && !self.leads_to_another_node()
     }
 
     /// Calls `accept` on the listening socket until it no longer returns `EAGAIN`. Cancel-safe.
@@ -175,31 +175,28 @@ impl AsyncChannel {
         bytes: &[u8],
         descriptors: &[BorrowedFd<'_>],
     ) -> Result<(), MessageError> {
-        let socket = match self.transport() {
-            Transport::Packets(socket) => socket,
+        match self.transport() {
+            Transport::Packets(_) => {
+                while_full(|| self.try_send(&[IoSlice::new(bytes)], descriptors)).await
+            }
             Transport::Frames(stream) => {
                 let sent = self.send_frame(stream, bytes, descriptors).await;
-                return sent.map_err(MessageError::Send);
+                sent.map_err(MessageError::Send)
             }
-        };
-        while_full(|| socket.send(bytes, descriptors, SendFlags::DONTWAIT)).await
+        }
     }
 
-    /// As [`AsyncChannel::send`]. If the peer `reads_batches`, the message may share its packet
-    /// with those of other tasks, and so may be sent although this future is dropped.
-    pub(crate) async fn send_message(
+    /// Sends one packet without waiting. Fails on a connection to another node.
+    pub(crate) fn try_send(
         &self,
-        message: Vec<u8>,
+        parts: &[IoSlice<'_>],
         descriptors: &[BorrowedFd<'_>],
-        reads_batches: bool,
-    ) -> Result<(), MessageError> {
+    ) -> Result<(), Errno> {
         match self.transport() {
-            Transport::Packets(socket) if reads_batches && descriptors.is_empty() => {
-                let batch = self.shared.outgoing.add(message).await;
-                let send = |bytes: &[u8]| socket.send(bytes, &[], SendFlags::DONTWAIT);
-                while_full(|| batch.send_once(send)).await
+            Transport::Packets(socket) => {
+                socket.send_parts(parts, descriptors, SendFlags::DONTWAIT)
             }
-            _ => self.send(&message, descriptors).await,
+            Transport::Frames(_) => Err(Errno::OPNOTSUPP),
         }
     }
 
@@ -261,7 +258,7 @@ impl AsyncChannel {
 /// Tries again every [`FULL_AGAIN`] while a queue of packets is full, instead of polling for room.
 /// The kernel would report room after each packet that the peer reads, which would wake this thread
 /// for every call. Full queues are rare.
-async fn while_full(send: impl Fn() -> Result<(), Errno>) -> Result<(), MessageError> {
+pub(crate) async fn while_full(send: impl Fn() -> Result<(), Errno>) -> Result<(), MessageError> {
     loop {
         match send() {
             Err(Errno::AGAIN) => tokio::time::sleep(FULL_AGAIN).await,

@@ -1,6 +1,7 @@
 //! The client side: one connection with many concurrent calls, whose answers arrive in any order,
 //! and reconnection when the connection ends.
 
+use crate::batch::Outgoing;
 use crate::{AsyncChannel, trace};
 use protocol::Channel;
 use protocol::bus::{BusError, Connect, ConnectAnswer, ConnectCall};
@@ -9,7 +10,7 @@ use protocol::health::Sealing;
 use protocol::trace::Side;
 use protocol::wire::{Conversation, DecodeError, Numbered};
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::rc::Rc;
@@ -48,16 +49,19 @@ impl fmt::Display for CallError {
 
 impl std::error::Error for CallError {}
 
-type Waiting<A> = HashMap<u32, oneshot::Sender<(A, Vec<OwnedFd>)>>;
+type Answered<C> = Result<(<C as Conversation>::Answer, Vec<OwnedFd>), CallError>;
 
 /// A connection in conversation `C`, for use on the thread that created it. Cheap to clone.
 pub struct Client<C: Conversation> {
     shared: Rc<Shared<C>>,
+    _closing: Rc<Closing>,
 }
 
 struct Shared<C: Conversation> {
     channel: AsyncChannel,
-    waiting: RefCell<Waiting<C::Answer>>,
+    waiting: RefCell<BTreeMap<u32, oneshot::Sender<Answered<C>>>>,
+    /// Calls for the next batch, with their numbers.
+    unsent: Outgoing<u32>,
     next: Cell<u32>,
     ended: Cell<bool>,
 }
@@ -66,6 +70,7 @@ impl<C: Conversation> Clone for Client<C> {
     fn clone(&self) -> Self {
         Self {
             shared: self.shared.clone(),
+            _closing: self._closing.clone(),
         }
     }
 }
@@ -82,42 +87,16 @@ impl<C: Conversation> Client<C> {
     pub fn over(channel: AsyncChannel) -> Self {
         let shared = Rc::new(Shared {
             channel,
-            waiting: RefCell::new(HashMap::new()),
+            waiting: RefCell::default(),
+            unsent: Outgoing::default(),
             next: Cell::new(0),
             ended: Cell::new(false),
         });
-        // Between packets, the reader holds only a weak reference. When the last clone is dropped,
-        // the reader ends and the connection closes.
-        let reader = Rc::downgrade(&shared);
-        let channel = shared.channel.clone();
-        tokio::task::spawn_local(async move {
-            let mut closed = std::pin::pin!(channel.closed());
-            loop {
-                let received = tokio::select! {
-                    received = channel.receive_message(C::take_answer) => received,
-                    () = &mut closed => break,
-                };
-                let Some(shared) = reader.upgrade() else {
-                    break;
-                };
-                match received {
-                    // If the caller no longer waits, the answer and its descriptors are dropped.
-                    Ok(Some((Numbered { id, body }, descriptors))) => {
-                        let waiter = shared.waiting.borrow_mut().remove(&id);
-                        waiter.map(|waiter| waiter.send((body, descriptors)));
-                    }
-                    Err(MessageError::Decode(error)) => {
-                        crate::error!("{}: {error}; closing the connection", C::NAME);
-                        break;
-                    }
-                    Ok(None) | Err(_) => break,
-                }
-            }
-            if let Some(shared) = reader.upgrade() {
-                shared.end();
-            }
-        });
-        Self { shared }
+        tokio::task::spawn_local(shared.clone().run());
+        Self {
+            _closing: Rc::new(Closing(shared.channel.clone())),
+            shared,
+        }
     }
 
     /// Whether the connection has ended. Later calls return [`CallError::NotSent`].
@@ -145,7 +124,8 @@ impl<C: Conversation> Client<C> {
         if self.ended() {
             return Err(CallError::NotSent);
         }
-        if !descriptors.is_empty() && self.shared.channel.leads_to_another_node() {
+        let channel = &self.shared.channel;
+        if !descriptors.is_empty() && channel.leads_to_another_node() {
             return Err(CallError::Descriptors);
         }
         let begun = trace::begin(Side::Asked, C::NAME, C::kind(call));
@@ -164,8 +144,9 @@ impl<C: Conversation> Client<C> {
             shared: &self.shared,
             id,
         };
-        let channel = &self.shared.channel;
-        if let Err(error) = channel.send_message(bytes, descriptors, C::BATCHES).await {
+        if C::BATCHES && descriptors.is_empty() && !channel.leads_to_another_node() {
+            self.shared.unsent.add(bytes, id);
+        } else if let Err(error) = channel.send(&bytes, descriptors).await {
             return Err(match error {
                 MessageError::Send(rustix::io::Errno::MSGSIZE) => CallError::TooLong,
                 _ => {
@@ -174,7 +155,7 @@ impl<C: Conversation> Client<C> {
                 }
             });
         }
-        let answer = answer.await.map_err(|_| CallError::Lost);
+        let answer = answer.await.unwrap_or(Err(CallError::Lost));
         begun.over(
             answer
                 .as_ref()
@@ -186,15 +167,65 @@ impl<C: Conversation> Client<C> {
 }
 
 impl<C: Conversation> Shared<C> {
+    /// Sends batches and receives answers until the connection ends.
+    async fn run(self: Rc<Self>) {
+        let receiving = async {
+            let deliver = |bytes: &[u8], descriptors| self.deliver(bytes, descriptors);
+            while let Ok(Some(delivered)) = self.channel.receive_with(deliver).await {
+                if let Err(error) = delivered {
+                    return crate::error!("{}: {error}; closing the connection", C::NAME);
+                }
+            }
+        };
+        let sending = async {
+            while self.unsent.send(&self.channel).await.is_ok() {
+                self.unsent.queued().await;
+                self.unsent.gather().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.channel.closed() => {}
+            () = receiving => {}
+            () = sending => {}
+        }
+        self.end();
+    }
+
+    /// Gives each answer in a packet to its caller, and the descriptors to the first one. Drops an
+    /// answer whose caller no longer waits.
+    fn deliver(&self, mut packet: &[u8], mut descriptors: Vec<OwnedFd>) -> Result<(), DecodeError> {
+        loop {
+            let (Numbered { id, body }, rest) = C::take_answer(packet)?;
+            self.complete(id, Ok((body, std::mem::take(&mut descriptors))));
+            if rest.is_empty() {
+                return Ok(());
+            }
+            packet = rest;
+        }
+    }
+
+    fn complete(&self, id: u32, answer: Answered<C>) {
+        let waiter = self.waiting.borrow_mut().remove(&id);
+        waiter.map(|waiter| waiter.send(answer));
+    }
+
     fn end(&self) {
         self.ended.set(true);
+        self.unsent.withdraw(|id| {
+            self.complete(*id, Err(CallError::NotSent));
+            true
+        });
         self.waiting.borrow_mut().clear(); // each waiting call returns `Lost`
     }
 }
 
-impl<C: Conversation> Drop for Shared<C> {
+/// Ends the task of a connection, which closes it, when the last clone of its client is dropped.
+struct Closing(AsyncChannel);
+
+impl Drop for Closing {
     fn drop(&mut self) {
-        self.channel.close();
+        self.0.close();
     }
 }
 
@@ -205,7 +236,9 @@ struct Forget<'a, C: Conversation> {
 
 impl<C: Conversation> Drop for Forget<'_, C> {
     fn drop(&mut self) {
-        self.shared.waiting.borrow_mut().remove(&self.id);
+        if self.shared.waiting.borrow_mut().remove(&self.id).is_some() {
+            self.shared.unsent.withdraw(|id| *id == self.id);
+        }
     }
 }
 

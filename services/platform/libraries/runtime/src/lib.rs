@@ -30,7 +30,6 @@ pub mod trace;
 mod wait;
 
 pub use abuse::AbuseReports;
-pub use batch::let_others_run;
 pub use channel::AsyncChannel;
 pub use client::{Bus, CallError, Client, Link};
 pub use clock::{since_boot_ms, unix_ms};

@@ -1,6 +1,7 @@
 //! The async server: accepts connections from the door, answers calls concurrently, and sends
 //! heartbeats to the supervisor.
 
+use crate::batch::Outgoing;
 use crate::channel::BUFFER;
 use crate::{AsyncChannel, Bus, Error, Supervisor, trace};
 use protocol::bus::{Accept, Door, Origin};
@@ -14,8 +15,9 @@ use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::LocalSet;
 
 /// The most calls of one connection that are processed at the same time. Further calls wait in the
@@ -198,7 +200,26 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
     let Ok(channel) = channel else {
         return;
     };
-    let ended = answer_calls::<C, S>(&channel, accept, service, under_way).await;
+    let connection = Rc::new(Connection {
+        channel,
+        under_way,
+        unsent: Outgoing::default(),
+        granted: accept.conversation.clone(),
+        session: service.connected(accept),
+        service,
+    });
+    let (channel, unsent) = (&connection.channel, &connection.unsent);
+    let sending = async {
+        while unsent.send(channel).await.is_ok() {
+            unsent.queued().await;
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = connection.answer_calls() => ended,
+        // An answer that cannot be sent ends the connection, as in `Connection::answer`.
+        () = sending => Ok(()),
+    };
     if let Err(error) = ended {
         crate::warn!("closed the connection of {client}: {error}");
     }
@@ -231,50 +252,67 @@ pub async fn supervise(supervisor: &Supervisor, turning: impl Fn() -> bool) -> R
     }
 }
 
-async fn answer_calls<C: Conversation, S: Serve<C>>(
-    channel: &AsyncChannel,
-    accept: Accept,
-    service: Rc<S>,
+/// The server's end of a connection, shared by its calls.
+struct Connection<C: Conversation, S: Serve<C>> {
+    channel: AsyncChannel,
     under_way: Arc<Semaphore>,
-) -> Result<(), MessageError> {
-    let granted = accept.conversation.clone();
-    let session = Rc::new(service.connected(accept));
-    let calls = Arc::new(Semaphore::new(CALLS_MAX));
-    loop {
-        let permit = calls.clone().acquire_owned().await;
-        let received = channel
-            .receive_message(wire::take::<C, Numbered<C::Call>>)
-            .await?;
-        let Some((Numbered { id, body }, descriptors)) = received else {
-            return Ok(());
-        };
-        wire::admit::<C>(&granted, &body).map_err(MessageError::Decode)?;
-        let (service, session, channel) = (service.clone(), session.clone(), channel.clone());
-        let under_way = under_way.clone();
-        // Boxed, because tokio copies the future of a task several times.
-        tokio::task::spawn_local(Box::pin(async move {
-            let _permit = permit;
-            let _counted = under_way.acquire().await;
-            let begun = trace::begin(Side::Served, C::NAME, C::kind(&body));
-            let received = descriptors.len();
-            let (body, descriptors) = service.answer(&session, body, descriptors).await;
-            begun.over(received, descriptors.len());
-            let lent: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
-            match wire::encode::<C>(&Numbered { id, body }) {
-                // If the answer cannot be sent (the client has died, or the kernel has no room for
-                // its descriptors), the caller must not wait for ever. So the connection ends.
-                Ok(bytes) => {
-                    let sent = channel.send_message(bytes, &lent, channel.has_seen_batch());
-                    if sent.await.is_err() {
-                        channel.hang_up();
-                    }
-                }
-                // A bug of ours: the answer exceeds the size of a message.
-                Err(error) => {
-                    crate::error!("{}: answer not sent: {error}", C::NAME);
-                    channel.hang_up();
+    /// Answers for the next batch. Their calls count until they are sent.
+    unsent: Outgoing<[Option<OwnedSemaphorePermit>; 2]>,
+    granted: String,
+    session: S::Session,
+    service: Rc<S>,
+}
+
+impl<C: Conversation, S: Serve<C>> Connection<C, S> {
+    async fn answer_calls(self: &Rc<Self>) -> Result<(), MessageError> {
+        let calls = Arc::new(Semaphore::new(CALLS_MAX));
+        loop {
+            let permit = calls.clone().acquire_owned().await.ok();
+            let take = wire::take::<C, Numbered<C::Call>>;
+            let Some((call, descriptors)) = self.channel.receive_message(take).await? else {
+                return Ok(());
+            };
+            wire::admit::<C>(&self.granted, &call.body).map_err(MessageError::Decode)?;
+            // Most reads are answered at once, and need no task.
+            let mut answering = Box::pin(self.clone().answer(call, descriptors, permit));
+            let mut context = Context::from_waker(Waker::noop());
+            if answering.as_mut().poll(&mut context).is_pending() {
+                tokio::task::spawn_local(answering);
+            }
+        }
+    }
+
+    async fn answer(
+        self: Rc<Self>,
+        call: Numbered<C::Call>,
+        descriptors: Vec<OwnedFd>,
+        permit: Option<OwnedSemaphorePermit>,
+    ) {
+        let counted = self.under_way.clone().acquire_owned().await.ok();
+        let begun = trace::begin(Side::Served, C::NAME, C::kind(&call.body));
+        let (id, received) = (call.id, descriptors.len());
+        let (body, descriptors) = self
+            .service
+            .answer(&self.session, call.body, descriptors)
+            .await;
+        begun.over(received, descriptors.len());
+        match wire::encode::<C>(&Numbered { id, body }) {
+            Ok(bytes) if descriptors.is_empty() && self.channel.reads_batches() => {
+                self.unsent.add(bytes, [permit, counted]);
+            }
+            // If the answer cannot be sent (the client has died, or the kernel has no room for its
+            // descriptors), the caller must not wait for ever. So the connection ends.
+            Ok(bytes) => {
+                let lent: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
+                if self.channel.send(&bytes, &lent).await.is_err() {
+                    self.channel.hang_up();
                 }
             }
-        }));
+            // A bug of ours: the answer exceeds the size of a message.
+            Err(error) => {
+                crate::error!("{}: answer not sent: {error}", C::NAME);
+                self.channel.hang_up();
+            }
+        }
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::batch::Incoming;
 use proptest::prelude::*;
+use rustix::net::Shutdown;
 use tokio::task::{JoinHandle, spawn_local};
 
 /// As [`Echo`], in batches.
@@ -64,6 +65,69 @@ fn calls_of_one_turn_share_a_packet() {
 }
 
 #[test]
+fn call_that_follows_a_new_event_joins_the_batch() {
+    run(async {
+        let (ours, theirs) = Channel::pair().unwrap();
+        let client = Client::<Batched>::new(ours).unwrap();
+        let (near, far) = Channel::pair().unwrap();
+        let (events, second) = (AsyncChannel::new(near).unwrap(), client.clone());
+        spawn_local(async move {
+            packet(&events).await;
+            second.call(&vec![1], &[]).await
+        });
+        spawn_local(async move {
+            far.send(b"request", &[], SendFlags::empty()).unwrap();
+            client.call(&vec![0], &[]).await
+        });
+        let both = [0, 1].map(message::<Batched>).concat();
+        assert_eq!(
+            packet(&AsyncChannel::new(theirs).unwrap()).await.unwrap(),
+            both
+        );
+    });
+}
+
+#[test]
+fn call_that_is_cancelled_in_the_queue_is_never_sent() {
+    run(async {
+        let (ours, theirs) = Channel::pair().unwrap();
+        let client = Client::new(ours).unwrap();
+        let body = vec![0];
+        tokio::select! {
+            biased;
+            _ = client.call(&body, &[]) => panic!("nobody answers"),
+            () = async {} => {}
+        }
+        let _second = call(&client, vec![1]);
+        let sent = packet(&AsyncChannel::new(theirs).unwrap()).await;
+        assert_eq!(sent.unwrap(), message::<Batched>(1));
+    });
+}
+
+#[test]
+fn server_stops_reading_while_its_batches_are_not_read() {
+    with_service(async |door| {
+        let channel = served(&door, "batched");
+        let (id, body) = (0, vec![0; 8_000]);
+        let one = wire::encode::<Batched>(&Numbered { id, body }).unwrap();
+        let (two, patience) = (one.repeat(2), std::time::Duration::from_millis(200));
+        let mut calls = 0;
+        while let Ok(sent) = tokio::time::timeout(patience, channel.send(&two, &[])).await {
+            sent.unwrap();
+            calls += 2;
+            assert!(
+                calls < 8 * crate::CALLS_MAX,
+                "the server keeps every answer"
+            );
+        }
+        let mut bytes = 0;
+        while bytes < calls * one.len() {
+            bytes += packet(&channel).await.unwrap().len();
+        }
+    });
+}
+
+#[test]
 fn server_sends_batches_only_after_it_has_read_one() {
     with_service(async |door| {
         let channel = served(&door, "batched");
@@ -95,11 +159,14 @@ fn invalid_batch_ends_the_connection() {
 #[test]
 fn calls_in_a_batch_that_fails_were_not_sent() {
     run(async {
-        let (ours, theirs) = Channel::pair().unwrap();
-        rustix::net::shutdown(&theirs, rustix::net::Shutdown::Read).unwrap();
-        let client = Client::new(ours).unwrap();
-        for call in [0, 1, 2].map(|id| call(&client, vec![id])) {
-            assert_eq!(call.await.unwrap(), Err(CallError::NotSent));
+        // The client learns it when it sends, or before that when it receives.
+        for closed in [Shutdown::Read, Shutdown::Write] {
+            let (ours, theirs) = Channel::pair().unwrap();
+            rustix::net::shutdown(&theirs, closed).unwrap();
+            let client = Client::new(ours).unwrap();
+            for call in [0, 1, 2].map(|id| call(&client, vec![id])) {
+                assert_eq!(call.await.unwrap(), Err(CallError::NotSent));
+            }
         }
     });
 }
