@@ -23,7 +23,7 @@ OTHER_KERNEL = "messages, wake-ups"
 PROGRAM = {
     "hashes": "md5|blake3|sha2|crc_fast|xxh",
     "database, Raft": "fjall|lsm_tree|byteview|skiplist|crossbeam|quick_cache|interval_heap|memcmp|openraft",
-    "HTTP, event loop": r"\b(hyper|http|httparse|bytes|tokio|tokio_uring|mio)::",
+    "HTTP, XML, event loop": r"\b(hyper|http|httparse|bytes|tokio|tokio_uring|mio|s3_wire::xml)::|write_iso8601",
     "copies, allocator": "memmove|memset|malloc|realloc|^c?free|_int_|unlink_chunk|runtime::heap",
     "rest": "",
 }
