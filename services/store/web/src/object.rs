@@ -54,7 +54,7 @@ pub(crate) async fn object(facts: &Rc<ParsedRequest>, purpose: Purpose) -> Resul
     };
     for _ in 0..CHANGES_MAX {
         let bucket = admission.bucket()?;
-        let object = find_object(&admission, bucket, key, None).await?;
+        let mut object = find_object(&admission, bucket, key, None).await?;
         if let (Purpose::Requested, Some(redirect)) = (purpose, redirect(&object)) {
             return Ok(redirect);
         }
@@ -71,7 +71,7 @@ pub(crate) async fn object(facts: &Rc<ParsedRequest>, purpose: Purpose) -> Resul
             return Ok(answer);
         }
         let stream = unlocked.stream.as_ref();
-        match reading::body(&admission, &object, selection.range, stream).await {
+        match reading::body(&admission, &mut object, selection.range, stream).await {
             Ok(body) => {
                 *answer.body_mut() = body;
                 return Ok(answer);

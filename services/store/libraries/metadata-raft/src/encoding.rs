@@ -7,11 +7,16 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Most rows fit into this size, in bytes.
 const USUAL_BYTES: usize = 512;
 
-/// Encodes an entry, a vote or a fact.
+/// Encodes a vote or a fact.
 pub(crate) fn encode(row: &impl Serialize) -> Result<Slice, Error> {
+    encode_to_vec(row).map(Slice::from)
+}
+
+/// The same without the copy into a [`Slice`], for entries.
+pub(crate) fn encode_to_vec(row: &impl Serialize) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES);
     match protocol::wire::append(row, &mut bytes) {
-        Ok(()) => Ok(bytes.into()),
+        Ok(()) => Ok(bytes),
         Err(_) => Err(Error::Damaged("a row that does not encode")),
     }
 }

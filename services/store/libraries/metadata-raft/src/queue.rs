@@ -20,7 +20,7 @@ pub(crate) struct Write {
 #[derive(Debug, Clone)]
 pub(crate) enum Record {
     /// An entry, with its index.
-    Entry(u64, Slice),
+    Entry(u64, Vec<u8>),
     /// Removes all entries from this index on.
     Cut(u64),
     /// The vote.

@@ -12,7 +12,7 @@
 //! switches to the new generation.
 
 use super::disk::Disk;
-use super::encoding::{decode, encode, read};
+use super::encoding::{decode, encode, encode_to_vec, read};
 use super::group::LOG_KEPT;
 use super::queue::{Record, When, Write};
 use super::tables::fact_key;
@@ -173,10 +173,10 @@ impl Shard {
         let mut records = Vec::new();
         let mut facts = self.facts.borrow_mut();
         for entry in entries {
-            let encoded = encode(&entry)?;
+            let (index, encoded) = (entry.index(), encode_to_vec(&entry)?);
             facts.last = Some(entry.log_id());
-            records.push(Record::Entry(entry.index(), encoded.clone()));
             facts.tail.push_back((entry, encoded.len()));
+            records.push(Record::Entry(index, encoded));
         }
         let (last, cuts) = (facts.last, facts.cuts);
         drop(facts);
@@ -344,11 +344,8 @@ impl Shard {
     }
 
     /// Returns a key of the state with its [prefix](Self::state_prefix) in the keyspace.
-    pub(crate) fn state_key(&self, key: &[u8]) -> Slice {
-        let mut whole = Vec::with_capacity(4 + key.len());
-        whole.extend_from_slice(&self.state_prefix());
-        whole.extend_from_slice(key);
-        whole.into()
+    pub(crate) fn state_key(&self, key: &[u8]) -> Vec<u8> {
+        [&self.state_prefix(), key].concat()
     }
 }
 

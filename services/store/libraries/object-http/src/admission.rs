@@ -10,7 +10,9 @@ use crate::limits::CHANGES_MAX;
 use crate::metadata::{Failure, unexpected};
 use crate::parsed_request::ParsedRequest;
 use crate::worker::Worker;
-use protocol::metadata::{Bucket, Call, Change, MetadataError, Operation, Reply, VersionId};
+use protocol::metadata::{
+    AccessKey, Bucket, Call, Change, MetadataError, Operation, Reply, VersionId,
+};
 use protocol::settings::SettingKind;
 use s3_wire::acl::BucketLists;
 use s3_wire::error::{ErrorCode, S3Error};
@@ -113,10 +115,8 @@ impl Authentication<'_> {
 pub struct Admission {
     worker: Rc<Worker>,
     parsed: Rc<ParsedRequest>,
-    /// `None` for a caller without a key.
-    access_key: Option<Rc<str>>,
-    /// The secret that verified the signature.
-    secret_key: Option<Rc<str>>,
+    /// The key that verified the signature; `None` for a caller without one.
+    key: Option<Rc<AccessKey>>,
     authorized: Rc<Authorized>,
     /// A second answer of metadata, fetched during the request.
     fresh: OnceCell<Rc<Authorized>>,
@@ -188,14 +188,7 @@ pub async fn admit(
     let admission = Admission {
         worker: worker.clone(),
         parsed: parsed.clone(),
-        access_key: authorized
-            .key
-            .as_ref()
-            .map(|key| key.access_key.as_str().into()),
-        secret_key: authorized
-            .key
-            .as_ref()
-            .map(|key| key.secret_key.as_str().into()),
+        key: authorized.key.clone(),
         revision: Cell::new(authorized.revision),
         bucket: authorized.bucket.clone(),
         encrypts: Cell::new(authorized.kinds.has(SettingKind::Encryption)),
@@ -320,7 +313,12 @@ impl Admission {
 
     /// The caller's access key; empty for a caller without one.
     pub fn access_key(&self) -> &str {
-        self.access_key.as_deref().unwrap_or_default()
+        self.caller().unwrap_or_default()
+    }
+
+    /// The same; `None` for a caller without one.
+    fn caller(&self) -> Option<&str> {
+        self.key.as_ref().map(|key| key.access_key.as_str())
     }
 
     /// The access key whose buckets a list shows. `None` shows all buckets, which needs permission
@@ -328,7 +326,7 @@ impl Admission {
     pub fn lists_buckets_of(&self) -> Option<String> {
         match self.authorized.key_policy {
             Some(_) => None,
-            None => self.access_key.as_deref().map(str::to_owned),
+            None => self.caller().map(str::to_owned),
         }
     }
 
@@ -439,7 +437,7 @@ impl Admission {
         let worker = &self.worker;
         let fetched = worker
             .credentials
-            .fetch(&worker.metadata, self.access_key.as_deref(), name)
+            .fetch(&worker.metadata, self.caller(), name)
             .await
             .map_err(Failure::from)?;
         let authorized = self.fresh.get_or_init(|| fetched);
@@ -490,8 +488,7 @@ impl Admission {
         Ok(Self {
             worker: self.worker.clone(),
             parsed: self.parsed.clone(),
-            access_key: self.access_key.clone(),
-            secret_key: self.secret_key.clone(),
+            key: self.key.clone(),
             revision: Cell::new(authorized.revision),
             authorized,
             fresh: self.fresh.clone(),
@@ -523,7 +520,7 @@ impl Admission {
         let check = async |authorized: &Authorized| {
             check(authorized, Some(name), required, &target, &self.parsed).await
         };
-        let access_key = self.access_key.as_deref();
+        let access_key = self.caller();
         let cached = worker.credentials.cached(access_key, Some(name));
         let mut found = None;
         if let Some(known) = cached
@@ -570,13 +567,16 @@ impl Admission {
     }
 
     /// Calls metadata for a change that makes blocks visible, and keeps the blocks pinned until the
-    /// answer arrives. The call completes also if the client disconnects: releasing the pins while
-    /// the change is in flight could lose the blocks.
+    /// answer arrives. With pins, the call completes also if the client disconnects: releasing them
+    /// while the change is in flight could lose the blocks.
     ///
     /// # Errors
     /// Also `Unavailable` if the connection to block-store ended and the pins with it. The client
     /// must then send its data again, even if the change happened.
     pub async fn write_held(self: &Rc<Self>, change: Change, hold: Hold) -> Result<Reply, Failure> {
+        if hold.is_empty() {
+            return self.write(change).await;
+        }
         let this = self.clone();
         let lost = || MetadataError::Unavailable("the block-store was restarted meanwhile".into());
         let seen_through = tokio::task::spawn_local(async move {
@@ -647,12 +647,12 @@ impl Admission {
                 let name = checked_right.bucket_name.as_deref();
                 let authorized = worker
                     .credentials
-                    .fetch(&worker.metadata, self.access_key.as_deref(), name)
+                    .fetch(&worker.metadata, self.caller(), name)
                     .await?;
                 // Somebody created the key again under the same id, so another secret made the
                 // signature.
-                let secret = authorized.key.as_ref().map(|key| key.secret_key.as_str());
-                if secret != self.secret_key.as_deref() {
+                let secret = authorized.key.as_ref().map(|key| &key.secret_key);
+                if secret != self.key.as_ref().map(|key| &key.secret_key) {
                     return Err(Failure::Denied(ErrorCode::SignatureDoesNotMatch.into()));
                 }
                 check(

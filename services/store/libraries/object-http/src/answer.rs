@@ -5,7 +5,7 @@ use crate::body::file_range::FileRange;
 use crate::budget::Share;
 use bytes::{Buf, Bytes};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, SERVER};
-use http::{Response, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::range::content_range_unsatisfied;
@@ -14,6 +14,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
+
+/// Most answers have no more headers.
+const USUAL_HEADERS: usize = 12;
 
 /// An answer to a request.
 pub type Answer = Response<AnswerBody>;
@@ -194,6 +197,7 @@ impl Drop for AnswerBody {
 pub fn empty(status: StatusCode) -> Answer {
     let mut answer = Response::new(AnswerBody::empty());
     *answer.status_mut() = status;
+    *answer.headers_mut() = HeaderMap::with_capacity(USUAL_HEADERS);
     answer
 }
 

@@ -5,9 +5,12 @@
 //! headers, too. So they are proof only if they come from a proxy that the operator has named
 //! (`--trusted-proxy`).
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr};
+
+static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +52,7 @@ impl Client {
         }
         // Each proxy adds the address of its client at the end, so the last one that is no trusted
         // proxy is the client. What stands before it came from the client itself.
-        let addresses = words(headers, "x-forwarded-for");
+        let addresses = words(headers, &FORWARDED_FOR);
         let mut addresses = addresses.iter().rev().map(|word| address(word));
         let mut client = peer;
         while is_trusted(&client) {
@@ -60,7 +63,7 @@ impl Client {
         }
         // A proxy may add its word behind that of the client, which could say anything. So all must
         // agree.
-        let protocols = words(headers, "x-forwarded-proto");
+        let protocols = words(headers, &FORWARDED_PROTO);
         let all = |said: &str| protocols.iter().all(|word| word.eq_ignore_ascii_case(said));
         let any = |said: &str| protocols.iter().any(|word| word.eq_ignore_ascii_case(said));
         let uses_tls = match protocols.is_empty() {
@@ -99,7 +102,7 @@ impl Client {
 }
 
 /// The elements of a header that is a list. It may be repeated.
-fn words<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
+fn words<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Vec<&'a str> {
     let lines = headers.get_all(name).iter();
     let lines = lines.filter_map(|line| line.to_str().ok());
     lines

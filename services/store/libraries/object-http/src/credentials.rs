@@ -28,7 +28,7 @@ pub struct Authorized {
     /// The revision of the answer.
     pub revision: u64,
     /// The access key with its secret; `None` for a caller without one.
-    pub key: Option<AccessKey>,
+    pub key: Option<Rc<AccessKey>>,
     /// The bucket, if it exists.
     pub bucket: Option<Rc<Bucket>>,
     /// The rights of the key on the bucket.
@@ -255,7 +255,7 @@ impl Credentials {
             lifecycle: OnceCell::new(),
             logging: OnceCell::new(),
             website: OnceCell::new(),
-            key,
+            key: key.map(Rc::new),
             bucket: bucket.map(Rc::new),
             rights,
             signing: RefCell::default(),

@@ -113,7 +113,7 @@ fn part(object: &Object, number: u16) -> Result<Selection, S3Error> {
 
 /// `ETag` and `Last-Modified`.
 pub fn set_validators(answer: &mut Answer, object: &Object) {
-    answer::set(answer, "etag", &format!("\"{}\"", object.etag));
+    answer::set(answer, "etag", &["\"", &object.etag, "\""].concat());
     answer::set(
         answer,
         "last-modified",
@@ -151,13 +151,14 @@ fn not_modified(bucket: &Bucket, object: &Object) -> Answer {
     answer
 }
 
-/// The selected bytes as a body; `stream` is the key of an encrypted object.
+/// The selected bytes as a body; `stream` is the key of an encrypted object. Takes inline bytes out
+/// of `object`.
 ///
 /// # Errors
 /// [`ReadFailure::Gone`]: the object was replaced meanwhile, ask metadata again.
 pub async fn body(
     admission: &Rc<Admission>,
-    object: &Object,
+    object: &mut Object,
     range: Range<u64>,
     stream: Option<&StreamKey>,
 ) -> Result<AnswerBody, ReadFailure> {
@@ -166,18 +167,17 @@ pub async fn body(
     }
     let bucket = admission.bucket().map_err(ReadFailure::Error)?.id;
     let length = range.end - range.start;
-    let chunks = match (stream, &object.content) {
+    let chunks = match (stream, &mut object.content) {
         (Some(stream), content) => {
-            let whole = (content, object.size);
+            let whole = (&*content, object.size);
             let reader = DecryptingReader::new(admission, bucket, whole, range, stream);
             Chunks::Decrypted(Box::new(reader))
         }
         (None, Content::Inline(bytes)) => {
-            // At most 8 KiB, so copying the range is the cheapest way.
-            let bytes = bytes
-                .get(range.start as usize..range.end as usize)
-                .unwrap_or_default();
-            return Ok(AnswerBody::of(Chunk::Bytes(Bytes::copy_from_slice(bytes))));
+            let mut bytes = Bytes::from(std::mem::take(bytes));
+            bytes.truncate(range.end as usize);
+            bytes.advance(bytes.len().min(range.start as usize));
+            return Ok(AnswerBody::of(Chunk::Bytes(bytes)));
         }
         (None, content) => Chunks::Stored(
             Reader::new(admission, bucket, content, range),

@@ -56,7 +56,7 @@ pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Answer, S3Er
     let input = Input::parse(request.parameters)?;
     let bucket = request.admission.bucket()?;
     for _ in 0..CHANGES_MAX {
-        let object = find(request, input.version).await?;
+        let mut object = find(request, input.version).await?;
         let unlocked = encryption::unlock(input.customer_key.as_ref(), &object)?;
         let selection = match reading::begin(&input.conditions, bucket, &object, &input.wanted)? {
             Ok(selection) => selection,
@@ -64,7 +64,7 @@ pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Answer, S3Er
         };
         let range = selection.range.clone();
         let stream = unlocked.stream.as_ref();
-        match reading::body(&request.admission, &object, range, stream).await {
+        match reading::body(&request.admission, &mut object, range, stream).await {
             Ok(body) => {
                 let mut answer = describe(&input, bucket, &object, &selection);
                 encryption::set_headers(&mut answer, unlocked.shown.as_ref());

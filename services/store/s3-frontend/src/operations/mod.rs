@@ -213,5 +213,5 @@ fn owner_in(admission: &Admission) -> Owner<'_> {
 
 /// An entity tag in the form of a header.
 fn quoted(etag: &str) -> String {
-    format!("\"{etag}\"")
+    ["\"", etag, "\""].concat()
 }

@@ -70,6 +70,11 @@ pub struct Hold {
 }
 
 impl Hold {
+    /// Whether it has no pins, as for inline bytes.
+    pub fn is_empty(&self) -> bool {
+        self.placement.is_none()
+    }
+
     /// Whether the pins are lost because the connection to block-store ended. Garbage collection
     /// may have removed the blocks, so they must not enter metadata, and a write that happened
     /// meanwhile must not be acknowledged.

@@ -11,7 +11,8 @@ use std::rc::Rc;
 /// A [`BlockWriter`] that can encrypt.
 pub struct ObjectWriter {
     blocks: BlockWriter,
-    sealer: Option<Sealer>,
+    /// Boxed, because its key is large and most writers have none.
+    sealer: Option<Box<Sealer>>,
 }
 
 impl ObjectWriter {
@@ -83,7 +84,8 @@ fn stored(bytes: u64, stream: Option<&StreamKey>) -> u64 {
     }
 }
 
-fn sealer(stream: Option<&StreamKey>, bytes: u64) -> Result<Option<Sealer>, S3Error> {
+fn sealer(stream: Option<&StreamKey>, bytes: u64) -> Result<Option<Box<Sealer>>, S3Error> {
     let sealer = |stream: &StreamKey| Sealer::new(&stream.secret, &stream.salt.0, bytes);
-    stream.map(sealer).transpose().map_err(impossible)
+    let sealer = stream.map(sealer).transpose().map_err(impossible)?;
+    Ok(sealer.map(Box::new))
 }

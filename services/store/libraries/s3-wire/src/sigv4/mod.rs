@@ -373,21 +373,13 @@ fn string_to_sign(timestamp: &str, scope: &Scope<'_>, canonical: &[u8]) -> Strin
         text.push_str(part);
     }
     text.push_str("/s3/aws4_request\n");
-    push_hex(&mut text, &Sha256::digest(canonical));
+    push_hex(&mut text, &Sha256::digest(canonical).into());
     text
 }
 
 /// Appends lower-case hexadecimal digits.
-fn push_hex(text: &mut String, bytes: &[u8]) {
-    for byte in bytes {
-        for value in [byte >> 4, byte & 15] {
-            text.push(char::from(if value < 10 {
-                b'0' + value
-            } else {
-                b'a' + value - 10
-            }));
-        }
-    }
+fn push_hex(text: &mut String, hash: &[u8; 32]) {
+    text.push_str(base16ct::lower::encode_str(hash, &mut [0; 64]).unwrap_or_default());
 }
 
 /// The error contains the server's canonical request and string to sign, as AWS's does, so that the

@@ -307,11 +307,10 @@ fn check_signed_headers(list: &str) -> Result<(), &'static str> {
 /// 64 lower-case hexadecimal digits.
 pub(super) fn parse_signature(text: &str) -> Option<[u8; 32]> {
     let mut signature = [0; 32];
-    if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        return None;
-    }
-    hex::decode_to_slice(text, &mut signature).ok()?;
-    Some(signature)
+    base16ct::lower::decode(text, &mut signature)
+        .ok()?
+        .try_into()
+        .ok()
 }
 
 /// `X-Amz-Expires`, from 1 to [`EXPIRES_S_MAX`].
@@ -355,20 +354,17 @@ fn payload(text: &str) -> Result<PayloadHash, S3Error> {
             trailer: true,
         }),
         other if other.starts_with("STREAMING-AWS4-ECDSA-") => Err(version_4a()),
-        other => {
-            let mut hash = [0; 32];
-            match hex::decode_to_slice(other, &mut hash) {
-                Ok(()) => Ok(PayloadHash::Signed(hash)),
-                Err(_) => Err(S3Error::argument(
-                    "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, \
-                     STREAMING-AWS4-HMAC-SHA256-PAYLOAD, \
-                     STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, \
-                     STREAMING-UNSIGNED-PAYLOAD-TRAILER or a valid sha256 value.",
-                    "x-amz-content-sha256",
-                    other,
-                )),
-            }
-        }
+        other => match base16ct::mixed::decode(other, &mut [0; 32]).map(<[u8; 32]>::try_from) {
+            Ok(Ok(hash)) => Ok(PayloadHash::Signed(hash)),
+            _ => Err(S3Error::argument(
+                "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, \
+                 STREAMING-AWS4-HMAC-SHA256-PAYLOAD, \
+                 STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, \
+                 STREAMING-UNSIGNED-PAYLOAD-TRAILER or a valid sha256 value.",
+                "x-amz-content-sha256",
+                other,
+            )),
+        },
     }
 }
 
