@@ -2,7 +2,7 @@
 //! upload.
 //!
 //! Each step of MD5 waits for the one before, so one stream leaves a core half idle. Eight streams
-//! in the lanes of vector registers take at most twice as long as one. They use AVX2 if the
+//! in the lanes of vector registers take about twice as long as one. They use AVX2 if the
 //! processor has it, and otherwise SSE2, which every x86-64 processor has. Absent: I/O.
 //!
 //! Source: RFC 1321.
