@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 /// A batch takes no further message that would make it longer.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// The most messages in a batch. sendmsg(2) takes up to 1,024 slices.
-const BATCH_MESSAGES_MAX: usize = 256;
+pub(crate) const BATCH_MESSAGES_MAX: usize = 256;
 /// Gathering ends after this many turns of the event loop in a row without a new message …
 const GATHER_IDLE_TURNS: u32 = 2;
 /// … or with the first turn that ends later than this.
@@ -102,33 +102,17 @@ impl<T> Outgoing<T> {
 /// Decodes the first message of some bytes, and returns the rest.
 pub(crate) type Take<T> = fn(&[u8]) -> Result<(T, &[u8]), DecodeError>;
 
-/// The messages of the last packet that nobody has asked for yet.
-#[derive(Default)]
-pub(crate) struct Incoming {
-    bytes: Vec<u8>,
-    taken: usize,
-    /// The peer has sent a batch, so it can read one.
-    pub(crate) has_seen_batch: bool,
-}
-
-impl Incoming {
-    /// Returns the first message of a packet, and keeps the others.
-    pub(crate) fn first<T>(&mut self, packet: &[u8], take: Take<T>) -> Result<T, DecodeError> {
+/// Decodes all messages of a packet. There is at least one.
+pub(crate) fn messages<T>(mut packet: &[u8], take: Take<T>) -> Result<Vec<T>, DecodeError> {
+    let mut messages = Vec::with_capacity(1);
+    // A short message can decode to hundreds of bytes, so their number is limited.
+    while messages.len() < BATCH_MESSAGES_MAX {
         let (message, rest) = take(packet)?;
-        (self.bytes, self.taken) = (rest.to_vec(), 0);
-        self.has_seen_batch |= !rest.is_empty();
-        Ok(message)
-    }
-
-    /// Returns a further message of the last packet.
-    pub(crate) fn next<T>(&mut self, take: Take<T>) -> Result<Option<T>, DecodeError> {
-        let bytes = self.bytes.get(self.taken..).unwrap_or_default();
-        if bytes.is_empty() {
-            (self.bytes, self.taken) = (Vec::new(), 0); // frees the memory of idle connections
-            return Ok(None);
+        messages.push(message);
+        if rest.is_empty() {
+            return Ok(messages);
         }
-        let (message, rest) = take(bytes)?;
-        self.taken += bytes.len() - rest.len();
-        Ok(Some(message))
+        packet = rest;
     }
+    Err(DecodeError::Long)
 }

@@ -2,7 +2,7 @@
 //! stream between nodes.
 
 use crate::Stream;
-use crate::batch::{Incoming, Take};
+use crate::batch::{self, Take};
 use crate::sys::Watchable;
 use protocol::channel::{MessageError, ReceiveBuffer, ReceiveError};
 use protocol::{Channel, Packet};
@@ -51,7 +51,6 @@ struct Watched {
     closed: Notify,
     /// For streams: ensures that frames are sent one after the other.
     sending: Mutex<()>,
-    incoming: RefCell<Incoming>,
 }
 
 impl AsyncChannel {
@@ -71,7 +70,6 @@ impl AsyncChannel {
                 socket: crate::sys::watch(transport)?,
                 closed: Notify::new(),
                 sending: Mutex::new(()),
-                incoming: RefCell::default(),
             }),
         })
     }
@@ -108,7 +106,7 @@ impl AsyncChannel {
     }
 
     /// As [`AsyncChannel::receive`], but `read` gets the bytes in the receive buffer.
-    pub(crate) async fn receive_with<T>(
+    async fn receive_with<T>(
         &self,
         read: impl Fn(&[u8], Vec<OwnedFd>) -> T,
     ) -> Result<Option<T>, ReceiveError> {
@@ -130,27 +128,16 @@ impl AsyncChannel {
         }
     }
 
-    /// The next message with its descriptors, or `None` when the peer has hung up. Cancel-safe.
-    /// Decodes the message in the receive buffer, to save a copy.
-    pub async fn receive_message<T>(
+    /// The messages of the next packet or frame with its descriptors, or `None` when the peer has
+    /// hung up. Cancel-safe. Decodes them in the receive buffer, to save a copy.
+    pub async fn receive_messages<T>(
         &self,
         take: Take<T>,
-    ) -> Result<Option<(T, Vec<OwnedFd>)>, MessageError> {
-        let incoming = &self.shared.incoming;
-        let of_batch = incoming.borrow_mut().next(take);
-        if let Some(message) = of_batch.map_err(MessageError::Decode)? {
-            return Ok(Some((message, Vec::new())));
-        }
-        let received = self.receive_with(|bytes, descriptors| {
-            Ok((incoming.borrow_mut().first(bytes, take)?, descriptors))
-        });
-        let received = received.await.map_err(MessageError::Receive)?;
+    ) -> Result<Option<(Vec<T>, Vec<OwnedFd>)>, MessageError> {
+        let decode = |bytes: &[u8], descriptors| Ok((batch::messages(bytes, take)?, descriptors));
+        let received = self.receive_with(decode).await;
+        let received = received.map_err(MessageError::Receive)?;
         received.transpose().map_err(MessageError::Decode)
-    }
-
-    /// Whether the peer has shown that it reads batches.
-    pub(crate) fn reads_batches(&self) -> bool {
-        self.shared.incoming.borrow().has_seen_batch && !self.leads_to_another_node()
     }
 
     /// Calls `accept` on the listening socket until it no longer returns `EAGAIN`. Cancel-safe.

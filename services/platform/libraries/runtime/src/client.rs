@@ -170,10 +170,13 @@ impl<C: Conversation> Shared<C> {
     /// Sends batches and receives answers until the connection ends.
     async fn run(self: Rc<Self>) {
         let receiving = async {
-            let deliver = |bytes: &[u8], descriptors| self.deliver(bytes, descriptors);
-            while let Ok(Some(delivered)) = self.channel.receive_with(deliver).await {
-                if let Err(error) = delivered {
-                    return crate::error!("{}: {error}; closing the connection", C::NAME);
+            loop {
+                match self.channel.receive_messages(C::take_answer).await {
+                    Ok(Some((answers, descriptors))) => self.deliver(answers, descriptors),
+                    Err(MessageError::Decode(error)) => {
+                        return crate::error!("{}: {error}; closing the connection", C::NAME);
+                    }
+                    Ok(None) | Err(_) => return,
                 }
             }
         };
@@ -194,14 +197,9 @@ impl<C: Conversation> Shared<C> {
 
     /// Gives each answer in a packet to its caller, and the descriptors to the first one. Drops an
     /// answer whose caller no longer waits.
-    fn deliver(&self, mut packet: &[u8], mut descriptors: Vec<OwnedFd>) -> Result<(), DecodeError> {
-        loop {
-            let (Numbered { id, body }, rest) = C::take_answer(packet)?;
+    fn deliver(&self, answers: Vec<Numbered<C::Answer>>, mut descriptors: Vec<OwnedFd>) {
+        for Numbered { id, body } in answers {
             self.complete(id, Ok((body, std::mem::take(&mut descriptors))));
-            if rest.is_empty() {
-                return Ok(());
-            }
-            packet = rest;
         }
     }
 

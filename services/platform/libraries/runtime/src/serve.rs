@@ -11,6 +11,7 @@ use protocol::trace::Side;
 use protocol::wire::{Conversation, Numbered};
 use protocol::{Channel, wire};
 use rustix::io::Errno;
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
@@ -204,6 +205,7 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
         channel,
         under_way,
         unsent: Outgoing::default(),
+        reads_batches: Cell::new(false),
         granted: accept.conversation.clone(),
         session: service.connected(accept),
         service,
@@ -258,6 +260,8 @@ struct Connection<C: Conversation, S: Serve<C>> {
     under_way: Arc<Semaphore>,
     /// Answers for the next batch. Their calls count until they are sent.
     unsent: Outgoing<[Option<OwnedSemaphorePermit>; 2]>,
+    /// The client has sent a batch, so it can read one.
+    reads_batches: Cell<bool>,
     granted: String,
     session: S::Session,
     service: Rc<S>,
@@ -265,19 +269,27 @@ struct Connection<C: Conversation, S: Serve<C>> {
 
 impl<C: Conversation, S: Serve<C>> Connection<C, S> {
     async fn answer_calls(self: &Rc<Self>) -> Result<(), MessageError> {
-        let calls = Arc::new(Semaphore::new(CALLS_MAX));
+        let permits = Arc::new(Semaphore::new(CALLS_MAX));
+        let take = wire::take::<C, Numbered<C::Call>>;
         loop {
-            let permit = calls.clone().acquire_owned().await.ok();
-            let take = wire::take::<C, Numbered<C::Call>>;
-            let Some((call, descriptors)) = self.channel.receive_message(take).await? else {
+            // Without a free permit, the next packet stays in the socket.
+            drop(permits.acquire().await);
+            let Some((calls, mut descriptors)) = self.channel.receive_messages(take).await? else {
                 return Ok(());
             };
-            wire::admit::<C>(&self.granted, &call.body).map_err(MessageError::Decode)?;
-            // Most reads are answered at once, and need no task.
-            let mut answering = Box::pin(self.clone().answer(call, descriptors, permit));
-            let mut context = Context::from_waker(Waker::noop());
-            if answering.as_mut().poll(&mut context).is_pending() {
-                tokio::task::spawn_local(answering);
+            if calls.len() > 1 && !self.channel.leads_to_another_node() {
+                self.reads_batches.set(true);
+            }
+            for call in calls {
+                wire::admit::<C>(&self.granted, &call.body).map_err(MessageError::Decode)?;
+                let permit = permits.clone().acquire_owned().await.ok();
+                let descriptors = std::mem::take(&mut descriptors);
+                // Most reads are answered at once, and need no task.
+                let mut answering = Box::pin(self.clone().answer(call, descriptors, permit));
+                let mut context = Context::from_waker(Waker::noop());
+                if answering.as_mut().poll(&mut context).is_pending() {
+                    tokio::task::spawn_local(answering);
+                }
             }
         }
     }
@@ -297,7 +309,7 @@ impl<C: Conversation, S: Serve<C>> Connection<C, S> {
             .await;
         begun.over(received, descriptors.len());
         match wire::encode::<C>(&Numbered { id, body }) {
-            Ok(bytes) if descriptors.is_empty() && self.channel.reads_batches() => {
+            Ok(bytes) if descriptors.is_empty() && self.reads_batches.get() => {
                 self.unsent.add(bytes, [permit, counted]);
             }
             // If the answer cannot be sent (the client has died, or the kernel has no room for its

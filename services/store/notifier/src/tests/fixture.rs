@@ -171,13 +171,15 @@ fn serve<C: Conversation>(
     let channel = AsyncChannel::new(ours).unwrap();
     tokio::task::spawn_local(async move {
         let take = wire::take::<C, Numbered<C::Call>>;
-        while let Some((Numbered { id, body }, _)) = channel.receive_message(take).await.unwrap() {
-            let (Some(body), descriptor) = answer(body) else {
-                return;
-            };
-            let bytes = wire::encode::<C>(&Numbered { id, body }).unwrap();
-            let lent: Vec<_> = descriptor.iter().map(AsFd::as_fd).collect();
-            channel.send(&bytes, &lent).await.unwrap();
+        while let Some((calls, _)) = channel.receive_messages(take).await.unwrap() {
+            for Numbered { id, body } in calls {
+                let (Some(body), descriptor) = answer(body) else {
+                    return;
+                };
+                let bytes = wire::encode::<C>(&Numbered { id, body }).unwrap();
+                let lent: Vec<_> = descriptor.iter().map(AsFd::as_fd).collect();
+                channel.send(&bytes, &lent).await.unwrap();
+            }
         }
     });
     theirs

@@ -226,23 +226,26 @@ pub async fn serve_channel<C: Conversation, F>(
     let channel = Rc::new(AsyncChannel::new(channel).unwrap());
     let (hang_up, mut hung_up) = tokio::sync::mpsc::channel::<()>(1);
     loop {
-        let call = tokio::select! {
-            call = channel.receive_message(wire::take::<C, Numbered<C::Call>>) => call.unwrap(),
+        let calls = tokio::select! {
+            calls = channel.receive_messages(wire::take::<C, Numbered<C::Call>>) => calls.unwrap(),
             _ = hung_up.recv() => return,
         };
-        let Some((Numbered { id, body }, _)) = call else {
+        let Some((calls, _)) = calls else {
             return;
         };
-        let (answered, channel, hang_up) = (answer(body), channel.clone(), hang_up.clone());
-        tokio::task::spawn_local(async move {
-            match answered.await {
-                Some((body, descriptors)) => {
-                    let lent: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
-                    let bytes = wire::encode::<C>(&Numbered { id, body }).unwrap();
-                    let _ = channel.send(&bytes, &lent).await;
+        for Numbered { id, body } in calls {
+            let (answered, channel, hang_up) = (answer(body), channel.clone(), hang_up.clone());
+            tokio::task::spawn_local(async move {
+                match answered.await {
+                    Some((body, descriptors)) => {
+                        let lent: Vec<BorrowedFd<'_>> =
+                            descriptors.iter().map(AsFd::as_fd).collect();
+                        let bytes = wire::encode::<C>(&Numbered { id, body }).unwrap();
+                        let _ = channel.send(&bytes, &lent).await;
+                    }
+                    None => drop(hang_up.send(()).await),
                 }
-                None => drop(hang_up.send(()).await),
-            }
-        });
+            });
+        }
     }
 }

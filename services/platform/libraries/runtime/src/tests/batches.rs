@@ -1,7 +1,7 @@
 //! Tests of several messages in one packet.
 
 use super::*;
-use crate::batch::Incoming;
+use crate::batch::{self, BATCH_MESSAGES_MAX};
 use proptest::prelude::*;
 use rustix::net::Shutdown;
 use tokio::task::{JoinHandle, spawn_local};
@@ -190,31 +190,32 @@ fn full_queue_and_cancelled_calls_lose_no_other_call() {
     });
 }
 
-/// The messages of a packet before the first invalid one, and whether there is none.
-fn read_all(packet: &[u8]) -> (Vec<Vec<u8>>, bool) {
-    let take = wire::take::<Batched, Vec<u8>>;
-    let (mut incoming, mut messages) = (Incoming::default(), Vec::new());
-    let mut next = incoming.first(packet, take).map(Some);
-    while let Ok(Some(message)) = next {
-        messages.push(message);
-        next = incoming.next(take);
-    }
-    (messages, next.is_ok())
+fn read_all(packet: &[u8]) -> Option<Vec<Vec<u8>>> {
+    batch::messages(packet, wire::take::<Batched, Vec<u8>>).ok()
+}
+
+#[test]
+fn batch_with_too_many_messages_is_refused() {
+    let one = wire::encode::<Batched>(&Vec::<u8>::new()).unwrap();
+    let count = |sent| read_all(&one.repeat(sent)).map(|all| all.len());
+    assert_eq!(count(BATCH_MESSAGES_MAX), Some(BATCH_MESSAGES_MAX));
+    assert_eq!(count(BATCH_MESSAGES_MAX + 1), None);
+    assert_eq!(count(0), None);
 }
 
 proptest! {
     #[test]
-    fn batch_gives_its_messages_whatever_follows_them(
+    fn batch_gives_all_its_messages_or_none(
         bodies in prop::collection::vec(any::<Vec<u8>>(), 1..9),
         rest in any::<Vec<u8>>(),
     ) {
         let encode = |body| wire::encode::<Batched>(body).unwrap();
         let packet: Vec<u8> = bodies.iter().flat_map(encode).collect();
-        prop_assert_eq!(read_all(&packet), (bodies.clone(), true));
-        let all_but_last = bodies[..bodies.len() - 1].to_vec();
-        prop_assert_eq!(read_all(&packet[..packet.len() - 1]), (all_but_last, false));
+        prop_assert_eq!(read_all(&packet), Some(bodies.clone()));
+        prop_assert_eq!(read_all(&packet[..packet.len() - 1]), None);
         let header = [Batched::NUMBER, Batched::VERSION];
-        let (messages, _) = read_all(&[&packet[..], &header, &rest].concat());
-        prop_assert!(messages.starts_with(&bodies));
+        if let Some(messages) = read_all(&[&packet[..], &header, &rest].concat()) {
+            prop_assert!(messages.starts_with(&bodies) && messages.len() > bodies.len());
+        }
     }
 }
