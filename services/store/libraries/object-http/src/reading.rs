@@ -113,7 +113,7 @@ fn part(object: &Object, number: u16) -> Result<Selection, S3Error> {
 
 /// `ETag` and `Last-Modified`.
 pub fn set_validators(answer: &mut Answer, object: &Object) {
-    answer::set(answer, "etag", &["\"", &object.etag, "\""].concat());
+    answer::set(answer, "etag", &s3_wire::conditions::quoted(&object.etag));
     answer::set(
         answer,
         "last-modified",

@@ -43,6 +43,11 @@ impl Tags<'_> {
     }
 }
 
+/// An ETag in the form of a header.
+pub fn quoted(tag: &str) -> String {
+    ["\"", tag, "\""].concat()
+}
+
 /// An ETag without its quotes; S3 clients also send it without quotes, and AWS accepts that.
 pub fn unquoted(tag: &str) -> &str {
     let tag = tag.trim();

@@ -210,8 +210,3 @@ fn owner_in(admission: &Admission) -> Owner<'_> {
         _ => OWNER,
     }
 }
-
-/// An entity tag in the form of a header.
-fn quoted(etag: &str) -> String {
-    ["\"", etag, "\""].concat()
-}

@@ -2,7 +2,6 @@
 //! of a body into blocks.
 
 use super::copy_source::Source;
-use super::quoted;
 use crate::body::incoming::Upload;
 use crate::request::Request;
 use object_http::answer::{self, Answer};
@@ -13,6 +12,7 @@ use object_http::worker::Worker;
 use protocol::metadata::{Attributes, Bucket, Checksum as StoredChecksum, Content, NewObject};
 use s3_wire::body::{BodyChecks, BodySummary};
 use s3_wire::checksum::{Algorithm, Checksum};
+use s3_wire::conditions::quoted;
 use s3_wire::error::{ErrorCode, S3Error};
 use std::ops::Range;
 use std::rc::Rc;

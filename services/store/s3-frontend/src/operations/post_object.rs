@@ -10,7 +10,6 @@
 use super::access_control_list::{Header, of_new_object};
 use super::object_data::{DEFAULT_ALGORITHM, new_object, set_checksum};
 use super::object_input::ObjectInput;
-use super::quoted;
 use crate::body::form::{FileChecks, FormHead, FormUpload};
 use crate::parameters::Parameters;
 use http::header::CONTENT_TYPE;
@@ -25,6 +24,7 @@ use object_http::metadata::unexpected;
 use object_http::parsed_request::ParsedRequest;
 use object_http::version_id;
 use protocol::metadata::{Change, EventKind, NewObject, Precondition, Reply};
+use s3_wire::conditions::quoted;
 use s3_wire::error::S3Error;
 use s3_wire::form::{Fields, FormSignature, PostPolicy};
 use s3_wire::headers::unsupported;
