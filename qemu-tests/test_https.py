@@ -108,6 +108,24 @@ def test_objects_of_all_sizes_pass_unchanged(s3):
         assert all(body == b"".join(parts) for body in read)
 
 
+def test_connections_last_through_small_and_large_requests(s3):
+    """Over TLS, boto3 sends each body in HTTP's chunks. Small requests move a connection to another
+    thread, and a large one moves it back."""
+    s3.create_bucket(Bucket="lasting")
+
+    def work(key):
+        for size in [*[4 * KIB] * 6, 100 * KIB] * 3:
+            body = bytes_of(size)
+            put = s3.put_object(Bucket="lasting", Key=key, Body=body)
+            got = s3.get_object(Bucket="lasting", Key=key)
+            assert got["Body"].read() == body
+            for answer in (put["ResponseMetadata"], got["ResponseMetadata"]):
+                assert (answer["HTTPHeaders"].get("connection"), answer["RetryAttempts"]) == (None, 0)
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(work, "abcd"))
+
+
 def test_every_version_and_cipher_works(home, root):
     for version, ciphers in CIPHERS.items():
         for cipher in ciphers:

@@ -2,7 +2,8 @@
 //! answer.
 
 use crate::access_log::{self, AccessLog};
-use crate::body::incoming::{self, Upload};
+use crate::body::frames::Frames;
+use crate::body::incoming::Upload;
 use crate::console_origin;
 use crate::operations;
 use crate::parameters::Parameters;
@@ -48,7 +49,7 @@ pub(crate) struct Request<'a> {
     pub(crate) ownership: Option<Ownership>,
     /// The payload hash that the signature covers.
     verified: Verified,
-    body: &'a mut Incoming,
+    body: &'a mut Frames,
 }
 
 impl Request<'_> {
@@ -83,7 +84,7 @@ impl Request<'_> {
     /// An estimate of the memory for a document of at most `bytes_max` bytes and its parsed form,
     /// in KiB.
     pub(crate) fn document_kib(&self, bytes_max: usize) -> u32 {
-        let announced = hyper::body::Body::size_hint(&*self.body).upper();
+        let announced = self.body.bytes_left();
         let bytes = announced.unwrap_or(u64::MAX).min(bytes_max as u64);
         u32::try_from(64 + 4 * bytes / 1024).unwrap_or(u32::MAX)
     }
@@ -154,12 +155,13 @@ async fn answer(
     request_id: &str,
 ) -> Answer {
     let began = Instant::now();
-    let (head, mut body) = request.into_parts();
+    let (head, body) = request.into_parts();
+    let mut body = Frames::new(body);
+    let expects = head.headers.contains_key(EXPECT);
     // A client that waits for "100 Continue" before an empty body receives the final answer
     // instead. botocore then reuses the status of that answer for the next request on the
     // connection and waits for ever, so the connection must close.
-    let never_asked = hyper::body::Body::is_end_stream(&body) && head.headers.contains_key(EXPECT);
-    let expects = head.headers.contains_key(EXPECT);
+    let never_asked = body.has_ended() && expects;
     let is_head = head.method == Method::HEAD;
     let of_console = s3
         .console
@@ -199,8 +201,7 @@ async fn answer(
     }
     // After an error answer, a client that waits for "100 Continue" may or may not send its body.
     // The server cannot know, so the connection must close.
-    let goes_on = (hyper::body::Body::is_end_stream(&body) && !never_asked)
-        || (!expects && incoming::drain(&mut body).await);
+    let goes_on = (body.has_ended() && !never_asked) || (!expects && body.drain().await);
     if !goes_on {
         answer
             .headers_mut()
@@ -240,11 +241,7 @@ fn refuse(error: S3Error, head: &Parts, request_id: &str) -> Answer {
     answer
 }
 
-async fn handle(
-    s3: S3,
-    parsed: &Rc<ParsedRequest>,
-    body: &mut Incoming,
-) -> Result<Answer, S3Error> {
+async fn handle(s3: S3, parsed: &Rc<ParsedRequest>, body: &mut Frames) -> Result<Answer, S3Error> {
     let (worker, head, resource) = (&parsed.worker, &parsed.head, &parsed.resource);
     let view = parsed.signed_view();
     let query = Query::parse(view.query)?;

@@ -234,7 +234,12 @@ fn missing_or_wrong_lengths_are_refused() {
     let inner = "3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n";
     request.extend_from_slice(format!("{:x}\r\n{inner}\r\n0\r\n\r\n", inner.len()).as_bytes());
     client.send(&request);
-    client.receive(false).expect(200);
+    let stored = client.receive(false).expect(200);
+    assert_eq!(
+        stored.header("connection"),
+        None,
+        "the connection continues"
+    );
     assert_eq!(client.get("/bucket/k").expect(200).body, b"abc");
 }
 

@@ -1,8 +1,8 @@
 //! The body of a form upload: first its fields, then the file.
 
-use super::incoming::{Pace, content_length};
+use super::frames::Frames;
+use super::incoming::content_length;
 use bytes::Bytes;
-use hyper::body::Incoming;
 use s3_wire::body::{BodyChecks, BodySummary};
 use s3_wire::checksum::{Algorithm, Expected};
 use s3_wire::error::{ErrorCode, S3Error};
@@ -12,11 +12,10 @@ use s3_wire::sigv4::PayloadHash;
 
 /// A form that is being received.
 pub(crate) struct FormUpload<'a> {
-    body: &'a mut Incoming,
+    body: &'a mut Frames,
     reader: FormReader,
     /// Bytes of the body that have not arrived.
     left: u64,
-    pace: Pace,
 }
 
 /// The part of a form before the bytes of the file.
@@ -34,14 +33,13 @@ impl<'a> FormUpload<'a> {
     ///
     /// # Errors
     /// `MissingContentLength`, and those of [`boundary`].
-    pub(crate) fn new(body: &'a mut Incoming, headers: &dyn Headers) -> Result<Self, S3Error> {
+    pub(crate) fn new(body: &'a mut Frames, headers: &dyn Headers) -> Result<Self, S3Error> {
         let left = content_length(headers)?.ok_or(ErrorCode::MissingContentLength)?;
         let content_type = single(headers, "content-type")?.unwrap_or_default();
         Ok(Self {
             body,
             reader: FormReader::new(&boundary(content_type)?),
             left,
-            pace: Pace::default(),
         })
     }
 
@@ -50,7 +48,7 @@ impl<'a> FormUpload<'a> {
             if let Some(event) = self.reader.next_event()? {
                 return Ok(event);
             }
-            match self.pace.next_frame(self.body).await? {
+            match self.body.next().await? {
                 Some(data) => {
                     self.left = self.left.saturating_sub(data.len() as u64);
                     self.reader.push(&data);

@@ -1,24 +1,21 @@
-//! Receives the body of a request: decodes it, counts its bytes, verifies all digests that the
-//! client sent, and limits the time that it may take.
+//! Receives the body of a request: decodes it, counts its bytes, and verifies all digests that
+//! the client sent.
 
+use super::frames::Frames;
 use super::lane::Lane;
 use bytes::Bytes;
-use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
 use object_http::budget::Budget;
-use object_http::limits::{BODY_BYTES_PER_S_MIN, BODY_STALL, DRAIN, DRAIN_BYTES_MAX};
 use s3_wire::aws_chunked::{Decoder, decoded_content_length};
 use s3_wire::body::{BodyChecks, BodySummary};
 use s3_wire::checksum::{Algorithm, Checksum, Expected};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::{Headers, single};
 use s3_wire::sigv4::{PayloadHash, Verified};
-use std::time::{Duration, Instant};
 
 /// A body that is being received. The first [`Upload::next`] reads it and sends "100 Continue", if
 /// the client waits for that.
 pub(crate) struct Upload<'a> {
-    body: &'a mut Incoming,
+    body: &'a mut Frames,
     /// This and `checks` are boxed, because an upload moves through several futures.
     decoder: Option<Box<Decoder>>,
     /// The checksum behind the data.
@@ -29,7 +26,6 @@ pub(crate) struct Upload<'a> {
     length: u64,
     /// Received and not yet decoded.
     undecoded: Bytes,
-    pace: Pace,
 }
 
 impl<'a> Upload<'a> {
@@ -40,7 +36,7 @@ impl<'a> Upload<'a> {
     /// `MissingContentLength`, `MalformedTrailerError`, and `InvalidRequest` or `InvalidArgument`
     /// for headers that contradict each other.
     pub(crate) fn new(
-        body: &'a mut Incoming,
+        body: &'a mut Frames,
         budget: &'a Budget,
         headers: &dyn Headers,
         verified: &Verified,
@@ -56,20 +52,20 @@ impl<'a> Upload<'a> {
 
     /// The same for a body that is a document. A request without a body needs no `Content-Length`.
     pub(crate) fn document(
-        body: &'a mut Incoming,
+        body: &'a mut Frames,
         budget: &'a Budget,
         headers: &dyn Headers,
         verified: &Verified,
         digests: Expected,
     ) -> Result<Self, S3Error> {
-        if body.is_end_stream() && content_length(headers)?.is_none() {
+        if body.has_ended() && content_length(headers)?.is_none() {
             return Self::of_length(body, budget, headers, verified, digests, None, 0);
         }
         Self::new(body, budget, headers, verified, digests, None)
     }
 
     fn of_length(
-        body: &'a mut Incoming,
+        body: &'a mut Frames,
         budget: &'a Budget,
         headers: &dyn Headers,
         verified: &Verified,
@@ -93,7 +89,6 @@ impl<'a> Upload<'a> {
             length,
             lane: Lane::new(budget),
             undecoded: Bytes::new(),
-            pace: Pace::default(),
         })
     }
 
@@ -120,7 +115,7 @@ impl<'a> Upload<'a> {
                 }
                 return Ok(Some(piece));
             }
-            match self.pace.next_frame(self.body).await? {
+            match self.body.next().await? {
                 Some(data) => self.undecoded = data,
                 None => return self.end().map(|()| None),
             }
@@ -138,12 +133,11 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Compares length and digests after the last byte.
+    /// Compares the digests, after [`Upload::next`] has reported the end.
     ///
     /// # Errors
-    /// `IncompleteBody` and those of [`Decoder::finish`] and [`BodyChecks::finish`].
+    /// Those of [`BodyChecks::finish`].
     pub(crate) async fn finish(mut self) -> Result<BodySummary, S3Error> {
-        self.end()?;
         self.checks.set_md5(self.lane.finish().await);
         self.checks.finish(self.trailer)
     }
@@ -151,7 +145,7 @@ impl<'a> Upload<'a> {
     /// Reads the whole body: a document of at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// `MaxMessageLengthExceeded`, and as [`Upload::finish`].
+    /// `MaxMessageLengthExceeded`, and as [`Upload::next`] and [`Upload::finish`].
     pub(crate) async fn collect(mut self, bytes_max: usize) -> Result<Vec<u8>, S3Error> {
         if self.length > bytes_max as u64 {
             return Err(S3Error::new(ErrorCode::MaxMessageLengthExceeded)
@@ -174,68 +168,4 @@ pub(super) fn content_length(headers: &dyn Headers) -> Result<Option<u64>, S3Err
             .map_err(|_| ErrorCode::MissingContentLength.into())
     })
     .transpose()
-}
-
-/// Enforces a minimum speed of the client. Only the time counts in which this process waits for it.
-#[derive(Default)]
-pub(super) struct Pace {
-    waited: Duration,
-    bytes: u64,
-}
-
-impl Pace {
-    pub(super) async fn next_frame(
-        &mut self,
-        body: &mut Incoming,
-    ) -> Result<Option<Bytes>, S3Error> {
-        while !body.is_end_stream() {
-            let earned = Duration::from_secs(self.bytes / BODY_BYTES_PER_S_MIN);
-            let patience = (BODY_STALL + earned)
-                .saturating_sub(self.waited)
-                .min(BODY_STALL);
-            let began = Instant::now();
-            let frame = tokio::time::timeout(patience, body.frame()).await;
-            self.waited += began.elapsed();
-            match frame {
-                Err(_) => return Err(ErrorCode::RequestTimeout.into()),
-                Ok(None) => return Ok(None),
-                Ok(Some(Err(_))) => return Err(ErrorCode::IncompleteBody.into()),
-                Ok(Some(Ok(frame))) => match frame.into_data() {
-                    Ok(data) => {
-                        self.bytes += data.len() as u64;
-                        return Ok(Some(data));
-                    }
-                    // Trailers of HTTP itself; S3 uses only those of aws-chunked.
-                    Err(_) => continue,
-                },
-            }
-        }
-        Ok(None)
-    }
-}
-
-/// Discards the rest of a body after an error, if it is short. Returns whether the connection can
-/// continue.
-pub(crate) async fn drain(body: &mut Incoming) -> bool {
-    if body.is_end_stream() {
-        return true;
-    }
-    if body
-        .size_hint()
-        .upper()
-        .is_none_or(|left| left > DRAIN_BYTES_MAX)
-    {
-        return false;
-    }
-    let mut pace = Pace::default();
-    let drained = async {
-        loop {
-            match pace.next_frame(body).await {
-                Ok(Some(_)) => {}
-                Ok(None) => return true,
-                Err(_) => return false,
-            }
-        }
-    };
-    tokio::time::timeout(DRAIN, drained).await.unwrap_or(false)
 }

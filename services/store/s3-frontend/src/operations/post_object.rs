@@ -11,10 +11,10 @@ use super::access_control_list::{Header, of_new_object};
 use super::object_data::{DEFAULT_ALGORITHM, new_object, set_checksum};
 use super::object_input::ObjectInput;
 use crate::body::form::{FileChecks, FormHead, FormUpload};
+use crate::body::frames::Frames;
 use crate::parameters::Parameters;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use hyper::body::Incoming;
 use object_http::access::RequiredRight;
 use object_http::admission::{self, Admission, Authentication};
 use object_http::answer::{self, Answer};
@@ -59,7 +59,7 @@ const SIGNING: [&str; 4] = [
 pub(crate) async fn post_object(
     parsed: &Rc<ParsedRequest>,
     query: &Query<'_>,
-    body: &mut Incoming,
+    body: &mut Frames,
 ) -> Result<Answer, S3Error> {
     let worker = &parsed.worker;
     let mut form = FormUpload::new(body, &parsed.head.headers)?;

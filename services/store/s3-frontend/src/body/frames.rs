@@ -1,0 +1,81 @@
+//! The bytes of a request's body as they arrive, and the time that they may take.
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use object_http::limits::{BODY_BYTES_PER_S_MIN, BODY_STALL, DRAIN, DRAIN_BYTES_MAX};
+use s3_wire::error::{ErrorCode, S3Error};
+use std::time::{Duration, Instant};
+
+/// The body of a request. Enforces a minimum speed of the client; only the time counts in which
+/// this process waits for it.
+pub(crate) struct Frames {
+    body: Incoming,
+    /// hyper's `is_end_stream` never becomes true for a body with `Transfer-Encoding: chunked`.
+    has_ended: bool,
+    waited: Duration,
+    bytes: u64,
+}
+
+impl Frames {
+    pub(crate) fn new(body: Incoming) -> Self {
+        Self {
+            has_ended: body.is_end_stream(),
+            body,
+            waited: Duration::ZERO,
+            bytes: 0,
+        }
+    }
+
+    /// Whether all bytes have been read.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// The number of bytes that have not been read, if the request has a `Content-Length`.
+    pub(crate) fn bytes_left(&self) -> Option<u64> {
+        self.body.size_hint().upper()
+    }
+
+    /// The next bytes; `None` at the end. The first call sends "100 Continue", if the client waits
+    /// for that.
+    ///
+    /// # Errors
+    /// `RequestTimeout`, `IncompleteBody`.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
+        while !self.has_ended {
+            let earned = Duration::from_secs(self.bytes / BODY_BYTES_PER_S_MIN);
+            let patience = (BODY_STALL + earned)
+                .saturating_sub(self.waited)
+                .min(BODY_STALL);
+            let began = Instant::now();
+            let frame = tokio::time::timeout(patience, self.body.frame()).await;
+            self.waited += began.elapsed();
+            match frame {
+                Err(_) => return Err(ErrorCode::RequestTimeout.into()),
+                Ok(None) => self.has_ended = true,
+                Ok(Some(Err(_))) => return Err(ErrorCode::IncompleteBody.into()),
+                Ok(Some(Ok(frame))) => {
+                    // Skips trailers of HTTP itself; S3 uses only those of aws-chunked.
+                    if let Ok(data) = frame.into_data() {
+                        self.bytes += data.len() as u64;
+                        self.has_ended = self.body.is_end_stream();
+                        return Ok(Some(data));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Discards the rest after an error, if it is short. Returns whether the connection can
+    /// continue.
+    pub(crate) async fn drain(&mut self) -> bool {
+        if self.bytes_left().is_none_or(|left| left > DRAIN_BYTES_MAX) {
+            return false;
+        }
+        let drained = async { while let Ok(Some(_)) = self.next().await {} };
+        let _ = tokio::time::timeout(DRAIN, drained).await;
+        self.has_ended
+    }
+}
