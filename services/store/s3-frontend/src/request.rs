@@ -181,7 +181,11 @@ async fn answer(
                 handled.unwrap_or_else(|error| refuse(error, &parsed.head, request_id));
             cors::add(&parsed, &mut answer).await;
             access_log::add(s3, &parsed, &mut answer, request_id, began).await;
-            (answer, served(&parsed))
+            let served = served(&parsed);
+            if !copies(&parsed) {
+                answer.body_mut().set_request_bytes(served.body_bytes);
+            }
+            (answer, served)
         }
         Err(refused) => {
             let (error, head) = *refused;
@@ -208,6 +212,15 @@ async fn answer(
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
     answer
+}
+
+/// Whether the request may handle many bytes that are in neither of its bodies.
+fn copies(parsed: &ParsedRequest) -> bool {
+    let operation = parsed.operation();
+    matches!(
+        operation,
+        Some(Operation::CopyObject | Operation::UploadPartCopy)
+    )
 }
 
 fn served(parsed: &ParsedRequest) -> Served {

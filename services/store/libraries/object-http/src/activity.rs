@@ -54,6 +54,8 @@ pub struct Activity {
     since_s: Cell<u64>,
     /// The time since which the client has accepted no data.
     blocked_since_s: Cell<Option<u64>>,
+    /// It parks as soon as the current answer is sent.
+    parks_next: Cell<bool>,
     instruction: Cell<Option<Instruction>>,
     instructed: Notify,
 }
@@ -67,6 +69,7 @@ impl Activity {
             phase: Cell::new(Phase::Parked),
             since_s: Cell::new(now_s),
             blocked_since_s: Cell::new(None),
+            parks_next: Cell::new(false),
             instruction: Cell::new(None),
             instructed: Notify::new(),
         }
@@ -107,6 +110,11 @@ impl Activity {
         self.enter(Phase::Busy);
     }
 
+    /// Sets whether it parks as soon as the current answer is sent.
+    pub(crate) fn park_after_answer(&self, parks: bool) {
+        self.parks_next.set(parks);
+    }
+
     /// hyper has received the whole answer.
     pub fn answer_ends(&self) {
         self.enter(Phase::Flushing);
@@ -128,7 +136,7 @@ impl Activity {
     pub fn flushed(&self) {
         if self.phase.get() == Phase::Flushing {
             self.enter(Phase::Idle);
-            if self.shared.waiting.get() > 0 {
+            if self.parks_next.get() || self.shared.waiting.get() > 0 {
                 self.instruct(Instruction::Park);
             }
         }

@@ -3,6 +3,7 @@
 use crate::activity::Activity;
 use crate::body::file_range::FileRange;
 use crate::budget::Share;
+use crate::limits::SMALL_BYTES_MAX;
 use bytes::{Buf, Bytes};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, SERVER};
 use http::{HeaderMap, Response, StatusCode};
@@ -60,6 +61,7 @@ pub struct AnswerBody {
     remaining: u64,
     /// Without a length, `remaining` counts down from its maximum.
     has_length: bool,
+    is_small: bool,
     activity: Option<Rc<Activity>>,
     share: Option<Share>,
     at_end: Option<AtEnd>,
@@ -76,6 +78,7 @@ impl AnswerBody {
             rest: None,
             remaining: 0,
             has_length: true,
+            is_small: false,
             activity: None,
             share: None,
             at_end: None,
@@ -84,30 +87,17 @@ impl AnswerBody {
 
     /// A body of one piece.
     pub fn of(chunk: Chunk) -> Self {
-        let remaining = chunk.remaining() as u64;
-        Self {
-            next: Some(chunk),
-            rest: None,
-            remaining,
-            has_length: true,
-            activity: None,
-            share: None,
-            at_end: None,
-        }
+        let mut body = Self::empty();
+        (body.remaining, body.next) = (chunk.remaining() as u64, Some(chunk));
+        body
     }
 
     /// A body of `length` bytes: `first` and the pieces from `rest`. An error, or an end before
     /// `length`, closes the connection, so the client detects that bytes are missing.
     pub fn stream(first: Chunk, rest: mpsc::Receiver<io::Result<Chunk>>, length: u64) -> Self {
-        Self {
-            next: Some(first),
-            rest: Some(rest),
-            remaining: length,
-            has_length: true,
-            activity: None,
-            share: None,
-            at_end: None,
-        }
+        let mut body = Self::empty();
+        (body.next, body.rest, body.remaining) = (Some(first), Some(rest), length);
+        body
     }
 
     /// A body that another program makes. Without a `length` it ends with `pieces`.
@@ -134,6 +124,17 @@ impl AnswerBody {
             }
             at_end(length.saturating_sub(left));
         }));
+    }
+
+    /// Tells that the request had a body of this size, and that this thread has handled no other
+    /// bytes for it. Only then can it count as [small](SMALL_BYTES_MAX).
+    pub fn set_request_bytes(&mut self, bytes: u64) {
+        self.is_small = bytes.saturating_add(self.remaining) <= SMALL_BYTES_MAX;
+    }
+
+    /// Whether this answers a small request.
+    pub(crate) fn is_small(&self) -> bool {
+        self.is_small
     }
 
     /// Notifies `activity` when hyper has received the last piece.

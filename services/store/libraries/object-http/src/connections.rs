@@ -110,6 +110,11 @@ impl Connections {
         self.parked.borrow().len() + self.active.borrow().len()
     }
 
+    /// The number of connections that are not parked.
+    pub(crate) fn active_count(&self) -> usize {
+        self.active.borrow().len()
+    }
+
     /// Advances the clock to `now_s`, closes connections whose time limit has passed, and parks
     /// those that have been idle for a while.
     pub fn tick(&self, now_s: u64) {

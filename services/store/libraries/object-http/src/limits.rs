@@ -70,6 +70,14 @@ const TLS_KIB: usize = 33;
 pub const FILES_PER_CONNECTION: usize = 3;
 /// Accepted sockets that wait until one thread takes them over.
 pub const HANDED_OVER_MAX: usize = 128;
+/// The most bytes in the two bodies of a *small* request. For up to this size, metadata and the
+/// block-store do much of the work.
+pub const SMALL_BYTES_MAX: u64 = protocol::block::PACKED_BYTES_MAX as u64;
+/// A thread lends a connection to its partner after this many small requests in a row …
+pub const LENT_AFTER_REQUESTS: u8 = 8;
+/// … and at most this many connections, while it has no more active ones itself.
+pub const LENT_MAX: usize = 16;
+const _: () = assert!(2 * LENT_MAX * UPLOAD_KIB as usize <= BUDGET_KIB as usize / WORKERS_MAX);
 /// Descriptors that do not belong to connections: event loops, channels to other services, sockets
 /// that are being handed over or closed, cached block files.
 pub const FILES_SPARE: usize = 2_000;

@@ -7,6 +7,7 @@ use crate::body::client_stream::ClientStream;
 use crate::body::socket::Socket;
 use crate::client::Peer;
 use crate::connections::{Connections, Entry};
+use crate::lending::{Lending, Loan, Partner};
 use crate::limits::{
     BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, LARGE_BUFFER_BYTES, LARGE_BUFFERS_MAX, LINGER,
     LINGER_BYTES_MAX,
@@ -16,7 +17,6 @@ use http::Request as HttpRequest;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use protocol::tls::SessionKeys;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::TcpStream as StdTcpStream;
@@ -24,7 +24,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 
 static LARGE_BUFFERS: Semaphore = Semaphore::const_new(LARGE_BUFFERS_MAX);
@@ -50,34 +49,32 @@ pub trait Handler: Copy + Send + 'static {
     }
 }
 
-/// An accepted socket on its way to the thread that will serve it. Counts towards that thread's
-/// load until it is dropped.
-pub struct AcceptedConnection {
-    socket: StdTcpStream,
-    /// The keys of its TLS records, if this process has to decrypt them.
-    keys: Option<SessionKeys>,
+/// A connection on its way to the thread that will serve it.
+pub(crate) struct AcceptedConnection {
+    stream: ClientStream<StdTcpStream>,
     /// Who is at the other end.
     peer: Peer,
     load: Load,
+    /// `None` on the way to the thread that owns it.
+    loan: Option<Loan>,
 }
 
-/// One connection in the load of a thread.
+/// One connection in the load of the thread that owns it.
 struct Load(Arc<AtomicUsize>);
 
 impl AcceptedConnection {
-    /// Counts `socket` in `load`.
-    pub fn new(
-        socket: StdTcpStream,
-        keys: Option<SessionKeys>,
+    /// Counts `stream` in `load` until it is closed.
+    pub(crate) fn new(
+        stream: ClientStream<StdTcpStream>,
         peer: Peer,
         load: &Arc<AtomicUsize>,
     ) -> Self {
         load.fetch_add(1, Ordering::Relaxed);
         Self {
-            socket,
-            keys,
+            stream,
             peer,
             load: Load(load.clone()),
+            loan: None,
         }
     }
 }
@@ -90,16 +87,18 @@ impl Drop for Load {
 
 /// Serves sockets from `accepted` until the channel ends, then waits until all connections have
 /// ended.
-pub async fn serve<H: Handler>(
+pub(crate) async fn serve<H: Handler>(
     worker: Rc<Worker>,
     mut accepted: mpsc::Receiver<AcceptedConnection>,
+    partner: Option<Partner>,
     handler: H,
 ) {
+    let partner = partner.map(Rc::new);
     while let Some(AcceptedConnection {
-        socket,
-        keys,
+        stream,
         peer,
         load,
+        loan,
     }) = accepted.recv().await
     {
         // The table is full and no connection is idle. The client sees its connection close and can
@@ -107,17 +106,14 @@ pub async fn serve<H: Handler>(
         let Some(entry) = worker.connections.enter() else {
             continue;
         };
-        // Without it, a small answer on a reused connection waits 40 ms for the client's delayed
-        // acknowledgement. It fails for the socket pair of a client that another node passes on.
-        let _ = socket.set_nodelay(true);
-        let stream = TcpStream::from_std(socket).ok();
-        let Some(stream) = stream.and_then(|tcp| ClientStream::new(tcp, keys.as_ref())) else {
+        let Ok(stream) = stream.register() else {
             continue;
         };
         tokio::task::spawn_local(connection(
             worker.clone(),
             entry,
             load,
+            Lending::new(partner.clone(), loan),
             peer,
             stream,
             handler,
@@ -135,12 +131,13 @@ async fn finish(connections: &Connections) {
     }
 }
 
-/// Serves one connection. While parked it consists of this future and a socket; buffers are
-/// allocated when bytes arrive.
+/// Serves one connection until it ends or moves to another thread. While parked it consists of this
+/// future and a socket; buffers are allocated when bytes arrive.
 async fn connection<H: Handler>(
     worker: Rc<Worker>,
     entry: Entry,
     load: Load,
+    lending: Lending,
     peer: Peer,
     mut stream: ClientStream,
     handler: H,
@@ -156,19 +153,31 @@ async fn connection<H: Handler>(
             } => slot,
         };
         let Some(slot) = slot else { break };
-        match Box::pin(requests(&worker, &entry, peer, stream, handler)).await {
+        match Box::pin(requests(&worker, &entry, &lending, peer, stream, handler)).await {
             None => break,
             Some(rest) => stream = rest,
         }
         entry.park(slot);
+        if let Some((place, loan)) = lending.parked() {
+            let Ok(stream) = stream.deregister() else {
+                break;
+            };
+            place.send(AcceptedConnection {
+                stream,
+                peer,
+                load,
+                loan,
+            });
+            break;
+        }
     }
-    drop((entry, load));
 }
 
 /// Serves the requests of one connection until it ends (`None`) or must park.
 async fn requests<H: Handler>(
     worker: &Rc<Worker>,
     entry: &Entry,
+    lending: &Lending,
     peer: Peer,
     stream: ClientStream,
     handler: H,
@@ -177,14 +186,18 @@ async fn requests<H: Handler>(
     let placeholders = worker.placeholders.clone();
     let socket = Socket::new(stream, placeholders, activity.clone());
     let service = service_fn(|http: HttpRequest<Incoming>| {
-        let (worker, activity) = (worker.clone(), activity.clone());
+        // At once, because from now on the connection would lose this request if it parked.
+        activity.request_begins();
         // Boxed, so that an idle connection does not hold the memory of a request.
         Box::pin(async move {
-            activity.request_begins();
             let request_id = worker.request_id();
-            let mut answer = handler.answer(worker, peer, http, &request_id).await;
+            let mut answer = handler
+                .answer(worker.clone(), peer, http, &request_id)
+                .await;
+            let active = worker.connections.active_count();
+            activity.park_after_answer(lending.answered(answer.body().is_small(), active));
             answer::sign_off(&mut answer, &request_id);
-            answer.body_mut().attach(activity);
+            answer.body_mut().attach(activity.clone());
             Ok::<_, Infallible>(answer)
         })
     });

@@ -6,9 +6,11 @@
 //! is sealed, because the seccomp profile does not allow to create threads afterwards.
 
 use crate::Error;
+use crate::body::client_stream::ClientStream;
 use crate::body::file_range::Placeholders;
 use crate::client::Peer;
 use crate::connections::Connections;
+use crate::lending::Partner;
 use crate::limits::{
     BUDGET_KIB, CACHED_KIB, ConnectionLimits, FILES_PER_CONNECTION, FINISH, FREED_KIB,
     HANDED_OVER_MAX, TICK_S_MAX, TRIM_PARKED, TRIM_S, WORKERS_MAX,
@@ -49,7 +51,7 @@ struct ThreadHandle {
 struct ThreadStatus {
     /// The last turn of its event loop, in seconds since the start of the pool.
     tick_s: AtomicU64,
-    /// Connections that it serves or is about to take over.
+    /// Connections that it owns: it serves them, has lent them, or is about to take them over.
     load: Arc<AtomicUsize>,
 }
 
@@ -119,10 +121,11 @@ impl ThreadPool {
             buses: Vec::new(),
             ended,
         };
-        for number in 0..count {
+        let queues = (0..count).map(|_| mpsc::channel(HANDED_OVER_MAX));
+        let (senders, receivers): (Vec<_>, Vec<_>) = queues.unzip();
+        for (number, (sockets, accepted)) in senders.iter().cloned().zip(receivers).enumerate() {
             let (ours, theirs) =
                 Channel::pair().map_err(|errno| Error::System("socket pair", errno.into()))?;
-            let (sockets, accepted) = mpsc::channel(HANDED_OVER_MAX);
             let mut seed = [0; 8];
             getrandom::fill(&mut seed).map_err(|error| {
                 Error::System("random seed", io::Error::other(error.to_string()))
@@ -133,6 +136,7 @@ impl ThreadPool {
                 shared: shared.clone(),
                 bus: theirs,
                 accepted,
+                partner: Partner::of(number, &senders),
                 status: status.clone(),
                 started,
                 limits: limits.share(count),
@@ -237,10 +241,13 @@ impl Threads {
     /// Gives a connection to the thread with the fewest. If that thread is slow to take over
     /// connections, further clients wait.
     async fn take(&self, socket: StdTcpStream, keys: Option<SessionKeys>, peer: Peer) {
+        let Some(stream) = ClientStream::new(socket, keys.as_ref()) else {
+            return;
+        };
         let load = |handle: &&ThreadHandle| handle.status.load.load(Ordering::Relaxed);
         let chosen = self.handles.borrow().iter().min_by_key(load).map(|handle| {
             let load = &handle.status.load;
-            let connection = server::AcceptedConnection::new(socket, keys, peer, load);
+            let connection = server::AcceptedConnection::new(stream, peer, load);
             (handle.sockets.clone(), connection)
         });
         if let Some((sockets, connection)) = chosen {
@@ -330,6 +337,7 @@ struct Thread {
     shared: Shared,
     bus: Channel,
     accepted: mpsc::Receiver<server::AcceptedConnection>,
+    partner: Option<Partner>,
     status: Arc<ThreadStatus>,
     started: Instant,
     limits: ConnectionLimits,
@@ -378,7 +386,7 @@ impl Thread {
                 self.started,
             ));
             let _ = up.send(Ok(()));
-            server::serve(worker, self.accepted, handler).await;
+            server::serve(worker, self.accepted, self.partner, handler).await;
         });
     }
 }
@@ -410,3 +418,6 @@ async fn run_timer<H: Handler>(
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,6 +11,7 @@ use protocol::tls::SessionKeys;
 use runtime::send_some;
 use std::future::poll_fn;
 use std::io;
+use std::net::TcpStream as StdTcpStream;
 use std::os::fd::AsFd;
 use std::task::{Context, Poll, ready};
 use tls_records::{Opened, Opener, PLAIN_BYTES_MAX, Sealer};
@@ -20,9 +21,9 @@ use tokio::net::TcpStream;
 /// The bytes that are read at a time: a full record.
 const READ_BYTES: usize = PLAIN_BYTES_MAX + 512;
 
-/// One accepted connection.
-pub struct ClientStream {
-    pub(super) tcp: TcpStream,
+/// One accepted connection. With a socket of the standard library it belongs to no thread.
+pub struct ClientStream<S = TcpStream> {
+    pub(super) tcp: S,
     /// Bytes that were read earlier and come first.
     pub(super) before: Bytes,
     /// `None`: the socket carries plain data.
@@ -43,10 +44,13 @@ pub(super) struct Tls {
     sent: usize,
 }
 
-impl ClientStream {
+impl ClientStream<StdTcpStream> {
     /// A connected, non-blocking socket. `keys` are those of its TLS records, if this process has
     /// to decrypt them. `None` if the keys are invalid.
-    pub fn new(tcp: TcpStream, keys: Option<&SessionKeys>) -> Option<Self> {
+    pub fn new(tcp: StdTcpStream, keys: Option<&SessionKeys>) -> Option<Self> {
+        // Without it, a small answer on a reused connection waits 40 ms for the client's delayed
+        // acknowledgement. It fails for the socket pair of a client that another node passes on.
+        let _ = tcp.set_nodelay(true);
         let tls = match keys {
             None => None,
             Some(keys) => Some(Box::new(Tls {
@@ -63,6 +67,20 @@ impl ClientStream {
             before: Bytes::new(),
             tls,
         })
+    }
+
+    /// Adds the socket to the event loop of this thread.
+    pub fn register(self) -> io::Result<ClientStream> {
+        let Self { tcp, before, tls } = self;
+        TcpStream::from_std(tcp).map(|tcp| ClientStream { tcp, before, tls })
+    }
+}
+
+impl ClientStream {
+    /// Removes the socket from the event loop of this thread.
+    pub fn deregister(self) -> io::Result<ClientStream<StdTcpStream>> {
+        let Self { tcp, before, tls } = self;
+        tcp.into_std().map(|tcp| ClientStream { tcp, before, tls })
     }
 
     /// Waits until the client has sent something.

@@ -1,0 +1,112 @@
+//! Moves connections with small requests between the two serving threads of a pair.
+//!
+//! Other processes do much of the work of a small request. Two threads that share a few such
+//! connections send half as many calls in a batch, and wake up twice as often as one. So the second
+//! thread of a pair *lends* these connections to the first. It gets a connection back after a large
+//! request, and when the connection parks.
+//!
+//! A connection moves only between two requests. It always counts for the thread that owns it, so
+//! lending does not change where new connections go.
+
+use crate::limits::{LENT_AFTER_REQUESTS, LENT_MAX};
+use crate::server::AcceptedConnection;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+/// The other thread of a pair.
+pub(crate) struct Partner {
+    /// Weak, because a thread ends when nobody can send it connections any more.
+    connections: mpsc::WeakSender<AcceptedConnection>,
+    /// The loans that this thread can still make; none on the first thread of a pair.
+    loans: Arc<Semaphore>,
+}
+
+/// One of the [`LENT_MAX`] loans of a pair; free again when dropped.
+pub(crate) struct Loan {
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Decides when one connection moves.
+pub(crate) struct Lending {
+    partner: Option<Rc<Partner>>,
+    state: Cell<State>,
+}
+
+enum State {
+    /// On its own thread, after this many small requests in a row.
+    Own(u8),
+    /// On its own thread until it parks.
+    Leaving(Loan),
+    /// On the other thread.
+    Lent(Loan),
+}
+
+impl Partner {
+    /// The partner of thread `number` among these. The last of an odd number has none.
+    pub(crate) fn of(number: usize, threads: &[mpsc::Sender<AcceptedConnection>]) -> Option<Self> {
+        let lends = number % 2 == 1;
+        Some(Self {
+            connections: threads.get(number ^ 1)?.downgrade(),
+            loans: Arc::new(Semaphore::new(if lends { LENT_MAX } else { 0 })),
+        })
+    }
+
+    fn loan(&self) -> Option<Loan> {
+        let permit = self.loans.clone().try_acquire_owned().ok()?;
+        Some(Loan { _permit: permit })
+    }
+}
+
+impl Lending {
+    /// For a connection that has arrived on this thread, with its `loan` if it is lent.
+    pub(crate) fn new(partner: Option<Rc<Partner>>, loan: Option<Loan>) -> Self {
+        let state = Cell::new(loan.map_or(State::Own(0), State::Lent));
+        Self { partner, state }
+    }
+
+    /// Counts an answer, while `active` connections of this thread have a slot. Returns whether the
+    /// connection should park after the answer, so that it can move.
+    pub(crate) fn answered(&self, is_small: bool, active: usize) -> bool {
+        let (state, parks) = match (self.state.replace(State::Own(0)), is_small) {
+            (State::Lent(loan), _) => (State::Lent(loan), !is_small),
+            (_, false) => (State::Own(0), false),
+            // The next request arrived before the connection could park.
+            (State::Leaving(loan), true) => (State::Leaving(loan), true),
+            (State::Own(small), true) if small + 1 < LENT_AFTER_REQUESTS => {
+                (State::Own(small + 1), false)
+            }
+            (State::Own(_), true) => {
+                // With more connections, this thread fills its batches, and its core is needed.
+                let partner = self.partner.as_ref().filter(|_| active <= LENT_MAX);
+                match partner.and_then(|partner| partner.loan()) {
+                    Some(loan) => (State::Leaving(loan), true),
+                    None => (State::Own(0), false),
+                }
+            }
+        };
+        self.state.set(state);
+        parks
+    }
+
+    /// Called when the connection has parked. If it moves now, returns its place in the partner's
+    /// queue and the loan that goes with it. It stays if that queue is full or the service stops.
+    pub(crate) fn parked(&self) -> Option<(mpsc::OwnedPermit<AcceptedConnection>, Option<Loan>)> {
+        let place = || {
+            let connections = self.partner.as_ref()?.connections.upgrade()?;
+            connections.try_reserve_owned().ok()
+        };
+        match self.state.replace(State::Own(0)) {
+            State::Own(_) => None,
+            State::Leaving(loan) => Some((place()?, Some(loan))),
+            State::Lent(loan) => {
+                let place = place();
+                if place.is_none() {
+                    self.state.set(State::Lent(loan));
+                }
+                Some((place?, None))
+            }
+        }
+    }
+}
