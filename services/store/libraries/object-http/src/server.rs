@@ -17,6 +17,7 @@ use http::Request as HttpRequest;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::TcpStream as StdTcpStream;
@@ -24,6 +25,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use tokio::sync::{Semaphore, mpsc};
 
 static LARGE_BUFFERS: Semaphore = Semaphore::const_new(LARGE_BUFFERS_MAX);
@@ -185,9 +187,11 @@ async fn requests<H: Handler>(
     let activity = &entry.activity;
     let placeholders = worker.placeholders.clone();
     let socket = Socket::new(stream, placeholders, activity.clone());
+    let has_new_request = Cell::new(false);
     let service = service_fn(|http: HttpRequest<Incoming>| {
         // At once, because from now on the connection would lose this request if it parked.
         activity.request_begins();
+        has_new_request.set(true);
         // Boxed, so that an idle connection does not hold the memory of a request.
         Box::pin(async move {
             let request_id = worker.request_id();
@@ -233,10 +237,19 @@ async fn requests<H: Handler>(
                 std::pin::Pin::new(&mut hyper).graceful_shutdown();
             }
             Instruction::Park if activity.is_idle() => {
-                let parts = hyper.into_parts();
-                let mut stream = parts.io.into_stream();
-                stream.put_back(&parts.read_buf);
-                return Some(stream);
+                // If the handler has left a body unread, hyper ends the connection only in its next
+                // turn. After parking, the rest of that body would be taken for a request.
+                has_new_request.set(false);
+                let turn = poll_fn(|context| Poll::Ready(hyper.poll_without_shutdown(context)));
+                if turn.await.is_ready() {
+                    break;
+                }
+                if !has_new_request.get() {
+                    let parts = hyper.into_parts();
+                    let mut stream = parts.io.into_stream();
+                    stream.put_back(&parts.read_buf);
+                    return Some(stream);
+                }
             }
             Instruction::Park => {} // a request came first
         }

@@ -177,6 +177,19 @@ fn no_request_is_lost_when_a_connection_moves() {
 }
 
 #[test]
+fn unread_body_ends_a_connection_that_would_move() {
+    let pool = Pool::start(2);
+    let [_first, mut client] = pool.connect();
+    for _ in 1..LENT_AFTER_REQUESTS {
+        client.thread_of(0);
+    }
+    // On another thread, these five bytes would be the start of a request.
+    client.send("PUT /5 HTTP/1.1\r\ncontent-length: 5\r\n\r\n");
+    assert_eq!(client.receive(), (1, 5));
+    assert_eq!(client.0.read_line(&mut String::new()).unwrap(), 0);
+}
+
+#[test]
 fn lent_connection_does_not_delay_a_stop() {
     let mut pool = Pool::start(2);
     let [_first, mut client] = pool.connect();
