@@ -77,7 +77,10 @@ pub const SMALL_BYTES_MAX: u64 = protocol::block::PACKED_BYTES_MAX as u64;
 pub const LENT_AFTER_REQUESTS: u8 = 8;
 /// … and at most this many connections, while it has no more active ones itself.
 pub const LENT_MAX: usize = 16;
-const _: () = assert!(2 * LENT_MAX * UPLOAD_KIB as usize <= BUDGET_KIB as usize / WORKERS_MAX);
+const _: () = assert!(
+    2 * LENT_MAX * UPLOAD_KIB as usize <= BUDGET_KIB as usize / WORKERS_MAX,
+    "one thread has memory for an upload on each lent connection, and on as many of its own"
+);
 /// Descriptors that do not belong to connections: event loops, channels to other services, sockets
 /// that are being handed over or closed, cached block files.
 pub const FILES_SPARE: usize = 2_000;
