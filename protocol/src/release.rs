@@ -6,15 +6,22 @@
 
 /// The first release, version 0.1. Nodes with this release must not receive newer messages.
 pub const FIRST: u32 = 0;
-/// This release. Every version that adds messages between nodes or Raft commands raises it.
-pub const CURRENT: u32 = 1;
+/// Version 0.2.
+pub const V0_2: u32 = 1;
+/// Version 0.3.
+pub const V0_3: u32 = 2;
+/// This release. Every version that adds messages between nodes or Raft commands raises it. Guard
+/// a message with the constant of the version that added it, never with this one.
+pub const CURRENT: u32 = V0_3;
 
 /// The release of a program version. An invalid version counts as [`FIRST`], so that the node
-/// receives no newer messages.
+/// receives no newer messages. A later version knows all messages of this one.
 pub fn of_version(version: &str) -> u32 {
     let mut numbers = version.split('.').map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(0)), Some(Ok(0 | 1))) => FIRST,
+        (Some(Ok(0)), Some(Ok(2))) => V0_2,
+        (Some(Ok(0)), Some(Ok(3))) => V0_3,
         (Some(Ok(_)), Some(Ok(_))) => CURRENT,
         _ => FIRST,
     }
@@ -29,8 +36,18 @@ mod tests {
         for first in ["", "0.1.0", "0.1.7", "0.0.1", "x.y", "1", "0.2x", "-1.0"] {
             assert_eq!(of_version(first), FIRST, "{first}");
         }
-        for current in ["0.2.0", "0.2.0-rc1", "0.10.3", "1.0.0"] {
-            assert_eq!(of_version(current), CURRENT, "{current}");
+    }
+
+    #[test]
+    fn each_version_has_its_own_release() {
+        for (version, release) in [
+            ("0.2.0", V0_2),
+            ("0.2.7-rc1", V0_2),
+            ("0.3.0", V0_3),
+            ("0.10.3", CURRENT),
+            ("1.0.0", CURRENT),
+        ] {
+            assert_eq!(of_version(version), release, "{version}");
         }
         assert_eq!(of_version(env!("CARGO_PKG_VERSION")), CURRENT);
     }
