@@ -13,10 +13,11 @@ import json
 import socket
 import subprocess
 import sys
+import urllib.request
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from home import Home, program, wait_until
+from home import Home, program, s3_client, wait_until
 from samples import MIB, PART_MIN, bytes_of, refused
 
 RELEASED = Path(__file__).with_name("released")
@@ -43,8 +44,7 @@ def sha256(body):
 
 
 def fill(home):
-    """Stores everything in four buckets; returns what `check` needs, in a form that JSON can
-    hold."""
+    """Stores everything; returns what `check` needs, in a form that JSON can hold."""
     s3 = home.s3
     want = {"objects": [], "versions": []}
 
@@ -114,6 +114,23 @@ def fill(home):
     s3.put_bucket_lifecycle_configuration(Bucket="plain", LifecycleConfiguration={"Rules": [expiry]})
     run_command(home, "bucket", "alias", "add", "site", ALIAS)
     run_command(home, "bucket", "quota", "plain", "--max-objects", QUOTA_OBJECTS)
+
+    kms = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "alias/first"}
+    for command, key, size in (("create", "by-kms-1", 70_000), ("rotate", "by-kms-2", 700)):
+        run_command(home, "kms", command, "first")
+        put("sealed", key, size, **kms)
+    s3.create_bucket(Bucket="lists", ObjectOwnership="ObjectWriter")
+    put("lists", "public", 900, ACL="public-read")
+    put("lists", "cool", 20_000, StorageClass="STANDARD_IA")
+    s3.create_bucket(Bucket="moments")
+    then = bytes_of(40_000, "then")
+    s3.put_object(Bucket="moments", Key="k", Body=then)
+    run_command(home, "snapshot", "create", "moments", "--name", "then")
+    want["snapshot"] = {"sha256": sha256(then)}
+    put("moments", "k", 50_000)
+    friend = run_command(home, "key", "create", "friend")
+    run_command(home, "key", "allow", "friend", "--bucket", "plain", "--read")
+    want["friend"] = {name: friend[name] for name in ("access_key", "secret_key")}
     return want
 
 
@@ -147,6 +164,28 @@ def check(s3, want):
     (rule,) = s3.get_bucket_encryption(Bucket="sealed")["ServerSideEncryptionConfiguration"]["Rules"]
     assert rule["ApplyServerSideEncryptionByDefault"]["SSEAlgorithm"] == "AES256"
     assert s3.get_object(Bucket=ALIAS, Key="index.html")["ContentLength"] == 50
+    if "friend" in want:
+        check_additions_of_0_2(s3, want["friend"])
+
+
+def check_additions_of_0_2(s3, friend):
+    """KMS keys, access control lists, storage classes and the rights of a second key."""
+    url = s3.meta.endpoint_url
+    client = s3_client(url, friend["access_key"], friend["secret_key"], s3.meta.region_name)
+    assert client.get_object(Bucket="plain", Key="small")["ContentLength"] == SIZES["small"]
+    with refused("AccessDenied", 403):
+        client.put_object(Bucket="plain", Key="small", Body=b"not allowed")
+    with urllib.request.urlopen(f"{url}/lists/public", timeout=60) as anonymous:
+        assert len(anonymous.read()) == 900
+    assert s3.head_object(Bucket="lists", Key="cool")["StorageClass"] == "STANDARD_IA"
+    assert s3.head_object(Bucket="sealed", Key="by-kms-1")["ServerSideEncryption"] == "aws:kms"
+
+
+def check_snapshot(home, s3, want):
+    """Restores the snapshot, which changes the bucket `moments`. Release 0.1 has no snapshots."""
+    if "snapshot" in want:
+        run_command(home, "snapshot", "restore", "moments", "then")
+        assert sha256(s3.get_object(Bucket="moments", Key="k")["Body"].read()) == want["snapshot"]["sha256"]
 
 
 def write_more(s3, want):
@@ -173,11 +212,23 @@ def check_new(s3):
 def released(name):
     """A node, not started yet, with the data of an earlier release, and the description of these
     data."""
-    want = json.loads((RELEASED / f"{name}.json").read_text())
     with home_of(name) as home:
-        home.data.mkdir()
-        subprocess.run(["tar", "--zstd", "-xpf", RELEASED / f"{name}.tar.zst", "-C", home.data], check=True)
-        yield home, want
+        unpack(name, home.data)
+        yield home, description(name)
+
+
+def commit_of(former):
+    """The commit of a released program, from its path."""
+    return former.rpartition("-")[2]
+
+
+def description(name):
+    return json.loads((RELEASED / f"{name}.json").read_text())
+
+
+def unpack(name, directory):
+    directory.mkdir()
+    subprocess.run(["tar", "--zstd", "-xpf", RELEASED / f"{name}.tar.zst", "-C", directory], check=True)
 
 
 def is_free(port):

@@ -1,12 +1,28 @@
-"""The current program opens all data of earlier releases: of a single node and of a cluster of
-three."""
+"""The current program opens all data of earlier releases: of a single node, of a cluster of three,
+and their backups."""
 
 import pytest
 
-from home import Home, s3_client
-from stored import QUOTA_OBJECTS, RELEASED, check, check_new, fill, released, run_command, write_more
+from guests import get
+from home import Home, free_port, s3_client, wait_until
+from stored import (
+    QUOTA_OBJECTS,
+    RELEASED,
+    check,
+    check_new,
+    check_snapshot,
+    description,
+    fill,
+    released,
+    run_command,
+    sha256,
+    unpack,
+    write_more,
+)
 
 NAMES = sorted(path.stem for path in RELEASED.glob("*.json"))
+COUNT = "127.0.0.1:3976"
+"""The address of the server that is installed in the data of release 0.2."""
 
 
 def clients(home, want):
@@ -33,7 +49,37 @@ def test_data_of_a_released_program_opens_completely(name):
         for s3 in clients(home, want):
             check(s3, want)
             check_new(s3)
+        check_snapshot(home, clients(home, want)[0], want)
         assert home.stop() == 0
+
+
+def test_function_server_and_server_backup_of_release_0_2_run():
+    """The server `count` responds with the number of its requests. Its backup was made after the
+    third."""
+    with released("ad8588a") as (home, _):
+        home.web_port = free_port()
+        home.arguments += ["--web", f"127.0.0.1:{home.web_port}"]
+        home.run()
+        status, _, body = home.visit("hello.localhost", "/hello")
+        assert (status, body) == (200, b"hello\n")
+        wait_until(lambda: home.services()["count"]["state"] == "ready", 60, "the server is ready")
+        assert [int(get(COUNT)), int(get(COUNT))] == [4, 5]
+        home.ask("restore", "count", "--at", "now", "--yes")
+        assert int(get(COUNT)) == 4
+
+
+def test_backups_of_release_0_2_restore_completely(tmp_path):
+    backups, want = tmp_path / "backups", description("ad8588a")
+    unpack("ad8588a-backups", backups)
+    want["objects"] = [one for one in want["objects"] if one["key"] != "multi"]
+    with Home.start() as home:
+        home.ask("backup", "check", backups / "plain")
+        home.ask("restore", backups / "plain")
+        check(home.client(want), want)
+    with Home.start() as home:
+        home.ask("restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
+        (page,) = (one for one in want["objects"] if one["bucket"] == "site")
+        assert sha256(home.get(page["key"], bucket="site")) == page["sha256"]
 
 
 def test_data_of_the_current_program_survives_a_restart():
@@ -45,3 +91,4 @@ def test_data_of_the_current_program_survives_a_restart():
         check(home.s3, want)
         write_more(home.s3, want)
         check_new(home.s3)
+        check_snapshot(home, home.s3, want)

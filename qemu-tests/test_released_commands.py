@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from home import Home, free_port, program, wait_until
-from stored import RELEASED
+from stored import RELEASED, commit_of
 
 POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}
 SCRIPT = """\
@@ -60,6 +60,41 @@ node undrain cellar
 node revoke cellar
 restart web
 """
+ADDED_BY_0_2 = """\
+bucket create album
+bucket public album on
+bucket public album off
+bucket log album on
+bucket key add album phone --write
+bucket key list album
+bucket key remove album phone
+key create operator
+key role operator inspect
+explain album/absent
+kms create first
+kms rotate first
+kms list
+snapshot create album --name then --for 1d
+snapshot list album
+snapshot restore album then --prefix holidays/
+snapshot delete album then
+function allow album --memory 32 --seconds 5
+function list album
+function deny album
+certificate list
+note text
+logs --audit --lines 2
+logs --requests --lines 2
+metrics --history hour
+first-key
+backup TARGET
+backup TARGET --bucket album --keep 2
+backup list TARGET
+backup check TARGET
+restore TARGET --bucket album --as copy
+"""
+"""These run first, because SCRIPT ends with a cluster that has lost a node."""
+SCRIPTS = {"85fcad5": SCRIPT, "ad8588a": ADDED_BY_0_2 + SCRIPT}
 REMEMBERED = {"key create app --create-buckets": ("KEY", "access_key"), "layout": ("VERSION", "version")}
 """Command → a word of later commands, and the field of the answer that replaces it."""
 REFUSED = ["bucket info absent", "node leave absent --force", "bucket quota", "frobnicate"]
@@ -82,8 +117,9 @@ def differences(released, current, path):
     return []
 
 
-def run_script(built, directory):
+def run_script(script, built, directory):
     """Command → exit status and answer, on a node that was started with every released flag."""
+    directory.mkdir()
     (directory / "policy.json").write_text(json.dumps(POLICY))
     options = ["--name", "attic", "--zone", "home", "--capacity", "2GB", "--copies", "1"]
     options += ["--ssh", f"127.0.0.1:{free_port()}", "--gossip", f"127.0.0.1:{free_port()}"]
@@ -93,8 +129,9 @@ def run_script(built, directory):
         Home.start(built=built, mesh=True, options=["--name", "cellar", "--join", home.invitation()]),
     ):
         wait_until(lambda: "cellar" in home.trousseau("layout", "assign", "cellar").stdout, 60, "it has joined")
-        answers, values = {"up": (0, home.ready)}, {"POLICY": directory / "policy.json"}
-        for line in SCRIPT.splitlines() + REFUSED:
+        answers = {"up": (0, home.ready)}
+        values = {"POLICY": directory / "policy.json", "TARGET": directory / "backups"}
+        for line in script.splitlines() + REFUSED:
             done = home.trousseau(*(values.get(word, word) for word in line.split()), "--json")
             assert done.stdout or line in REFUSED, f"{built} {line}: {done.stderr}"
             answers[line] = done.returncode, json.loads(done.stdout or "null")
@@ -113,7 +150,9 @@ def test_comparison_finds_missing_fields_and_other_types():
 
 
 def test_commands_keep_their_status_and_json_form(former, tmp_path):
-    released, current = run_script(former, tmp_path), run_script(program(), tmp_path)
+    script = SCRIPTS[commit_of(former)]
+    released = run_script(script, former, tmp_path / "released")
+    current = run_script(script, program(), tmp_path / "current")
     statuses = [{line: status for line, (status, _) in answers.items()} for answers in (released, current)]
     assert statuses[0] == statuses[1]
     assert [one for line in released for one in differences(released[line][1], current[line][1], line)] == []
@@ -129,7 +168,7 @@ def test_every_released_flag_is_still_in_the_help(former):
 
 
 def written_for(former, kind):
-    return RELEASED / f"{former.rpartition('-')[2]}-{kind}.toml"
+    return RELEASED / f"{commit_of(former)}-{kind}.toml"
 
 
 def test_released_node_toml_is_valid(former):

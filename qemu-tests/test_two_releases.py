@@ -18,6 +18,7 @@ from cluster import Cluster, Writers
 from history import FAILED
 from home import Home, program, wait_until
 from samples import INLINE_MAX, KIB, MIB, PACKED_MAX, bytes_of, refused
+from stored import commit_of
 
 CLIENTS = 4
 SIZES = [100, INLINE_MAX, 30 * KIB, PACKED_MAX, 200 * KIB, 5 * MIB]
@@ -161,16 +162,21 @@ def test_nodes_of_two_releases_join_each_other(former):
             for number, _ in enumerate(cluster):
                 for size in SIZES:
                     assert home.get(f"{number}/{size}") == bytes_of(size, number)
-        # What the former program cannot read is stored only after the update of all nodes.
-        home, old = cluster[0], cluster[1]
-        home.s3.put_object(Bucket="home", Key="classed", Body=b"x", StorageClass="STANDARD_IA")
-        assert home.s3.head_object(Bucket="home", Key="classed")["StorageClass"] == "STANDARD_IA"
-        for node in cluster:  # The former program knows no classes, and leads some of the shards.
-            assert node.s3.list_objects_v2(Bucket="home", Prefix="classed")["KeyCount"] == 1
-        lists = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
-        client = home.client()  # It does not repeat what is refused.
-        with refused("ServiceUnavailable", 503):
-            client.put_bucket_ownership_controls(Bucket="home", OwnershipControls=lists)
-        with refused("ServiceUnavailable", 503):
-            client.put_object(Bucket="home", Key="classed", Body=b"y", ServerSideEncryption="aws:kms")
-        assert old.get("classed") == b"x"
+        if commit_of(former) == "85fcad5":
+            check_that_release_0_1_gets_nothing_new(cluster)
+
+
+def check_that_release_0_1_gets_nothing_new(cluster):
+    """What release 0.1 cannot read is stored only after the update of all nodes."""
+    home, old = cluster[0], cluster[1]
+    home.s3.put_object(Bucket="home", Key="classed", Body=b"x", StorageClass="STANDARD_IA")
+    assert home.s3.head_object(Bucket="home", Key="classed")["StorageClass"] == "STANDARD_IA"
+    for node in cluster:  # The former program knows no classes, and leads some of the shards.
+        assert node.s3.list_objects_v2(Bucket="home", Prefix="classed")["KeyCount"] == 1
+    lists = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
+    client = home.client()  # It does not repeat what is refused.
+    with refused("ServiceUnavailable", 503):
+        client.put_bucket_ownership_controls(Bucket="home", OwnershipControls=lists)
+    with refused("ServiceUnavailable", 503):
+        client.put_object(Bucket="home", Key="classed", Body=b"y", ServerSideEncryption="aws:kms")
+    assert old.get("classed") == b"x"

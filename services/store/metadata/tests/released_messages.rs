@@ -25,7 +25,10 @@ use protocol::peers::{PeersAnswer, PeersCall};
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Write};
 
-const RELEASED: [&str; 1] = [include_str!("released/85fcad5.txt")];
+const RELEASED: [&str; 2] = [
+    include_str!("released/85fcad5.txt"),
+    include_str!("released/ad8588a.txt"),
+];
 
 /// An action for each kind of message.
 trait Visit {
