@@ -103,14 +103,20 @@ def test_purge_removes_the_configuration_and_keeps_the_data(packages, tmp_path):
         subprocess.run(["dpkg", *options, *words], check=True, capture_output=True, stdin=subprocess.DEVNULL)
 
     (package,) = packages.glob("*.deb")
+    profile, version_4 = root / "etc/apparmor.d/trousseau", root / "etc/apparmor.d/abi/4.0"
+    version_4.parent.mkdir(parents=True)
     dpkg("--install", package)
+    assert not profile.is_symlink(), "an older AppArmor cannot parse it"
+    version_4.touch()
     data, configuration = root / "var/lib/trousseau/seed", root / CONFIGURATION
     data.parent.mkdir()
     data.touch()
     configuration.write_text('name = "attic"\n')
     dpkg("--install", package)
     assert configuration.read_text() == 'name = "attic"\n', "an upgrade keeps it"
+    assert "\n  userns,\n" in (root / profile.readlink().relative_to("/")).read_text()
     dpkg("--remove", "trousseau")
+    assert not profile.is_symlink()
     assert not (root / "usr/bin/trousseau").exists()
     assert configuration.exists()
     dpkg("--purge", "trousseau")

@@ -136,10 +136,10 @@ fn confine_and_exec(plan: &Plan<'_>) -> Done<std::convert::Infallible> {
         .fold(CapabilitySet::empty(), |all, one| all | one.set);
     // Before the user changes, which takes away the capability that this needs.
     limit_bounding(kept)?;
-    change_user(plan.user, keeps)?;
+    change_user(plan.user, keeps || own_proc.is_some())?;
     let mut kept = kept;
     if let Some(own_proc) = own_proc {
-        let is_own = user_namespace(&own_proc)?;
+        let is_own = user_namespace(&own_proc, plan.user.is_some())?;
         if let Root::Server { .. } = plan.root {
             server::enter_network(own_proc.as_fd()).at(Step::Network)?;
         }
@@ -307,10 +307,20 @@ fn change_user(user: Option<u32>, keeps: bool) -> Done {
 /// namespaces: those are older, and belong to the supervisor's user namespace. False if the host
 /// refuses.
 ///
+/// A process that has changed its user creates the namespace with CAP_SYS_ADMIN. Otherwise AppArmor
+/// on Ubuntu moves it into the profile `unprivileged_userns`, which denies the capabilities that
+/// all later steps need. The process loses CAP_SYS_ADMIN over the host by entering the namespace.
+///
 /// Source: user_namespaces(7).
-fn user_namespace(own_proc: &OwnedFd) -> Done<bool> {
+fn user_namespace(own_proc: &OwnedFd, has_changed_user: bool) -> Done<bool> {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    if has_changed_user {
+        drop_capabilities(CapabilitySet::SYS_ADMIN, false)?;
+    }
     if sys::namespaces::unshare(UnshareFlags::NEWUSER).is_err() {
+        if has_changed_user {
+            drop_capabilities(CapabilitySet::empty(), false)?;
+        }
         return Ok(false);
     }
     // Without this an unprivileged process may not write a group map.
@@ -339,8 +349,8 @@ fn write_file(own_proc: &OwnedFd, file: &CStr, content: &[u8]) -> Result<(), Err
     rustix::io::write(&file, content).map(|_| ())
 }
 
-/// Drops all capabilities except these. `through_exec`: the process is not uid 0, so exec keeps
-/// inheritable and ambient capabilities only (capabilities(7)).
+/// Drops all capabilities except these, which become effective. `through_exec`: the process is not
+/// uid 0, so exec keeps inheritable and ambient capabilities only (capabilities(7)).
 fn drop_capabilities(kept: CapabilitySet, through_exec: bool) -> Done {
     let permitted = capabilities(None).at(Step::Capabilities)?.permitted & kept;
     let sets = CapabilitySets {

@@ -2,10 +2,11 @@
 
 use nix::sched::CloneFlags;
 use rustix::mount::{MountPropagationFlags, mount_change};
+use std::path::Path;
 
-/// The advice for an error of a new namespace.
-pub(crate) const NO_NAMESPACES: &str =
-    "this host does not allow you to create namespaces (see user_namespaces(7)); run as root";
+/// Contains 1 where AppArmor denies all capabilities in the user namespaces of ordinary users,
+/// unless the program has a profile with the rule `userns` (Ubuntu 24.04 and later).
+const APPARMOR_RESTRICTION: &str = "/proc/sys/kernel/apparmor_restrict_unprivileged_userns";
 
 /// The user who has started the node.
 pub(crate) struct User {
@@ -47,11 +48,55 @@ impl User {
                 ("gid_map", format!("0 {} 1", self.group)),
             ] {
                 std::fs::write(format!("/proc/self/{file}"), text)
-                    .map_err(|error| format!("/proc/self/{file}: {error}; {NO_NAMESPACES}"))?;
+                    .map_err(|error| format!("/proc/self/{file}: {error}; {}", self.advice()))?;
             }
         }
         let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
         mount_change("/", private)
-            .map_err(|errno| format!("making mounts private: {errno}; {NO_NAMESPACES}"))
+            .map_err(|errno| format!("making mounts private: {errno}; {}", self.advice()))
+    }
+
+    /// The advice for an error of a new namespace.
+    pub(crate) fn advice(&self) -> String {
+        let restriction = std::fs::read_to_string(APPARMOR_RESTRICTION).unwrap_or_default();
+        if self.is_root() || restriction.trim() != "1" {
+            return "this host does not allow you to create namespaces (see user_namespaces(7)); run as root".into();
+        }
+        let program = std::env::current_exe().unwrap_or_default();
+        format!(
+            "AppArmor restricts the user namespaces of ordinary users on this host. Run the node as root, or allow them for this program:\n{}",
+            apparmor_commands(&program)
+        )
+    }
+}
+
+/// The commands that give `program` a profile with user namespaces. A path that would need quoting
+/// for the shell or for AppArmor is left to the operator.
+fn apparmor_commands(program: &Path) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-+ ".contains(c);
+    let program = program.to_str();
+    let program = program.filter(|path| path.starts_with('/') && path.chars().all(is_plain));
+    let program = program.unwrap_or("/PATH/OF/trousseau");
+    let file = "/etc/apparmor.d/trousseau-local";
+    format!(
+        "  echo 'abi <abi/4.0>, profile trousseau-local \"{program}\" flags=(unconfined) {{ userns, }}' | sudo tee {file}\n  sudo apparmor_parser -r {file}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn apparmor_commands_contain_plain_paths_only() {
+        for (path, shown) in [
+            ("/home/a b/trousseau", "/home/a b/trousseau"),
+            ("/tmp/it's/trousseau", "/PATH/OF/trousseau"),
+            ("/tmp/**", "/PATH/OF/trousseau"),
+            ("", "/PATH/OF/trousseau"),
+        ] {
+            let commands = apparmor_commands(Path::new(path));
+            assert!(commands.contains(&format!("\"{shown}\"")), "{commands}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use crate::extra_services::{self, Service};
 use crate::keeper::{self, Kept};
 use crate::kept_services::KeptServices;
 use crate::listeners::{self, Listeners};
-use crate::namespaces::{NO_NAMESPACES, User};
+use crate::namespaces::User;
 use crate::ready::Announcement;
 use crate::{nameservers, static_program, sys};
 use init::{Config, DataDir, Installed, Renewal};
@@ -167,7 +167,7 @@ fn start(options: &Options, kept: Option<&Kept>, open: Vec<OwnedFd>) -> Result<N
         warnings,
     };
     let forked = sys::fork_into(user.namespaces());
-    match forked.map_err(|errno| format!("new namespaces: {errno}; {NO_NAMESPACES}"))? {
+    match forked.map_err(|errno| format!("new namespaces: {errno}; {}", user.advice()))? {
         Some(init) => Ok(Node {
             is_new,
             init,
