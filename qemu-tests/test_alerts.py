@@ -90,6 +90,7 @@ def test_lost_node_is_told_once_with_its_remedy_and_its_return(cluster, hooks, r
     (alert,) = phone.alerts
     (silent,) = [one for one in alert["new"] if "n1 in zone z1 does not answer" in one["what"]]
     assert silent["do"].startswith("Start it again") and silent["do"] in alert["text"]
+    assert alert["new"][0]["what"] in alert["text"].splitlines()[0]
     assert not alert["safe"] and alert["over"] == []
 
     begin = time.monotonic()
@@ -105,10 +106,14 @@ def test_the_same_is_told_by_mail(mail):
     wait_until(lambda: len(mail.mails) > 1, TOLD_WITHIN, "both alerts are mailed")
     for sender, recipients, message in mail.mails:
         assert (sender, recipients) == (mail.USER, ["me@example.test", "you@example.test"])
-        assert message["Subject"].startswith("Trousseau, n")
+        assert re.fullmatch(r"<\w+@example\.test>", message["Message-ID"]) and message["Date"].datetime
+        assert (message["MIME-Version"], message["Auto-Submitted"]) == ("1.0", "auto-generated")
+        headline = message.get_content().splitlines()[0].partition(" sees it: ")[2]
+        assert re.match(rf"Trousseau, n\d: {re.escape(headline[:100])}", message["Subject"])
+    assert ": All clear. Resolved: " in mail.mails[1][2]["Subject"]
     loss, back = (message.get_content() for _, _, message in mail.mails)
     assert "n1 in zone z1 does not answer" in loss and "-> Start it again" in loss
-    assert re.search("Over: n1 .* does not answer", back)
+    assert re.search("Resolved: n1 .* does not answer", back)
 
 
 def test_host_without_a_name_or_a_valid_certificate_is_told_in_the_log(outside):

@@ -5,6 +5,7 @@
 //! duty carries the findings that were sent, so its next holder repeats none and can report their
 //! end. If metadata cannot assign the duty, each notifier sends its own alerts.
 
+use crate::alert_message::{Findings, Message, Told, message, told_of};
 use crate::client::ReceiverClient;
 use crate::delivery::{LoggedFailure, Timing};
 use crate::receivers::Receiver;
@@ -14,8 +15,6 @@ use protocol::inspect::{FINDINGS, Operator, Verb};
 use protocol::metadata::Metadata;
 use protocol::verbs::Role;
 use runtime::{Bus, Link};
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -47,48 +46,6 @@ impl Pace {
             alone: Duration::from_secs(60),
         }
     }
-}
-
-/// A finding of `status`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-struct Finding {
-    subject: String,
-    level: String,
-    what: String,
-    #[serde(rename = "do")]
-    todo: String,
-}
-
-/// The answer of the console to [`FINDINGS`].
-#[derive(Debug, Default, Deserialize)]
-struct Findings {
-    node: String,
-    summary: String,
-    findings: Vec<Finding>,
-}
-
-/// What the webhook was told, by subject.
-type Told = BTreeMap<String, ToldFinding>;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct ToldFinding {
-    level: String,
-    what: String,
-}
-
-/// What is told by a message about these findings.
-fn told_of(findings: Findings) -> Told {
-    let findings = findings.findings.into_iter();
-    let told = findings.map(|one| {
-        let Finding {
-            subject,
-            level,
-            what,
-            ..
-        } = one;
-        (subject, ToldFinding { level, what })
-    });
-    told.collect()
 }
 
 /// The alerts to one receiver.
@@ -236,127 +193,5 @@ impl Alerts {
         self.told = told_of(findings);
         // If this process ends now, the next one knows it.
         self.may_speak().await;
-    }
-}
-
-/// One alert, for webhooks and for mail.
-struct Message {
-    json: String,
-    subject: String,
-    text: String,
-}
-
-/// The message about the differences between what was told and what is; `None` if there are none.
-fn message(told: &Told, now: &Findings) -> Option<Message> {
-    let is_new = |one: &&Finding| {
-        let before = told.get(&one.subject);
-        before.is_none_or(|before| before.level != one.level)
-    };
-    let new: Vec<&Finding> = now.findings.iter().filter(is_new).collect();
-    let is_over = |subject: &str| now.findings.iter().all(|one| one.subject != subject);
-    let over = told.iter().filter(|(subject, _)| is_over(subject));
-    let over: Vec<&str> = over.map(|(_, finding)| finding.what.as_str()).collect();
-    if new.is_empty() && over.is_empty() {
-        return None;
-    }
-    let mut text = format!("Trousseau, as {} sees it: {}\n", now.node, now.summary);
-    for Finding { what, todo, .. } in &new {
-        text += &format!("\n{what}\n");
-        if !todo.is_empty() {
-            text += &format!("  -> {todo}\n");
-        }
-    }
-    for what in &over {
-        text += &format!("\nOver: {what}\n");
-    }
-    let new = new
-        .iter()
-        .map(|one| json!({"level": one.level, "what": one.what, "do": one.todo}));
-    let json = json!({
-        "text": text, "node": now.node, "summary": now.summary, "safe": now.findings.is_empty(),
-        "new": new.collect::<Vec<_>>(), "over": over,
-    });
-    Some(Message {
-        json: json.to_string(),
-        subject: format!("Trousseau, {}: {}", now.node, now.summary),
-        text,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(
-        clippy::unwrap_used,
-        clippy::indexing_slicing,
-        reason = "a panic is how a test fails"
-    )]
-    use super::*;
-    use serde_json::Value;
-
-    fn findings(all: &[(&str, &str)]) -> Findings {
-        let finding = |(subject, level): &(&str, &str)| Finding {
-            subject: (*subject).into(),
-            level: (*level).into(),
-            what: format!("What of {subject}."),
-            todo: "Do it.".into(),
-        };
-        Findings {
-            node: "n1".into(),
-            summary: "So it is.".into(),
-            findings: all.iter().map(finding).collect(),
-        }
-    }
-
-    fn told(all: &[(&str, &str)]) -> Told {
-        told_of(findings(all))
-    }
-
-    #[test]
-    fn only_differences_are_told() {
-        let check = |before: &[(&str, &str)], now: &[(&str, &str)], new: &[&str], over: &[&str]| {
-            let message = message(&told(before), &findings(now));
-            let Some(message) = message else {
-                assert!(new.is_empty() && over.is_empty());
-                return;
-            };
-            let message: Value = serde_json::from_str(&message.json).unwrap();
-            let whats = |list: &Value, field: Option<&str>| {
-                let all = list.as_array().unwrap().iter();
-                let what = all.map(|one| {
-                    field
-                        .map_or(one, |field| &one[field])
-                        .as_str()
-                        .unwrap()
-                        .to_owned()
-                });
-                what.collect::<Vec<_>>()
-            };
-            assert_eq!(whats(&message["new"], Some("what")), new);
-            assert_eq!(whats(&message["over"], None), over);
-            assert_eq!(message["safe"], now.is_empty());
-            let text = message["text"].as_str().unwrap();
-            assert!(
-                new.iter().chain(over).all(|what| text.contains(what)),
-                "{text}"
-            );
-        };
-        let silent = ("silent n2", "degraded");
-        check(&[], &[], &[], &[]);
-        check(&[silent], &[silent], &[], &[]);
-        check(&[], &[silent], &["What of silent n2."], &[]);
-        check(&[silent], &[], &[], &["What of silent n2."]);
-        // Worse, and better.
-        check(
-            &[("room n1", "note")],
-            &[("room n1", "degraded")],
-            &["What of room n1."],
-            &[],
-        );
-        check(
-            &[silent],
-            &[("leaders", "out of reach")],
-            &["What of leaders."],
-            &["What of silent n2."],
-        );
     }
 }

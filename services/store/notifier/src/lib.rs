@@ -8,12 +8,13 @@
 //! Absent: any socket of its own, any address.
 //!
 //! How to read it: [`receivers`] parses the configuration, [`delivery`] is the loop that serves one
-//! webhook, [`alerts`] tells a receiver what is unsafe, [`client`] sends a request and [`mail`] a
-//! mail over a connection from the bus.
+//! webhook, [`alerts`] tells a receiver what is unsafe, [`alert_message`] writes the text for it,
+//! [`client`] sends a request and [`mail`] a mail over a connection from the bus.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod alert_message;
 mod alerts;
 mod client;
 mod delivery;

@@ -1,7 +1,8 @@
 //! Alerts by mail, through the relay that the operator names.
 
 use crate::receivers::{KIND, MailRelay};
-use lettre::message::header::ContentType;
+use lettre::message::Mailbox;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::AsyncSmtpConnection;
 use lettre::transport::smtp::extension::ClientId;
@@ -43,15 +44,85 @@ pub(crate) async fn send(
     Ok(())
 }
 
+/// The mail. lettre adds its date, and encodes and folds the headers.
 fn compose(relay: &MailRelay, subject: &str, text: &str) -> Result<Message, String> {
-    let mailbox = |address: &Address| lettre::message::Mailbox::new(None, address.clone());
+    // Tells recipients not to answer with an out-of-office reply (RFC 3834).
+    let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     let mut message = Message::builder()
-        .from(mailbox(&relay.from))
-        .subject(subject)
+        .message_id(Some(message_id(&relay.from)?))
+        .from(Mailbox::new(Some("Trousseau".into()), relay.from.clone()))
+        // A mail program would decode a word that begins with `=?` (RFC 2047), also to a line feed.
+        .subject(subject.replace("=?", "= ?"))
+        .raw_header(HeaderValue::new(automatic, "auto-generated".into()))
+        .header(MIME_VERSION_1_0)
         .header(ContentType::TEXT_PLAIN);
     for to in &relay.to {
-        message = message.to(mailbox(to));
+        message = message.to(Mailbox::new(None, to.clone()));
     }
     let message = message.body(text.to_owned());
     message.map_err(|error| format!("no mail can be written: {error}"))
+}
+
+/// A random identifier in the domain of the sender (RFC 5322, 3.6.4), which must be ASCII.
+fn message_id(sender: &Address) -> Result<String, String> {
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(|error| format!("getrandom(2): {error}"))?;
+    let domain = Some(sender.domain()).filter(|domain| domain.is_ascii());
+    let domain = domain.unwrap_or("trousseau.invalid");
+    Ok(format!("<{:032x}@{domain}>", u128::from_le_bytes(random)))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+    use proptest::prelude::*;
+
+    /// The lines of a mail's header.
+    fn header(subject: &str) -> Vec<String> {
+        let relay = MailRelay {
+            name: "mail".into(),
+            server: "smtp.example.org".try_into().unwrap(),
+            from: "node@example.org".parse().unwrap(),
+            to: vec!["me@example.org".parse().unwrap()],
+            login: None,
+        };
+        let mail = compose(&relay, subject, "text").unwrap().formatted();
+        let mail = String::from_utf8(mail).unwrap();
+        let (header, _) = mail.split_once("\r\n\r\n").unwrap();
+        header.split("\r\n").map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn each_mail_has_its_own_message_id() {
+        let id = || {
+            let mut lines = header("subject").into_iter();
+            lines
+                .find(|line| line.starts_with("Message-ID: <"))
+                .unwrap()
+        };
+        assert!(id().ends_with("@example.org>"));
+        assert_ne!(id(), id());
+    }
+
+    #[test]
+    fn encoded_word_in_a_subject_stays_text() {
+        let lines = header("=?utf-8?q?=0A?=");
+        assert!(lines.contains(&"Subject: = ?utf-8?q?=0A?=".to_owned()));
+    }
+
+    proptest! {
+        #[test]
+        fn any_subject_gives_the_same_fields(subject in "(\\PC|\r\nBcc: ){1,200}") {
+            let lines = header(&subject);
+            prop_assert!(lines.iter().all(|line| line.is_ascii() && line.len() <= 998));
+            let fields = lines.iter().filter(|line| !line.starts_with(' '));
+            let mut fields: Vec<_> = fields.filter_map(|line| line.split(':').next()).collect();
+            fields.sort_unstable();
+            prop_assert_eq!(
+                fields.join(" "),
+                "Auto-Submitted Content-Transfer-Encoding Content-Type Date From MIME-Version Message-ID Subject To"
+            );
+        }
+    }
 }

@@ -1,0 +1,255 @@
+//! The content of an alert: the differences between the reported findings and the current ones.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// A longer sentence is shortened in a subject.
+const HEADLINE_CHARS_MAX: usize = 160;
+
+/// A finding of `status`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub(crate) struct Finding {
+    pub(crate) subject: String,
+    pub(crate) level: String,
+    what: String,
+    #[serde(rename = "do")]
+    todo: String,
+}
+
+/// The answer of the console to [`protocol::inspect::FINDINGS`].
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Findings {
+    node: String,
+    /// The state of the stored data. It says nothing about other findings.
+    summary: String,
+    /// The most serious one first.
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// What the webhook was told, by subject.
+pub(crate) type Told = BTreeMap<String, ToldFinding>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ToldFinding {
+    level: String,
+    what: String,
+}
+
+/// What is told by a message about these findings.
+pub(crate) fn told_of(findings: Findings) -> Told {
+    let findings = findings.findings.into_iter();
+    let told = findings.map(|one| {
+        let Finding {
+            subject,
+            level,
+            what,
+            ..
+        } = one;
+        (subject, ToldFinding { level, what })
+    });
+    told.collect()
+}
+
+/// One alert, for webhooks and for mail.
+pub(crate) struct Message {
+    pub(crate) json: String,
+    /// One line without control characters.
+    pub(crate) subject: String,
+    pub(crate) text: String,
+}
+
+/// The message about the differences between what was told and what is; `None` if there are none.
+/// Subject and text begin with the most serious new finding, or else with a resolved one.
+pub(crate) fn message(told: &Told, now: &Findings) -> Option<Message> {
+    let is_new = |one: &&Finding| {
+        let before = told.get(&one.subject);
+        before.is_none_or(|before| before.level != one.level)
+    };
+    let (new, open): (Vec<&Finding>, Vec<&Finding>) = now.findings.iter().partition(is_new);
+    let is_over = |subject: &str| now.findings.iter().all(|one| one.subject != subject);
+    let over = told.iter().filter(|(subject, _)| is_over(subject));
+    let over: Vec<&str> = over.map(|(_, finding)| finding.what.as_str()).collect();
+    if new.is_empty() && over.is_empty() {
+        return None;
+    }
+    let described = |Finding { what, todo, .. }: &&Finding| match todo.is_empty() {
+        true => printable(what),
+        false => format!("{}\n  -> {}", printable(what), printable(todo)),
+    };
+    let labelled = |label: &str, sentence: &str| format!("{label}: {}", printable(sentence));
+    let paragraphs: Vec<String> = (new.iter().map(described))
+        .chain(over.iter().map(|what| labelled("Resolved", what)))
+        .chain(open.iter().map(|one| labelled("Still open", &one.what)))
+        .chain((!now.summary.is_empty()).then(|| labelled("Stored data", &now.summary)))
+        .collect();
+    let safe = now.findings.is_empty();
+    let all_clear = if safe { "All clear. " } else { "" };
+    let body = format!("{all_clear}{}", paragraphs.join("\n\n"));
+    let node = printable(&now.node);
+    let text = format!("Trousseau, as {node} sees it: {body}\n");
+    let others = other_findings(new.len(), over.len(), open.len());
+    let subject = format!("Trousseau, {node}: {}{others}", headline(&body));
+    let new = new
+        .iter()
+        .map(|one| json!({"level": one.level, "what": one.what, "do": one.todo}));
+    let json = json!({
+        "subject": subject, "text": text, "node": now.node, "summary": now.summary, "safe": safe,
+        "new": new.collect::<Vec<_>>(), "over": over,
+    });
+    Some(Message {
+        json: json.to_string(),
+        subject,
+        text,
+    })
+}
+
+/// The first line of a text, shortened.
+fn headline(text: &str) -> String {
+    let mut letters = text.lines().next().unwrap_or_default().chars();
+    let mut line: String = letters.by_ref().take(HEADLINE_CHARS_MAX).collect();
+    line.extend(letters.next().map(|_| '…'));
+    line
+}
+
+/// Counts the findings of a message besides the one in its headline.
+fn other_findings(new: usize, resolved: usize, open: usize) -> String {
+    let counts = match new {
+        0 => vec![(resolved.saturating_sub(1), "more resolved")],
+        _ => vec![(new - 1, "more new"), (resolved, "resolved")],
+    };
+    let counts = counts.into_iter().chain([(open, "still open")]);
+    let counts = counts.filter(|(count, _)| *count > 0);
+    let counts: Vec<String> = counts
+        .map(|(count, kind)| format!("{count} {kind}"))
+        .collect();
+    match counts.is_empty() {
+        true => String::new(),
+        false => format!(" ({})", counts.join(", ")),
+    }
+}
+
+/// Findings quote names and answers of other hosts, which must not add lines or escape sequences.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(
+        clippy::unwrap_used,
+        clippy::indexing_slicing,
+        reason = "a panic is how a test fails"
+    )]
+    use super::*;
+    use serde_json::Value;
+
+    fn findings(all: &[(&str, &str)]) -> Findings {
+        let finding = |(subject, level): &(&str, &str)| Finding {
+            subject: (*subject).into(),
+            level: (*level).into(),
+            what: format!("What of {subject}."),
+            todo: "Do it.".into(),
+        };
+        Findings {
+            node: "n1".into(),
+            summary: "So it is.".into(),
+            findings: all.iter().map(finding).collect(),
+        }
+    }
+
+    fn told(all: &[(&str, &str)]) -> Told {
+        told_of(findings(all))
+    }
+
+    #[test]
+    fn only_differences_are_told() {
+        let check = |before: &[(&str, &str)], now: &[(&str, &str)], new: &[&str], over: &[&str]| {
+            let message = message(&told(before), &findings(now));
+            let Some(message) = message else {
+                assert!(new.is_empty() && over.is_empty());
+                return;
+            };
+            let message: Value = serde_json::from_str(&message.json).unwrap();
+            let whats = |list: &Value, field: Option<&str>| {
+                let all = list.as_array().unwrap().iter();
+                let what = all.map(|one| {
+                    field
+                        .map_or(one, |field| &one[field])
+                        .as_str()
+                        .unwrap()
+                        .to_owned()
+                });
+                what.collect::<Vec<_>>()
+            };
+            assert_eq!(whats(&message["new"], Some("what")), new);
+            assert_eq!(whats(&message["over"], None), over);
+            assert_eq!(message["safe"], now.is_empty());
+            let text = message["text"].as_str().unwrap();
+            assert!(
+                new.iter().chain(over).all(|what| text.contains(what)),
+                "{text}"
+            );
+        };
+        let silent = ("silent n2", "degraded");
+        check(&[], &[], &[], &[]);
+        check(&[silent], &[silent], &[], &[]);
+        check(&[], &[silent], &["What of silent n2."], &[]);
+        check(&[silent], &[], &[], &["What of silent n2."]);
+        // Worse, and better.
+        check(
+            &[("room n1", "note")],
+            &[("room n1", "degraded")],
+            &["What of room n1."],
+            &[],
+        );
+        check(
+            &[silent],
+            &[("leaders", "out of reach")],
+            &["What of leaders."],
+            &["What of silent n2."],
+        );
+    }
+
+    #[test]
+    fn subject_and_first_line_state_the_finding() {
+        let check = |before: &[(&str, &str)], now: &[(&str, &str)], expected: &str| {
+            let message = message(&told(before), &findings(now)).unwrap();
+            assert_eq!(message.subject, format!("Trousseau, n1: {expected}"));
+            let first = message.text.lines().next().unwrap();
+            let first = first.strip_prefix("Trousseau, as n1 sees it: ").unwrap();
+            assert!(expected.starts_with(first), "{first}");
+            assert!(message.text.ends_with("\nStored data: So it is.\n"));
+        };
+        let (site, disk, zone) = (("site", "safe"), ("disk", "degraded"), ("zone", "at risk"));
+        check(&[], &[site], "What of site.");
+        check(&[disk], &[disk, site], "What of site. (1 still open)");
+        check(&[], &[zone, disk, site], "What of zone. (2 more new)");
+        check(&[disk], &[site], "What of site. (1 resolved)");
+        check(
+            &[disk, site],
+            &[disk],
+            "Resolved: What of site. (1 still open)",
+        );
+        check(&[site], &[], "All clear. Resolved: What of site.");
+        check(
+            &[disk, site],
+            &[],
+            "All clear. Resolved: What of disk. (1 more resolved)",
+        );
+    }
+
+    #[test]
+    fn control_characters_are_replaced_and_the_subject_is_short() {
+        let name = format!("a\r\nBcc: x@example.org\u{1b}[2J{}", "é".repeat(2_000));
+        let message = message(&Told::new(), &findings(&[(&name, "safe"), ("b", "safe")])).unwrap();
+        assert!(!message.subject.contains(char::is_control));
+        assert!(message.subject.ends_with("é… (1 more new)"));
+        assert!(message.subject.chars().count() < 200);
+        assert!(
+            message
+                .text
+                .contains("a\u{fffd}\u{fffd}Bcc: x@example.org\u{fffd}[2J")
+        );
+    }
+}
