@@ -52,7 +52,7 @@ DISKS = {
     "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on"],
     "nvme": ["-device", "nvme,drive=disk,serial=trousseau"],
     "sata": ["-device", "ide-hd,drive=disk"],
-    "usb": ["-device", "qemu-xhci", "-device", "usb-storage,drive=disk"],
+    "usb": ["-device", "qemu-xhci", "-device", "usb-storage,drive=disk,bootindex=0"],
 }
 """The bus of the disk. q35 has its own AHCI controller."""
 

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from home import REPOSITORY
+from home import REPOSITORY, program
 from machine import Image, make_image, node_toml
 
 
@@ -44,6 +44,18 @@ def test_configuration_is_checked_without_a_kernel(tmp_path):
     assert done.returncode == 1 and f"{configuration}:2: " in done.stderr
 
 
+def test_damaged_kernel_is_refused(image, tmp_path):
+    efi, kernel = tmp_path / "node.efi", tmp_path / "bzImage"
+    subprocess.run(["mcopy", "-i", f"{image.path}@@1M", "::/a.efi", efi], check=True)
+    subprocess.run(["objcopy", "-O", "binary", "--only-section=.linux", efi, kernel], check=True)
+    damaged = bytearray(kernel.read_bytes())
+    damaged[1 << 20] ^= 1
+    kernel.write_bytes(damaged)
+    command = [program(), "image", "--efi", tmp_path / "new.efi", "--kernel", tmp_path]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 1 and "the checksum of bzImage" in done.stderr, done
+
+
 def test_same_inputs_give_the_same_image(image, tmp_path):
     done = make_image(
         "--node",
@@ -63,6 +75,7 @@ def test_image_contains_only_init_and_the_loader(image, tmp_path):
     efi, initramfs = tmp_path / "node.efi", tmp_path / "initramfs"
     subprocess.run(["mcopy", "-i", f"{image.path}@@1M", "::/a.efi", efi], check=True)
     subprocess.run(["objcopy", "-O", "binary", "--only-section=.initrd", efi, initramfs], check=True)
-    unpacked = subprocess.run(["lz4", "-dc", initramfs], stdout=subprocess.PIPE, check=True).stdout
+    frame = initramfs.read_bytes().removesuffix(bytes(4))  # Only the kernel knows this end mark.
+    unpacked = subprocess.run(["lz4", "-dc"], input=frame, stdout=subprocess.PIPE, check=True).stdout
     listed = subprocess.run(["cpio", "-it", "--quiet"], input=unpacked, stdout=subprocess.PIPE, check=True).stdout
     assert listed.decode().split() == ["init", "loader.efi"]

@@ -5,10 +5,12 @@ Most of these tests share one machine, since an emulated computer boots slowly. 
 order: the fixture `machine` starts the machine again if it is off.
 """
 
+import hashlib
 import json
 import os
 import re
 import socket
+import struct
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -298,17 +300,45 @@ def install(machine, system):
         return machine.ssh(ssh_key(), "install", stdin=file)
 
 
+def with_correct_digest(system):
+    """The bytes of a changed system with a trailer that matches them."""
+    image, mark, last = system[:-96], system[-96:-80], system[-48:]
+    return image + mark + hashlib.sha256(image + last).digest() + last
+
+
+def in_format_of_0_2(system):
+    """The bytes of a system without its digest, and without the end mark of its initramfs."""
+    old = bytearray(system[:-96] + system[-48:])
+    length_at = old.index(b".initrd\0", 0, 1024) + 8  # in the section table
+    struct.pack_into("<I", old, length_at, struct.unpack_from("<I", old, length_at)[0] - 4)
+    return old
+
+
+def with_damaged_kernel(system):
+    damaged = bytearray(system)
+    damaged[1 << 20] ^= 1
+    return damaged
+
+
 def test_system_is_upgraded_by_ssh_and_returns_from_one_that_never_serves(machine, tmp_path):
     system = tmp_path / "BOOTX64.EFI"
     assert make_image("--efi", system).returncode == 0
     other = tmp_path / "other"
-    other.write_bytes(b"!<arch>" * 10_000)
-    refused = install(machine, other)
-    assert refused.returncode == 1 and "`trousseau image --efi FILE`" in refused.stderr, refused
+    old = in_format_of_0_2(system.read_bytes())
+    for content, reason in (
+        (b"!<arch>" * 10_000, "`trousseau image --efi FILE`"),
+        (with_damaged_kernel(system.read_bytes()), "its checksum is wrong"),
+        (with_damaged_kernel(old), "the checksum of its kernel is wrong"),
+    ):
+        other.write_bytes(content)
+        refused = install(machine, other)
+        assert refused.returncode == 1 and reason in refused.stderr, refused
     assert "upgrade" not in ask(machine, "status")
 
-    done = install(machine, system)
-    assert done.returncode == 0, done
+    other.write_bytes(old)
+    for file in (other, system):
+        done = install(machine, file)
+        assert done.returncode == 0, done
     assert "`trousseau upgrade` starts it" in ask(machine, "status")["upgrade"]
     assert machine.ssh(ssh_key(), "upgrade").returncode == 0
     machine.wait_until_ready_again()
@@ -318,8 +348,9 @@ def test_system_is_upgraded_by_ssh_and_returns_from_one_that_never_serves(machin
 
     broken = bytearray(system.read_bytes())
     broken[-(4 << 20) : -(1 << 20)] = bytes(3 << 20)  # in the initramfs, which is the last section
-    system.write_bytes(broken)
-    assert install(machine, system).returncode == 0
+    system.write_bytes(with_correct_digest(broken))
+    for _ in range(2):  # It names the same program as the good system, which must stay.
+        assert install(machine, system).returncode == 0
     assert machine.ssh(ssh_key(), "upgrade").returncode == 0
     for _ in range(2):
         machine.wait_until_console("Kernel panic - not syncing")

@@ -65,13 +65,23 @@ def test_wrong_node_toml_is_reported_and_ssh_shows_the_made_key(image):
         check_simultaneous_uploads(machine)
 
 
-def test_static_addresses_and_a_time_server_that_refuses(image):
-    """The node uses the addresses in node.toml, and asks the server only once."""
+def test_stick_with_static_addresses_and_a_refusing_clock(image):
+    """The node uses the addresses in the node.toml of the stick, and asks the time server only
+    once. The internal disk is from the same image, and has a system that has not served."""
+    internal = disk_with(image, node_toml(name="internal"))
+    entries = ["-i", f"{internal}@@1M", "::/loader/entries"]
+    subprocess.run(["mren", *entries[:2], "::/loader/entries/a.conf", "::/loader/entries/a+1-1.conf"], check=True)
+    second_disk = [
+        "-drive", f"if=none,id=internal,format=raw,cache=unsafe,file={internal}", "-device", "ide-hd,drive=internal",
+    ]
     time_server = TimeServer(refusal=b"DENY")
     disk = disk_with(image, node_toml(more=STATIC, admin=[public(ssh_key())], clock=[time_server.address]))
-    with Machine.start(disk, bus="usb", card="e1000") as machine:
+    with Machine.start(disk, bus="usb", card="e1000", devices=second_disk) as machine:
         machine.wait_until_serving()
         said = machine.console()
+        assert machine.name == "attic"
+        assert said.count("the machine restarts once to identify the one that boots") == 1
+        assert "a+1-1.conf" in subprocess.run(["mdir", "-b", *entries], capture_output=True, text=True).stdout
         assert (
             "eth0 has 10.0.2.15/24, as node.toml says" in said and "eth0 has fd00:5::15/64, as node.toml says" in said
         )

@@ -3,7 +3,8 @@
 
 use crate::server_command;
 use machine::boot::DATA;
-use machine::systems::{self, SYSTEM_BYTES_MAX, Systems};
+use machine::system_file::SYSTEM_BYTES_MAX;
+use machine::systems::{self, Systems};
 use machine::{Buttons, Console, Watchdog};
 use protocol::inspect::{InspectAnswer, InspectCall, Upgrade};
 use rustix::io::Errno;
@@ -123,11 +124,7 @@ impl OwnMachine {
 
     /// The node serves, so a new system stays. Returns whether this one is new.
     pub(crate) fn confirm(&mut self) -> io::Result<bool> {
-        let is_new = self.systems.upgrade == Some(systems::Upgrade::Tried);
-        if is_new {
-            self.systems.confirm()?;
-        }
-        Ok(is_new)
+        self.systems.confirm()
     }
 
     /// Answers the calls about uploads and servers.
@@ -184,8 +181,8 @@ impl OwnMachine {
         }
     }
 
-    /// Installs the received system, so that the next start uses it. After an error, the next start
-    /// uses the same system as this one.
+    /// Installs the received system, so that the next start uses it. After an error, the last
+    /// system that has served is still there.
     fn install(&mut self, hash: &[u8; 32]) -> io::Result<()> {
         self.complete(hash)?;
         let mut bytes = Vec::new();

@@ -9,6 +9,7 @@ use gpt::partition_types::{EFI, OperatingSystem, Type};
 use gpt::{GptConfig, mbr::ProtectiveMBR};
 use machine::layout::{DATA_BYTES_MIN, DATA_NAME, DATA_TYPE, EFI_NAME, NODE_TOML};
 use machine::systems::{LOADER_CONF, entry};
+use machine::tag::{TAG_FILE, Tag};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -119,6 +120,13 @@ fn efi_partition(
     identity: &[u8; 32],
 ) -> Result<Vec<u8>, Error> {
     let [a, b, c, d, ..] = *identity;
+    let tag = Tag::of_image(
+        identity
+            .last_chunk()
+            .copied()
+            .map_or(0, u128::from_le_bytes),
+    );
+    let tag = Entry::LongNamed(TAG_FILE, *b"TAG~1   CRE", tag.as_bytes());
     let identity = fat32::Identity {
         hidden_sectors: (MIB / SECTOR_BYTES) as u32,
         serial: u32::from_le_bytes([a, b, c, d]),
@@ -135,6 +143,7 @@ fn efi_partition(
         Entry::Directory(*b"EFI        ", vec![boot]),
         Entry::Directory(*b"LOADER     ", settings),
         Entry::File(*b"A       EFI", efi),
+        Entry::LongNamedDirectory("a.efi.extra.d", *b"AEFIEX~1D  ", vec![tag]),
         Entry::LongNamed(NODE_TOML, *b"NODE~1  TOM", node_toml),
     ];
     fat32::volume(EFI_BYTES as usize, &identity, &root).ok_or_else(|| {

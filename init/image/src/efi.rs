@@ -5,7 +5,7 @@
 //! kernel. There is no section `.cmdline`, because the kernel contains its command line.
 
 use crate::Error;
-use machine::systems::MARK;
+use machine::system_file::append_trailer;
 use object::LittleEndian as LE;
 use object::pe::{
     IMAGE_FILE_MACHINE_AMD64, IMAGE_SCN_CNT_INITIALIZED_DATA, IMAGE_SCN_MEM_READ,
@@ -18,7 +18,7 @@ const TOO_LONG: Error = Error::Stub("with the kernel, it would be longer than 4 
 const CUT_SHORT: Error = Error::Stub("incomplete");
 
 /// The unified image of `stub`, `kernel` (a bzImage) and `initramfs`. `program` is the program in
-/// the initramfs: its hash at the end tells a machine which of its systems runs.
+/// the initramfs, whose hash is a part of the trailer (`machine::system_file`).
 ///
 /// # Errors
 /// The stub is not an x86-64 PE file, or its section table has no room for two more entries.
@@ -67,8 +67,7 @@ pub fn unified_image(
     }
     overwrite(&mut image, nt, bytes_of(&headers))?;
     overwrite(&mut image, place, bytes_of_slice(&table))?;
-    image.extend_from_slice(MARK);
-    image.extend_from_slice(blake3::hash(program).as_bytes());
+    append_trailer(&mut image, program);
     Ok(image)
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 pub enum Error {
     /// Reading or writing a file.
     File(PathBuf, std::io::Error),
-    /// Building the kernel has failed. The output of the build explains it.
+    /// Building the kernel has failed, or its file is damaged.
     Kernel(String),
     /// The program to embed is not an x86-64 ELF file that needs no interpreter.
     Program(&'static str),

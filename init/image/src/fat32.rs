@@ -22,6 +22,8 @@ pub(crate) enum Entry<'a> {
     LongNamed(&'a str, [u8; 11], &'a [u8]),
     /// Name in the short form; entries.
     Directory([u8; 11], Vec<Entry<'a>>),
+    /// The names of [`Entry::LongNamed`]; entries.
+    LongNamedDirectory(&'a str, [u8; 11], Vec<Entry<'a>>),
 }
 
 /// The position and the names of the volume.
@@ -62,7 +64,7 @@ impl Volume {
         // The directory gets its clusters before its entries do, so its length must be known first.
         // A long name takes two entries.
         let slots = entries.iter().map(|entry| match entry {
-            Entry::LongNamed(..) => 2,
+            Entry::LongNamed(..) | Entry::LongNamedDirectory(..) => 2,
             Entry::File(..) | Entry::Directory(..) => 1,
         });
         let dots = if cluster == ROOT_CLUSTER { 0 } else { 2 };
@@ -77,14 +79,17 @@ impl Volume {
             table.extend(short_entry(b"..         ", DIRECTORY, parent, 0));
         }
         for entry in entries {
+            if let Entry::LongNamed(long, name, _) | Entry::LongNamedDirectory(long, name, _) =
+                entry
+            {
+                table.extend(long_entry(long, name)?);
+            }
             match entry {
-                Entry::Directory(name, entries) => {
+                Entry::Directory(name, entries) | Entry::LongNamedDirectory(_, name, entries) => {
                     let place = self.directory(Vec::new(), cluster, entries)?;
                     table.extend(short_entry(name, DIRECTORY, place, 0));
                 }
-                Entry::File(name, content) => table.extend(self.file(name, content)?),
-                Entry::LongNamed(long, name, content) => {
-                    table.extend(long_entry(long, name)?);
+                Entry::File(name, content) | Entry::LongNamed(_, name, content) => {
                     table.extend(self.file(name, content)?);
                 }
             }

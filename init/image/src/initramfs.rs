@@ -5,6 +5,7 @@
 
 use crate::Error;
 use lz4::block::CompressionMode;
+use machine::system_file::{LZ4_BLOCK_BYTES, LZ4_LEGACY};
 use machine::systems::LOADER;
 
 /// A service that is not built in, of `trousseau image --service`.
@@ -17,10 +18,9 @@ pub struct Extra {
     pub program: Vec<u8>,
 }
 
-/// The magic number of LZ4's legacy frame, the only LZ4 format that the kernel reads.
-const LZ4_LEGACY: u32 = 0x184C_2102;
-/// The length of each block of a legacy frame except the last.
-const LZ4_BLOCK_BYTES: usize = 8 << 20;
+/// A legacy frame has no end mark, but the kernel ends it at a block of length 0. It then unpacks
+/// the archive that the stub appends, with the tag of the system (`machine::tag`).
+const LZ4_END: [u8; 4] = [0; 4];
 /// The highest level. It takes two seconds, and decompression is as fast as with other levels.
 const LZ4_LEVEL: i32 = 12;
 
@@ -112,6 +112,7 @@ fn compress(archive: &[u8]) -> Result<Vec<u8>, Error> {
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&compressed);
     }
+    out.extend_from_slice(&LZ4_END);
     Ok(out)
 }
 
@@ -138,7 +139,8 @@ mod tests {
             .collect();
         let archive = initramfs(&program, b"loader", &[]).unwrap();
         assert_eq!(archive, initramfs(&program, b"loader", &[]).unwrap());
-        let mut rest = archive.strip_prefix(&LZ4_LEGACY.to_le_bytes()).unwrap();
+        let frame = archive.strip_suffix(&[0; 4]).unwrap();
+        let mut rest = frame.strip_prefix(&LZ4_LEGACY.to_le_bytes()).unwrap();
         let mut out = Vec::new();
         while let Some((length, after)) = rest.split_first_chunk::<4>() {
             let (block, after) = after.split_at(u32::from_le_bytes(*length) as usize);

@@ -2,6 +2,7 @@
 //! cache.
 
 use crate::Error;
+use machine::system_file::kernel_is_intact;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -23,14 +24,22 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    /// Reads `bzImage`, `stub.efi` and `loader.efi` of a directory of the build script.
+    /// Reads `bzImage`, `stub.efi` and `loader.efi` of a directory of the build script, and
+    /// verifies the checksum of the kernel.
     pub fn read(directory: &Path) -> Result<Self, Error> {
         let read = |name: &str| {
             let path = directory.join(name);
             fs::read(&path).map_err(Error::file(&path))
         };
+        let bz_image = read("bzImage")?;
+        if !kernel_is_intact(&bz_image) {
+            return Err(Error::Kernel(format!(
+                "the checksum of bzImage in {} is wrong: remove this directory, and build or copy the kernel again",
+                directory.display()
+            )));
+        }
         Ok(Self {
-            bz_image: read("bzImage")?,
+            bz_image,
             stub: read("stub.efi")?,
             loader: read("loader.efi")?,
         })

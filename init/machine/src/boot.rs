@@ -9,10 +9,12 @@
 use crate::console::Console;
 use crate::disk;
 use crate::error::Error;
+use crate::origin::{self, Origin};
 use crate::power::Buttons;
 use crate::services;
 use crate::sys;
-use crate::systems::{LOADER, Systems};
+use crate::systems::{self, LOADER, Systems};
+use crate::tag::{self, TAG_FILE, Tag};
 use crate::watchdog::Watchdog;
 use nix::sys::reboot::{RebootMode, reboot, set_cad_enabled};
 use node_config::{FILE_BYTES_MAX, NodeConfig, Platform};
@@ -39,10 +41,6 @@ pub const DATA: &str = "/data";
 
 /// The first stage builds the new root here.
 const NEW_ROOT: &str = "/root";
-const EFI: &str = "/efi";
-/// The disk must appear within this time; a USB stick behind a hub is slow.
-const DISK_WITHIN: Duration = Duration::from_secs(30);
-const DISK_POLL_EVERY: Duration = Duration::from_millis(50);
 /// The data partition can stay busy for a moment after the last process has ended: attempts, one
 /// every 20 ms.
 const UNMOUNT_TRIES: u32 = 50;
@@ -136,6 +134,10 @@ fn build_root() -> Result<(), Error> {
         .map_err(|errno| Error::Mount(directory.into(), errno))?;
     }
     take_loader().map_err(|error| Error::Disk(LOADER.into(), error))?;
+    if let Some(tag) = Tag::read(Path::new(tag::IN_INITRAMFS)) {
+        std::fs::write(Path::new(NEW_ROOT).join(TAG_FILE), tag.as_bytes())
+            .map_err(|error| Error::Disk(TAG_FILE.into(), error))?;
+    }
     services::bind_into(Path::new(NEW_ROOT))
 }
 
@@ -187,14 +189,17 @@ pub fn second_stage(console: &mut Console, began: Option<&str>) -> Result<Machin
     }
     // Ctrl-Alt-Del then sends a signal to this process instead of a reset.
     let _ = set_cad_enabled(false);
-    let found = wait_for_disk()?;
     let mut notes = Vec::new();
-    if found.others > 0 {
-        notes.push(format!(
-            "{} more disks have Trousseau partitions; this machine uses {}",
-            found.others, found.disk
-        ));
-    }
+    let tag = Tag::read(&Path::new("/").join(TAG_FILE));
+    let (found, running) = match origin::find(tag, &mut notes)? {
+        Origin::Found(disk, running) => (disk, running),
+        Origin::Retagged(disks) => {
+            console.line(&format!(
+                "trousseau: {disks} have copies of the same system; the machine restarts once to identify the one that boots"
+            ));
+            end(console, End::Reboot)
+        }
+    };
     let node = read_config(&found, &mut notes);
     let node = NodeConfig::defaults(Platform::Machine).overridden_by(node);
     notes
@@ -211,7 +216,7 @@ pub fn second_stage(console: &mut Console, began: Option<&str>) -> Result<Machin
         buttons: Buttons::open(),
         watchdog: Watchdog::open(),
         begun: began.map_or_else(since_boot, Duration::from_millis),
-        systems: Systems::find(Path::new("/dev").join(&found.efi)),
+        systems: Systems::find(found.efi, running),
     })
 }
 
@@ -222,24 +227,13 @@ fn raise_loopback() -> Result<(), Errno> {
     sys::raise_loopback(socket)
 }
 
-fn wait_for_disk() -> Result<disk::Found, Error> {
-    let started = Instant::now();
-    loop {
-        match disk::find(Path::new("/sys/class/block")) {
-            Err(Error::NoDisk) if started.elapsed() < DISK_WITHIN => {
-                std::thread::sleep(DISK_POLL_EVERY);
-            }
-            other => return other,
-        }
-    }
-}
-
 /// Reads `node.toml`, or the valid parts of a wrong file. Each mistake becomes a note.
-fn read_config(found: &disk::Found, notes: &mut Vec<String>) -> NodeConfig {
+fn read_config(found: &disk::Disk, notes: &mut Vec<String>) -> NodeConfig {
     let text = match read_from_efi(&found.efi) {
         Ok(text) => text,
-        Err(why) => {
-            notes.push(format!("node.toml: {why}; defaults are used"));
+        Err(error) => {
+            let device = &found.efi;
+            notes.push(format!("node.toml: {error} ({device}); defaults are used"));
             return NodeConfig::default();
         }
     };
@@ -258,27 +252,14 @@ fn read_config(found: &disk::Found, notes: &mut Vec<String>) -> NodeConfig {
     }
 }
 
-/// Mounts the EFI partition read-only and only for this read, so that no later process can reach
-/// the kernel's file.
-fn read_from_efi(device: &str) -> Result<String, String> {
-    mount(
-        format!("/dev/{device}"),
-        EFI,
-        c"vfat",
-        SAFE | MountFlags::RDONLY,
-        c"",
-    )
-    .map_err(|errno| format!("mounting the EFI partition {device}: {errno}"))?;
-    let read = || {
-        let file = File::open(format!("{EFI}/{}", crate::layout::NODE_TOML))?;
+fn read_from_efi(device: &str) -> std::io::Result<String> {
+    systems::mounted(device, MountFlags::RDONLY, |root| {
+        let file = File::open(root.join(crate::layout::NODE_TOML))?;
         let mut bytes = Vec::new();
         file.take(FILE_BYTES_MAX as u64 + 1)
             .read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
-    };
-    let text = read().map_err(|error: std::io::Error| error.to_string());
-    unmount(EFI, UnmountFlags::empty()).map_err(|errno| format!("unmounting {device}: {errno}"))?;
-    text
+    })
 }
 
 /// Shows an error on the console for [`SHOWN_FOR`] and restarts the machine, since a late disk can

@@ -11,15 +11,13 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// A disk with a Trousseau EFI partition. The names are those of /sys/class/block and /dev.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Found {
-    pub(crate) disk: String,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Disk {
+    pub(crate) name: String,
     pub(crate) efi: String,
-    pub(crate) data: String,
+    data: Option<String>,
     /// The size of a sector.
-    pub(crate) sector_bytes: u64,
-    /// The number of further disks with such a partition.
-    pub(crate) others: usize,
+    sector_bytes: u64,
 }
 
 struct Partition {
@@ -28,25 +26,24 @@ struct Partition {
     label: String,
 }
 
-/// Finds the Trousseau partitions in `class` (/sys/class/block). Of several disks, it returns the
-/// first by name.
-pub(crate) fn find(class: &Path) -> Result<Found, Error> {
+/// The disks in `class` (/sys/class/block) that have a Trousseau EFI partition.
+pub(crate) fn all(class: &Path) -> Vec<Disk> {
     let partitions = partitions(class);
-    let mut efi = partitions.iter().filter(|one| one.label == EFI_NAME);
-    let first = efi.next().ok_or(Error::NoDisk)?;
-    let data = partitions
-        .iter()
-        .find(|one| one.label == DATA_NAME && one.disk == first.disk)
-        .ok_or_else(|| Error::NoDataPartition(first.disk.clone()))?;
-    let sector = class.join(&first.disk).join("queue/logical_block_size");
-    let sector = std::fs::read_to_string(sector).unwrap_or_default();
-    Ok(Found {
-        disk: first.disk.clone(),
-        efi: first.device.clone(),
-        data: data.device.clone(),
-        sector_bytes: sector.trim().parse().unwrap_or(512),
-        others: efi.count(),
-    })
+    let disk = |efi: &Partition| {
+        let data = partitions
+            .iter()
+            .find(|one| one.label == DATA_NAME && one.disk == efi.disk);
+        let sector = class.join(&efi.disk).join("queue/logical_block_size");
+        let sector = std::fs::read_to_string(sector).unwrap_or_default();
+        Disk {
+            name: efi.disk.clone(),
+            efi: efi.device.clone(),
+            data: data.map(|data| data.device.clone()),
+            sector_bytes: sector.trim().parse().unwrap_or(512),
+        }
+    };
+    let efi = partitions.iter().filter(|one| one.label == EFI_NAME);
+    efi.map(disk).collect()
 }
 
 /// All partitions with a GPT name, sorted by device.
@@ -75,43 +72,42 @@ fn partitions(class: &Path) -> Vec<Partition> {
 /// Extends the data partition to the end of the disk, creates its file system if it has none,
 /// mounts it at `target` and grows the file system. Returns a message for the operator if it has
 /// created a file system.
-pub(crate) fn prepare(found: &Found, target: &Path) -> Result<Option<String>, Error> {
-    let path = Path::new("/dev").join(&found.disk);
+pub(crate) fn prepare(found: &Disk, target: &Path) -> Result<Option<String>, Error> {
+    let data = found.data.as_ref();
+    let data = data.ok_or_else(|| Error::NoDataPartition(found.name.clone()))?;
+    let path = Path::new("/dev").join(&found.name);
     let fails = |what: &str| {
         let what = what.to_owned();
         move |error| Error::Disk(what, error)
     };
     let disk = File::options().read(true).write(true).open(&path);
-    let disk = disk.map_err(fails(&found.disk))?;
+    let disk = disk.map_err(fails(&found.name))?;
     if table::grow(&disk, found.sector_bytes)? {
         sys::reread_partitions(&disk)
             .map_err(|errno| Error::Table(format!("reading it again: {errno}")))?;
     }
     drop(disk);
-    let device = Path::new("/dev").join(&found.data);
+    let device = Path::new("/dev").join(data);
     let partition = File::options().read(true).write(true).open(&device);
-    let mut partition = partition.map_err(fails(&found.data))?;
-    let bytes = partition
-        .seek(SeekFrom::End(0))
-        .map_err(fails(&found.data))?;
+    let mut partition = partition.map_err(fails(data))?;
+    let bytes = partition.seek(SeekFrom::End(0)).map_err(fails(data))?;
     if bytes < DATA_BYTES_MIN {
         return Err(Error::TooSmall(bytes));
     }
     let mut first = vec![0; BLANK_BYTES];
     partition
         .read_exact_at(&mut first, 0)
-        .map_err(fails(&found.data))?;
+        .map_err(fails(data))?;
     let made = match ext4::content(&first) {
         Content::Ours => None,
         Content::Blank => {
             ext4::make(&partition).map_err(fails("making the data file system"))?;
             let gib = bytes as f64 / f64::from(1 << 30);
             Some(format!(
-                "first boot: created the data file system on {}, {gib:.1} GiB",
-                found.data
+                "first boot: created the data file system on {data}, {gib:.1} GiB"
             ))
         }
-        Content::Foreign => return Err(Error::Foreign(found.data.clone())),
+        Content::Foreign => return Err(Error::Foreign(data.clone())),
     };
     drop(partition);
     ext4::mount_and_grow(&device, target, bytes)?;
@@ -139,33 +135,30 @@ mod tests {
         sys
     }
 
-    fn find_in(partitions: &[(&str, &str, &str)]) -> Result<Found, Error> {
-        find(&class(partitions).path().join("class"))
+    fn disks_in(partitions: &[(&str, &str, &str)]) -> Vec<Disk> {
+        all(&class(partitions).path().join("class"))
     }
 
     #[test]
     fn both_partitions_are_on_one_disk() {
-        let found = find_in(&[
+        let found = disks_in(&[
             ("sda", "sda1", DATA_NAME),
             ("vdb", "vdb1", EFI_NAME),
             ("vdb", "vdb2", DATA_NAME),
             ("vdc", "vdc1", EFI_NAME),
         ]);
-        let found = found.unwrap();
-        assert_eq!(
-            (&*found.efi, &*found.data, found.others),
-            ("vdb1", "vdb2", 1)
-        );
-        assert_eq!(found.sector_bytes, 512);
+        let found: Vec<_> = found
+            .iter()
+            .map(|one| (&*one.efi, one.data.as_deref(), one.sector_bytes))
+            .collect();
+        assert_eq!(found, [("vdb1", Some("vdb2"), 512), ("vdc1", None, 512)]);
     }
 
     #[test]
     fn disks_without_both_partitions_are_refused() {
-        assert!(matches!(
-            find_in(&[("sda", "sda1", "EFI")]),
-            Err(Error::NoDisk)
-        ));
-        let without_data = find_in(&[("sda", "sda1", EFI_NAME), ("sdb", "sdb1", DATA_NAME)]);
-        assert!(matches!(without_data, Err(Error::NoDataPartition(disk)) if disk == "sda"));
+        assert_eq!(disks_in(&[("sda", "sda1", "EFI")]), []);
+        let found = disks_in(&[("sda", "sda1", EFI_NAME), ("sdb", "sdb1", DATA_NAME)]);
+        let prepared = prepare(found.first().unwrap(), Path::new("/nowhere"));
+        assert!(matches!(prepared, Err(Error::NoDataPartition(disk)) if disk == "sda"));
     }
 }

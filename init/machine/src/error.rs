@@ -15,6 +15,8 @@ pub enum Error {
     Program(String),
     /// No disk with Trousseau partitions has appeared in time.
     NoDisk,
+    /// None of these disks can be identified as the one that has booted.
+    UnknownOrigin(String),
     /// The disk has no data partition.
     NoDataPartition(String),
     /// Reading or writing the partition table.
@@ -38,6 +40,10 @@ impl fmt::Display for Error {
             Self::NoDisk => write!(
                 f,
                 "no disk has a partition named {EFI_NAME}: check that the disk is connected, and that `trousseau image` has written its content"
+            ),
+            Self::UnknownOrigin(disks) => write!(
+                f,
+                "the disk from which this machine has booted cannot be identified among {disks}: connect only one Trousseau disk, and boot from it"
             ),
             Self::NoDataPartition(disk) => write!(
                 f,

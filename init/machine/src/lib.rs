@@ -8,11 +8,14 @@ mod disk;
 mod error;
 mod ext4;
 pub mod layout;
+mod origin;
 mod power;
 pub mod services;
 mod sys;
+pub mod system_file;
 pub mod systems;
 mod table;
+pub mod tag;
 mod watchdog;
 
 pub use boot::{End, Machine, since_boot};

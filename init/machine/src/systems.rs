@@ -6,31 +6,27 @@
 //! | `loader/loader.conf` | its settings |
 //! | `loader/entries/a.conf`, `b.conf` | an entry for each system |
 //! | `a.efi`, `b.efi` | the systems |
+//! | `a.efi.extra.d`, `b.efi.extra.d` | their [tags](crate::tag) |
 //!
-//! A new system replaces the one that does not run. Its entry has the highest version and a counter
-//! (`b+2.conf`), so systemd-boot starts it next, and counts each start down in the file's name
-//! before it starts (UAPI Group, "Boot Loader Specification", boot counting). When the node serves,
-//! init removes the counter. If it never serves, the other system starts after the last attempt.
+//! An installation keeps the last system that has served, and replaces the other one. The new entry
+//! has the highest version and a counter (`b+2.conf`), so systemd-boot starts it next, and counts
+//! each start down in the file's name before it starts (UAPI Group, "Boot Loader Specification",
+//! boot counting). When the node serves, init removes the counter. If it never serves, the other
+//! system starts after the last attempt.
 
 use crate::boot::SAFE;
-use object::read::Object;
-use object::read::pe::PeFile64;
-use rustix::mount::{UnmountFlags, mount, unmount};
+use crate::system_file::{self, program_of};
+use crate::tag;
+use rustix::fs::{Advice, fadvise};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The last bytes of a system's file, in front of the BLAKE3 hash of its program. It tells which
-/// system runs.
-pub const MARK: &[u8; 16] = b"trousseau system";
-/// The length of mark and hash.
-pub const MARKED_BYTES: usize = MARK.len() + 32;
 /// The settings of systemd-boot: no menu, no other systems.
 pub const LOADER_CONF: &str = "timeout 0\neditor no\nauto-entries no\nauto-firmware no\n";
 /// systemd-boot, in the root of the machine and in the initramfs.
 pub const LOADER: &str = "loader.efi";
-/// The largest system, in bytes. Two of them fit into the EFI partition.
-pub const SYSTEM_BYTES_MAX: u64 = 28 << 20;
 
 /// The number of starts after which a new system has failed.
 const ATTEMPTS: u32 = 2;
@@ -41,6 +37,26 @@ const ENTRIES: &str = "loader/entries";
 /// The text of an entry. systemd-boot starts the highest version.
 pub fn entry(slot: char, version: u32) -> String {
     format!("title Trousseau\nsort-key trousseau\nversion {version}\nefi /{slot}.efi\n")
+}
+
+/// The place of a system in an EFI partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// `a` or `b`.
+    Slot(char),
+    /// The place of systemd-boot, as on a disk of release 0.1.
+    Loader,
+}
+
+impl Place {
+    pub(crate) const ALL: [Self; 3] = [Self::Slot('a'), Self::Slot('b'), Self::Loader];
+
+    pub(crate) fn file(self, root: &Path) -> PathBuf {
+        match self {
+            Self::Slot(slot) => root.join(format!("{slot}.efi")),
+            Self::Loader => root.join(BOOT),
+        }
+    }
 }
 
 /// An entry of systemd-boot, from its file.
@@ -94,94 +110,80 @@ pub enum Upgrade {
 #[derive(Debug)]
 pub struct Systems {
     /// The device of the EFI partition.
-    device: PathBuf,
+    device: String,
+    /// The system that has booted; `None`: it is not on this partition.
+    running: Option<Place>,
     /// See [`Upgrade`]; `None`: there is no other system, or this one has replaced it.
     pub upgrade: Option<Upgrade>,
 }
 
 impl Systems {
     /// Finds out what has become of a new system.
-    pub fn find(device: PathBuf) -> Self {
-        let mut systems = Self {
-            device,
-            upgrade: None,
+    pub(crate) fn find(device: String, running: Option<Place>) -> Self {
+        let upgrade = match running {
+            Some(Place::Slot(slot)) => {
+                mounted(&device, MountFlags::RDONLY, |root| Ok(state(root, slot)))
+            }
+            _ => Ok(None),
         };
-        let found = systems.mounted(|root| state(root, program_that_runs));
-        systems.upgrade = found.unwrap_or_default();
-        systems
+        Self {
+            device,
+            running,
+            upgrade: upgrade.unwrap_or_default(),
+        }
     }
 
-    /// Remembers that the system that runs has served.
+    /// Records that the node serves, so that a new system stays. Returns whether this one is new.
     ///
     /// # Errors
     /// The EFI partition cannot be written.
-    pub fn confirm(&mut self) -> io::Result<()> {
-        let program = program_that_runs()?;
-        self.mounted(|root| confirm(root, &program))?;
+    pub fn confirm(&mut self) -> io::Result<bool> {
+        let (Some(Upgrade::Tried), Some(Place::Slot(slot))) = (self.upgrade, self.running) else {
+            return Ok(false);
+        };
+        mounted(&self.device, MountFlags::empty(), |root| {
+            confirm(root, slot)
+        })?;
         self.upgrade = None;
-        Ok(())
+        Ok(true)
     }
 
-    /// Makes the complete file `new` the system of the next start.
+    /// Verifies the file `new`, and makes it the system of the next start.
     ///
     /// # Errors
-    /// A sentence for the operator. The system that runs is unchanged.
+    /// A sentence for the operator. The last system that has served is unchanged.
     pub fn install(&mut self, new: &[u8]) -> Result<(), String> {
-        check(new)?;
-        let program = program_that_runs().map_err(|error| error.to_string())?;
+        system_file::verify(new)?;
+        let running = self.running.ok_or(
+            "this machine has not booted from its disk: replace the file on the boot medium, or boot from the disk",
+        )?;
         let loader = fs::read(Path::new("/").join(LOADER)).map_err(|error| error.to_string())?;
-        let installed = self.mounted(|root| install(root, &program, new, &loader));
+        let installed = mounted(&self.device, MountFlags::empty(), |root| {
+            // The installation removes the entry of an unconfirmed system first, even if it fails
+            // later.
+            self.upgrade = None;
+            install(root, running, new, &loader)
+        });
         installed.map_err(|error| format!("the EFI partition: {error}"))?;
         self.upgrade = Some(Upgrade::Waits);
         Ok(())
     }
-
-    /// Mounts the EFI partition for the time of `work` only, so that no process can reach a system
-    /// while the node runs.
-    fn mounted<T>(&self, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-        mount(&self.device, DIRECTORY, c"vfat", SAFE, c"")?;
-        let done = work(Path::new(DIRECTORY));
-        let unmounted = unmount(DIRECTORY, UnmountFlags::empty());
-        let done = done?;
-        unmounted?;
-        Ok(done)
-    }
 }
 
-/// The BLAKE3 hash of the program that runs.
-fn program_that_runs() -> io::Result<[u8; 32]> {
-    Ok(*blake3::hash(&fs::read("/proc/self/exe")?).as_bytes())
-}
-
-/// Checks that a file is a system that this machine can start and return from.
-fn check(bytes: &[u8]) -> Result<(), String> {
-    let wrong =
-        "it is not the file that `trousseau image --efi FILE` of this release or a later one makes";
-    if bytes.len() as u64 > SYSTEM_BYTES_MAX {
-        return Err(format!("it is longer than {} MiB", SYSTEM_BYTES_MAX >> 20));
-    }
-    let pe = PeFile64::parse(bytes).map_err(|_| wrong)?;
-    let has = |name: &str| pe.section_by_name(name).is_some();
-    match marked(bytes).is_some() && has(".linux") && has(".initrd") {
-        true => Ok(()),
-        false => Err(wrong.into()),
-    }
-}
-
-/// The hash at the end of a system.
-fn marked(bytes: &[u8]) -> Option<[u8; 32]> {
-    let end = bytes.get(bytes.len().checked_sub(MARKED_BYTES)?..)?;
-    end.strip_prefix(MARK)?.try_into().ok()
-}
-
-/// The hash at the end of a system's file.
-fn program_of(file: &Path) -> Option<[u8; 32]> {
-    use std::os::unix::fs::FileExt;
-    let file = File::open(file).ok()?;
-    let mut end = vec![0; MARKED_BYTES];
-    let at = file.metadata().ok()?.len().checked_sub(end.len() as u64)?;
-    file.read_exact_at(&mut end, at).ok()?;
-    marked(&end)
+/// Mounts the EFI partition `device` (a name in /dev) for the time of `work` only, so that no
+/// process can reach a system while the node runs.
+pub(crate) fn mounted<T>(
+    device: &str,
+    flags: MountFlags,
+    work: impl FnOnce(&Path) -> io::Result<T>,
+) -> io::Result<T> {
+    let device = Path::new("/dev").join(device);
+    mount(device, DIRECTORY, c"vfat", SAFE | flags, c"")?;
+    let done = work(Path::new(DIRECTORY));
+    let unmounted = unmount(DIRECTORY, UnmountFlags::empty());
+    let done = done?;
+    unmounted?;
+    Ok(done)
 }
 
 fn entries(root: &Path) -> Vec<Entry> {
@@ -194,199 +196,104 @@ fn entries(root: &Path) -> Vec<Entry> {
     entries
 }
 
-/// The entry of the system that runs. If both systems have the same program, it is the newest one
-/// that systemd-boot may have started.
-fn running<'a>(root: &Path, entries: &'a [Entry], program: &[u8; 32]) -> Option<&'a Entry> {
-    let mut same = entries.iter().filter(|entry| {
-        program_of(&root.join(format!("{}.efi", entry.slot))).as_ref() == Some(program)
-    });
-    let first = same.next()?;
-    match first.left {
-        Some(0) => Some(same.next().unwrap_or(first)),
-        _ => Some(first),
-    }
-}
-
-/// What has become of the newest system. `program` is needed only if that has not served yet.
-fn state(
-    root: &Path,
-    program: impl FnOnce() -> io::Result<[u8; 32]>,
-) -> io::Result<Option<Upgrade>> {
-    let entries = entries(root);
-    let Some((newest, left)) = entries.first().and_then(|one| Some((one, one.left?))) else {
-        return Ok(None);
-    };
-    let running = running(root, &entries, &program()?);
-    Ok(running.map(|running| match left {
-        _ if newest == running => Upgrade::Tried,
+/// What has become of the newest system, if it has not served yet.
+fn state(root: &Path, running: char) -> Option<Upgrade> {
+    let newest = entries(root).into_iter().next()?;
+    Some(match newest.left? {
+        _ if newest.slot == running => Upgrade::Tried,
         0 => Upgrade::Failed,
         _ => Upgrade::Waits,
-    }))
+    })
 }
 
-fn confirm(root: &Path, program: &[u8; 32]) -> io::Result<()> {
+fn confirm(root: &Path, running: char) -> io::Result<()> {
+    let is_counted = |entry: &Entry| entry.slot == running && entry.left.is_some();
+    let confirmed = root.join(ENTRIES).join(format!("{running}.conf"));
+    let entry = entries(root).into_iter().find(is_counted);
+    entry.map_or(Ok(()), |entry| fs::rename(entry.file, confirmed))
+}
+
+fn install(root: &Path, running: Place, system: &[u8], loader: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(root.join(ENTRIES))?;
+    let running = match running {
+        Place::Slot(slot) => slot,
+        Place::Loader => {
+            install_loader(root, loader)?;
+            'a'
+        }
+    };
     let entries = entries(root);
-    match running(root, &entries, program) {
-        Some(entry) if entry.left.is_some() => fs::rename(
-            &entry.file,
-            root.join(ENTRIES).join(format!("{}.conf", entry.slot)),
-        ),
-        _ => Ok(()),
+    let has_served = |slot| {
+        let mut entries = entries.iter();
+        entries.any(|entry| entry.slot == slot && entry.left.is_none())
+    };
+    let other = if running == 'a' { 'b' } else { 'a' };
+    let slot = match !has_served(running) && has_served(other) {
+        true => running,
+        false => other,
+    };
+    let version = entries.first().map_or(0, |newest| newest.version);
+    write_slot(root, slot, system)?;
+    replace(
+        &root.join(ENTRIES).join(format!("{slot}+{ATTEMPTS}.conf")),
+        entry(slot, version.saturating_add(1)).as_bytes(),
+    )
+}
+
+/// Moves a system from the place of systemd-boot to slot `a`, unless an earlier call has done so.
+fn install_loader(root: &Path, loader: &[u8]) -> io::Result<()> {
+    let boot = Place::Loader.file(root);
+    if program_of(&boot).is_none() {
+        return Ok(());
+    }
+    clear_slot(root, 'b')?;
+    write_slot(root, 'a', &fs::read(&boot)?)?;
+    replace(&root.join(ENTRIES).join("a.conf"), entry('a', 1).as_bytes())?;
+    replace(&root.join("loader/loader.conf"), LOADER_CONF.as_bytes())?;
+    replace(&boot, loader)?;
+    tag::remove(&boot)
+}
+
+/// Removes a system. Its entry goes first, so that no entry names an incomplete system.
+fn clear_slot(root: &Path, slot: char) -> io::Result<()> {
+    for old in entries(root).iter().filter(|entry| entry.slot == slot) {
+        fs::remove_file(&old.file)?;
+    }
+    let file = Place::Slot(slot).file(root);
+    tag::remove(&file)?;
+    match fs::remove_file(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
     }
 }
 
-/// Writes a file under another name first, so that a power cut leaves the old one or the new one.
+/// Replaces the system in a slot, which then has no entry.
+fn write_slot(root: &Path, slot: char, system: &[u8]) -> io::Result<()> {
+    clear_slot(root, slot)?;
+    let file = Place::Slot(slot).file(root);
+    replace(&file, system)?;
+    // The kernel cannot unpack a tag behind the initramfs of release 0.2, which has no end mark.
+    match system_file::has_digest(system) {
+        true => tag::renew(&file),
+        false => Ok(()),
+    }
+}
+
+/// Writes a file under another name first, so that a power cut leaves the old one or the new one,
+/// and reads it back from the disk.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension("new");
     let mut file = File::create(&unfinished)?;
     file.write_all(bytes)?;
     file.sync_all()?;
+    fadvise(&file, 0, None, Advice::DontNeed)?;
+    if fs::read(&unfinished)? != bytes {
+        return Err(io::Error::other(
+            "the disk returns other data than was written: replace the disk",
+        ));
+    }
     fs::rename(unfinished, path)
 }
 
-fn install(root: &Path, program: &[u8; 32], system: &[u8], loader: &[u8]) -> io::Result<()> {
-    fs::create_dir_all(root.join(ENTRIES))?;
-    let first = root.join(ENTRIES).join("a.conf");
-    if program_of(&root.join(BOOT)).is_some() {
-        // A disk of an earlier release: its only system is in the place of systemd-boot.
-        let mut only = Vec::new();
-        File::open(root.join(BOOT))?.read_to_end(&mut only)?;
-        replace(&root.join("a.efi"), &only)?;
-        replace(&first, entry('a', 1).as_bytes())?;
-        replace(&root.join("loader/loader.conf"), LOADER_CONF.as_bytes())?;
-        replace(&root.join(BOOT), loader)?;
-    }
-    let entries = entries(root);
-    let slot = match running(root, &entries, program) {
-        Some(entry) if entry.slot == 'a' => 'b',
-        _ => 'a',
-    };
-    // The old entry goes first, so that no entry names an incomplete system.
-    for old in entries.iter().filter(|entry| entry.slot == slot) {
-        fs::remove_file(&old.file)?;
-    }
-    let file = root.join(format!("{slot}.efi"));
-    match fs::remove_file(&file) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    replace(&file, system)?;
-    let version = entries.first().map_or(1, |newest| newest.version + 1);
-    let name = format!("{slot}+{ATTEMPTS}.conf");
-    replace(
-        &root.join(ENTRIES).join(name),
-        entry(slot, version).as_bytes(),
-    )
-}
-
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
-    use super::*;
-
-    const OLD: [u8; 32] = [1; 32];
-    const NEW: [u8; 32] = [2; 32];
-
-    fn state(root: &Path, program: &[u8; 32]) -> Option<Upgrade> {
-        super::state(root, || Ok(*program)).unwrap()
-    }
-
-    fn system(program: [u8; 32]) -> Vec<u8> {
-        [&b"MZ"[..], MARK, &program].concat()
-    }
-
-    /// An EFI partition as `trousseau image` writes it.
-    fn partition() -> tempfile::TempDir {
-        let root = tempfile::tempdir().unwrap();
-        fs::create_dir_all(root.path().join(ENTRIES)).unwrap();
-        fs::create_dir_all(root.path().join("EFI/BOOT")).unwrap();
-        fs::write(root.path().join(BOOT), b"loader").unwrap();
-        fs::write(root.path().join("a.efi"), system(OLD)).unwrap();
-        fs::write(root.path().join(ENTRIES).join("a.conf"), entry('a', 1)).unwrap();
-        root
-    }
-
-    fn names(root: &Path) -> Vec<String> {
-        let files = fs::read_dir(root.join(ENTRIES)).unwrap();
-        let mut names: Vec<String> = files
-            .map(|file| file.unwrap().file_name().into_string().unwrap())
-            .collect();
-        names.sort();
-        names
-    }
-
-    /// What systemd-boot does: it starts the newest entry that has attempts left, and counts.
-    fn start(root: &Path) -> char {
-        let entries = entries(root);
-        let chosen = entries.iter().find(|entry| entry.left != Some(0));
-        let chosen = chosen.unwrap();
-        if let Some(left) = chosen.left {
-            let done = ATTEMPTS - left + 1;
-            let name = format!("{}+{}-{done}.conf", chosen.slot, left - 1);
-            fs::rename(&chosen.file, root.join(ENTRIES).join(name)).unwrap();
-        }
-        chosen.slot
-    }
-
-    #[test]
-    fn new_system_stays_once_it_has_served() {
-        let partition = partition();
-        let root = partition.path();
-        assert_eq!(state(root, &OLD), None);
-        install(root, &OLD, &system(NEW), b"loader").unwrap();
-        assert_eq!(names(root), ["a.conf", "b+2.conf"]);
-        assert_eq!(state(root, &OLD), Some(Upgrade::Waits));
-        assert_eq!(start(root), 'b');
-        assert_eq!(state(root, &NEW), Some(Upgrade::Tried));
-        confirm(root, &NEW).unwrap();
-        assert_eq!(names(root), ["a.conf", "b.conf"]);
-        assert_eq!((state(root, &NEW), start(root)), (None, 'b'));
-        // The next one replaces the older of the two.
-        install(root, &NEW, &system(OLD), b"loader").unwrap();
-        assert_eq!(names(root), ["a+2.conf", "b.conf"]);
-        assert_eq!(start(root), 'a');
-    }
-
-    #[test]
-    fn system_that_never_serves_gives_way_to_the_former_one() {
-        let partition = partition();
-        let root = partition.path();
-        install(root, &OLD, &system(NEW), b"loader").unwrap();
-        for _ in 0..ATTEMPTS {
-            assert_eq!(start(root), 'b');
-            assert_eq!(state(root, &NEW), Some(Upgrade::Tried));
-        }
-        assert_eq!(
-            (start(root), state(root, &OLD)),
-            ('a', Some(Upgrade::Failed))
-        );
-        confirm(root, &OLD).unwrap();
-        assert_eq!(start(root), 'a');
-        install(root, &OLD, &system(NEW), b"loader").unwrap();
-        assert_eq!(names(root), ["a.conf", "b+2.conf"]);
-    }
-
-    #[test]
-    fn disk_of_an_earlier_release_gets_the_loader() {
-        let partition = tempfile::tempdir().unwrap();
-        let root = partition.path();
-        fs::create_dir_all(root.join("EFI/BOOT")).unwrap();
-        fs::write(root.join(BOOT), system(OLD)).unwrap();
-        assert_eq!(state(root, &OLD), None);
-        install(root, &OLD, &system(NEW), b"loader").unwrap();
-        assert_eq!(fs::read(root.join(BOOT)).unwrap(), b"loader");
-        assert_eq!(fs::read(root.join("a.efi")).unwrap(), system(OLD));
-        assert_eq!(names(root), ["a.conf", "b+2.conf"]);
-        assert_eq!(
-            (start(root), state(root, &NEW)),
-            ('b', Some(Upgrade::Tried))
-        );
-    }
-
-    #[test]
-    fn other_files_are_refused() {
-        for wrong in [&b""[..], b"!<arch>\ndebian-binary", &system(NEW)] {
-            assert!(check(wrong).is_err());
-        }
-    }
-}
+mod tests;

@@ -52,6 +52,9 @@ fn the_image_has_both_partitions_and_all_files() {
             .unwrap();
         assert!(content == expected, "{name}");
     }
+    let tag = system.root_dir().open_file("a.efi.extra.d/tag.cred");
+    let tag = std::io::read_to_string(tag.unwrap()).unwrap();
+    assert!(tag.starts_with("image "), "{tag}");
 }
 
 #[test]

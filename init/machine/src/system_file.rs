@@ -1,0 +1,148 @@
+//! The file of a system: its trailer, and its verification before an installation.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | any | the unified kernel image |
+//! | 16 + 32 | `trousseau sha256`, and the SHA-256 digest of all other bytes; absent in release 0.2 |
+//! | 16 + 32 | `trousseau system`, and the BLAKE3 hash of the program |
+//!
+//! Release 0.2 reads only the last field, so it accepts the files of later releases.
+
+use crc_fast::CrcAlgorithm;
+use object::read::pe::PeFile64;
+use object::read::{Object, ObjectSection};
+use sha2::{Digest, Sha256};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// The largest system, in bytes. Two of them fit into the EFI partition.
+pub const SYSTEM_BYTES_MAX: u64 = 28 << 20;
+/// The magic number of LZ4's legacy frame, the only LZ4 format that the kernel reads.
+pub const LZ4_LEGACY: u32 = 0x184C_2102;
+/// The length of each block of a legacy frame except the last.
+pub const LZ4_BLOCK_BYTES: usize = 8 << 20;
+
+const DIGEST_MARK: &[u8; 16] = b"trousseau sha256";
+const PROGRAM_MARK: &[u8; 16] = b"trousseau system";
+/// The length of a mark and its hash.
+const FIELD_BYTES: usize = 48;
+/// The largest initramfs of release 0.2, in LZ4 blocks.
+const LZ4_BLOCKS_MAX: usize = 32;
+/// The cpio header of the first file of an initramfs, with the name `init` and its padding.
+const CPIO_HEADER_BYTES: usize = 116;
+/// The place of the file's length in that header, as hexadecimal digits.
+const CPIO_LENGTH: std::ops::Range<usize> = 54..62;
+
+/// Appends the trailer to a unified kernel image that contains `program`.
+pub fn append_trailer(image: &mut Vec<u8>, program: &[u8]) {
+    let last = [&PROGRAM_MARK[..], blake3::hash(program).as_bytes()].concat();
+    let digest = digest(image, &last);
+    image.extend(DIGEST_MARK.iter().chain(&digest).chain(&last));
+}
+
+/// Whether a bzImage matches the CRC-32 in its last four bytes. Linux 6.12 appends it without the
+/// final inversion (Documentation/arch/x86/boot.rst, "The Image Checksum").
+pub fn kernel_is_intact(bz_image: &[u8]) -> bool {
+    bz_image.split_last_chunk().is_some_and(|(content, crc)| {
+        crc_fast::checksum(CrcAlgorithm::Crc32IsoHdlc, content)
+            == u64::from(!u32::from_le_bytes(*crc))
+    })
+}
+
+/// Checks that a file is a complete and undamaged system. A file of release 0.2 has no digest: its
+/// length, its kernel and its program are verified.
+///
+/// # Errors
+/// A sentence for the operator.
+pub(crate) fn verify(file: &[u8]) -> Result<(), String> {
+    let foreign = "it is incomplete, or not the file that `trousseau image --efi FILE` of release 0.2 or later makes";
+    if file.len() as u64 > SYSTEM_BYTES_MAX {
+        return Err(format!("it is longer than {} MiB", SYSTEM_BYTES_MAX >> 20));
+    }
+    let (rest, program) = split_field(file, PROGRAM_MARK).ok_or(foreign)?;
+    let pe = PeFile64::parse(file).map_err(|_| foreign)?;
+    let section = |name: &str| pe.section_by_name(name)?.data().ok();
+    let (kernel, initramfs) = section(".linux").zip(section(".initrd")).ok_or(foreign)?;
+    let damage = match split_field(rest, DIGEST_MARK) {
+        Some((image, expected)) => {
+            let last = [&PROGRAM_MARK[..], &program].concat();
+            (digest(image, &last) != expected).then_some("its checksum is wrong")
+        }
+        None if sections_end(&pe) != rest.len() as u64 => Some("its length is wrong"),
+        None if !kernel_is_intact(kernel) => Some("the checksum of its kernel is wrong"),
+        None if program_in(initramfs) != Some(program) => Some("the hash of its program is wrong"),
+        None => None,
+    };
+    damage.map_or(Ok(()), |damage| {
+        Err(format!(
+            "the file is damaged ({damage}): make it again with `trousseau image --efi FILE`"
+        ))
+    })
+}
+
+/// Whether a system is of release 0.3 or later.
+pub(crate) fn has_digest(file: &[u8]) -> bool {
+    split_field(file, PROGRAM_MARK)
+        .and_then(|(rest, _)| split_field(rest, DIGEST_MARK))
+        .is_some()
+}
+
+/// The hash of the program in a file; `None` if it is not a system.
+pub(crate) fn program_of(file: &Path) -> Option<[u8; 32]> {
+    let file = File::open(file).ok()?;
+    let mut last = [0; FIELD_BYTES];
+    let at = file
+        .metadata()
+        .ok()?
+        .len()
+        .checked_sub(FIELD_BYTES as u64)?;
+    file.read_exact_at(&mut last, at).ok()?;
+    Some(split_field(&last, PROGRAM_MARK)?.1)
+}
+
+fn digest(image: &[u8], last: &[u8]) -> [u8; 32] {
+    let digest = Sha256::new().chain_update(image).chain_update(last);
+    digest.finalize().into()
+}
+
+/// The bytes before the last field, and the hash in that field.
+fn split_field<'a>(bytes: &'a [u8], mark: &[u8; 16]) -> Option<(&'a [u8], [u8; 32])> {
+    let (rest, hash) = bytes.split_last_chunk()?;
+    Some((rest.strip_suffix(mark)?, *hash))
+}
+
+/// The offset in the file behind the last section.
+fn sections_end(pe: &PeFile64<'_>) -> u64 {
+    pe.section_table().max_section_file_offset()
+}
+
+/// The BLAKE3 hash of the first file in an initramfs; `None` if any block cannot be decompressed.
+fn program_in(initramfs: &[u8]) -> Option<[u8; 32]> {
+    let mut rest = initramfs.strip_prefix(&LZ4_LEGACY.to_le_bytes())?;
+    let (mut hasher, mut buffer) = (blake3::Hasher::new(), vec![0; LZ4_BLOCK_BYTES]);
+    let mut left = 0;
+    for number in 0..LZ4_BLOCKS_MAX {
+        let (length, after) = rest.split_first_chunk()?;
+        let (block, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let capacity = Some(LZ4_BLOCK_BYTES as i32);
+        let length = lz4::block::decompress_to_buffer(block, capacity, &mut buffer).ok()?;
+        let mut content = buffer.get(..length)?;
+        if number == 0 {
+            left =
+                usize::from_str_radix(str::from_utf8(content.get(CPIO_LENGTH)?).ok()?, 16).ok()?;
+            content = content.get(CPIO_HEADER_BYTES..)?;
+        }
+        let part = content.get(..left).unwrap_or(content);
+        hasher.update(part);
+        left -= part.len();
+        rest = after;
+        if rest.is_empty() {
+            return Some(*hasher.finalize().as_bytes());
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,118 @@
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a panic is how a test fails"
+)]
+use super::*;
+use proptest::prelude::*;
+
+const KERNEL_AT: usize = 0x200;
+const INITRAMFS_AT: usize = 0x400;
+
+fn kernel(seed: u8) -> Vec<u8> {
+    let content = [seed; 0x1FC];
+    let crc = crc_fast::checksum(CrcAlgorithm::Crc32IsoHdlc, &content) as u32;
+    [&content[..], &(!crc).to_le_bytes()].concat()
+}
+
+fn initramfs(program: &[u8]) -> Vec<u8> {
+    let header = format!("070701{:048}{:08x}{:048}init\0\0", 0, program.len(), 0);
+    let archive = [header.as_bytes(), program, b"further files"].concat();
+    let mut frame = LZ4_LEGACY.to_le_bytes().to_vec();
+    for block in archive.chunks(LZ4_BLOCK_BYTES) {
+        let block = lz4::block::compress(block, None, false).unwrap();
+        frame.extend((block.len() as u32).to_le_bytes().iter().chain(&block));
+    }
+    frame
+}
+
+/// A PE file with a kernel and an initramfs.
+fn image(kernel_seed: u8, program: &[u8]) -> Vec<u8> {
+    let mut image = vec![0; KERNEL_AT];
+    image[..2].copy_from_slice(b"MZ");
+    image[0x3C] = 0x40; // the offset of the headers
+    image[0x40..0x47].copy_from_slice(b"PE\0\0\x64\x86\x02");
+    image[0x54] = 0xF0; // the length of the optional header
+    image[0x58..0x5A].copy_from_slice(&[0x0B, 0x02]);
+    let sections = [
+        (0x148, b".linux\0\0", kernel(kernel_seed)),
+        (0x170, b".initrd\0", initramfs(program)),
+    ];
+    for (at, name, content) in sections {
+        let (start, padded) = (image.len(), content.len().next_multiple_of(0x200));
+        let fields = [content.len(), start, padded, start].map(|n| (n as u32).to_le_bytes());
+        image[at..at + 8].copy_from_slice(name);
+        image[at + 8..at + 24].copy_from_slice(fields.as_flattened());
+        image.extend(content);
+        image.resize(start + padded, 0);
+    }
+    image
+}
+
+/// A system of this release.
+pub(crate) fn system(kernel_seed: u8, program: &[u8]) -> Vec<u8> {
+    let mut image = image(kernel_seed, program);
+    append_trailer(&mut image, program);
+    image
+}
+
+pub(crate) fn system_of_0_2(program: &[u8]) -> Vec<u8> {
+    let hash = blake3::hash(program);
+    [
+        &image(1, program),
+        &b"trousseau system"[..],
+        hash.as_bytes(),
+    ]
+    .concat()
+}
+
+#[test]
+fn any_damaged_or_missing_byte_is_refused() {
+    let file = system(1, b"program");
+    assert_eq!(verify(&file), Ok(()));
+    for at in 0..file.len() {
+        let mut damaged = file.clone();
+        damaged[at] ^= 1;
+        assert!(verify(&damaged).is_err(), "byte {at}");
+        assert!(verify(&file[..at]).is_err(), "length {at}");
+    }
+}
+
+#[test]
+fn file_ends_as_release_0_2_expects() {
+    let (old, new) = (system_of_0_2(b"program"), system(1, b"program"));
+    assert!(new.ends_with(&old[old.len() - 48..]));
+    assert!(has_digest(&new) && !has_digest(&old));
+}
+
+#[test]
+fn kernel_and_program_of_release_0_2_are_verified() {
+    assert_eq!(verify(&system_of_0_2(&vec![7; LZ4_BLOCK_BYTES])), Ok(()));
+    let file = system_of_0_2(b"a program");
+    assert_eq!(verify(&file), Ok(()));
+    let program = file.windows(9).position(|one| one == b"a program").unwrap();
+    for (places, part) in [
+        (KERNEL_AT..INITRAMFS_AT, "kernel"),
+        (program..program + 9, "program"),
+    ] {
+        for at in places {
+            let mut damaged = file.clone();
+            damaged[at] ^= 1;
+            assert!(verify(&damaged).unwrap_err().contains(part), "byte {at}");
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn malformed_file_of_release_0_2_causes_no_panic(at in 0_usize..0x630, byte: u8) {
+        let mut file = system_of_0_2(b"program");
+        file[at] = byte;
+        let _ = verify(&file);
+    }
+
+    #[test]
+    fn other_files_are_refused(bytes: Vec<u8>) {
+        prop_assert!(verify(&bytes).is_err());
+    }
+}
