@@ -27,7 +27,7 @@ pub(crate) struct Findings {
     pub(crate) findings: Vec<Finding>,
 }
 
-/// What the webhook was told, by subject.
+/// The findings that the receiver knows, by subject.
 pub(crate) type Told = BTreeMap<String, ToldFinding>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub(crate) struct ToldFinding {
     what: String,
 }
 
-/// What is told by a message about these findings.
+/// The findings that a receiver knows after a message about these.
 pub(crate) fn told_of(findings: Findings) -> Told {
     let findings = findings.findings.into_iter();
     let told = findings.map(|one| {
@@ -59,7 +59,7 @@ pub(crate) struct Message {
     pub(crate) text: String,
 }
 
-/// The message about the differences between what was told and what is; `None` if there are none.
+/// The message about the differences between reported and current findings; `None` without any.
 /// Subject and text begin with the most serious new finding, or else with a resolved one.
 pub(crate) fn message(told: &Told, now: &Findings) -> Option<Message> {
     let is_new = |one: &&Finding| {
