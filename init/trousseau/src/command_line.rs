@@ -130,8 +130,8 @@ pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
                 }
                 // The command line itself reads and writes the backup.
                 ["backup" | "restore", ..] => {
-                    let connect = || control::connect_for_backup(&line.data);
-                    let (status, text) = backups::run(&verb, line.json, connect);
+                    let connect = control::connect_for_backup;
+                    let (status, text) = backups::run(&verb, line.json, &line.data, connect);
                     control::show(status, &text)
                 }
                 ["logs", ..] if verb.contains(&"--follow") => {

@@ -152,11 +152,9 @@ impl Buckets {
             program,
         )?;
         match options.every {
-            Some(every) => drop(self.functions.put(
-                &format!("{CLOCK}{name}"),
-                every.as_bytes(),
-                false,
-            )?),
+            Some(every) => self
+                .functions
+                .put(&format!("{CLOCK}{name}"), every.as_bytes())?,
             None => self.functions.delete(&format!("{CLOCK}{name}"))?,
         }
         std::thread::sleep(FRESH_WITHIN);

@@ -1,20 +1,20 @@
 //! `trousseau backup`: copies what is new since the last backup.
 
-use crate::node::{Node, unexpected};
-use crate::records::{Backup, BucketCopy, KeyCopy, Record};
-use crate::repository::{Id, Repository, encode, random};
+use crate::files::encode;
+use crate::node::{Node, OWN_ENTRIES, unexpected};
+use crate::records::{Backup, BucketCopy, KeyCopy, Loss, Record, Scope};
+use crate::repository::Repository;
+use crate::secret::Id;
+use crate::snapshots::Snapshots;
 use crate::{Failure, Result};
 use protocol::block::{BlockRef, HashKey};
 use protocol::metadata::{
-    AccessKey, Bucket, Change, Content, Operation, PAGE_MAX, Part, Reply, Snapshot, VaultEntry,
+    AccessKey, Bucket, Change, Content, Operation, Part, Reply, Snapshot, VaultEntry,
 };
 use protocol::settings::SettingKind;
 use s3_wire::dates;
-use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// How long the snapshots stay that an interrupted backup leaves behind.
-const SNAPSHOTS_FOR_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// A chunk of records ends behind a key if it has at least this number of bytes and the hash of the
 /// key says so, or if it has [`CHUNK_BYTES_MAX`]. So an added object changes one chunk only.
 const CHUNK_BYTES_MIN: usize = 32 * 1024;
@@ -25,55 +25,58 @@ const KEYS_PER_END: u8 = 64;
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// What a backup has done.
-#[derive(Debug, Default)]
 pub(crate) struct Done {
-    /// The name of the backup.
     pub(crate) name: String,
-    pub(crate) versions: u64,
-    /// The size of all of them.
-    pub(crate) bytes: u64,
-    /// The bytes that were written, because they were new.
-    pub(crate) written: u64,
+    pub(crate) backup: Backup,
+    /// The versions whose data the node could not read.
+    pub(crate) unsaved: Vec<Loss>,
 }
 
 /// Makes a backup of the buckets with these names, or of all.
 pub(crate) async fn backup(
     node: &Node,
     repository: &mut Repository,
-    only: &[String],
+    snapshots: &Snapshots,
+    chosen: &[String],
 ) -> Result<Done> {
-    let mut buckets = node.buckets().await?;
-    for name in only {
+    let buckets = node.buckets().await?;
+    for name in chosen {
         if !buckets.iter().any(|bucket| bucket.name == *name) {
             return Err(Failure(format!("the node has no bucket {name}")));
         }
     }
-    buckets.retain(|bucket| only.is_empty() || only.contains(&bucket.name));
-    let mut taken = Vec::new();
-    let copied = copy_all(node, repository, buckets, &mut taken).await;
-    // Also after an error. A node that does not answer removes them at their end.
-    for (bucket, snapshot) in taken {
-        let (bucket, snapshot) = (bucket.id, snapshot.number);
-        let _ = node.ask(Change::DropSnapshot { bucket, snapshot }).await;
+    snapshots.drop_abandoned(node, &buckets).await?;
+    let (buckets, omitted): (Vec<_>, Vec<_>) = buckets
+        .into_iter()
+        .partition(|bucket| chosen.is_empty() || chosen.contains(&bucket.name));
+    let origin = node.create_origin().await?;
+    let mut progress = Progress::default();
+    let copied = copy_all(node, repository, snapshots, buckets, &mut progress).await;
+    snapshots.drop_all(node).await;
+    let (mut backup, unsaved) = (copied?, progress.unsaved);
+    backup.scope = Some(Scope {
+        origin,
+        chosen: chosen.into(),
+        omitted: omitted.into_iter().map(|bucket| bucket.name).collect(),
+        unsaved: unsaved.len() as u64,
+    });
+    let mut name = name_of(backup.at_ms);
+    if let Some(last) = repository
+        .backups()
+        .iter()
+        .rfind(|known| known.starts_with(&name))
+    {
+        name = format!("{last}+");
     }
-    let copied = copied?;
-    repository.finish()?;
-    let known = repository.storage.list("backups")?;
-    let mut name = name_of(copied.at_ms);
-    while known.iter().any(|one| *one == format!("backups/{name}")) {
-        name.push('+');
-    }
-    repository.write_value(&format!("backups/{name}"), &(&copied, &copied.vault))?;
-    if only.is_empty() {
+    repository.commit(&name, &backup.record())?;
+    if chosen.is_empty() && unsaved.is_empty() {
         // The backup is complete even if the node does not learn of it.
         let _ = node.ask(Change::NoteBackup).await;
     }
-    let sum = |count: fn(&BucketCopy) -> u64| copied.buckets.iter().map(count).sum();
     Ok(Done {
         name,
-        versions: sum(|bucket| bucket.versions),
-        bytes: sum(|bucket| bucket.bytes),
-        written: repository.written,
+        backup,
+        unsaved,
     })
 }
 
@@ -87,8 +90,9 @@ fn name_of(at_ms: u64) -> String {
 async fn copy_all(
     node: &Node,
     repository: &mut Repository,
+    snapshots: &Snapshots,
     buckets: Vec<Bucket>,
-    taken: &mut Vec<(Bucket, Snapshot)>,
+    progress: &mut Progress,
 ) -> Result<Backup> {
     let at_ms = runtime::unix_ms();
     let keys = keys(node).await?;
@@ -97,22 +101,15 @@ async fn copy_all(
     };
     let vault = vault(node).await?;
     // All snapshots at once, so that the buckets match each other.
-    let suffix = hex::encode(random()?.first_chunk::<4>().copied().unwrap_or_default());
+    let mut taken = Vec::new();
     for bucket in buckets {
-        let take = Change::TakeSnapshot {
-            bucket: bucket.id,
-            name: format!("backup-{suffix}"),
-            until_ms: Some(at_ms + SNAPSHOTS_FOR_MS),
-        };
-        match node.get(take).await? {
-            Reply::Snapshot(snapshot) => taken.push((bucket, snapshot)),
-            _ => return Err(unexpected()),
+        if let Some(snapshot) = snapshots.take(node, bucket.id).await? {
+            taken.push((bucket, snapshot));
         }
     }
     let mut copies = Vec::new();
-    let mut progress = Progress::default();
-    for (bucket, snapshot) in taken.iter() {
-        copies.push(copy_bucket(node, repository, bucket, snapshot, &mut progress).await?);
+    for (bucket, snapshot) in &taken {
+        copies.push(copy_bucket(node, repository, bucket, snapshot, progress).await?);
     }
     Ok(Backup {
         at_ms,
@@ -120,30 +117,20 @@ async fn copy_all(
         kms_keys,
         buckets: copies,
         vault,
+        scope: None,
     })
 }
 
 async fn keys(node: &Node) -> Result<Vec<KeyCopy>> {
-    let mut copies: Vec<KeyCopy> = Vec::new();
-    loop {
-        let page = Operation::ListKeys {
-            after: copies.last().map(|copy| copy.key.access_key.clone()),
-            limit: PAGE_MAX,
-        };
-        let Reply::Keys { keys, more } = node.get(page).await? else {
-            return Err(unexpected());
-        };
-        for (key, rights) in keys {
-            copies.push(KeyCopy {
-                policy: policy(node, &key).await?,
-                key: with_secret(node, key).await?,
-                rights,
-            });
-        }
-        if !more {
-            return Ok(copies);
-        }
+    let mut copies = Vec::new();
+    for (key, rights) in node.keys().await? {
+        copies.push(KeyCopy {
+            policy: policy(node, &key).await?,
+            key: with_secret(node, key).await?,
+            rights,
+        });
     }
+    Ok(copies)
 }
 
 /// All entries of the vault, with their secrets.
@@ -159,9 +146,8 @@ async fn vault(node: &Node) -> Result<Vec<VaultEntry>> {
             return Err(unexpected());
         };
         for VaultEntry { name, .. } in entries {
-            match node.get(Operation::VaultEntry { name }).await? {
-                Reply::VaultEntry(entry) => copies.extend(entry),
-                _ => return Err(unexpected()),
+            if !name.starts_with(OWN_ENTRIES) {
+                copies.extend(node.vault_entry(&name).await?);
             }
         }
         after = next;
@@ -190,11 +176,12 @@ async fn policy(node: &Node, key: &AccessKey) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// What was copied so far, for people who wait.
+/// What was copied so far.
 #[derive(Default)]
 struct Progress {
     versions: u64,
     bytes: u64,
+    unsaved: Vec<Loss>,
     told: Option<Instant>,
 }
 
@@ -242,7 +229,11 @@ async fn copy_bucket(
                 }
                 Some(Content::Inline(_)) | None => {}
             }
-            copy_blocks(node, repository, &bucket.hash_key, &blocks).await?;
+            if let Some(why) = copy_blocks(node, repository, &bucket.hash_key, &blocks).await? {
+                progress
+                    .unsaved
+                    .push(Loss::of_version(&bucket.name, &version, &why));
+            }
             copy.versions += 1;
             copy.bytes += object.map_or(0, |object| object.size);
             progress.versions += 1;
@@ -273,9 +264,8 @@ async fn copy_bucket(
 fn add_chunk(repository: &mut Repository, chunk: &[Record]) -> Result<Id> {
     let bytes = encode(&chunk)?;
     let id = repository.id_of(&bytes);
-    if !repository.has(&id) {
-        repository.add(id, &bytes)?;
-    }
+    // Twice, because its loss would cost many objects, and their names.
+    repository.add_doubled(id, &bytes)?;
     Ok(id)
 }
 
@@ -306,19 +296,22 @@ async fn parts(
     Ok(pages)
 }
 
+/// Copies the blocks that the repository lacks. Returns why one of them is unreadable, if one is.
 async fn copy_blocks(
     node: &Node,
     repository: &mut Repository,
     key: &HashKey,
     blocks: &[BlockRef],
-) -> Result<()> {
+) -> Result<Option<String>> {
     for block in blocks {
         if !repository.has(&block.id.0) {
-            let bytes = node.read_block(key, block).await?;
-            repository.add(block.id.0, &bytes)?;
+            match node.read_block(key, block).await? {
+                Ok(bytes) => repository.add(block.id.0, &bytes)?,
+                Err(why) => return Ok(Some(why)),
+            }
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 async fn settings(node: &Node, bucket: &Bucket) -> Result<BucketCopy> {
@@ -359,33 +352,4 @@ async fn settings(node: &Node, bucket: &Bucket) -> Result<BucketCopy> {
         bytes: 0,
         chunks: Vec::new(),
     })
-}
-
-/// The pieces that a backup needs.
-pub(crate) fn pieces(repository: &mut Repository, backup: &Backup) -> Result<HashSet<Id>> {
-    let mut needed = HashSet::new();
-    for chunk in backup.buckets.iter().flat_map(|bucket| &bucket.chunks) {
-        if !needed.insert(*chunk) {
-            continue;
-        }
-        for record in records(repository, chunk)? {
-            let blocks = match record {
-                Record::Parts(parts) => {
-                    let parts = parts.into_iter();
-                    parts.flat_map(|(_, part)| part.blocks).collect()
-                }
-                Record::Version(version) => match version.object.map(|object| object.content) {
-                    Some(Content::Blocks(blocks)) => blocks,
-                    _ => Vec::new(),
-                },
-            };
-            needed.extend(blocks.iter().map(|block| block.id.0));
-        }
-    }
-    Ok(needed)
-}
-
-/// The records of a chunk.
-pub(crate) fn records(repository: &mut Repository, chunk: &Id) -> Result<Vec<Record>> {
-    crate::repository::decode(&repository.get(chunk)?)
 }

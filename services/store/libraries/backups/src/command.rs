@@ -1,132 +1,65 @@
-//! The arguments of `trousseau backup` and `trousseau restore`, and their answers.
+//! Runs `trousseau backup` and `trousseau restore`, and words their answers.
 
+use crate::arguments::{Arguments, parse, usage};
 use crate::node::Node;
-use crate::repository::Repository;
-use crate::restore::Wanted;
+use crate::records::Loss;
+use crate::repository::{Repository, require_repository};
+use crate::snapshots::Interruption;
 use crate::storage::Storage;
-use crate::{Failure, Result, backup, fails, restore, upkeep};
+use crate::targets::Target;
+use crate::{Failure, Result, backup, catalog, fails, restore, upkeep};
 use protocol::Channel;
 use serde_json::{Value, json};
-use tokio::task::LocalSet;
+use std::path::Path;
 
-/// The help text of both commands.
-pub const HELP: &str = "  backup TARGET [--bucket B]... [--keep N]
-                                      copy what is new since the last backup; keep only the N newest
-  backup list TARGET                  list the backups
-  backup check TARGET                 read everything, and report what is damaged or missing
-  restore TARGET [--backup NAME] [--bucket B]... [--as NAME]
-                                      bring back what the node lacks, from the newest backup or that of
-                                      a time (2027-01-15); --as: a bucket under another name
-  backup --server NAME [--keep N]     copy an installed server with its data into the store
-  restore NAME --at TIME|now [--yes]  run it on this node as it was at that time (UTC); also takes rights as `install`
-  TARGET is a directory or s3://BUCKET/PREFIX. --passphrase-file FILE encrypts the backup with the
-  first line of FILE.
-";
+const IS_BEING_READ: &str = "a restore or a check is reading the backups";
 
-/// The parsed arguments.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Arguments {
-    target: String,
-    buckets: Vec<String>,
-    keep: Option<usize>,
-    backup: Option<String>,
-    name: Option<String>,
-    passphrase: Option<String>,
+/// Opens the socket of the service `backup` in a data directory.
+type Connect = fn(&Path) -> std::result::Result<Channel, String>;
+
+/// What a command has done.
+struct Report {
+    /// For people.
+    lines: Vec<String>,
+    /// For programs.
+    facts: Value,
+    is_success: bool,
 }
 
-/// What a command has done: a text for people, facts for programs, and whether all is well.
-struct Report(String, Value, bool);
-
-/// Runs `backup …` or `restore …`. `connect` opens the socket of the service `backup`. Returns the
-/// exit status and the text.
-pub fn run(
-    words: &[&str],
-    json: bool,
-    connect: impl FnOnce() -> std::result::Result<Channel, String>,
-) -> (u8, String) {
-    let connect = || connect().map_err(Failure);
+/// Runs `backup …` or `restore …` for the node of `data`. Returns the exit status and the text.
+pub fn run(words: &[&str], json: bool, data: &Path, connect: Connect) -> (u8, String) {
     let done = match words {
         ["backup", "list", rest @ ..] => parse(rest, &[]).map(|arguments| list(&arguments)),
         ["backup", "check", rest @ ..] => parse(rest, &[]).map(|arguments| check(&arguments)),
-        ["backup", rest @ ..] => {
-            parse(rest, &["--bucket", "--keep"]).map(|arguments| make(&arguments, connect))
+        ["backup", "delete", rest @ ..] => parse(rest, &["--backup"]).and_then(|arguments| {
+            let name = arguments.backup.as_ref();
+            let name = name.ok_or("name the backup: --backup NAME")?;
+            Ok(delete(&arguments, name))
+        }),
+        ["backup", rest @ ..] => parse(rest, &["--bucket", "--keep", "--new"])
+            .map(|arguments| make(&arguments, data, connect)),
+        ["restore", rest @ ..] => {
+            let options = ["--bucket", "--backup", "--as", "--with-keys", "--dry-run"];
+            parse(rest, &options).map(|arguments| bring_back(&arguments, data, connect))
         }
-        ["restore", rest @ ..] => parse(rest, &["--bucket", "--backup", "--as"])
-            .map(|arguments| bring_back(arguments, connect)),
         _ => Err(usage("")),
     };
     match done {
         Err(mistake) => (2, format!("trousseau: {mistake}\n")),
         Ok(Err(error)) => (1, format!("trousseau: {error}\n")),
-        Ok(Ok(Report(text, facts, is_well))) => {
-            let text = if json { facts.to_string() } else { text };
-            (u8::from(!is_well), format!("{text}\n"))
+        Ok(Ok(report)) => {
+            let text = match json {
+                true => report.facts.to_string(),
+                false => report.lines.join("\n"),
+            };
+            (u8::from(!report.is_success), format!("{text}\n"))
         }
     }
 }
 
-fn usage(mistake: &str) -> String {
-    format!("{mistake}usage:\n{}", HELP.trim_end())
-}
-
-fn parse(words: &[&str], known: &[&str]) -> std::result::Result<Arguments, String> {
-    let mut arguments = Arguments::default();
-    let mut words = words.iter();
-    while let Some(word) = words.next() {
-        if !word.starts_with("--") {
-            if !arguments.target.is_empty() {
-                return Err(usage(&format!("{word:?} is one argument too many\n")));
-            }
-            arguments.target = (*word).into();
-            continue;
-        }
-        if *word != "--passphrase-file" && !known.contains(word) {
-            return Err(usage(&format!("{word} is not an option here\n")));
-        }
-        let value = words
-            .next()
-            .ok_or_else(|| format!("{word} needs a value"))?;
-        match *word {
-            "--bucket" => arguments.buckets.push((*value).into()),
-            "--backup" => arguments.backup = Some((*value).into()),
-            "--as" => arguments.name = Some((*value).into()),
-            "--keep" => {
-                let count = value.parse().ok().filter(|count| *count > 0);
-                let wrong = || format!("--keep {value:?}: expected a number from 1");
-                arguments.keep = Some(count.ok_or_else(wrong)?);
-            }
-            _ => {
-                let text = std::fs::read_to_string(value);
-                let text = text.map_err(|error| format!("{value}: {error}"))?;
-                let first = text.trim_start_matches('\u{feff}').lines().next();
-                let first = first.filter(|line| !line.is_empty());
-                let first = first.ok_or_else(|| format!("{value}: its first line is empty"))?;
-                arguments.passphrase = Some(first.into());
-            }
-        }
-    }
-    if arguments.target.is_empty() {
-        return Err(usage("name the place of the backup\n"));
-    }
-    if arguments.name.is_some() && arguments.buckets.len() != 1 {
-        return Err("--as needs exactly one --bucket".into());
-    }
-    Ok(arguments)
-}
-
-fn open(arguments: &Arguments, is_new: bool) -> Result<Repository> {
+fn open_for_reading(arguments: &Arguments) -> Result<Repository> {
     let storage = Storage::parse(&arguments.target)?;
-    let passphrase = arguments.passphrase.as_deref();
-    Repository::open(storage, passphrase, is_new)
-}
-
-/// Runs a command that talks to the node.
-fn with_node<T>(socket: Channel, command: impl AsyncFnOnce(&Node) -> Result<T>) -> Result<T> {
-    let event_loop = runtime::event_loop().map_err(fails("event loop"))?;
-    LocalSet::new().block_on(&event_loop, async {
-        let node = Node::new(socket).await?;
-        command(&node).await
-    })
+    Repository::for_reading(storage, arguments.passphrase.as_deref())
 }
 
 fn size(bytes: u64) -> String {
@@ -137,109 +70,231 @@ fn size(bytes: u64) -> String {
     }
 }
 
-fn make(arguments: &Arguments, connect: impl FnOnce() -> Result<Channel>) -> Result<Report> {
-    // The node comes first, so that a wrong --data creates nothing.
-    let socket = connect()?;
-    let mut repository = open(arguments, true)?;
-    repository.lock()?;
-    let done = with_node(socket, async |node| {
-        backup::backup(node, &mut repository, &arguments.buckets).await
-    });
-    let done = done.and_then(|done| match arguments.keep {
-        Some(keep) => Ok((done, upkeep::forget(&mut repository, keep)?)),
-        None => Ok((done, (0, 0))),
-    });
-    let unlocked = repository.unlock();
-    let (done, (forgotten, freed)) = done?;
-    unlocked?;
-    let mut text = format!(
-        "backup {}: {} versions of objects, {}; {} were new",
-        done.name,
-        done.versions,
-        size(done.bytes),
-        size(done.written)
-    );
-    if forgotten > 0 {
-        text.push_str(&format!(
-            "; {forgotten} old backups removed, {} free again",
-            size(freed)
-        ));
-    }
-    let facts = json!({
-        "backup": done.name, "versions": done.versions, "bytes": done.bytes, "written_bytes": done.written,
-        "removed_backups": forgotten, "freed_bytes": freed,
-    });
-    Ok(Report(text, facts, true))
+/// A heading with indented items; nothing if there are no items.
+fn section(heading: &str, items: &[impl std::fmt::Display]) -> Vec<String> {
+    let heading = items.first().map(|_| heading.to_owned());
+    let items = items.iter().map(|item| format!("  {item}"));
+    heading.into_iter().chain(items).collect()
 }
 
-fn bring_back(arguments: Arguments, connect: impl FnOnce() -> Result<Channel>) -> Result<Report> {
-    let repository = open(&arguments, false)?;
-    let (name, backup) = upkeep::find(&repository, arguments.backup.as_deref())?;
-    let wanted = Wanted {
-        buckets: arguments.buckets,
-        name: arguments.name,
-    };
-    let done = with_node(connect()?, async |node| {
-        restore::restore(node, repository, backup, &wanted).await
+fn make(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Report> {
+    // The node comes first, so that a wrong --data creates nothing.
+    let socket = connect(data).map_err(Failure)?;
+    let directory = data.to_owned();
+    let interruption = Interruption::watch(move || connect(&directory).map_err(Failure))?;
+    let storage = Storage::parse(&arguments.target)?;
+    let target = Target::check(data, &storage, arguments.is_new)?;
+    let mut repository = Repository::for_writing(storage, arguments.passphrase.as_deref())?;
+    let mut warnings = target.remember();
+    let snapshots = interruption.snapshots(&repository.id_of(target.address.as_bytes()));
+    let done = Node::run(socket, async |node| {
+        backup::backup(node, &mut repository, &snapshots, &arguments.buckets).await
     })?;
+    let (name, written) = (&done.name, repository.written);
+
+    let tidied = tidy(&mut repository, &done, arguments.keep);
+    let tidied = tidied.map_err(fails(format!(
+        "backup {name} was made, but the cleanup failed"
+    )))?;
+    if tidied.is_none() {
+        warnings.push(format!(
+            "No old backup was removed, because {IS_BEING_READ}."
+        ));
+    }
+    let (removed, freed) = tidied.unwrap_or_default();
+    for damage in &repository.found_damage {
+        warnings.push(format!("{damage}. This backup does not depend on it."));
+    }
+    if !repository.files.damage().is_empty() {
+        warnings.push("Older backups can lack objects: run `trousseau backup check`.".into());
+    }
+
+    let (versions, bytes) = (done.backup.versions(), done.backup.bytes());
+    let mut summary = format!(
+        "backup {name}: {versions} versions of objects, {}; {} were new",
+        size(bytes),
+        size(written)
+    );
+    if removed > 0 {
+        summary += &format!(
+            "; {removed} old backups removed, {} free again",
+            size(freed)
+        );
+    }
+    let heading =
+        "The backup is incomplete. The node cannot read these objects; all others are saved:";
+    let mut lines = [vec![summary], section(heading, &done.unsaved)].concat();
+    lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
+    Ok(Report {
+        lines,
+        facts: json!({
+            "backup": name, "versions": versions, "bytes": bytes, "written_bytes": written,
+            "removed_backups": removed, "freed_bytes": freed, "unsaved": done.unsaved, "warnings": warnings,
+        }),
+        is_success: done.unsaved.is_empty(),
+    })
+}
+
+/// Replaces damaged files and applies `--keep`. Returns the number of removed backups and of freed
+/// bytes; `None` if a reader has prevented the removal.
+fn tidy(
+    repository: &mut Repository,
+    done: &backup::Done,
+    keep: Option<usize>,
+) -> Result<Option<(usize, u64)>> {
+    repository.replace_damaged()?;
+    let expired = match keep {
+        Some(keep) => catalog::expired(repository, &done.name, &done.backup, keep)?,
+        None => Vec::new(),
+    };
+    Ok(upkeep::remove(repository, &expired)?.map(|freed| (expired.len(), freed)))
+}
+
+fn bring_back(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Report> {
+    let socket = connect(data).map_err(Failure)?;
+    let mut repository = open_for_reading(arguments)?;
+    let (name, backup) =
+        catalog::find(&repository, arguments.backup.as_deref(), &arguments.buckets)?;
+    let absent = match arguments.buckets.is_empty() {
+        true => catalog::absent_buckets(&repository, &backup)?,
+        false => Default::default(),
+    };
+    let done = Node::run(socket, async |node| {
+        restore::restore(node, &mut repository, &backup, arguments).await
+    })?;
+    let damage = repository.files.damage();
+
     let buckets = match done.buckets.as_slice() {
         [] => "no bucket".into(),
         names => names.join(", "),
     };
-    let mut text = format!(
-        "backup {name}: {} versions of objects are restored; {buckets}",
+    let (tense, changes) = match arguments.is_dry_run {
+        true => ("would be", "Dry run. A restore would make these changes:"),
+        false => ("are", "Other changes:"),
+    };
+    let mut summary = format!(
+        "backup {name}: {} versions of objects {tense} restored; {buckets}",
         done.versions
     );
     if done.kept > 0 {
-        text.push_str(&format!(". {} were there already", done.kept));
+        summary += &format!(". {} were there already", done.kept);
     }
-    let facts = json!({
-        "backup": name, "buckets": done.buckets, "versions": done.versions, "kept": done.kept,
-    });
-    Ok(Report(text, facts, true))
+    let describe = |(bucket, backup): (&String, &Option<String>)| match backup {
+        Some(backup) => format!("{bucket}: use --backup {backup} --bucket {bucket} --with-keys"),
+        None => format!("{bucket}: no backup here has it"),
+    };
+    let absent_lines: Vec<String> = absent.iter().map(describe).collect();
+    let mut lines = [
+        vec![summary],
+        section(changes, &done.changes),
+        section("Left out, unless you add --with-keys:", &done.withheld),
+        done.notes.clone(),
+        section("This backup does not contain these buckets:", &absent_lines),
+        section("The backup has damaged files:", &damage),
+        section("Not restored:", &done.lost),
+    ]
+    .concat();
+    if done.lost.is_empty() && !damage.is_empty() {
+        lines.push("The damage has cost no object of this backup.".into());
+    }
+    Ok(Report {
+        lines,
+        is_success: done.lost.is_empty() && damage.is_empty(),
+        facts: json!({
+            "backup": name, "buckets": done.buckets, "versions": done.versions, "kept": done.kept,
+            "dry_run": arguments.is_dry_run, "changes": done.changes, "withheld": done.withheld,
+            "notes": done.notes, "absent_buckets": absent, "damage": damage, "lost": done.lost,
+        }),
+    })
 }
 
 fn list(arguments: &Arguments) -> Result<Report> {
-    let repository = open(arguments, false)?;
+    let repository = open_for_reading(arguments)?;
     let (mut lines, mut facts) = (Vec::new(), Vec::new());
-    for name in upkeep::names(&repository)? {
-        let backup = upkeep::read(&repository, &name)?;
-        let buckets: Vec<&str> = backup
-            .buckets
-            .iter()
-            .map(|copy| copy.bucket.name.as_str())
-            .collect();
-        let versions: u64 = backup.buckets.iter().map(|copy| copy.versions).sum();
-        let bytes: u64 = backup.buckets.iter().map(|copy| copy.bytes).sum();
-        lines.push(format!(
+    for name in repository.backups() {
+        let Some(backup) = catalog::read(&repository, &name)? else {
+            lines.push(format!("{name}  damaged"));
+            continue;
+        };
+        let buckets: Vec<&str> = backup.bucket_names().collect();
+        let (versions, bytes, unsaved) = (backup.versions(), backup.bytes(), backup.unsaved());
+        let mut line = format!(
             "{name}  {versions} versions, {}: {}",
             size(bytes),
             buckets.join(", ")
-        ));
+        );
+        if unsaved > 0 {
+            line += &format!(" (incomplete: {unsaved} versions were unreadable)");
+        }
+        lines.push(line);
         facts.push(json!({
             "backup": name, "at_ms": backup.at_ms, "versions": versions, "bytes": bytes, "buckets": buckets,
+            "unsaved": unsaved,
         }));
     }
+    let is_success = lines.len() == facts.len();
     if lines.is_empty() {
         lines.push("no complete backup yet".into());
     }
-    Ok(Report(lines.join("\n"), Value::Array(facts), true))
+    Ok(Report {
+        lines,
+        facts: Value::Array(facts),
+        is_success,
+    })
 }
 
 fn check(arguments: &Arguments) -> Result<Report> {
-    let mut repository = open(arguments, false)?;
+    let mut repository = open_for_reading(arguments)?;
     let checked = upkeep::check(&mut repository)?;
-    let wrong: Vec<String> = checked.wrong.iter().map(ToString::to_string).collect();
-    let text = match wrong.as_slice() {
-        [] => format!(
-            "{} backups are complete; {} pieces checked",
-            checked.backups, checked.pieces
+    let describe =
+        |(loss, backups): (&Loss, &Vec<String>)| format!("{loss} ({})", backups.join(", "));
+    let mut wrong = repository.files.damage();
+    let advice = match (wrong.is_empty(), repository.mark_damaged_packs()) {
+        (true, _) => None,
+        (false, true) => Some(
+            "Make a backup now: it replaces damaged files, and copies again what the node still has.",
         ),
-        wrong => format!(
-            "{}\nThe next backup copies again what is missing, if you first delete the damaged files",
-            wrong.join("\n")
+        (false, false) => Some(
+            "The target is not writable. Run this check again with write access, and then make a backup: it copies again what the node still has.",
         ),
     };
-    let facts = json!({"backups": checked.backups, "pieces": checked.pieces, "wrong": wrong});
-    Ok(Report(text, facts, wrong.is_empty()))
+    wrong.extend(checked.lost.iter().map(describe));
+    let (backups, pieces) = (checked.backups, checked.pieces);
+    let lines = match wrong.is_empty() {
+        true => vec![format!(
+            "{backups} backups are complete; {pieces} pieces checked"
+        )],
+        false => wrong
+            .iter()
+            .cloned()
+            .chain(advice.map(String::from))
+            .collect(),
+    };
+    let lost: Vec<&Loss> = checked.lost.keys().collect();
+    Ok(Report {
+        lines,
+        is_success: wrong.is_empty(),
+        facts: json!({"backups": backups, "pieces": pieces, "wrong": wrong, "lost": lost}),
+    })
+}
+
+fn delete(arguments: &Arguments, name: &str) -> Result<Report> {
+    let storage = Storage::parse(&arguments.target)?;
+    require_repository(&storage)?;
+    let mut repository = Repository::for_writing(storage, arguments.passphrase.as_deref())?;
+    if !repository.backups().iter().any(|known| known == name) {
+        return Err(Failure(format!(
+            "no backup {name:?}; `trousseau backup list` shows all"
+        )));
+    }
+    let freed = upkeep::remove(&mut repository, &[name.into()])?;
+    let freed = freed.ok_or_else(|| Failure(format!("{IS_BEING_READ}: try again later")))?;
+    Ok(Report {
+        lines: vec![format!(
+            "backup {name} is removed; {} free again",
+            size(freed)
+        )],
+        facts: json!({"backup": name, "freed_bytes": freed}),
+        is_success: true,
+    })
 }

@@ -1,7 +1,9 @@
 //! Backups of directories in a bucket. A piece of a file that an earlier one has is not stored
 //! again.
 
-use crate::repository::{Id, Repository};
+use crate::files::decode;
+use crate::repository::Repository;
+use crate::secret::Id;
 use crate::storage::Storage;
 use crate::{Failure, Result, fails, upkeep};
 use file_trees::{Entry, Writer};
@@ -22,9 +24,14 @@ pub struct DirectoryBackup {
 }
 
 impl DirectoryBackups {
-    /// `may_be_new`: it is no error if there is no backup yet.
+    /// `may_be_new`: for [`DirectoryBackups::add`]. It takes the writer's lock, and it is no error
+    /// if there is no backup yet.
     pub fn open(bucket: Bucket, may_be_new: bool) -> Result<Self> {
-        Repository::open(Storage::Bucket(bucket.into()), None, may_be_new).map(Self)
+        let storage = Storage::of_bucket(&bucket);
+        match may_be_new {
+            true => Repository::for_writing(storage, None).map(Self),
+            false => Repository::for_reading(storage, None).map(Self),
+        }
     }
 
     /// Adds a backup named by its `time`, and keeps the newest ones. Returns the bytes that were
@@ -36,14 +43,15 @@ impl DirectoryBackups {
         directories: &[PathBuf],
         keep: usize,
     ) -> Result<u64> {
-        self.0.lock()?;
-        let added = self.write(time, note, directories).and_then(|()| {
-            upkeep::forget_with(&mut self.0, keep, |repository, name| {
-                let entries = read(repository, name)?.directories.into_iter().flatten();
-                Ok(entries.flat_map(|(_, pieces)| pieces).collect())
-            })
-        });
-        added.and(self.0.unlock()).map(|()| self.0.written)
+        self.write(time, note, directories)?;
+        let mut names = self.0.backups();
+        names.truncate(names.len().saturating_sub(keep));
+        upkeep::remove_with(&mut self.0, &names, |repository, name, needed| {
+            let entries = read(repository, name)?.directories.into_iter().flatten();
+            needed.extend(entries.flat_map(|(_, pieces)| pieces));
+            Ok(())
+        })?;
+        Ok(self.0.written)
     }
 
     fn write(&mut self, time: &str, note: String, roots: &[PathBuf]) -> Result<()> {
@@ -60,25 +68,21 @@ impl DirectoryBackups {
             walked.map_err(fails("no backup was made"))?;
             directories.push(entries);
         }
-        self.0.finish()?;
-        self.0.write_value(
-            &format!("backups/{time}"),
-            &DirectoryBackup { note, directories },
-        )
+        self.0
+            .commit(time, &DirectoryBackup { note, directories })?;
+        self.0.replace_damaged()
     }
 
     fn keep(&mut self, piece: &[u8]) -> Result<Id> {
         let id = self.0.id_of(piece);
-        if !self.0.has(&id) {
-            self.0.add(id, piece)?;
-        }
+        self.0.add(id, piece)?;
         Ok(id)
     }
 
     /// The last backup until the end of `time`, which is any start of a time in ISO 8601; and its
     /// own time.
     pub fn at(&self, time: &str) -> Result<(String, DirectoryBackup)> {
-        let names = upkeep::names(&self.0)?;
+        let names = self.0.backups();
         let found = names
             .iter()
             .rfind(|name| name.as_str() < time || name.starts_with(time));
@@ -107,5 +111,6 @@ impl DirectoryBackups {
 }
 
 fn read(repository: &Repository, name: &str) -> Result<DirectoryBackup> {
-    repository.read_named(&format!("backups/{name}"))
+    let damaged = || Failure(format!("backup {name}: its record is damaged"));
+    decode(&repository.read_record(name)?.ok_or_else(damaged)?.1)
 }

@@ -5,26 +5,37 @@
 //! given it: to metadata and to the block-store. Snapshots of all buckets give it their contents at
 //! one moment, while clients continue.
 //!
-//! How to read it: [`command`] parses the arguments, [`backup`] and [`restore`] are the two ways,
-//! [`upkeep`] checks a backup and removes old ones, [`records`] is what is kept, [`repository`]
-//! keeps it in encrypted packs, [`storage`] is where these lie, [`node`] talks to the node.
-//! [`directories`] keeps installed servers in the same kind of packs.
+//! How to read it: [`command`] runs the commands, [`backup`] and [`restore`] are the two ways,
+//! [`catalog`] finds backups, [`upkeep`] checks them and removes old ones, [`records`] is what is
+//! kept, [`repository`] keeps it in encrypted packs, [`storage`] is where these lie, [`node`] talks
+//! to the node. [`directories`] keeps installed servers in the same kind of packs.
 
 #![forbid(unsafe_code)]
 
+mod arguments;
 mod backup;
+mod catalog;
 mod command;
 mod directories;
+mod files;
+mod index;
+mod locks;
 mod node;
+mod packs;
+mod process;
 mod records;
 mod repository;
 mod restore;
+mod secret;
+mod snapshots;
 mod storage;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod upkeep;
 
-pub use command::{HELP, run};
+pub use arguments::HELP;
+pub use command::run;
 pub use directories::{DirectoryBackup, DirectoryBackups};
 
 use s3_client::{Failure, Result, fails};

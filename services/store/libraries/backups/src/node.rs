@@ -1,5 +1,6 @@
 //! The node, by the two connections that the service `backup` gives.
 
+use crate::secret::random;
 use crate::{Failure, Result, fails};
 use protocol::access::Access;
 use protocol::block::{
@@ -7,31 +8,50 @@ use protocol::block::{
     HashKey, LIST_MAX, PACKED_BYTES_MAX,
 };
 use protocol::metadata::{
-    AfterVersion, Bucket, BucketId, Call, Metadata, MetadataError, Operation, PAGE_MAX, Reply,
-    StoredVersion,
+    AccessKey, AfterVersion, Bucket, BucketId, Call, Change, Metadata, MetadataError, Operation,
+    PAGE_MAX, Reply, Rights, StoredVersion, VaultEntry, VaultSecret,
 };
 use protocol::{Channel, wire};
 use runtime::{AsyncChannel, Client};
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::time::Duration;
+use tokio::task::LocalSet;
 
 /// How often a call is repeated while a shard has no leader or a node restarts.
 const REPEATS_MAX: u32 = 60;
 /// The pause between two attempts.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// After this number of unreadable blocks in a row, the attempts to read one have no pauses.
+const PATIENT_READS_MAX: u64 = 40;
+/// Begins the names of the entries of the vault that belong to this cluster. No backup has them.
+pub(crate) const OWN_ENTRIES: &str = "backup/";
+const ORIGIN: &str = "backup/origin";
 
 /// The node of this command.
 pub(crate) struct Node {
     metadata: Client<Metadata>,
     blocks: Client<Blocks>,
+    unreadable_in_a_row: Cell<u64>,
     /// Both connections end with it.
     _access: AsyncChannel,
 }
 
 impl Node {
-    /// `socket`: connected to the service `backup`.
-    pub(crate) async fn new(socket: Channel) -> Result<Self> {
+    /// Runs a command that talks to the node. `socket`: connected to the service `backup`.
+    pub(crate) fn run<T>(
+        socket: Channel,
+        command: impl AsyncFnOnce(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let event_loop = runtime::event_loop().map_err(fails("event loop"))?;
+        LocalSet::new().block_on(&event_loop, async {
+            let node = Self::new(socket).await?;
+            command(&node).await
+        })
+    }
+
+    async fn new(socket: Channel) -> Result<Self> {
         let broken = fails::<std::io::Error>("the node's service `backup`");
         let access = AsyncChannel::new(socket).map_err(broken)?;
         let gone = || Failure("the node's service `backup` has ended: try again".into());
@@ -47,6 +67,7 @@ impl Node {
         Ok(Self {
             metadata: Client::new(metadata).map_err(broken)?,
             blocks: Client::new(blocks).map_err(broken)?,
+            unreadable_in_a_row: Cell::new(0),
             _access: access,
         })
     }
@@ -111,8 +132,72 @@ impl Node {
         }
     }
 
-    /// Reads a block and compares it with its name.
-    pub(crate) async fn read_block(&self, key: &HashKey, block: &BlockRef) -> Result<Vec<u8>> {
+    /// All access keys, without their secrets, and their rights by bucket.
+    pub(crate) async fn keys(&self) -> Result<Vec<(AccessKey, Vec<(String, Rights)>)>> {
+        let mut all: Vec<(AccessKey, _)> = Vec::new();
+        loop {
+            let page = Operation::ListKeys {
+                after: all.last().map(|(key, _)| key.access_key.clone()),
+                limit: PAGE_MAX,
+            };
+            let Reply::Keys { keys, more } = self.get(page).await? else {
+                return Err(unexpected());
+            };
+            all.extend(keys);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// An entry of the vault, with its secret.
+    pub(crate) async fn vault_entry(&self, name: &str) -> Result<Option<VaultEntry>> {
+        match self
+            .get(Operation::VaultEntry { name: name.into() })
+            .await?
+        {
+            Reply::VaultEntry(entry) => Ok(entry),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Changes an entry of the vault, unless its revision is outdated.
+    pub(crate) async fn put_vault_entry(&self, entry: VaultEntry) -> Result<()> {
+        match self.ask(Change::PutVaultEntry(entry)).await? {
+            Ok(_) | Err(MetadataError::PreconditionFailed) => Ok(()),
+            Err(error) => Err(fails("the vault")(error)),
+        }
+    }
+
+    /// The random number that tells this cluster's backups from those of others. `None` before its
+    /// first backup.
+    pub(crate) async fn origin(&self) -> Result<Option<Vec<u8>>> {
+        Ok(self.vault_entry(ORIGIN).await?.map(|entry| entry.value))
+    }
+
+    /// The same, created if necessary.
+    pub(crate) async fn create_origin(&self) -> Result<Vec<u8>> {
+        if let Some(origin) = self.origin().await? {
+            return Ok(origin);
+        }
+        let entry = VaultEntry {
+            name: ORIGIN.into(),
+            revision: 0,
+            value: random::<16>()?.into(),
+            due_ms: None,
+            secret: VaultSecret::Plain(Vec::new()),
+        };
+        self.put_vault_entry(entry).await?;
+        self.origin().await?.ok_or_else(unexpected)
+    }
+
+    /// Reads a block and compares it with its name. The inner error says why this one block is
+    /// unreadable.
+    pub(crate) async fn read_block(
+        &self,
+        key: &HashKey,
+        block: &BlockRef,
+    ) -> Result<std::result::Result<Vec<u8>, String>> {
         let mut why = String::new();
         for again in [false, true, true] {
             let call = BlockCall::Open {
@@ -136,16 +221,20 @@ impl Node {
             };
             match bytes {
                 Ok(bytes) if *blake3::keyed_hash(&key.0, &bytes).as_bytes() == block.id.0 => {
-                    return Ok(bytes);
+                    self.unreadable_in_a_row.set(0);
+                    return Ok(Ok(bytes));
                 }
                 Ok(_) => why = BlockError::Damaged.to_string(),
                 Err(error) => {
                     why = error;
-                    tokio::time::sleep(AGAIN_AFTER).await;
+                    if self.unreadable_in_a_row.get() < PATIENT_READS_MAX {
+                        tokio::time::sleep(AGAIN_AFTER).await;
+                    }
                 }
             }
         }
-        Err(Failure(format!("block {:?}: {why}", block.id)))
+        self.unreadable_in_a_row.update(|count| count + 1);
+        Ok(Err(format!("block {:?}: {why}", block.id)))
     }
 
     /// Stores a block, and keeps it from garbage collection until [`Node::unpin`].

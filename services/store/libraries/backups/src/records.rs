@@ -1,10 +1,14 @@
 //! What a backup contains. Everything is stored in the types of the protocol, which never change
 //! their form.
 
-use crate::repository::Id;
+use crate::Result;
+use crate::files::decode;
+use crate::repository::Repository;
+use crate::secret::{Format, Id};
+use protocol::block::BlockRef;
 use protocol::metadata::{
-    AccessKey, Bucket, KmsKey, Notification, ObjectLock, Part, Quota, Rights, StoredVersion,
-    VaultEntry, Versioning,
+    AccessKey, Bucket, Content, KmsKey, Notification, ObjectLock, Part, Quota, Rights,
+    StoredVersion, VaultEntry, Versioning,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +24,61 @@ pub(crate) struct Backup {
     /// end.
     #[serde(skip)]
     pub(crate) vault: Vec<VaultEntry>,
+    /// It follows the vault in the file. `None` in a backup of release 0.2.
+    #[serde(skip)]
+    pub(crate) scope: Option<Scope>,
+}
+
+impl Backup {
+    pub(crate) fn decode(format: Format, bytes: &[u8]) -> Result<Self> {
+        let (backup, vault, scope): (Self, _, _) = match format {
+            Format::Second => decode(bytes)?,
+            Format::First => match decode(bytes) {
+                Ok((backup, vault)) => (backup, vault, None),
+                Err(_) => (decode(bytes)?, Vec::new(), None),
+            },
+        };
+        Ok(Self {
+            vault,
+            scope,
+            ..backup
+        })
+    }
+
+    /// The content of its file.
+    pub(crate) fn record(&self) -> impl Serialize {
+        (self, &self.vault, &self.scope)
+    }
+
+    pub(crate) fn bucket_names(&self) -> impl Iterator<Item = &str> {
+        self.buckets.iter().map(|copy| copy.bucket.name.as_str())
+    }
+
+    pub(crate) fn versions(&self) -> u64 {
+        self.buckets.iter().map(|copy| copy.versions).sum()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.buckets.iter().map(|copy| copy.bytes).sum()
+    }
+
+    /// The number of versions whose data the node could not read.
+    pub(crate) fn unsaved(&self) -> u64 {
+        self.scope.as_ref().map_or(0, |scope| scope.unsaved)
+    }
+}
+
+/// Where a backup is from, and what it leaves out.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Scope {
+    /// A random number of the cluster.
+    pub(crate) origin: Vec<u8>,
+    /// The buckets that were chosen with `--bucket`, in order; empty for all.
+    pub(crate) chosen: Vec<String>,
+    /// The other buckets of the cluster.
+    pub(crate) omitted: Vec<String>,
+    /// See [`Backup::unsaved`]. These versions are listed, without their blocks.
+    pub(crate) unsaved: u64,
 }
 
 /// An access key, with its secret.
@@ -58,4 +117,104 @@ pub(crate) enum Record {
     /// Parts of the next version, in order.
     Parts(Vec<(u16, Part)>),
     Version(StoredVersion),
+}
+
+/// A version with the parts of its object.
+pub(crate) struct VersionCopy {
+    pub(crate) version: StoredVersion,
+    pub(crate) parts: Vec<(u16, Part)>,
+}
+
+impl VersionCopy {
+    /// The versions that a chunk lists, the newest of each key first. `None` if the chunk is lost.
+    pub(crate) fn of_chunk(repository: &mut Repository, chunk: &Id) -> Result<Option<Vec<Self>>> {
+        let Some(bytes) = repository.find(chunk)? else {
+            return Ok(None);
+        };
+        let (mut versions, mut parts) = (Vec::new(), Vec::new());
+        for record in decode::<Vec<Record>>(&bytes)? {
+            match record {
+                Record::Parts(more) => parts.extend(more),
+                Record::Version(version) => versions.push(Self {
+                    version,
+                    parts: std::mem::take(&mut parts),
+                }),
+            }
+        }
+        Ok(Some(versions))
+    }
+
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = &BlockRef> {
+        let own = match self.version.object.as_ref().map(|object| &object.content) {
+            Some(Content::Blocks(blocks)) => blocks.as_slice(),
+            _ => &[],
+        };
+        let of_parts = self.parts.iter().flat_map(|(_, part)| &part.blocks);
+        own.iter().chain(of_parts)
+    }
+
+    /// Whether the repository has all its blocks, as far as that is known.
+    pub(crate) fn is_complete(&self, repository: &Repository) -> bool {
+        self.blocks().all(|block| repository.has(&block.id.0))
+    }
+}
+
+/// Something that a command could not save or restore.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) struct Loss {
+    pub(crate) bucket: String,
+    /// `None` if the keys are unknown.
+    pub(crate) key: Option<String>,
+    /// `None` for the version `null`.
+    pub(crate) version: Option<String>,
+    pub(crate) reason: String,
+}
+
+impl Loss {
+    pub(crate) fn of_version(bucket: &str, version: &StoredVersion, reason: &str) -> Self {
+        Self {
+            key: Some(version.key.clone()),
+            version: (!version.null).then(|| version.id().to_string()),
+            ..Self::in_bucket(bucket, reason)
+        }
+    }
+
+    /// A version whose blocks the repository lacks.
+    pub(crate) fn of_data(bucket: &str, version: &StoredVersion) -> Self {
+        Self::of_version(
+            bucket,
+            version,
+            "its data is damaged or missing in the backup",
+        )
+    }
+
+    /// The versions of a lost chunk, which follows the one that ends with the key `after`.
+    pub(crate) fn of_chunk(bucket: &str, after: Option<&str>) -> Self {
+        let place = after.map_or("at its start".into(), |key| {
+            format!("after the key {key:?}")
+        });
+        Self::in_bucket(bucket, &format!("a list of objects {place} is lost"))
+    }
+
+    pub(crate) fn in_bucket(bucket: &str, reason: &str) -> Self {
+        Self {
+            bucket: bucket.into(),
+            key: None,
+            version: None,
+            reason: reason.into(),
+        }
+    }
+}
+
+impl std::fmt::Display for Loss {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "bucket {}", self.bucket)?;
+        if let Some(key) = &self.key {
+            write!(f, ", key {key:?}")?;
+        }
+        if let Some(version) = &self.version {
+            write!(f, ", version {version}")?;
+        }
+        write!(f, ": {}", self.reason)
+    }
 }

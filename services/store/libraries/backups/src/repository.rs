@@ -1,462 +1,327 @@
-//! Keeps pieces of data by name, each once. Pieces lie in packs of some megabytes, so that a
-//! million small objects need few files. An index says where each piece is.
+//! Keeps pieces of data by name, compressed and encrypted. Pieces lie in packs of some megabytes, so
+//! that a million small objects need few files. `docs/internals/backups.md` lists the files.
 //!
-//! | file | content |
-//! |---|---|
-//! | `trousseau-backup.json` | format, and the secret: as it is, or encrypted with a passphrase |
-//! | `packs/XX/…` | pieces one after the other; the name is the start of the BLAKE3 hash of the file |
-//! | `index/…` | for some packs: their pieces in order, with their lengths |
-//! | `backups/…` | one file for each backup, named by its time |
-//! | `lock` | locked by a command that changes the backup |
-//!
-//! Everything except the first file is encrypted with AES-256-GCM. Each piece has a key of its own,
-//! derived from the secret and its name. A name never has two contents, so no key is used twice.
-//!
-//! A command that is interrupted leaves packs without an index at most. [`Repository::tidy`]
-//! removes them.
+//! No single file is essential: header, index and records exist twice ([`crate::files`]), a piece
+//! can be kept in two packs, and each pack lists its own pieces.
 
-use crate::storage::{Lock, Storage};
+mod pruning;
+mod verifying;
+
+use crate::files::{BACKUPS, Files, INDEX, PACKS, encode, list_own};
+use crate::index::{Index, Location};
+use crate::locks::{Access, Lock};
+use crate::packs::{PIECE_BYTES_MAX, Pack, PackWriter};
+use crate::secret::{Format, Id};
+use crate::storage::Storage;
 use crate::{Failure, Result, fails};
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use ring::pbkdf2;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use std::collections::{HashMap, HashSet};
-use std::num::NonZeroU32;
+use serde::Serialize;
+use std::collections::{HashSet, VecDeque};
 
-/// The first file.
-const HEADER: &str = "trousseau-backup.json";
-/// The format of everything.
-const FORMAT: u64 = 1;
-/// A pack is written when it has this number of bytes.
-const PACK_BYTES: usize = 32 << 20;
-/// An index is written after this number of packs, so that an interrupted backup keeps them.
-const PACKS_PER_INDEX: usize = 16;
-/// Neighbouring pieces are read together, up to this number of bytes.
-const WINDOW_BYTES: usize = 4 << 20;
-/// The bytes that encryption adds.
-const TAG_BYTES: usize = 16;
-/// The rounds of PBKDF2 with HMAC-SHA256 (OWASP, Password Storage Cheat Sheet).
-const ROUNDS: NonZeroU32 = NonZeroU32::MIN.saturating_add(599_999);
+/// An index is written after this number of packs.
+const PACKS_PER_INDEX: usize = 64;
+/// Small pieces are read together with their neighbours, in aligned windows of this size.
+const WINDOW_BYTES: u64 = 4 << 20;
+const WINDOWS_MAX: usize = 8;
 
-/// The name of a piece.
-pub(crate) type Id = [u8; 32];
-
-/// A pack as an index lists it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct Pack {
-    name: [u8; 16],
-    /// The pieces in order, with the lengths of their contents.
-    pieces: Vec<(Id, u32)>,
-}
-
-impl Pack {
-    fn file(&self) -> String {
-        let name = hex::encode(self.name);
-        format!("packs/{}/{name}", name.get(..2).unwrap_or_default())
-    }
-}
-
-/// Where a piece is.
-#[derive(Clone, Copy)]
-struct Location {
-    /// Its position in [`Repository::packs`].
+/// Bytes of a pack that were read together.
+struct Window {
     pack: usize,
     offset: u64,
-    length: u32,
+    bytes: Vec<u8>,
 }
 
-/// A backup's storage, opened.
+/// An open repository. It holds its lock until it is dropped.
 pub(crate) struct Repository {
-    pub(crate) storage: Storage,
-    secret: Id,
-    packs: Vec<Pack>,
-    found: HashMap<Id, Location>,
-    /// The next pack.
-    filling: Vec<u8>,
-    filling_pieces: Vec<(Id, u32)>,
-    /// The packs before this position are in an index.
+    pub(crate) files: Files,
+    index: Index,
+    /// The packs before this position are in a file of the index.
     indexed: usize,
-    /// Bytes that were read together: the pack, their offset, and they.
-    window: Option<(usize, u64, Vec<u8>)>,
-    lock: Option<Lock>,
+    /// Files of the index of which no copy is intact.
+    unreadable_indexes: Vec<String>,
+    /// Packs with unknown pieces: they are in no index, and have no intact list.
+    unknown_packs: Vec<String>,
+    /// The next pack, and the next pack of second copies.
+    writers: [PackWriter; 2],
+    windows: VecDeque<Window>,
+    lock: Lock,
     /// The number of bytes that were written since the start.
     pub(crate) written: u64,
+    /// The damage that [`Repository::for_writing`] has found.
+    pub(crate) found_damage: Vec<String>,
 }
 
 impl Repository {
-    /// Opens a backup, or creates the first file if `is_new` allows it and there is none.
-    pub(crate) fn open(storage: Storage, passphrase: Option<&str>, is_new: bool) -> Result<Self> {
-        let secret = match storage.read(HEADER)? {
-            Some(header) => {
-                let secret = secret_of(&header, passphrase);
-                secret.map_err(fails(storage.shown(HEADER)))?
-            }
-            None if is_new => {
-                let secret = random()?;
-                let header = header(&secret, passphrase)?;
-                storage.write(HEADER, header.to_string().as_bytes())?;
-                secret
-            }
-            None => {
-                let storage = storage.shown("");
-                return Err(Failure(format!("{storage}: there is no backup")));
-            }
+    /// Opens a repository. No other command removes its files meanwhile.
+    pub(crate) fn for_reading(storage: Storage, passphrase: Option<&str>) -> Result<Self> {
+        require_repository(&storage)?;
+        let lock = Lock::for_reading(&storage);
+        Self::load(Files::open(storage, passphrase)?, lock)
+    }
+
+    /// Opens or creates a repository as its only writer. It verifies some of the packs, so that
+    /// [`Repository::has`] denies the pieces that are lost.
+    pub(crate) fn for_writing(storage: Storage, passphrase: Option<&str>) -> Result<Self> {
+        storage.create()?;
+        let lock = Lock::for_writing(&storage)?;
+        let files = match Files::exist(&storage)? {
+            true => Files::open(storage, passphrase)?,
+            false => Files::create(storage, passphrase)?,
         };
-        let mut opened = Self {
-            storage,
-            secret,
-            packs: Vec::new(),
-            found: HashMap::new(),
-            filling: Vec::new(),
-            filling_pieces: Vec::new(),
-            indexed: 0,
-            window: None,
-            lock: None,
-            written: 0,
-        };
-        for name in opened.storage.list("index")? {
-            let packs: Vec<Pack> = opened.read_named(&name)?;
-            packs.into_iter().for_each(|pack| opened.know(pack));
-        }
-        opened.indexed = opened.packs.len();
+        let mut opened = Self::load(files, lock)?;
+        opened.verify_sample()?;
+        opened.found_damage = opened.files.damage();
+        opened.files.remove_unfinished()?;
+        opened.files.repair()?;
         Ok(opened)
     }
 
-    /// Takes the lock, for commands that change something.
-    pub(crate) fn lock(&mut self) -> Result<()> {
-        self.lock = Some(self.storage.lock()?);
-        Ok(())
-    }
-
-    /// Releases the lock. An interrupted command leaves that to the kernel or to time.
-    pub(crate) fn unlock(&mut self) -> Result<()> {
-        self.lock
-            .take()
-            .map_or(Ok(()), |lock| self.storage.unlock(lock))
-    }
-
-    fn know(&mut self, pack: Pack) {
-        let mut offset = 0;
-        for (id, length) in &pack.pieces {
-            let location = Location {
-                pack: self.packs.len(),
-                offset,
-                length: *length,
-            };
-            self.found.insert(*id, location);
-            offset += u64::from(*length) + TAG_BYTES as u64;
+    fn load(mut files: Files, lock: Lock) -> Result<Self> {
+        let mut sizes = list_own(&files.storage, PACKS)?;
+        files.scale_limit(sizes.values().sum());
+        let (mut index, mut unreadable_indexes) = (Index::default(), Vec::new());
+        for name in files.names(INDEX) {
+            match files.read(&name)? {
+                Some((format, content)) => {
+                    let packs = Pack::of_index(format, &content).map_err(fails(&name))?;
+                    packs.into_iter().for_each(|pack| index.add(pack));
+                }
+                None => unreadable_indexes.push(name),
+            }
         }
-        self.packs.push(pack);
+        let indexed = index.packs().len();
+        for name in &unreadable_indexes {
+            let salvaged = Pack::of_damaged_index(&files.salvage(name)?.unwrap_or_default());
+            let present = salvaged
+                .into_iter()
+                .filter(|pack| sizes.contains_key(&pack.file()));
+            present.for_each(|pack| index.add(pack));
+        }
+        let mut missing = Vec::new();
+        for (position, pack) in index.packs().iter().enumerate() {
+            match sizes.remove(&pack.file()) {
+                Some(bytes) if bytes == pack.bytes => {}
+                Some(_) => files.note_damage(&pack.file(), "is damaged: its size has changed"),
+                None => {
+                    files.note_damage(&pack.file(), "is missing");
+                    missing.push(position);
+                }
+            }
+        }
+        missing
+            .into_iter()
+            .for_each(|pack| index.mark_pack_lost(pack));
+        // The remaining packs are of an interrupted backup, or their index is lost.
+        let mut unknown_packs = Vec::new();
+        for (file, bytes) in sizes {
+            match Pack::of_file(&files, &file, bytes)? {
+                Some(pack) => index.add(pack),
+                None => unknown_packs.push(file),
+            }
+        }
+        Ok(Self {
+            files,
+            index,
+            indexed,
+            unreadable_indexes,
+            unknown_packs,
+            writers: Default::default(),
+            windows: VecDeque::new(),
+            lock,
+            written: 0,
+            found_damage: Vec::new(),
+        })
     }
 
     /// The name of a piece whose content decides about it.
     pub(crate) fn id_of(&self, bytes: &[u8]) -> Id {
-        *blake3::keyed_hash(&self.secret, bytes).as_bytes()
+        self.files.secret.id_of(bytes)
     }
 
+    /// Whether there is a copy of a piece that is not known to be lost.
     pub(crate) fn has(&self, id: &Id) -> bool {
-        self.found.contains_key(id) || self.filling_pieces.iter().any(|(known, _)| known == id)
+        self.count_copies(id, &HashSet::new()) > 0
     }
 
-    /// Adds a piece. It is there for good after [`Repository::finish`].
+    fn count_copies(&self, id: &Id, without_packs: &HashSet<usize>) -> usize {
+        let written = self.index.copies(id);
+        let written = written.filter(|copy| !without_packs.contains(&copy.pack));
+        written.count() + self.writers.iter().filter(|writer| writer.has(id)).count()
+    }
+
+    /// Adds a piece, unless it is there. It is durable after [`Repository::finish`].
     pub(crate) fn add(&mut self, id: Id, bytes: &[u8]) -> Result<()> {
-        let length =
-            u32::try_from(bytes.len()).map_err(|_| Failure("a piece over 4 GiB".into()))?;
-        self.filling.extend(self.seal(&id, bytes)?);
-        self.filling_pieces.push((id, length));
-        if self.filling.len() >= PACK_BYTES {
-            self.end_pack()?;
+        self.add_copies(id, bytes, false, &HashSet::new())
+    }
+
+    /// The same for a piece that is kept in two packs.
+    pub(crate) fn add_doubled(&mut self, id: Id, bytes: &[u8]) -> Result<()> {
+        self.add_copies(id, bytes, true, &HashSet::new())
+    }
+
+    /// Adds the copies that a piece lacks outside of `without_packs`.
+    fn add_copies(
+        &mut self,
+        id: Id,
+        bytes: &[u8],
+        is_doubled: bool,
+        without_packs: &HashSet<usize>,
+    ) -> Result<()> {
+        if bytes.len() as u64 > PIECE_BYTES_MAX {
+            return Err(Failure(format!(
+                "a piece of {} bytes is too large",
+                bytes.len()
+            )));
         }
-        if self.packs.len() - self.indexed >= PACKS_PER_INDEX {
+        while self.count_copies(&id, without_packs) <= usize::from(is_doubled) {
+            let sealed = self.files.secret.seal(&id, bytes)?;
+            if let Some(writer) = self.writers.iter_mut().find(|writer| !writer.has(&id)) {
+                writer.add(id, &sealed, is_doubled);
+            }
+        }
+        self.write_packs(PackWriter::is_full)?;
+        if self.index.packs().len() - self.indexed >= PACKS_PER_INDEX {
             self.write_index()?;
         }
         Ok(())
     }
 
-    fn end_pack(&mut self) -> Result<()> {
-        if self.filling.is_empty() {
-            return Ok(());
-        }
-        let pack = Pack {
-            name: name_of(&self.filling),
-            pieces: std::mem::take(&mut self.filling_pieces),
-        };
-        self.storage.write(&pack.file(), &self.filling)?;
-        self.written += self.filling.len() as u64;
-        self.filling.clear();
-        self.know(pack);
-        if let Some(lock) = &self.lock {
-            self.storage.keep(lock)?;
+    fn write_packs(&mut self, is_due: impl Fn(&PackWriter) -> bool) -> Result<()> {
+        for writer in self.writers.iter_mut().filter(|writer| is_due(writer)) {
+            let (pack, bytes) = std::mem::take(writer).finish(&self.files.secret)?;
+            self.files.storage.write(&pack.file(), &bytes)?;
+            self.written += pack.bytes;
+            self.index.add(pack);
         }
         Ok(())
     }
 
-    fn write_index(&mut self) -> Result<()> {
-        let packs = self.packs.get(self.indexed..).unwrap_or_default().to_vec();
-        if !packs.is_empty() {
-            self.write_index_of(&packs)?;
-            self.indexed = self.packs.len();
+    /// Writes the index of the packs that have none. Returns the names of the new files.
+    fn write_index(&mut self) -> Result<Vec<String>> {
+        let packs = self.index.packs().get(self.indexed..).unwrap_or_default();
+        let mut names = Vec::new();
+        for packs in packs.chunks(PACKS_PER_INDEX) {
+            let content = encode(&packs)?;
+            let name = format!("{INDEX}/{}", hex::encode(self.files.secret.id_of(&content)));
+            self.files.write(&name, &content)?;
+            names.push(name);
         }
-        Ok(())
-    }
-
-    fn write_index_of(&self, packs: &[Pack]) -> Result<String> {
-        let bytes = encode(&packs)?;
-        let id = self.id_of(&bytes);
-        let name = format!("index/{}", hex::encode(id));
-        self.write_named(&name, &bytes)?;
-        Ok(name)
+        self.indexed = self.index.packs().len();
+        Ok(names)
     }
 
     /// Writes everything that was added.
     pub(crate) fn finish(&mut self) -> Result<()> {
-        self.end_pack()?;
-        self.write_index()
+        self.write_packs(|writer| !writer.is_empty())?;
+        self.write_index().map(drop)
     }
 
-    /// Reads a piece.
+    /// Reads a piece, or fails if it is lost.
     pub(crate) fn get(&mut self, id: &Id) -> Result<Vec<u8>> {
-        let missing = || Failure(format!("the backup lacks the piece {}", hex::encode(id)));
-        let location = *self.found.get(id).ok_or_else(missing)?;
-        let length = location.length as usize + TAG_BYTES;
-        let window = self.window.as_ref();
-        let sealed = window.and_then(|(pack, from, bytes)| {
-            let start = usize::try_from(location.offset.checked_sub(*from)?).ok()?;
-            let found = bytes.get(start..start.checked_add(length)?)?;
-            (*pack == location.pack).then(|| found.to_vec())
+        self.find(id)?.ok_or_else(|| {
+            let damage = self.files.damage().join("; ");
+            Failure(format!("a part of the backup is lost. {damage}"))
+        })
+    }
+
+    /// Reads a piece. `None` if no copy is intact; an error if the storage is unreachable.
+    pub(crate) fn find(&mut self, id: &Id) -> Result<Option<Vec<u8>>> {
+        for location in self.index.copies(id).collect::<Vec<_>>() {
+            if let Some(bytes) = self.read_copy(id, location)? {
+                return Ok(Some(bytes));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads one copy of a piece, and notes if it is lost.
+    fn read_copy(&mut self, id: &Id, location: Location) -> Result<Option<Vec<u8>>> {
+        let Some(pack) = self.index.packs().get(location.pack) else {
+            return Ok(None);
+        };
+        let (name, file, format) = (pack.name, pack.file(), pack.format);
+        let sealed = self.read_sealed(&file, location)?;
+        let secret = &self.files.secret;
+        let bytes = sealed.and_then(|sealed| secret.open(format, id, &sealed, PIECE_BYTES_MAX));
+        if bytes.is_none() {
+            self.files.note_damage(&file, "is damaged");
+            self.index.mark_lost(name, location.offset);
+        }
+        Ok(bytes)
+    }
+
+    fn read_sealed(&mut self, file: &str, location: Location) -> Result<Option<Vec<u8>>> {
+        let (pack, length) = (location.pack, u64::from(location.bytes));
+        let cut = |window: &Window| {
+            let start = location.offset.checked_sub(window.offset)? as usize;
+            let bytes = window.bytes.get(start..start + length as usize)?;
+            (window.pack == pack).then(|| bytes.to_vec())
+        };
+        if let Some(sealed) = self.windows.iter().find_map(cut) {
+            return Ok(Some(sealed));
+        }
+        // A bad sector must not cost the neighbours in its window. Another S3 store fails whole
+        // objects, and each attempt takes minutes.
+        let is_local = matches!(self.files.storage, Storage::Directory(_));
+        if is_local && self.files.is_damaged(file) {
+            return self.files.read_part(file, location.offset, length);
+        }
+        let (offset, size) = match length < WINDOW_BYTES / 4 {
+            true => (
+                location.offset / WINDOW_BYTES * WINDOW_BYTES,
+                WINDOW_BYTES + length,
+            ),
+            false => (location.offset, length),
+        };
+        let Some(bytes) = self.files.read_part(file, offset, size)? else {
+            if is_local {
+                return self.files.read_part(file, location.offset, length);
+            }
+            self.index.mark_pack_lost(pack);
+            return Ok(None);
+        };
+        self.windows.truncate(WINDOWS_MAX - 1);
+        self.windows.push_front(Window {
+            pack,
+            offset,
+            bytes,
         });
-        let sealed = match sealed {
-            Some(sealed) => sealed,
-            None => {
-                let file = self.packs.get(location.pack).ok_or_else(missing)?.file();
-                let wanted = length.max(WINDOW_BYTES);
-                let bytes = self.storage.read_part(&file, location.offset, wanted)?;
-                let sealed = bytes.get(..length).map(<[u8]>::to_vec);
-                let sealed = sealed.ok_or_else(|| Failure(format!("{file}: is too short")))?;
-                self.window = Some((location.pack, location.offset, bytes));
-                sealed
-            }
-        };
-        self.open_sealed(id, sealed)
+        Ok(self.windows.front().and_then(cut))
     }
 
-    /// Reads a file of its own, such as that of a backup.
-    pub(crate) fn read_named<T: for<'a> Deserialize<'a>>(&self, name: &str) -> Result<T> {
-        let sealed = self.storage.read(name)?;
-        let sealed =
-            sealed.ok_or_else(|| Failure(format!("{}: is missing", self.storage.shown(name))))?;
-        let bytes = self.open_sealed(&id_of_name(name), sealed);
-        decode(&bytes.map_err(fails(name))?).map_err(fails(name))
+    /// The names of all backups, the oldest first.
+    pub(crate) fn backups(&self) -> Vec<String> {
+        let files = self.files.names(BACKUPS);
+        let names = files.iter().filter_map(|file| file.split('/').nth(1));
+        names.map(str::to_owned).collect()
     }
 
-    /// Writes a file of its own. Its name must be new.
-    pub(crate) fn write_value(&self, name: &str, value: &impl Serialize) -> Result<()> {
-        self.write_named(name, &encode(value)?)
+    /// The record of a backup. `None` if no copy is intact.
+    pub(crate) fn read_record(&self, name: &str) -> Result<Option<(Format, Vec<u8>)>> {
+        self.files.read(&format!("{BACKUPS}/{name}"))
     }
 
-    fn write_named(&self, name: &str, bytes: &[u8]) -> Result<()> {
-        self.storage
-            .write(name, &self.seal(&id_of_name(name), bytes)?)
-    }
-
-    /// Reads every pack and opens each piece. Returns the number of pieces, and what is wrong.
-    pub(crate) fn check_packs(&self, mut progress: impl FnMut(u64)) -> Result<(u64, Vec<Failure>)> {
-        let (mut pieces, mut wrong) = (0, Vec::new());
-        for pack in &self.packs {
-            let file = pack.file();
-            let Some(bytes) = self.storage.read(&file)? else {
-                wrong.push(Failure(format!("{file}: is missing")));
-                continue;
-            };
-            progress(bytes.len() as u64);
-            if name_of(&bytes) != pack.name {
-                wrong.push(Failure(format!("{file}: is damaged")));
-            }
-            pieces += pack.pieces.len() as u64;
-        }
-        Ok((pieces, wrong))
-    }
-
-    /// Removes everything except the pieces in `needed`. Packs of which less than half is needed
-    /// are written anew. Returns the number of bytes that became free.
-    pub(crate) fn tidy(&mut self, needed: &HashSet<Id>) -> Result<u64> {
+    /// Completes a backup: writes everything that was added, then the record.
+    pub(crate) fn commit(&mut self, name: &str, record: &impl Serialize) -> Result<()> {
         self.finish()?;
-        let (mut dropped, mut moved) = (HashSet::new(), HashSet::new());
-        let mut freed = 0;
-        for pack in self.packs.clone() {
-            let bytes = |pieces: &[(Id, u32)]| -> u64 {
-                pieces.iter().map(|(_, length)| u64::from(*length)).sum()
-            };
-            let live = pack.pieces.iter().filter(|(id, _)| needed.contains(id));
-            let live: Vec<(Id, u32)> = live.copied().collect();
-            let (all, used) = (bytes(&pack.pieces), bytes(&live));
-            if used * 2 >= all && used > 0 {
-                continue;
-            }
-            freed += all - used;
-            for (id, _) in live {
-                if moved.insert(id) {
-                    let bytes = self.get(&id)?;
-                    self.add(id, &bytes)?;
-                }
-            }
-            dropped.insert(pack.name);
-        }
-        self.end_pack()?;
-        let mut kept = std::mem::take(&mut self.packs);
-        kept.retain(|pack| !dropped.contains(&pack.name));
-        // The new index comes first, and the packs go last, so that each index is true.
-        let index = match kept.is_empty() {
-            true => None,
-            false => Some(self.write_index_of(&kept)?),
-        };
-        for name in self.storage.list("index")? {
-            if Some(&name) != index.as_ref() {
-                self.storage.remove(&name)?;
-            }
-        }
-        let files: HashSet<String> = kept.iter().map(Pack::file).collect();
-        for name in self.storage.list("packs")? {
-            if !files.contains(&name) {
-                self.storage.remove(&name)?;
-            }
-        }
-        (self.found, self.window) = (HashMap::new(), None);
-        kept.into_iter().for_each(|pack| self.know(pack));
-        self.indexed = self.packs.len();
-        Ok(freed)
+        self.lock.confirm()?;
+        self.files
+            .write(&format!("{BACKUPS}/{name}"), &encode(record)?)
     }
 
-    fn key(&self, id: &Id) -> Result<LessSafeKey> {
-        let key = blake3::keyed_hash(&self.secret, id);
-        let key = UnboundKey::new(&AES_256_GCM, key.as_bytes());
-        key.map(LessSafeKey::new)
-            .map_err(|_| Failure("AES-256-GCM is not available".into()))
-    }
-
-    fn seal(&self, id: &Id, bytes: &[u8]) -> Result<Vec<u8>> {
-        let mut sealed = Vec::with_capacity(bytes.len() + TAG_BYTES);
-        sealed.extend_from_slice(bytes);
-        let nonce = Nonce::assume_unique_for_key([0; 12]);
-        let done = self
-            .key(id)?
-            .seal_in_place_append_tag(nonce, Aad::empty(), &mut sealed);
-        done.map_err(|_| Failure("a piece cannot be encrypted".into()))?;
-        Ok(sealed)
-    }
-
-    fn open_sealed(&self, id: &Id, mut sealed: Vec<u8>) -> Result<Vec<u8>> {
-        let nonce = Nonce::assume_unique_for_key([0; 12]);
-        let opened = self
-            .key(id)?
-            .open_in_place(nonce, Aad::empty(), &mut sealed);
-        let length = opened.map_err(|_| Failure("is damaged".into()))?.len();
-        sealed.truncate(length);
-        Ok(sealed)
+    /// The lock for removing files. `None` while another command reads the repository.
+    fn exclude_readers(&self) -> Result<Option<Lock>> {
+        self.lock.confirm()?;
+        Lock::try_take(&self.files.storage, Access::Delete)
     }
 }
 
-fn name_of(pack: &[u8]) -> [u8; 16] {
-    let hash = blake3::hash(pack);
-    hash.as_bytes().first_chunk().copied().unwrap_or_default()
-}
-
-fn id_of_name(name: &str) -> Id {
-    *blake3::hash(name.as_bytes()).as_bytes()
-}
-
-pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    postcard::to_allocvec(value).map_err(fails("a part of the backup does not encode"))
-}
-
-pub(crate) fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        _ => Err(Failure(
-            "has another form than this program knows: is a newer release needed?".into(),
-        )),
-    }
-}
-
-pub(crate) fn random() -> Result<Id> {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(fails("random numbers"))?;
-    Ok(bytes)
-}
-
-/// The secret XOR this is in the first file. A wrong passphrase is recognised by `check`.
-fn mask(passphrase: &str, salt: &[u8]) -> Id {
-    let mut mask = [0; 32];
-    let algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
-    pbkdf2::derive(algorithm, ROUNDS, salt, passphrase.as_bytes(), &mut mask);
-    mask
-}
-
-fn xor(one: &Id, other: &Id) -> Id {
-    let mut both = *one;
-    both.iter_mut()
-        .zip(other)
-        .for_each(|(one, other)| *one ^= other);
-    both
-}
-
-fn check_of(secret: &Id) -> String {
-    hex::encode(blake3::derive_key(
-        "trousseau backup: the right secret",
-        secret,
-    ))
-}
-
-fn header(secret: &Id, passphrase: Option<&str>) -> Result<Value> {
-    let check = check_of(secret);
-    Ok(match passphrase {
-        None => json!({"format": FORMAT, "secret": hex::encode(secret), "check": check}),
-        Some(passphrase) => {
-            let salt = random()?;
-            let masked = xor(secret, &mask(passphrase, &salt));
-            json!({
-                "format": FORMAT, "passphrase": {"salt": hex::encode(salt), "rounds": ROUNDS},
-                "secret": hex::encode(masked), "check": check,
-            })
-        }
-    })
-}
-
-fn secret_of(header: &[u8], passphrase: Option<&str>) -> Result<Id> {
-    let damaged = || Failure("is damaged".into());
-    let header: Value = serde_json::from_slice(header).map_err(|_| damaged())?;
-    match header.get("format").and_then(Value::as_u64) {
-        Some(FORMAT) => {}
-        Some(format) => {
-            return Err(Failure(format!(
-                "the backup is of format {format}, and this program knows {FORMAT}: use a newer release"
-            )));
-        }
-        None => return Err(damaged()),
-    }
-    let bytes = |value: Option<&Value>| -> Option<Id> {
-        hex::decode(value?.as_str()?).ok()?.try_into().ok()
-    };
-    let stored = bytes(header.get("secret")).ok_or_else(damaged)?;
-    let salt = header.get("passphrase").map(|one| bytes(one.get("salt")));
-    let secret = match (salt, passphrase) {
-        (None, None) => stored,
-        (Some(salt), Some(passphrase)) => {
-            xor(&stored, &mask(passphrase, &salt.ok_or_else(damaged)?))
-        }
-        (Some(_), None) => {
-            let why = "the backup is encrypted: name its passphrase with --passphrase-file FILE";
-            return Err(Failure(why.into()));
-        }
-        (None, Some(_)) => {
-            let why = "the backup was created without a passphrase: leave out --passphrase-file, or choose another place";
-            return Err(Failure(why.into()));
-        }
-    };
-    match header.get("check").and_then(Value::as_str) == Some(&check_of(&secret)) {
-        true => Ok(secret),
-        false if passphrase.is_some() => Err(Failure("the passphrase is wrong".into())),
-        false => Err(damaged()),
+/// Fails unless the storage has a repository.
+pub(crate) fn require_repository(storage: &Storage) -> Result<()> {
+    match Files::exist(storage)? {
+        true => Ok(()),
+        false => Err(Failure(format!(
+            "{}: there is no backup",
+            storage.shown("")
+        ))),
     }
 }

@@ -1,18 +1,20 @@
-//! Where a backup lies: files by name, in a directory or in a bucket of another S3 store.
+//! Where a repository lies: files by name, in a directory or in a bucket of another S3 store.
 
-use crate::{Failure, Result, fails};
-use rustix::fs::{FlockOperation, flock};
+use crate::{Result, fails};
 use s3_client::Bucket;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-/// The name of the file that is locked while a command changes the backup.
-const LOCK: &str = "lock";
-/// A lock of an S3 store that is older than this, in milliseconds, belongs to a command that was
-/// interrupted.
-const LOCK_ENDS_MS: u64 = 30 * 60 * 1_000;
+/// Ends the name of a file while it is written.
+pub(crate) const UNFINISHED: &str = ".unfinished";
+/// How long a request to an S3 store is repeated.
+const RETRY_FOR: Duration = Duration::from_secs(10 * 60);
+/// The most bytes that one request reads.
+const REQUEST_BYTES_MAX: u64 = 64 << 20;
 
 /// A directory or a bucket.
 pub(crate) enum Storage {
@@ -20,20 +22,20 @@ pub(crate) enum Storage {
     Bucket(Box<Bucket>),
 }
 
-/// Ends with the command.
-pub(crate) enum Lock {
-    /// The kernel releases it with the descriptor.
-    File(#[expect(dead_code, reason = "held, not read")] File),
-    Object,
-}
-
 impl Storage {
     /// `s3://BUCKET[/PREFIX]` or a directory.
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        Ok(match text.strip_prefix("s3://") {
-            Some(path) => Self::Bucket(Bucket::parse(path)?.into()),
-            None => Self::Directory(text.into()),
-        })
+        let Some(path) = text.strip_prefix("s3://") else {
+            return Ok(Self::Directory(text.into()));
+        };
+        let bucket = Bucket::parse(path)?;
+        // Without the long retries, so that a wrong address fails within seconds.
+        bucket.probe()?;
+        Ok(Self::of_bucket(&bucket))
+    }
+
+    pub(crate) fn of_bucket(bucket: &Bucket) -> Self {
+        Self::Bucket(bucket.retrying_for(RETRY_FOR).into())
     }
 
     /// The name of a file for people, or of the place.
@@ -44,18 +46,32 @@ impl Storage {
         }
     }
 
+    /// Creates the directory if it is missing, but not its parent.
+    pub(crate) fn create(&self) -> Result<()> {
+        match self {
+            Self::Directory(directory) => {
+                create_directory(directory).map_err(fails(directory.display()))
+            }
+            Self::Bucket(_) => Ok(()),
+        }
+    }
+
     /// Writes a whole file. It is on disk when this returns, and has its name only if it is
     /// complete.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<()> {
         let directory = match self {
-            Self::Bucket(bucket) => return bucket.put(name, bytes, false).map(drop),
+            Self::Bucket(bucket) => return bucket.put(name, bytes),
             Self::Directory(directory) => directory,
         };
         let path = directory.join(name);
         let write = || {
-            let parent = path.parent().unwrap_or(directory);
-            fs::create_dir_all(parent)?;
-            let unfinished = path.with_extension("unfinished");
+            // Never the repository itself: if that is gone, its disk was unmounted.
+            let mut parent = directory.clone();
+            for folder in Path::new(name).parent().into_iter().flatten() {
+                parent.push(folder);
+                create_directory(&parent)?;
+            }
+            let unfinished = directory.join(format!("{name}{UNFINISHED}"));
             let mut file = File::options()
                 .write(true)
                 .create(true)
@@ -70,64 +86,41 @@ impl Storage {
         write().map_err(fails(path.display()))
     }
 
-    /// Reads a whole file; `None` if there is none.
-    pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        match self {
-            Self::Bucket(bucket) => bucket.get(name, None),
-            Self::Directory(directory) => {
-                let path = directory.join(name);
-                match fs::read(&path) {
-                    Ok(bytes) => Ok(Some(bytes)),
-                    Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                    Err(error) => Err(fails(path.display())(error)),
-                }
-            }
-        }
-    }
-
-    /// Reads up to `length` bytes from `offset`; fewer only at the end of the file.
-    pub(crate) fn read_part(&self, name: &str, offset: u64, length: usize) -> Result<Vec<u8>> {
-        let missing = || Failure(format!("{}: is missing", self.shown(name)));
+    /// Reads up to `length` bytes from `offset`; fewer only at the end of the file. `None` if there
+    /// is no such file.
+    pub(crate) fn read(&self, name: &str, offset: u64, length: u64) -> Result<Option<Vec<u8>>> {
         let directory = match self {
-            Self::Bucket(bucket) => {
-                let end = offset.saturating_add(length as u64);
-                return bucket.get(name, Some(offset..end))?.ok_or_else(missing);
-            }
+            Self::Bucket(bucket) => return read_object(bucket, name, offset, length),
             Self::Directory(directory) => directory,
         };
         let path = directory.join(name);
         let read = || {
-            let mut bytes = vec![0; length];
-            let file = File::open(&path)?;
-            let mut done = 0;
-            while let Some(rest) = bytes.get_mut(done..).filter(|rest| !rest.is_empty()) {
-                match file.read_at(rest, offset + done as u64)? {
-                    0 => break,
-                    read => done += read,
-                }
-            }
-            bytes.truncate(done);
-            Ok(bytes)
+            let mut file = File::open(&path)?;
+            file.seek(SeekFrom::Start(offset))?;
+            let mut bytes = Vec::with_capacity(length.min(REQUEST_BYTES_MAX) as usize);
+            file.take(length).read_to_end(&mut bytes)?;
+            io::Result::Ok(bytes)
         };
-        read().map_err(|error: std::io::Error| match error.kind() {
-            ErrorKind::NotFound => missing(),
-            _ => fails(path.display())(error),
-        })
+        match read() {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(fails(path.display())(error)),
+        }
     }
 
-    /// The names of all files in a folder, in order.
-    pub(crate) fn list(&self, folder: &str) -> Result<Vec<String>> {
-        let mut names = match self {
-            Self::Bucket(bucket) => bucket.list(&format!("{folder}/"))?,
-            Self::Directory(directory) => {
-                let mut names = Vec::new();
-                files(directory, folder, &mut names).map_err(fails(directory.display()))?;
-                names
+    /// The names and sizes of the files in a folder and in its subfolders of two characters.
+    pub(crate) fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {
+        match self {
+            Self::Bucket(bucket) => {
+                let objects = bucket.list_objects(&format!("{folder}/"))?.into_iter();
+                Ok(objects.map(|object| (object.name, object.bytes)).collect())
             }
-        };
-        names.retain(|name| !name.ends_with(".unfinished"));
-        names.sort_unstable();
-        Ok(names)
+            Self::Directory(directory) => {
+                let mut files = BTreeMap::new();
+                list_files(directory, folder, &mut files).map_err(fails(self.shown(folder)))?;
+                Ok(files)
+            }
+        }
     }
 
     /// Removes a file. No error if there is none.
@@ -145,68 +138,38 @@ impl Storage {
             }
         }
     }
+}
 
-    /// Takes the lock, or says who seems to have it.
-    pub(crate) fn lock(&self) -> Result<Lock> {
-        let busy = |why: &str| {
-            let place = self.shown("");
-            Failure(format!("{place}: another command changes this backup{why}"))
+fn read_object(bucket: &Bucket, name: &str, offset: u64, length: u64) -> Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    while (bytes.len() as u64) < length {
+        let start = offset + bytes.len() as u64;
+        let wanted = REQUEST_BYTES_MAX.min(length - bytes.len() as u64);
+        let Some(part) = bucket.get(name, Some(start..start + wanted))? else {
+            return Ok(None);
         };
-        let directory = match self {
-            Self::Directory(directory) => directory,
-            Self::Bucket(bucket) => {
-                let now = runtime::unix_ms();
-                let text = now.to_string();
-                if bucket.put(LOCK, text.as_bytes(), true)? {
-                    return Ok(Lock::Object);
-                }
-                let known = bucket.get(LOCK, None)?.unwrap_or_default();
-                let since = String::from_utf8_lossy(&known).parse().unwrap_or(0);
-                if now.saturating_sub(since) < LOCK_ENDS_MS {
-                    return Err(busy(
-                        "; if none does, because one was interrupted, try again in half an hour or delete the object `lock`",
-                    ));
-                }
-                bucket.put(LOCK, text.as_bytes(), false)?;
-                return Ok(Lock::Object);
-            }
-        };
-        let path = directory.join(LOCK);
-        let open = || {
-            fs::create_dir_all(directory)?;
-            let mut options = File::options();
-            options.write(true).create(true).truncate(false).mode(0o600);
-            options.open(&path)
-        };
-        let file = open().map_err(fails(path.display()))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Lock::File(file)),
-            Err(_) => Err(busy("")),
+        bytes.extend_from_slice(&part);
+        if (part.len() as u64) < wanted {
+            break;
         }
     }
+    Ok(Some(bytes))
+}
 
-    /// Shows that the command with this lock still runs.
-    pub(crate) fn keep(&self, lock: &Lock) -> Result<()> {
-        match (self, lock) {
-            (Self::Bucket(bucket), Lock::Object) => {
-                let now = runtime::unix_ms().to_string();
-                bucket.put(LOCK, now.as_bytes(), false).map(drop)
-            }
-            _ => Ok(()),
-        }
+/// Creates a directory durably, unless it exists.
+fn create_directory(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
     }
-
-    /// Releases the lock at the end of a command.
-    pub(crate) fn unlock(&self, lock: Lock) -> Result<()> {
-        match lock {
-            Lock::File(_) => Ok(()),
-            Lock::Object => self.remove(LOCK),
-        }
+    fs::create_dir(path)?;
+    match File::open(path.join("..")) {
+        Ok(parent) => parent.sync_all(),
+        // A drop box may be writable and not readable.
+        Err(_) => Ok(()),
     }
 }
 
-/// Adds the names of all files below `folder`.
-fn files(root: &Path, folder: &str, names: &mut Vec<String>) -> std::io::Result<()> {
+fn list_files(root: &Path, folder: &str, files: &mut BTreeMap<String, u64>) -> io::Result<()> {
     let entries = match fs::read_dir(root.join(folder)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries?,
@@ -214,9 +177,13 @@ fn files(root: &Path, folder: &str, names: &mut Vec<String>) -> std::io::Result<
     for entry in entries {
         let entry = entry?;
         let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
-        match entry.file_type()?.is_dir() {
-            true => files(root, &name, names)?,
-            false => names.push(name),
+        match fs::metadata(entry.path()) {
+            Ok(found) if found.is_file() => drop(files.insert(name, found.len())),
+            Ok(found) if found.is_dir() && entry.file_name().len() == 2 => {
+                list_files(root, &name, files)?;
+            }
+            // A foreign entry, or a file that is unreadable or gone: it counts as missing.
+            _ => {}
         }
     }
     Ok(())

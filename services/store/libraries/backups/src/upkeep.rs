@@ -1,112 +1,100 @@
-//! Lists and checks backups, and removes old ones.
+//! Checks backups, and removes them.
 
-use crate::backup::pieces;
-use crate::records::Backup;
-use crate::repository::{Id, Repository};
-use crate::{Failure, Result};
-use protocol::metadata::VaultEntry;
-use std::collections::HashSet;
-
-/// The names of all backups, the oldest first.
-pub(crate) fn names(repository: &Repository) -> Result<Vec<String>> {
-    let files = repository.storage.list("backups")?;
-    let names = files
-        .iter()
-        .filter_map(|file| file.strip_prefix("backups/"));
-    Ok(names.map(str::to_owned).collect())
-}
-
-/// Reads the backup with this name. The start of a name means the newest one that begins with it,
-/// and nothing means the newest.
-pub(crate) fn find(repository: &Repository, name: Option<&str>) -> Result<(String, Backup)> {
-    let names = names(repository)?;
-    let start = name.unwrap_or_default();
-    let found = names.iter().rfind(|known| known.starts_with(start));
-    let Some(found) = found else {
-        return Err(Failure(match name {
-            Some(name) => format!("no backup {name:?}; `trousseau backup list` shows all"),
-            None => "there is no complete backup yet".into(),
-        }));
-    };
-    Ok((found.clone(), read(repository, found)?))
-}
-
-pub(crate) fn read(repository: &Repository, name: &str) -> Result<Backup> {
-    let file = format!("backups/{name}");
-    match repository.read_named::<(Backup, Vec<VaultEntry>)>(&file) {
-        Ok((backup, vault)) => Ok(Backup { vault, ..backup }),
-        Err(_) => repository.read_named(&file),
-    }
-}
+use crate::records::{Backup, Loss, VersionCopy};
+use crate::repository::Repository;
+use crate::secret::Id;
+use crate::{Failure, Result, catalog, fails};
+use std::collections::{BTreeMap, HashSet};
 
 /// What a check has found.
 pub(crate) struct Checked {
     pub(crate) backups: usize,
     pub(crate) pieces: u64,
-    pub(crate) wrong: Vec<Failure>,
+    /// What cannot be restored, with the names of the backups that lack it.
+    pub(crate) lost: BTreeMap<Loss, Vec<String>>,
 }
 
 /// Reads everything, and looks for everything that the backups need.
 pub(crate) fn check(repository: &mut Repository) -> Result<Checked> {
-    let mut read_bytes = 0;
-    let mut told = 0;
-    let (checked, mut wrong) = repository.check_packs(|bytes| {
+    let (mut read_bytes, mut told) = (0, 0);
+    let pieces = repository.verify_all(|bytes| {
         read_bytes += bytes;
         if read_bytes >> 30 > told {
             told = read_bytes >> 30;
             eprintln!("{told} GiB checked so far");
         }
     })?;
-    let names = names(repository)?;
+    let names = repository.backups();
+    let mut lost: BTreeMap<Loss, Vec<String>> = BTreeMap::new();
     for name in &names {
-        let backup = read(repository, name);
-        let needed = backup.and_then(|backup| pieces(repository, &backup));
-        match needed {
-            Err(error) => wrong.push(Failure(format!("backup {name}: {error}"))),
-            Ok(needed) => {
-                let missing = needed.iter().filter(|id| !repository.has(id)).count();
-                if missing > 0 {
-                    wrong.push(Failure(format!(
-                        "backup {name}: {missing} pieces are missing"
-                    )));
-                }
+        if let Some(backup) = catalog::read(repository, name)? {
+            for loss in losses(repository, &backup)? {
+                lost.entry(loss).or_default().push(name.clone());
             }
         }
     }
     Ok(Checked {
         backups: names.len(),
-        pieces: checked,
-        wrong,
+        pieces,
+        lost,
     })
 }
 
-/// Removes all backups except the newest `keep`, and what only they needed. Returns how many were
-/// removed, and the bytes that became free.
-pub(crate) fn forget(repository: &mut Repository, keep: usize) -> Result<(usize, u64)> {
-    forget_with(repository, keep, |repository, name| {
-        let backup = read(repository, name)?;
-        Ok(pieces(repository, &backup)?.into_iter().collect())
+fn losses(repository: &mut Repository, backup: &Backup) -> Result<Vec<Loss>> {
+    let mut lost = Vec::new();
+    for copy in &backup.buckets {
+        let (bucket, mut last_key) = (&copy.bucket.name, None);
+        for chunk in &copy.chunks {
+            let Some(versions) = VersionCopy::of_chunk(repository, chunk)? else {
+                lost.push(Loss::of_chunk(bucket, last_key.as_deref()));
+                continue;
+            };
+            let incomplete = versions.iter().filter(|one| !one.is_complete(repository));
+            lost.extend(incomplete.map(|one| Loss::of_data(bucket, &one.version)));
+            last_key = versions.last().map(|last| last.version.key.clone());
+        }
+    }
+    Ok(lost)
+}
+
+/// Removes backups, and what only they need. Returns the bytes that became free; `None` if nothing
+/// was removed because another command reads the repository.
+pub(crate) fn remove(repository: &mut Repository, names: &[String]) -> Result<Option<u64>> {
+    remove_with(repository, names, |repository, name, needed| {
+        let unreadable = || {
+            Failure(format!(
+                "backup {name} is too damaged to tell which data it needs; `trousseau backup delete TARGET --backup {name}` removes it"
+            ))
+        };
+        let backup = catalog::read(repository, name)?.ok_or_else(unreadable)?;
+        for chunk in backup.buckets.iter().flat_map(|bucket| &bucket.chunks) {
+            if needed.insert(*chunk) {
+                let versions = VersionCopy::of_chunk(repository, chunk)?.ok_or_else(unreadable)?;
+                let blocks = versions.iter().flat_map(VersionCopy::blocks);
+                needed.extend(blocks.map(|block| block.id.0));
+            }
+        }
+        Ok(())
     })
 }
 
-/// The same for any kind of backups. `pieces_of` tells what one of them needs.
-pub(crate) fn forget_with(
+/// The same for any kind of backups. `add_needed` adds the pieces that one of them needs.
+pub(crate) fn remove_with(
     repository: &mut Repository,
-    keep: usize,
-    pieces_of: impl Fn(&mut Repository, &str) -> Result<Vec<Id>>,
-) -> Result<(usize, u64)> {
-    let mut names = names(repository)?;
-    let kept = names.split_off(names.len().saturating_sub(keep));
+    names: &[String],
+    add_needed: impl Fn(&mut Repository, &str, &mut HashSet<Id>) -> Result<()>,
+) -> Result<Option<u64>> {
     if names.is_empty() {
-        return Ok((0, 0));
+        return Ok(Some(0));
     }
-    // Read before anything is removed: a backup that cannot be read ends the command here.
     let mut needed = HashSet::new();
-    for name in &kept {
-        needed.extend(pieces_of(repository, name)?);
-    }
-    for name in &names {
-        repository.storage.remove(&format!("backups/{name}"))?;
-    }
-    Ok((names.len(), repository.tidy(&needed)?))
+    let mut kept = repository.backups();
+    kept.retain(|name| !names.contains(name));
+    let read = kept
+        .iter()
+        .try_for_each(|name| add_needed(repository, name, &mut needed));
+    // If a kept backup is unreadable, all data stays. The records go, or else two such backups
+    // would prevent each other's removal.
+    let freed = repository.prune(names, read.is_ok().then_some(&needed))?;
+    read.map(|()| freed).map_err(fails("no space was freed"))
 }

@@ -2,33 +2,51 @@
 //! `AWS_REGION`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_CA_BUNDLE`.
 #![forbid(unsafe_code)]
 
+mod agent;
 mod failure;
+#[cfg(test)]
+mod tests;
 
 pub use failure::{Failure, Result, fails};
 
-use http::{HeaderMap, HeaderValue, Method, Request, Response};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use outside::xml::each_text;
+use s3_wire::dates::parse_iso8601;
 use s3_wire::headers::RequestView;
 use s3_wire::query::{encode, encode_into};
 use s3_wire::sigv4::PayloadHash;
 use s3_wire::sigv4::client::{Credentials, sign_request};
 use sha2::{Digest, Sha256};
 use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
-use ureq::{Agent, Body};
+use std::time::{Duration, Instant};
+use ureq::Agent;
 
-/// The most attempts of a request.
-const ATTEMPTS_MAX: u32 = 5;
-/// The pause before the second attempt. It doubles each time.
+/// How long a failing request is repeated, unless [`Bucket::retrying_for`] sets another time.
+const RETRY_FOR: Duration = Duration::from_secs(7);
+/// The pause before the second attempt. It doubles each time, up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// An attempt fails when no byte moves for this time.
+const STALL_MAX: Duration = Duration::from_secs(120);
 /// The largest answer, in bytes. A pack is smaller.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
+/// An object in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// Its key without the prefix of the [`Bucket`].
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+    /// Its modification time by the store's clock, in seconds since 1970; 0 if there is none.
+    pub modified_s: u64,
+}
+
 /// A prefix in a bucket.
+#[derive(Clone)]
 pub struct Bucket {
     agent: Agent,
+    retry_for: Duration,
     /// Scheme and host.
     endpoint: String,
     host: HeaderValue,
@@ -76,7 +94,8 @@ impl Bucket {
             ))
         })?;
         Ok(Self {
-            agent: agent(setting("AWS_CA_BUNDLE"), endpoint)?,
+            agent: agent::new(setting("AWS_CA_BUNDLE"), endpoint, STALL_MAX)?,
+            retry_for: RETRY_FOR,
             endpoint: endpoint.into(),
             host,
             access_key: needed("AWS_ACCESS_KEY_ID")?,
@@ -87,38 +106,50 @@ impl Bucket {
         })
     }
 
+    /// The same bucket, whose requests are repeated for `time` after their first failure.
+    pub fn retrying_for(&self, time: Duration) -> Self {
+        Self {
+            retry_for: time,
+            ..self.clone()
+        }
+    }
+
+    /// The address of the bucket's store.
+    pub fn endpoint(&self) -> &str {
+        &self.endpoint
+    }
+
     /// The address of an object for people.
     pub fn shown(&self, name: &str) -> String {
         format!("s3://{}/{}{name}", self.bucket, self.prefix)
     }
 
-    /// Writes an object. `false`: `is_new` was asked, and there is one.
-    pub fn put(&self, name: &str, bytes: &[u8], is_new: bool) -> Result<bool> {
-        let mut headers = HeaderMap::new();
-        if is_new {
-            headers.insert("if-none-match", HeaderValue::from_static("*"));
-        }
-        let answer = self.send(Method::PUT, Some(name), "", headers, bytes)?;
-        match answer.status().as_u16() {
-            200 => Ok(true),
-            409 | 412 if is_new => Ok(false),
-            _ => Err(self.refused(name, answer)),
-        }
+    /// Writes an object.
+    pub fn put(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        self.request(Method::PUT, Some(name), "", HeaderMap::new(), bytes)
+            .map(drop)
     }
 
-    /// Reads an object, or some of its bytes. `None` if there is none.
+    /// Reads an object, or those of its bytes that are in `range`. `None` if there is no object.
     pub fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Vec<u8>>> {
         let mut headers = HeaderMap::new();
-        if let Some(range) = range {
+        if let Some(range) = &range {
             let text = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
             let value = HeaderValue::from_str(&text).map_err(fails(name))?;
             headers.insert("range", value);
         }
         let answer = self.send(Method::GET, Some(name), "", headers, &[])?;
-        match answer.status().as_u16() {
-            200 | 206 => self.body(name, answer).map(Some),
-            404 => Ok(None),
-            _ => Err(self.refused(name, answer)),
+        match (answer.status().as_u16(), range) {
+            (200, Some(range)) => {
+                // A server may ignore the range (RFC 9110, 14.2).
+                let mut bytes = answer.into_body();
+                bytes.truncate(range.end as usize);
+                Ok(Some(bytes.split_off(bytes.len().min(range.start as usize))))
+            }
+            (200 | 206, _) => Ok(Some(answer.into_body())),
+            (416, _) => Ok(Some(Vec::new())),
+            (404, _) => Ok(None),
+            _ => Err(self.refused(name, &answer)),
         }
     }
 
@@ -127,13 +158,25 @@ impl Bucket {
         let answer = self.send(Method::DELETE, Some(name), "", HeaderMap::new(), &[])?;
         match answer.status().as_u16() {
             200 | 204 | 404 => Ok(()),
-            _ => Err(self.refused(name, answer)),
+            _ => Err(self.refused(name, &answer)),
         }
+    }
+
+    /// Fails if the store does not answer at all.
+    pub fn probe(&self) -> Result<()> {
+        self.send(Method::HEAD, None, "", HeaderMap::new(), &[])
+            .map(drop)
     }
 
     /// The names that begin with `start`.
     pub fn list(&self, start: &str) -> Result<Vec<String>> {
-        let mut names = Vec::new();
+        let objects = self.list_objects(start)?.into_iter();
+        Ok(objects.map(|object| object.name).collect())
+    }
+
+    /// The objects whose names begin with `start`.
+    pub fn list_objects(&self, start: &str) -> Result<Vec<Listed>> {
+        let mut objects = Vec::new();
         let mut token: Option<String> = None;
         loop {
             let prefix = encode(&format!("{}{start}", self.prefix));
@@ -148,17 +191,16 @@ impl Bucket {
             };
             let answer = self.send(Method::GET, None, &query, HeaderMap::new(), &[])?;
             if answer.status() != 200 {
-                return Err(self.refused(start, answer));
+                return Err(self.refused(start, &answer));
             }
-            let page = Page::parse(&self.body(start, answer)?).map_err(fails(start))?;
-            let own = page
-                .keys
-                .iter()
-                .filter_map(|key| key.strip_prefix(&self.prefix));
-            names.extend(own.map(str::to_owned));
+            let page = Page::parse(answer.body()).map_err(fails(self.shown(start)))?;
+            objects.extend(page.objects.into_iter().filter_map(|object| {
+                let name = object.name.strip_prefix(&self.prefix)?.into();
+                Some(Listed { name, ..object })
+            }));
             token = page.next;
             if token.is_none() {
-                return Ok(names);
+                return Ok(objects);
             }
         }
     }
@@ -174,8 +216,8 @@ impl Bucket {
     ) -> Result<Vec<u8>> {
         let answer = self.send(method, name, query, headers, body)?;
         match answer.status().is_success() {
-            true => self.body(name.unwrap_or(query), answer),
-            false => Err(self.refused(name.unwrap_or_default(), answer)),
+            true => Ok(answer.into_body()),
+            false => Err(self.refused(name.unwrap_or_default(), &answer)),
         }
     }
 
@@ -187,7 +229,7 @@ impl Bucket {
         query: &str,
         mut headers: HeaderMap,
         body: &[u8],
-    ) -> Result<Response<Body>> {
+    ) -> Result<Response<Vec<u8>>> {
         headers.insert("host", self.host.clone());
         let mut path = format!("/{}", self.bucket);
         if let Some(name) = name {
@@ -199,8 +241,8 @@ impl Bucket {
             "" => format!("{}{path}", self.endpoint),
             query => format!("{}{path}?{query}", self.endpoint),
         };
-        let mut pause = PAUSE;
-        for attempt in 1.. {
+        let (mut pause, mut first_failure) = (PAUSE, None);
+        loop {
             let credentials = Credentials {
                 access_key: &self.access_key,
                 secret_key: &self.secret_key,
@@ -222,83 +264,82 @@ impl Bucket {
                 request = request.header(*name, value);
             }
             let request = request.body(body).map_err(fails(&address))?;
-            let answer = self.agent.run(request);
-            let is_last = attempt >= ATTEMPTS_MAX;
-            match answer {
-                Ok(answer)
-                    if !is_last
-                        && (answer.status().is_server_error() || answer.status() == 429) => {}
-                Ok(answer) => return Ok(answer),
-                Err(error) if is_last => return Err(fails(&address)(error)),
-                Err(_) => {}
+            let answer = self.attempt(request);
+            let cause = match &answer {
+                Ok(answer) if is_temporary(answer.status()) => answer.status().to_string(),
+                Ok(_) => return answer.map_err(fails(&address)),
+                Err(error) => error.to_string(),
+            };
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.retry_for {
+                return answer.map_err(fails(&address));
+            }
+            if pause > RETRY_FOR {
+                eprintln!("{address}: {cause}; retrying in {} s", pause.as_secs());
             }
             std::thread::sleep(pause);
-            pause *= 2;
+            pause = PAUSE_MAX.min(pause * 2);
         }
-        Err(Failure(format!("{address}: no answer")))
     }
 
-    fn body(&self, name: &str, mut answer: Response<Body>) -> Result<Vec<u8>> {
-        let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        body.read_to_vec().map_err(fails(name))
+    /// Sends a request and reads the whole answer, so that a broken download is repeated, too.
+    fn attempt(
+        &self,
+        request: Request<&[u8]>,
+    ) -> std::result::Result<Response<Vec<u8>>, ureq::Error> {
+        let (head, mut body) = self.agent.run(request)?.into_parts();
+        let body = body.with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+        Ok(Response::from_parts(head, body))
     }
 
     /// The error for an answer that was not expected, with the store's own words.
-    fn refused(&self, name: &str, answer: Response<Body>) -> Failure {
-        let status = answer.status();
-        let body = self.body(name, answer).unwrap_or_default();
-        let said = text_of(&body, "Message").unwrap_or_default();
-        Failure(format!("{}: {status} {said}", self.shown(name)))
+    fn refused(&self, name: &str, answer: &Response<Vec<u8>>) -> Failure {
+        let message = text_of(answer.body(), "Message").unwrap_or_default();
+        let message = message.replace(char::is_control, " ");
+        Failure(format!(
+            "{}: {} {message}",
+            self.shown(name),
+            answer.status()
+        ))
     }
 }
 
-/// The client, which trusts Mozilla's authorities or those of the file `bundle`.
-fn agent(bundle: Option<String>, endpoint: &str) -> Result<Agent> {
-    let roots = match bundle {
-        None => RootCerts::WebPki,
-        Some(file) => {
-            let text = std::fs::read(&file).map_err(fails(&file))?;
-            let mut certificates: Vec<Certificate<'static>> = Vec::new();
-            for item in parse_pem(&text) {
-                if let PemItem::Certificate(certificate) = item.map_err(fails(&file))? {
-                    certificates.push(certificate);
-                }
-            }
-            RootCerts::new_with_certs(&certificates)
-        }
-    };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = TlsConfig::builder()
-        .root_certs(roots)
-        .unversioned_rustls_crypto_provider(provider)
-        .build();
-    let config = Agent::config_builder()
-        .tls_config(tls)
-        .proxy(ureq::Proxy::try_from_env().filter(|_| !endpoint.starts_with("http://127.")))
-        .http_status_as_error(false)
-        .max_redirects(0)
-        .timeout_connect(Some(Duration::from_secs(20)))
-        .timeout_recv_response(Some(Duration::from_secs(120)))
-        .build();
-    Ok(config.new_agent())
+/// Whether the same request can succeed later.
+fn is_temporary(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 408 | 429 | 500 | 502..=599)
 }
 
 /// A page of a listing.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Page {
-    keys: Vec<String>,
+    objects: Vec<Listed>,
     next: Option<String>,
 }
 
 impl Page {
-    fn parse(xml: &[u8]) -> std::result::Result<Self, quick_xml::Error> {
+    fn parse(xml: &[u8]) -> std::result::Result<Self, String> {
         let mut page = Self::default();
-        each_text(xml, |name, text| match name {
-            "Key" => page.keys.push(text),
-            "NextContinuationToken" => page.next = Some(text),
+        let (mut key, mut size, mut modified_s) = (None, None, None);
+        let mut is_complete = true;
+        let parsed = each_text(xml, |name, text| match name {
+            "Key" => key = Some(text),
+            "Size" => size = text.parse().ok(),
+            "LastModified" => modified_s = parse_iso8601(&text),
+            "Contents" => match key.take().zip(size.take()) {
+                Some((name, bytes)) => page.objects.push(Listed {
+                    name,
+                    bytes,
+                    modified_s: modified_s.take().unwrap_or(0),
+                }),
+                None => is_complete = false,
+            },
+            "NextContinuationToken" if !text.is_empty() => page.next = Some(text),
             _ => {}
-        })?;
-        Ok(page)
+        });
+        parsed.map_err(|error| error.to_string())?;
+        match is_complete {
+            true => Ok(page),
+            false => Err("the listing has an object without key or size".into()),
+        }
     }
 }
 
@@ -311,22 +352,4 @@ fn text_of(xml: &[u8], wanted: &str) -> Option<String> {
         }
     });
     parsed.ok().and(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn listing_is_parsed_with_escaped_names() {
-        let xml = b"<?xml version=\"1.0\"?><ListBucketResult><IsTruncated>true</IsTruncated>\
-            <Contents><Key>a&amp;b/&#100;</Key><Size>3</Size></Contents>\
-            <Contents><Key>c</Key></Contents><NextContinuationToken>x=</NextContinuationToken></ListBucketResult>";
-        let page = Page::parse(xml).unwrap();
-        assert_eq!(page.keys, ["a&b/d", "c"]);
-        assert_eq!(page.next.as_deref(), Some("x="));
-        assert!(Page::parse(b"<a></b>").is_err());
-        let error = b"<Error><Code>X</Code><Message>no &lt;right&gt;</Message></Error>";
-        assert_eq!(text_of(error, "Message").as_deref(), Some("no <right>"));
-    }
 }

@@ -1,0 +1,348 @@
+"""Backups and restores with damaged files, unmounted disks, interruptions, and nodes in use."""
+
+import http.client
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+import threading
+from contextlib import closing, contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from botocore.exceptions import ClientError
+
+from home import Home, wait_until
+from samples import bytes_of
+
+
+@pytest.fixture(scope="module")
+def node():
+    """Shared by the tests that look only at their own buckets."""
+    with Home.start() as node:
+        yield node
+
+
+def run(node, *words):
+    """The exit status and the JSON answer of a command that may report a failure."""
+    done = node.trousseau(*words, "--json")
+    answer = (done.stderr if done.returncode else done.stdout).splitlines()[-1]
+    assert answer.startswith("{"), answer
+    return done.returncode, json.loads(answer)
+
+
+def fill(node, bucket, count, size=20_000):
+    wanted = {f"k{number}": bytes_of(size, f"{bucket} {number}") for number in range(count)}
+    for key, body in wanted.items():
+        node.put(key, body, bucket=bucket)
+    return wanted
+
+
+def objects(node, bucket):
+    entries = node.s3.list_objects_v2(Bucket=bucket).get("Contents", [])
+    return {entry["Key"]: node.get(entry["Key"], bucket=bucket) for entry in entries}
+
+
+def flip(file, at):
+    content = bytearray(file.read_bytes())
+    content[at] ^= 1
+    file.write_bytes(content)
+
+
+def backups(node, target):
+    return [backup["backup"] for backup in node.ask("backup", "list", target)]
+
+
+def test_fault_in_any_file_costs_only_named_objects(node, tmp_path):
+    seed = int(os.environ.get("SEED", random.randrange(1 << 32)))
+    print(f"SEED={seed}")
+    chance, original, target = random.Random(seed), tmp_path / "original", tmp_path / "target"
+    wanted = fill(node, "faults", 4) | {"inline": b"small"}
+    node.put("inline", b"small", bucket="faults")
+    node.ask("backup", original, "--bucket", "faults")
+    files = [file.relative_to(original) for file in original.rglob("*") if file.is_file() and file.stat().st_size]
+    faults = {
+        "flip": flip, "truncate": os.truncate, "delete": lambda file, _: file.unlink(),
+    }
+    for number, name in enumerate(sorted(files)):
+        size = (original / name).stat().st_size
+        for fault, apply in faults.items():
+            shutil.rmtree(target, ignore_errors=True)
+            shutil.copytree(original, target)
+            apply(target / name, chance.randrange(size))
+            bucket = f"{fault}-{number}"
+            status, answer = run(node, "restore", target, "--bucket", "faults", "--as", bucket)
+            lost = {loss["key"] for loss in answer["lost"]}
+            assert objects(node, bucket) == {key: wanted[key] for key in wanted.keys() - lost}, (name, fault)
+            has_blocks = size > 80_000
+            assert len(lost) <= (0 if not has_blocks else 1 if fault == "flip" else 4), (name, fault)
+            # A restore does not read all of a pack: not its own list, nor a second copy.
+            if lost or name.parts[0] != "packs" or fault != "flip":
+                assert status == 1 and answer["damage"][0].startswith(str(name)), (name, fault, answer)
+            status, checked = run(node, "backup", "check", target)
+            assert status == 1 and {loss["key"] for loss in checked["lost"]} == lost, (name, fault)
+
+
+@pytest.mark.parametrize("fault", ["flipped", "deleted"])
+def test_next_backup_replaces_a_lost_pack(node, tmp_path, fault):
+    wanted = fill(node, fault, 3)
+    node.ask("backup", tmp_path, "--bucket", fault)
+    pack = max(tmp_path.glob("packs/*/*"), key=lambda file: file.stat().st_size)
+    flip(pack, 100) if fault == "flipped" else pack.unlink()
+    for foreign in ("index/.DS_Store", "backups/Thumbs.db"):
+        (tmp_path / foreign).write_text("x" * 100)
+    assert pack.name in str(node.ask("backup", tmp_path, "--bucket", fault).get("warnings"))
+    node.ask("restore", tmp_path, "--bucket", fault, "--as", f"{fault}-again")
+    assert objects(node, f"{fault}-again") == wanted
+    assert node.ask("backup", "check", tmp_path)["wrong"] == []
+
+
+def test_backup_is_compressed(node, tmp_path):
+    node.put("log", b"GET /index.html 200\n" * 100_000, bucket="text")
+    assert node.ask("backup", tmp_path, "--bucket", "text")["written_bytes"] < 20_000
+
+
+def test_unreadable_object_is_named_and_the_rest_is_saved(tmp_path):
+    with Home.start() as node:
+        wanted = fill(node, "data", 2)
+        complete = node.ask("backup", tmp_path)["backup"]
+        node.put("rotten\n", bytes_of(200_000), bucket="data")
+        [block] = node.data.glob("blocks/files/*/*")
+        flip(block, 1_000)
+        node.put("later", b"later", bucket="data")
+        noted = node.ask("status")["last_backup_ms"]
+        status, first = run(node, "backup", tmp_path, "--keep", 1)
+        assert status == 1 and [(loss["bucket"], loss["key"]) for loss in first["unsaved"]] == [("data", "rotten\n")]
+        second = node.trousseau("backup", tmp_path, "--keep", 1)
+        assert second.returncode == 1 and 'bucket data, key "rotten\\n"' in second.stderr
+        kept = backups(node, tmp_path)
+        assert len(kept) == 2 and kept[0] == complete and first["backup"] not in kept
+        assert node.ask("status")["last_backup_ms"] == noted
+        status, restored = run(node, "restore", tmp_path, "--bucket", "data", "--as", "again")
+        assert status == 1 and [loss["key"] for loss in restored["lost"]] == ["rotten\n"]
+        assert objects(node, "again") == wanted | {"later": b"later"}
+
+
+def test_retention_counts_per_cluster_and_choice_of_buckets(tmp_path):
+    with Home.start() as old, Home.start() as new:
+        photos = fill(old, "photos", 2)
+        fill(old, "database", 2)
+        key = old.ask("key", "create", "viewer")
+        old.ask("key", "allow", "viewer", "--bucket", "photos", "--read")
+        whole = old.ask("backup", tmp_path, "--keep", 1)["backup"]
+        partial = [old.ask("backup", tmp_path, "--bucket", "database", "--keep", 1)["backup"] for _ in range(2)]
+        empty = new.ask("backup", tmp_path, "--keep", 1)["backup"]
+        assert backups(new, tmp_path) == [whole, partial[1], empty]
+
+        restored = new.ask("restore", tmp_path)
+        assert (restored["backup"], restored["absent_buckets"]) == (partial[1], {"photos": whole})
+        advice = f"--backup {whole} --bucket photos --with-keys"
+        assert advice in new.trousseau("restore", tmp_path).stdout
+        new.ask("restore", tmp_path, *advice.split())
+        assert new.client(key).get_object(Bucket="photos", Key="k0")["Body"].read() == photos["k0"]
+
+        new.ask("backup", "delete", tmp_path, "--backup", whole)
+        assert backups(new, tmp_path) == [partial[1], empty]
+        assert new.ask("backup", "check", tmp_path)["wrong"] == []
+
+
+def test_restore_leaves_the_settings_of_a_node_in_use(tmp_path):
+    def lock(days):
+        rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": days}}
+        s3.put_object_lock_configuration(
+            Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+        )
+
+    def versioning(status):
+        s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": status})
+
+    def may_write(key):
+        try:
+            return bool(node.client(key).put_object(Bucket="data", Key="probe", Body=b""))
+        except ClientError:
+            return False
+
+    with Home.start() as node:
+        s3, wanted = node.s3, fill(node, "data", 2)
+        s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+        s3.create_bucket(Bucket="versions")
+        lock(1)
+        versioning("Enabled")
+        node.put("undeleted", b"x", bucket="versions")
+        marker = s3.delete_object(Bucket="versions", Key="undeleted")["VersionId"]
+        versioning("Suspended")
+        stolen, app = node.ask("key", "create", "stolen", "--root"), node.ask("key", "create", "app")
+        node.ask("key", "allow", "app", "--bucket", "data", "--read", "--write")
+        node.ask("bucket", "public", "data", "on")
+        rule = {"ID": "r", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 1}}
+        s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
+        node.ask("backup", tmp_path)
+
+        node.ask("key", "delete", "stolen")
+        node.ask("key", "deny", "app", "--bucket", "data", "--write")
+        lock(365)
+        versioning("Enabled")
+        s3.delete_object(Bucket="versions", Key="undeleted", VersionId=marker)
+        s3.delete_bucket_policy(Bucket="data")
+        s3.delete_bucket_lifecycle(Bucket="data")
+        s3.delete_object(Bucket="data", Key="k1")
+
+        restored = node.ask("restore", tmp_path)
+        assert objects(node, "data") == wanted and objects(node, "versions") == {"undeleted": b"x"}
+        assert not may_write(stolen) and not may_write(app)
+        assert restored["changes"] == [] and len(restored["withheld"]) == 2
+        node.ask("restore", tmp_path, "--bucket", "data", "--as", "beside")
+
+        s3.delete_object(Bucket="data", Key="k1")
+        planned = node.ask("restore", tmp_path, "--with-keys", "--dry-run")["changes"]
+        assert planned == [*restored["withheld"], 'add the key "k1", version null, to the bucket data']
+        assert list(objects(node, "data")) == ["k0"] and not may_write(stolen)
+        assert node.ask("restore", tmp_path, "--with-keys")["changes"] == restored["withheld"]
+        assert may_write(stolen) and may_write(app)
+
+        assert s3.get_bucket_versioning(Bucket="versions")["Status"] == "Enabled"
+        locked = s3.get_object_lock_configuration(Bucket="locked")["ObjectLockConfiguration"]
+        assert locked["Rule"]["DefaultRetention"]["Days"] == 365
+        for bucket in ("data", "beside"):
+            with pytest.raises(ClientError, match="NoSuchBucketPolicy"):
+                s3.get_bucket_policy(Bucket=bucket)
+        with pytest.raises(ClientError, match="NoSuchLifecycleConfiguration"):
+            s3.get_bucket_lifecycle_configuration(Bucket="data")
+
+
+def test_unmounted_target_is_refused(node, tmp_path):
+    def backup(target, *more):
+        return node.trousseau("backup", target, "--bucket", "mounts", *more)
+
+    fill(node, "mounts", 1)
+    disk = tmp_path / "usb"
+    assert backup(disk / "backup").returncode == 1 and not disk.exists()
+    disk.mkdir()
+    assert "own file system" in backup(disk / "backup").stdout
+    assert "Warning" not in backup(disk / "backup").stdout
+    (disk / "backup").rename(tmp_path / "elsewhere")
+    refused = backup(f"{disk}/backup/")
+    assert refused.returncode == 1 and "mounted" in refused.stderr and list(disk.iterdir()) == []
+    assert backup(disk / "backup", "--new").returncode == 0
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounts a file system")
+def test_stray_backup_below_a_mount_point_is_refused(node, tmp_path):
+    fill(node, "stray", 1)
+    words = ["backup", tmp_path, "--bucket", "stray"]
+    node.ask(*words)
+    script = 'mount -t tmpfs disk "$0" && exec "$@"'
+    mounted = ["unshare", "--mount", "sh", "-c", script, tmp_path, node.program, "--data", node.data]
+    done = subprocess.run([*mounted, *words, "--new"], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0 and "Warning" not in done.stdout, done.stderr
+    assert "another file system" in node.trousseau(*words).stderr
+
+
+def test_endless_passphrase_file_is_refused(node, tmp_path):
+    words = ["prlimit", "--as=1073741824", node.program, "backup", "list", tmp_path, "--passphrase-file", "/dev/zero"]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 2 and "longer than 64 KiB" in done.stderr
+
+
+class Store(ThreadingHTTPServer):
+    """The S3 of a node without conditional writes, as Backblaze B2. It can stall requests for
+    packs."""
+
+    def __init__(self, node):
+        super().__init__(("127.0.0.1", 0), Forwarder)
+        self.node, self.stalls = node, None
+        self.has_stalled, self.resume = threading.Event(), threading.Event()
+
+    def start(self, node, *words):
+        ready = self.node.ready
+        environment = os.environ | {
+            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}", "AWS_REGION": ready["region"],
+            "AWS_ACCESS_KEY_ID": ready["access_key"], "AWS_SECRET_ACCESS_KEY": ready["secret_key"],
+        }
+        words = [node.program, "--data", node.data, *words, "--json"]
+        return subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+    def run(self, node, *words, status=0):
+        with self.start(node, *words) as command:
+            output = command.communicate(timeout=60)[0]
+        assert command.returncode == status, output
+        return output if status else json.loads(output)
+
+    @contextmanager
+    def stalled(self, method, node, *words):
+        """Runs a command until its first request for a pack with this method. It is killed after
+        the block."""
+        self.stalls, self.has_stalled, self.resume = method, threading.Event(), threading.Event()
+        with self.start(node, *words) as command:
+            try:
+                wait_until(lambda: self.has_stalled.is_set() or command.poll() is not None, 60, "it stalls")
+                assert command.poll() is None, command.stdout.read()
+                self.stalls = None
+                yield command
+            finally:
+                command.kill()
+                self.resume.set()
+
+
+class Forwarder(BaseHTTPRequestHandler):
+    def forward(self):
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        if "if-none-match" in self.headers:
+            return self.send_error(501)
+        if "/packs/" in self.path and self.command == self.server.stalls:
+            self.server.has_stalled.set()
+            return self.server.resume.wait()
+        with closing(http.client.HTTPConnection("127.0.0.1", self.server.node.port)) as upstream:
+            upstream.request(self.command, self.path, body, dict(self.headers))
+            answer = upstream.getresponse()
+            content = answer.read()
+        self.send_response(answer.status)
+        self.send_header("content-length", str(len(content)))
+        self.send_header("connection", "close")
+        self.end_headers()
+        return self.wfile.write(content)
+
+    do_GET = do_PUT = do_HEAD = do_DELETE = forward
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def store(home):
+    with Store(home) as store:
+        threading.Thread(target=store.serve_forever, daemon=True).start()
+        yield store
+        store.shutdown()
+
+
+def test_interrupted_backup_leaves_no_snapshot_and_no_lock(node, store, bucket):
+    # More than a pack, so that the upload begins while the snapshot exists.
+    fill(node, "large", 1, 34 << 20)
+    words = ["backup", f"s3://{bucket}", "--bucket", "large"]
+    for number, left in ((signal.SIGTERM, 0), (signal.SIGKILL, 1)):
+        with store.stalled("PUT", node, *words) as command:
+            assert len(node.ask("snapshot", "list", "large")) == 1
+            assert "another command changes" in store.run(node, *words, status=1)
+            command.send_signal(number)
+            assert command.wait(30) == -number
+        assert len(node.ask("snapshot", "list", "large")) == left
+    store.run(node, *words)
+    assert node.ask("snapshot", "list", "large") == []
+    assert "Contents" not in store.node.s3.list_objects_v2(Bucket=bucket, Prefix="lock")
+
+
+def test_interrupted_restore_continues_and_holds_off_pruning(node, store, bucket):
+    target, chosen = f"s3://{bucket}", ["--bucket", "limited"]
+    fill(node, "limited", 3)
+    node.ask("bucket", "quota", "limited", "--max-objects", "100")
+    store.run(node, "backup", target, *chosen)
+    words = ["restore", target, *chosen, "--as", "resumed"]
+    with store.stalled("GET", node, *words):
+        node.put("meanwhile", b"x", bucket="resumed")
+        assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 0
+    assert store.run(node, *words)["versions"] == 3
+    assert node.ask("bucket", "info", "resumed")["max_objects"] == 100
+    assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 2

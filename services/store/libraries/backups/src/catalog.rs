@@ -1,0 +1,110 @@
+//! Reads the records of backups: which one to restore, what it lacks, and which ones have expired.
+
+use crate::records::Backup;
+use crate::repository::Repository;
+use crate::{Failure, Result, fails};
+use std::collections::{BTreeMap, HashSet};
+
+/// `None` if no copy of its record is intact.
+pub(crate) fn read(repository: &Repository, name: &str) -> Result<Option<Backup>> {
+    let record = repository.read_record(name)?;
+    let backup = record.map(|(format, bytes)| Backup::decode(format, &bytes));
+    backup.transpose().map_err(fails(format!("backup {name}")))
+}
+
+/// The newest backup whose name begins with `start` and that has all `buckets`. Backups without
+/// any bucket come last: a new node can make one before it is restored.
+pub(crate) fn find(
+    repository: &Repository,
+    start: Option<&str>,
+    buckets: &[String],
+) -> Result<(String, Backup)> {
+    let mut names = repository.backups();
+    match start {
+        Some(start) if names.iter().any(|name| name == start) => names = vec![start.into()],
+        Some(start) => names.retain(|name| name.starts_with(start)),
+        None => {}
+    }
+    let mut newest = None;
+    for name in names.iter().rev() {
+        let Some(backup) = read(repository, name)? else {
+            continue;
+        };
+        let has = |wanted: &String| backup.bucket_names().any(|name| name == wanted);
+        if !backup.buckets.is_empty() && buckets.iter().all(has) {
+            return Ok((name.clone(), backup));
+        }
+        newest.get_or_insert((name.clone(), backup));
+    }
+    newest.ok_or_else(|| {
+        Failure(match start {
+            _ if !names.is_empty() => repository.files.damage().join("; "),
+            Some(name) => format!("no backup {name:?}; `trousseau backup list` shows all"),
+            None => "there is no complete backup yet".into(),
+        })
+    })
+}
+
+/// The buckets that `backup` does not contain, each with the newest backup that does.
+pub(crate) fn absent_buckets(
+    repository: &Repository,
+    backup: &Backup,
+) -> Result<BTreeMap<String, Option<String>>> {
+    let omitted = backup.scope.iter().flat_map(|scope| &scope.omitted);
+    let mut absent: BTreeMap<_, _> = omitted.map(|bucket| (bucket.clone(), None)).collect();
+    let present: HashSet<&str> = backup.bucket_names().collect();
+    for name in repository.backups() {
+        if let Some(other) = read(repository, &name)? {
+            let others = other.bucket_names().filter(|name| !present.contains(name));
+            absent.extend(others.map(|bucket| (bucket.into(), Some(name.clone()))));
+        }
+    }
+    Ok(absent)
+}
+
+/// The backups that `--keep` removes after the backup `new` with the name `new_name`: those of its
+/// series, except the newest ones and the newest complete one.
+pub(crate) fn expired(
+    repository: &Repository,
+    new_name: &str,
+    new: &Backup,
+    keep: usize,
+) -> Result<Vec<String>> {
+    let (mut expired, mut kept, mut has_complete) = (Vec::new(), 1, new.unsaved() == 0);
+    for name in repository.backups().into_iter().rev() {
+        let old = read(repository, &name)?;
+        let Some(old) = old.filter(|old| name != new_name && is_same_series(old, new)) else {
+            continue;
+        };
+        let is_complete = old.unsaved() == 0;
+        if kept < keep || is_complete && !has_complete {
+            kept += 1;
+            // A backup of release 0.2 may be of some buckets only.
+            has_complete |=
+                is_complete && (old.scope.is_some() || old.buckets.len() == new.buckets.len());
+        } else {
+            expired.push(name);
+        }
+    }
+    Ok(expired)
+}
+
+/// Whether two backups are of the same cluster and the same choice of buckets.
+fn is_same_series(old: &Backup, new: &Backup) -> bool {
+    let Some(scope) = &new.scope else {
+        return false;
+    };
+    if let Some(old) = &old.scope {
+        return old.origin == scope.origin && old.chosen == scope.chosen;
+    }
+    // Release 0.2 records neither. The random hash keys identify the buckets.
+    let hash_keys = |backup: &Backup| -> HashSet<[u8; 32]> {
+        let buckets = backup.buckets.iter();
+        buckets.map(|copy| copy.bucket.hash_key.0).collect()
+    };
+    let (old, new) = (hash_keys(old), hash_keys(new));
+    match scope.chosen.is_empty() {
+        true => !old.is_empty() && old.is_subset(&new),
+        false => old == new,
+    }
+}

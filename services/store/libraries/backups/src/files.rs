@@ -1,0 +1,352 @@
+//! The files of a repository that exist twice: the header, the index and the records of backups.
+//! The second copy has the same name below `copies/`.
+
+use crate::secret::{Format, Header, Id, Secret};
+use crate::storage::{Storage, UNFINISHED};
+use crate::{Failure, Result, fails};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+const HEADER: &str = "trousseau-backup.json";
+const HEADER_BYTES_MAX: u64 = 4096;
+/// The largest file, unless [`Files::scale_limit`] raises it.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+pub(crate) const INDEX: &str = "index";
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const PACKS: &str = "packs";
+/// Empty files with the names of the packs in which a command has found damage.
+pub(crate) const DAMAGED: &str = "damaged";
+
+/// The storage of a repository, with its secret.
+pub(crate) struct Files {
+    pub(crate) storage: Storage,
+    pub(crate) secret: Secret,
+    header: Header,
+    /// The sizes of the files of the index and of the records, and of their copies.
+    sizes: BTreeMap<String, u64>,
+    bytes_max: u64,
+    /// The damage that this command has found, by file.
+    damage: RefCell<BTreeMap<String, String>>,
+}
+
+impl Files {
+    /// Whether the storage has a header.
+    pub(crate) fn exist(storage: &Storage) -> Result<bool> {
+        let has = |name: &str| storage.read(name, 0, 1).map(|bytes| bytes.is_some());
+        match has(HEADER) {
+            Ok(true) => Ok(true),
+            first => match has(&copy_of(HEADER)) {
+                Ok(true) => Ok(true),
+                second => first.and(second),
+            },
+        }
+    }
+
+    /// Writes the header of a new repository.
+    pub(crate) fn create(storage: Storage, passphrase: Option<&str>) -> Result<Self> {
+        if !list_own(&storage, PACKS)?.is_empty() || !list_own(&storage, BACKUPS)?.is_empty() {
+            return Err(Failure(format!(
+                "{}: is missing, and the backups there are unreadable without it: put it back, or choose another place",
+                storage.shown(HEADER)
+            )));
+        }
+        let (header, secret) = Header::new(passphrase)?;
+        let files = Self::new(storage, header, secret);
+        files.write_header()?;
+        Ok(files)
+    }
+
+    /// Reads the header, and lists the index and the records.
+    pub(crate) fn open(storage: Storage, passphrase: Option<&str>) -> Result<Self> {
+        let names = [HEADER.into(), copy_of(HEADER)];
+        let copies = names.each_ref().map(|name| {
+            let bytes = storage.read(name, 0, HEADER_BYTES_MAX)?;
+            bytes.ok_or_else(|| Failure(format!("{}: is missing", storage.shown(name))))
+        });
+        let unlock = |copy: &Result<Vec<u8>>| {
+            let header = Header::parse(copy.as_ref().map_err(Failure::clone)?);
+            let unlocked = header.and_then(|header| Ok((header, header.secret(passphrase)?)));
+            unlocked.map_err(fails(storage.shown(HEADER)))
+        };
+        let (header, secret) = match &copies {
+            [first, second] if first == second || second.is_err() => unlock(first)?,
+            [Err(_), second] => unlock(second)?,
+            [first, second] => unlock(first).or_else(|error| unlock(second).or(Err(error)))?,
+        };
+        let mut files = Self::new(storage, header, secret);
+        for (name, copy) in names.iter().zip(copies) {
+            match copy {
+                Ok(bytes) if bytes == header.to_bytes() => {}
+                // Release 0.2 writes no copy.
+                _ if header.format == Format::First => {}
+                Ok(_) => files.note_damage(name, "is damaged"),
+                Err(_) => files.note_damage(name, "is missing"),
+            }
+        }
+        // In this order, because a running backup writes the index before the record.
+        for folder in [BACKUPS, INDEX] {
+            for folder in [folder.into(), copy_of(folder)] {
+                files.sizes.extend(list_own(&files.storage, &folder)?);
+            }
+        }
+        Ok(files)
+    }
+
+    fn new(storage: Storage, header: Header, secret: Secret) -> Self {
+        Self {
+            storage,
+            secret,
+            header,
+            sizes: BTreeMap::new(),
+            bytes_max: FILE_BYTES_MAX,
+            damage: RefCell::default(),
+        }
+    }
+
+    /// Lets the limit of files grow with the repository: release 0.2 writes one index for all packs.
+    pub(crate) fn scale_limit(&mut self, pack_bytes: u64) {
+        self.bytes_max = FILE_BYTES_MAX.max(pack_bytes / 100);
+    }
+
+    /// Gives every file two intact copies where one is left, and raises the format. From then on
+    /// release 0.2 refuses the repository; it would delete the packs that it cannot read.
+    pub(crate) fn repair(&mut self) -> Result<()> {
+        let is_damaged = self.clear_damage(HEADER) | self.clear_damage(&copy_of(HEADER));
+        if is_damaged || self.header.format == Format::First {
+            self.header.format = Format::Second;
+            self.write_header()?;
+        }
+        for name in [self.names(INDEX), self.names(BACKUPS)].concat() {
+            // The index was read when the repository was opened.
+            let is_intact = |name: &String| {
+                self.sizes.contains_key(name) && !self.damage.borrow().contains_key(name)
+            };
+            if name.starts_with(INDEX) && is_intact(&name) && is_intact(&copy_of(&name)) {
+                continue;
+            }
+            let Some(intact) = self.read_copies(&name)? else {
+                continue;
+            };
+            for copy in [copy_of(&name), name] {
+                if self.clear_damage(&copy) {
+                    self.storage.write(&copy, &intact.sealed)?;
+                    self.sizes.insert(copy, intact.sealed.len() as u64);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn write_header(&self) -> Result<()> {
+        let bytes = self.header.to_bytes();
+        self.storage.write(HEADER, &bytes)?;
+        self.storage.write(&copy_of(HEADER), &bytes)
+    }
+
+    /// The files in a folder of which a copy exists, in order.
+    pub(crate) fn names(&self, folder: &str) -> Vec<String> {
+        let names = self.sizes.keys().map(|name| original_of(name));
+        let names: BTreeSet<&str> = names.filter(|name| name.starts_with(folder)).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Reads a file. `None` if no copy is intact.
+    pub(crate) fn read(&self, name: &str) -> Result<Option<(Format, Vec<u8>)>> {
+        let intact = self.read_copies(name)?;
+        Ok(intact.map(|intact| (intact.format, intact.content)))
+    }
+
+    /// Decrypts a damaged file of release 0.2. Any of its bytes can be wrong.
+    pub(crate) fn salvage(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        let Some(&bytes) = self
+            .sizes
+            .get(name)
+            .filter(|bytes| **bytes <= self.bytes_max)
+        else {
+            return Ok(None);
+        };
+        let sealed = self.read_part(name, 0, bytes)?;
+        Ok(sealed.and_then(|sealed| self.secret.apply_first_format(&id_of_name(name), &sealed)))
+    }
+
+    /// Reads both copies, and notes their damage.
+    fn read_copies(&self, name: &str) -> Result<Option<Intact>> {
+        let mut intact = None;
+        for copy in [name.into(), copy_of(name)] {
+            let Some(&bytes) = self.sizes.get(&copy) else {
+                if self.header.format == Format::Second {
+                    self.note_damage(&copy, "is missing");
+                }
+                continue;
+            };
+            if bytes > self.bytes_max {
+                self.note_damage(&copy, "is damaged: it is too large");
+                continue;
+            }
+            let Some(sealed) = self.read_part(&copy, 0, bytes)? else {
+                continue;
+            };
+            let opened = [Format::Second, Format::First]
+                .into_iter()
+                .find_map(|format| {
+                    let content =
+                        self.secret
+                            .open(format, &id_of_name(name), &sealed, self.bytes_max);
+                    Some((format, content?))
+                });
+            match opened {
+                Some((format, content)) => {
+                    intact = Some(Intact {
+                        sealed,
+                        format,
+                        content,
+                    });
+                }
+                None => self.note_damage(&copy, "is damaged"),
+            }
+        }
+        Ok(intact)
+    }
+
+    /// Reads a part of any file. `None` if this file is missing or unreadable; an error if the whole
+    /// storage is.
+    pub(crate) fn read_part(
+        &self,
+        name: &str,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<Vec<u8>>> {
+        let problem = match self.storage.read(name, offset, length) {
+            Ok(Some(bytes)) => return Ok(Some(bytes)),
+            Ok(None) => "is missing".into(),
+            Err(error) => format!("is unreadable ({error})"),
+        };
+        if !Self::exist(&self.storage)? {
+            let place = self.storage.shown("");
+            return Err(Failure(format!("{place}: the backup has vanished")));
+        }
+        self.note_damage(name, &problem);
+        Ok(None)
+    }
+
+    /// Writes both copies of a file.
+    pub(crate) fn write(&mut self, name: &str, content: &[u8]) -> Result<()> {
+        if content.len() as u64 > self.bytes_max {
+            return Err(Failure(format!("{name}: is too large")));
+        }
+        let sealed = self.secret.seal(&id_of_name(name), content)?;
+        for copy in [name.into(), copy_of(name)] {
+            self.storage.write(&copy, &sealed)?;
+            self.clear_damage(&copy);
+            self.sizes.insert(copy, sealed.len() as u64);
+        }
+        Ok(())
+    }
+
+    /// Removes both copies of a file.
+    pub(crate) fn remove(&mut self, name: &str) -> Result<()> {
+        for copy in [copy_of(name), name.into()] {
+            self.storage.remove(&copy)?;
+            self.clear_damage(&copy);
+            self.sizes.remove(&copy);
+        }
+        Ok(())
+    }
+
+    /// Removes the files that an interrupted command was writing.
+    pub(crate) fn remove_unfinished(&self) -> Result<()> {
+        if let Storage::Bucket(_) = self.storage {
+            return Ok(());
+        }
+        for folder in [PACKS, INDEX, BACKUPS, &copy_of(INDEX), &copy_of(BACKUPS)] {
+            for name in self.storage.list(folder)?.into_keys() {
+                if name.strip_suffix(UNFINISHED).is_some_and(is_own) {
+                    self.storage.remove(&name)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn note_damage(&self, name: &str, problem: &str) {
+        let mut damage = self.damage.borrow_mut();
+        damage.entry(name.into()).or_insert_with(|| problem.into());
+    }
+
+    /// Returns whether the file was damaged.
+    pub(crate) fn clear_damage(&self, name: &str) -> bool {
+        self.damage.borrow_mut().remove(name).is_some()
+    }
+
+    pub(crate) fn is_damaged(&self, name: &str) -> bool {
+        self.damage.borrow().contains_key(name)
+    }
+
+    /// One line for each damaged file that this command has found and not repaired.
+    pub(crate) fn damage(&self) -> Vec<String> {
+        let damage = self.damage.borrow();
+        let lines = damage
+            .iter()
+            .map(|(name, problem)| format!("{name}: {problem}"));
+        lines.collect()
+    }
+}
+
+/// An intact copy of a file.
+struct Intact {
+    sealed: Vec<u8>,
+    format: Format,
+    content: Vec<u8>,
+}
+
+/// The names and sizes of the files in a folder, without foreign ones.
+pub(crate) fn list_own(storage: &Storage, folder: &str) -> Result<BTreeMap<String, u64>> {
+    let mut files = storage.list(folder)?;
+    files.retain(|name, _| is_own(name));
+    Ok(files)
+}
+
+/// Whether this program gives a file such a name. All other files are ignored, and never removed.
+fn is_own(name: &str) -> bool {
+    let is_hex = |text: &str, digits| {
+        text.len() == digits && text.bytes().all(|byte| b"0123456789abcdef".contains(&byte))
+    };
+    match original_of(name).split('/').collect::<Vec<_>>().as_slice() {
+        [INDEX, name] => is_hex(name, 64),
+        [PACKS, folder, name] => is_hex(name, 32) && name.get(..2) == Some(folder),
+        [DAMAGED, name] => is_hex(name, 32),
+        [BACKUPS, name] => {
+            name.starts_with(|first: char| first.is_ascii_digit())
+                && name.bytes().all(|byte| b"0123456789TZ-:.+".contains(&byte))
+        }
+        _ => false,
+    }
+}
+
+fn copy_of(name: &str) -> String {
+    format!("copies/{name}")
+}
+
+fn original_of(name: &str) -> &str {
+    name.strip_prefix("copies/").unwrap_or(name)
+}
+
+pub(crate) fn id_of_name(name: &str) -> Id {
+    *blake3::hash(name.as_bytes()).as_bytes()
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
+    postcard::to_allocvec(value).map_err(fails("a part of the backup does not encode"))
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        _ => Err(Failure(
+            "has another form than this program knows: is a newer release needed?".into(),
+        )),
+    }
+}

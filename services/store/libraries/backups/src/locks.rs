@@ -1,0 +1,210 @@
+//! Keeps commands on one repository apart: one writer at a time, and no deletion beside a reader.
+//!
+//! A directory uses flock(2). A bucket uses leases, because some stores lack conditional writes: a
+//! command writes an object below `locks/`, then lists them all, and withdraws if another one
+//! conflicts. Of two commands, at least one sees the other.
+
+use crate::secret::random;
+use crate::storage::Storage;
+use crate::{Failure, Result, fails, process};
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use s3_client::{Bucket, Listed};
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// Writers lock this file. In a bucket, only release 0.2 writes it.
+const WRITER: &str = "lock";
+/// Readers share a lock on this file, and a deletion takes it exclusively.
+const READERS: &str = "readers";
+const LEASES: &str = "locks/";
+/// A lease that was not renewed for this time belongs to an interrupted command.
+const LEASE_ENDS_S: u64 = 30 * 60;
+const RENEW_EVERY: Duration = Duration::from_secs(60);
+const POLL_EVERY: Duration = Duration::from_secs(2);
+
+/// What a command does with a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    /// Adds files.
+    Write,
+    /// Removes files. Taken in addition to [`Access::Write`].
+    Delete,
+}
+
+impl Access {
+    /// The start of the name of a lease.
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Read => "locks/read-",
+            Self::Write => "locks/write-",
+            Self::Delete => "locks/delete-",
+        }
+    }
+
+    fn excludes(self) -> Self {
+        match self {
+            Self::Read => Self::Delete,
+            Self::Write => Self::Write,
+            Self::Delete => Self::Read,
+        }
+    }
+}
+
+/// Released when it is dropped.
+pub(crate) enum Lock {
+    File(#[expect(dead_code, reason = "held, not read")] File),
+    Lease(Box<Lease>),
+    /// A reader cannot lock read-only storage.
+    Unavailable,
+}
+
+impl Lock {
+    /// `None` if another command holds a conflicting lock.
+    pub(crate) fn try_take(storage: &Storage, access: Access) -> Result<Option<Self>> {
+        match storage {
+            Storage::Directory(directory) => lock_file(directory, access),
+            Storage::Bucket(bucket) => {
+                Ok(Lease::take(bucket, access)?.map(|lease| Self::Lease(lease.into())))
+            }
+        }
+    }
+
+    /// Takes the writer's lock, or fails if another command has it.
+    pub(crate) fn for_writing(storage: &Storage) -> Result<Self> {
+        Self::try_take(storage, Access::Write)?.ok_or_else(|| {
+            let advice = match storage {
+                Storage::Directory(_) => "",
+                Storage::Bucket(_) => {
+                    "; if that one was interrupted, try again in half an hour, or delete the objects whose names begin with `lock`"
+                }
+            };
+            let place = storage.shown("");
+            Failure(format!("{place}: another command changes this backup{advice}"))
+        })
+    }
+
+    /// Takes a reader's lock, and waits for it while another command removes files.
+    pub(crate) fn for_reading(storage: &Storage) -> Self {
+        let mut is_first = true;
+        loop {
+            match Self::try_take(storage, Access::Read) {
+                Ok(Some(lock)) => return lock,
+                Err(_) => return Self::Unavailable,
+                Ok(None) if is_first => eprintln!("waiting for the removal of old backups"),
+                Ok(None) => {}
+            }
+            is_first = false;
+            thread::sleep(POLL_EVERY);
+        }
+    }
+
+    /// Fails if the lease has expired and another command has removed it.
+    pub(crate) fn confirm(&self) -> Result<()> {
+        match self {
+            Self::Lease(lease) if lease.bucket.get(&lease.name, None)?.is_none() => {
+                let name = lease.bucket.shown(&lease.name);
+                Err(Failure(format!("{name}: the lock has expired; try again")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn lock_file(directory: &Path, access: Access) -> Result<Option<Lock>> {
+    let (name, operation) = match access {
+        Access::Read => (READERS, FlockOperation::NonBlockingLockShared),
+        Access::Write => (WRITER, FlockOperation::NonBlockingLockExclusive),
+        Access::Delete => (READERS, FlockOperation::NonBlockingLockExclusive),
+    };
+    let path = directory.join(name);
+    let mut options = File::options();
+    options.read(true).write(true).create(true).mode(0o644);
+    // The file of another user can still be locked, except on NFS.
+    let file = options
+        .open(&path)
+        .or_else(|error| File::open(&path).map_err(|_| error));
+    let file = file.map_err(fails(path.display()))?;
+    match flock(&file, operation) {
+        Ok(()) => Ok(Some(Lock::File(file))),
+        Err(Errno::WOULDBLOCK) => Ok(None),
+        Err(error) => Err(fails(path.display())(error)),
+    }
+}
+
+/// An object that a thread renews.
+pub(crate) struct Lease {
+    bucket: Bucket,
+    name: String,
+    /// The thread ends when the sender is dropped.
+    renewer: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Lease {
+    fn take(bucket: &Bucket, access: Access) -> Result<Option<Self>> {
+        let unique = hex::encode(random::<4>()?);
+        let name = format!("{}{unique}-{}", access.prefix(), process::tag());
+        bucket.put(&name, &[])?;
+        let mut lease = Self {
+            bucket: bucket.clone(),
+            name,
+            renewer: None,
+        };
+        if lease.has_conflict(access)? {
+            return Ok(None);
+        }
+        let (stop, stopped) = mpsc::channel();
+        let (bucket, name) = (bucket.retrying_for(Duration::ZERO), lease.name.clone());
+        let renewer = thread::spawn(move || {
+            while stopped.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+                // A lease that another command has removed must stay removed.
+                if let Ok(Some(_)) = bucket.get(&name, None) {
+                    let _ = bucket.put(&name, &[]);
+                }
+            }
+        });
+        lease.renewer = Some((stop, renewer));
+        Ok(Some(lease))
+    }
+
+    /// Looks for a conflicting lease, and removes the expired ones.
+    fn has_conflict(&self, access: Access) -> Result<bool> {
+        let mut others = self.bucket.list_objects(WRITER)?;
+        others.retain(|other| other.name == WRITER || other.name.starts_with(LEASES));
+        // The store's clock decides, because those of two hosts can differ.
+        let own = others.iter().find(|other| other.name == self.name);
+        let now_s = own.map_or(0, |own| own.modified_s);
+        let mut has_conflict = false;
+        for Listed {
+            name, modified_s, ..
+        } in others
+        {
+            let conflicts = name.starts_with(access.excludes().prefix())
+                || name == WRITER && access == Access::Write;
+            if !conflicts || name == self.name {
+                continue;
+            }
+            match now_s.saturating_sub(modified_s) > LEASE_ENDS_S || process::has_ended(&name) {
+                true => self.bucket.delete(&name)?,
+                false => has_conflict = true,
+            }
+        }
+        Ok(has_conflict)
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if let Some((stop, renewer)) = self.renewer.take() {
+            drop(stop);
+            let _ = renewer.join();
+        }
+        // If this fails, the lease expires.
+        let _ = self.bucket.retrying_for(POLL_EVERY).delete(&self.name);
+    }
+}

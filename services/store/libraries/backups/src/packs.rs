@@ -1,0 +1,171 @@
+//! Packs: sealed pieces one after the other, then a sealed list of them, then the length of that
+//! list in four bytes. Packs of release 0.2 have no list.
+
+use crate::Result;
+use crate::files::{Files, PACKS, decode, encode, id_of_name};
+use crate::secret::{Format, Id, Secret, TAG_BYTES};
+use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
+
+/// The largest content of a piece. The list of the parts of the largest object is smaller.
+pub(crate) const PIECE_BYTES_MAX: u64 = 128 << 20;
+/// A pack is written when it has this number of bytes, or [`PIECES_MAX`] pieces.
+const PACK_BYTES: usize = 32 << 20;
+const PIECES_MAX: usize = 16_384;
+const LIST_BYTES_MAX: u64 = 1 << 20;
+/// Names the key of the lists.
+const LIST_KEY: &str = "the pieces of a pack";
+
+/// The start of the BLAKE3 hash of a pack's file.
+pub(crate) type PackName = [u8; 16];
+/// A pack in an index of release 0.2: its pieces with the lengths of their contents.
+type FirstFormatEntry = (PackName, Vec<(Id, u32)>);
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub(crate) id: Id,
+    /// Its length in the pack.
+    pub(crate) bytes: u32,
+    /// Whether two packs must have it.
+    pub(crate) is_doubled: bool,
+}
+
+/// A pack as the index lists it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Pack {
+    pub(crate) name: PackName,
+    pub(crate) format: Format,
+    /// The size of its file.
+    pub(crate) bytes: u64,
+    pub(crate) pieces: Vec<Piece>,
+}
+
+impl Pack {
+    /// The packs that a file of the index lists.
+    pub(crate) fn of_index(format: Format, content: &[u8]) -> Result<Vec<Self>> {
+        if format == Format::Second {
+            return decode(content);
+        }
+        let packs: Vec<FirstFormatEntry> = decode(content)?;
+        Ok(packs.into_iter().map(Self::of_first_format).collect())
+    }
+
+    /// The packs in a damaged index of release 0.2, as far as it decodes. A wrong entry does no
+    /// harm, because each piece is authenticated when it is read.
+    pub(crate) fn of_damaged_index(content: &[u8]) -> Vec<Self> {
+        let mut packs = Vec::new();
+        let mut rest = postcard::take_from_bytes::<u64>(content).map_or(&[][..], |(_, rest)| rest);
+        while let Ok((entry, next)) = postcard::take_from_bytes(rest) {
+            packs.push(Self::of_first_format(entry));
+            rest = next;
+        }
+        packs
+    }
+
+    fn of_first_format((name, pieces): FirstFormatEntry) -> Self {
+        let pieces = pieces.into_iter().map(|(id, length)| Piece {
+            id,
+            bytes: length.saturating_add(TAG_BYTES),
+            is_doubled: false,
+        });
+        let pieces: Vec<Piece> = pieces.collect();
+        Self {
+            name,
+            format: Format::First,
+            bytes: pieces.iter().map(|piece| u64::from(piece.bytes)).sum(),
+            pieces,
+        }
+    }
+
+    /// Reads the list at the end of a pack's file. `None` if there is no intact one.
+    pub(crate) fn of_file(files: &Files, file: &str, bytes: u64) -> Result<Option<Self>> {
+        let length = bytes.min(LIST_BYTES_MAX);
+        let tail = files.read_part(file, bytes - length, length)?;
+        let parse = |tail: Vec<u8>| {
+            let (tail, length) = tail.split_last_chunk()?;
+            let start = tail
+                .len()
+                .checked_sub(u32::from_le_bytes(*length) as usize)?;
+            let (key, sealed) = (id_of_name(LIST_KEY), tail.get(start..)?);
+            let list = files
+                .secret
+                .open(Format::Second, &key, sealed, LIST_BYTES_MAX)?;
+            Some(Self {
+                name: hex::decode(file.rsplit('/').next()?)
+                    .ok()?
+                    .try_into()
+                    .ok()?,
+                format: Format::Second,
+                bytes,
+                pieces: decode(&list).ok()?,
+            })
+        };
+        Ok(tail.and_then(parse))
+    }
+
+    pub(crate) fn file(&self) -> String {
+        let [first, ..] = self.name;
+        format!("{PACKS}/{first:02x}/{}", hex::encode(self.name))
+    }
+
+    /// The pieces with their offsets.
+    pub(crate) fn layout(&self) -> impl Iterator<Item = (u64, &Piece)> {
+        self.pieces.iter().scan(0, |end, piece| {
+            let offset = *end;
+            *end += u64::from(piece.bytes);
+            Some((offset, piece))
+        })
+    }
+}
+
+/// The next pack.
+#[derive(Default)]
+pub(crate) struct PackWriter {
+    bytes: Vec<u8>,
+    pieces: Vec<Piece>,
+    ids: HashSet<Id>,
+}
+
+impl PackWriter {
+    pub(crate) fn has(&self, id: &Id) -> bool {
+        self.ids.contains(id)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pieces.is_empty()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes.len() >= PACK_BYTES || self.pieces.len() >= PIECES_MAX
+    }
+
+    /// Adds a sealed piece whose content has at most [`PIECE_BYTES_MAX`] bytes.
+    pub(crate) fn add(&mut self, id: Id, sealed: &[u8], is_doubled: bool) {
+        self.bytes.extend_from_slice(sealed);
+        self.ids.insert(id);
+        self.pieces.push(Piece {
+            id,
+            bytes: sealed.len() as u32,
+            is_doubled,
+        });
+    }
+
+    /// The pack and the content of its file. The random nonce of the list makes its name unique.
+    pub(crate) fn finish(mut self, secret: &Secret) -> Result<(Pack, Vec<u8>)> {
+        let list = secret.seal(&id_of_name(LIST_KEY), &encode(&self.pieces)?)?;
+        self.bytes.extend_from_slice(&list);
+        self.bytes.extend((list.len() as u32).to_le_bytes());
+        let pack = Pack {
+            name: name_of(&self.bytes),
+            format: Format::Second,
+            bytes: self.bytes.len() as u64,
+            pieces: self.pieces,
+        };
+        Ok((pack, self.bytes))
+    }
+}
+
+pub(crate) fn name_of(pack: &[u8]) -> PackName {
+    let hash = blake3::hash(pack);
+    hash.as_bytes().first_chunk().copied().unwrap_or_default()
+}

@@ -1,0 +1,28 @@
+//! Names a process, so that a later command on the same host sees that it has ended.
+
+use std::fs;
+
+/// `HOST-PID` of this process.
+pub(crate) fn tag() -> String {
+    format!("{}-{}", host().unwrap_or_default(), std::process::id())
+}
+
+/// Whether `name` ends with the [`tag`] of a process that is known to have ended.
+pub(crate) fn has_ended(name: &str) -> bool {
+    let mut fields = name.rsplit('-');
+    let pid = fields.next().and_then(|pid| pid.parse::<i32>().ok());
+    let Some(pid) = pid.and_then(rustix::process::Pid::from_raw) else {
+        return false;
+    };
+    host().is_some_and(|host| fields.next() == Some(&host))
+        && rustix::process::test_kill_process(pid)
+            .is_err_and(|error| error == rustix::io::Errno::SRCH)
+}
+
+/// Identifies this boot and this PID namespace.
+fn host() -> Option<String> {
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let namespace = fs::read_link("/proc/self/ns/pid").ok()?;
+    let hash = blake3::hash(format!("{boot}{}", namespace.display()).as_bytes());
+    hash.as_bytes().first_chunk::<8>().map(hex::encode)
+}

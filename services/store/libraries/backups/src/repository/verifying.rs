@@ -1,0 +1,82 @@
+//! Finds damage in packs, and leaves markers for the next backup.
+
+use super::Repository;
+use crate::Result;
+use crate::files::{DAMAGED, list_own};
+use crate::packs::{Pack, name_of};
+use crate::secret::random;
+use crate::storage::Storage;
+
+/// Each backup verifies this number of bytes in a bucket, where downloads cost money.
+const SAMPLE_BYTES_OF_BUCKET: u64 = 256 << 20;
+/// In a directory it verifies this number of bytes, or one part in [`SAMPLE_PARTS`] if that is more.
+const SAMPLE_BYTES_OF_DIRECTORY: u64 = 1 << 30;
+const SAMPLE_PARTS: u64 = 30;
+
+impl Repository {
+    /// Verifies every pack. Returns the number of pieces.
+    pub(crate) fn verify_all(&mut self, mut progress: impl FnMut(u64)) -> Result<u64> {
+        for position in 0..self.index.packs().len() {
+            progress(self.verify(position)?);
+        }
+        let pieces = self.index.packs().iter().map(|pack| pack.pieces.len());
+        Ok(pieces.sum::<usize>() as u64)
+    }
+
+    /// Marks the packs in which this command has found damage, so that the next backup verifies
+    /// them. Returns whether the storage has accepted the markers.
+    pub(crate) fn mark_damaged_packs(&self) -> bool {
+        let packs = self.index.packs().iter();
+        let mut damaged = packs.filter(|pack| self.files.is_damaged(&pack.file()));
+        damaged.all(|pack| self.files.storage.write(&marker_of(pack), &[]).is_ok())
+    }
+
+    /// Verifies the packs that are marked or have a wrong size, and a random run of the others.
+    pub(super) fn verify_sample(&mut self) -> Result<()> {
+        let markers = list_own(&self.files.storage, DAMAGED)?;
+        let total: u64 = self.index.packs().iter().map(|pack| pack.bytes).sum();
+        let mut budget = match self.files.storage {
+            Storage::Directory(_) => SAMPLE_BYTES_OF_DIRECTORY.max(total / SAMPLE_PARTS),
+            Storage::Bucket(_) => SAMPLE_BYTES_OF_BUCKET,
+        };
+        let count = self.index.packs().len();
+        let start = u32::from_le_bytes(random()?) as usize % count.max(1);
+        for position in (start..count).chain(0..start) {
+            let is_suspect = self.index.packs().get(position).is_some_and(|pack| {
+                markers.contains_key(&marker_of(pack)) || self.files.is_damaged(&pack.file())
+            });
+            if is_suspect || budget > 0 {
+                budget = budget.saturating_sub(self.verify(position)?);
+            }
+        }
+        self.mark_damaged_packs();
+        Ok(())
+    }
+
+    /// Compares a pack with its name. If they differ, it finds the lost pieces. Returns the size of
+    /// the pack.
+    fn verify(&mut self, position: usize) -> Result<u64> {
+        let Some(pack) = self.index.packs().get(position).cloned() else {
+            return Ok(0);
+        };
+        let bytes = self.files.read_part(&pack.file(), 0, pack.bytes)?;
+        if bytes.is_some_and(|bytes| name_of(&bytes) == pack.name) {
+            return Ok(pack.bytes);
+        }
+        self.files.note_damage(&pack.file(), "is damaged");
+        for piece in &pack.pieces {
+            let copy = self
+                .index
+                .copies(&piece.id)
+                .find(|copy| copy.pack == position);
+            if let Some(copy) = copy {
+                self.read_copy(&piece.id, copy)?;
+            }
+        }
+        Ok(pack.bytes)
+    }
+}
+
+pub(super) fn marker_of(pack: &Pack) -> String {
+    format!("{DAMAGED}/{}", hex::encode(pack.name))
+}

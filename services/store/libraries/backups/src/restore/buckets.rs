@@ -1,0 +1,225 @@
+//! Creates the buckets that a node lacks, and gives them their settings.
+
+use super::keys::RightsByKey;
+use super::progress::{Progress, Stage};
+use super::{Destination, Restore};
+use crate::node::unexpected;
+use crate::records::{BucketCopy, Loss};
+use crate::{Failure, Result, fails};
+use protocol::metadata::{
+    Bucket, Change, MetadataError, Operation, Quota, Reply, Rights, Versioning,
+};
+use protocol::settings::SettingKind;
+use std::collections::HashMap;
+
+/// The settings that give others access to a bucket.
+const GRANTS: [SettingKind; 3] = [
+    SettingKind::Policy,
+    SettingKind::AccessLists,
+    SettingKind::Functions,
+];
+
+impl Restore<'_> {
+    /// Finds or creates the bucket `name` for a copy. `None` if another bucket has taken the name.
+    pub(super) async fn open_bucket<'a>(
+        &mut self,
+        copy: &'a BucketCopy,
+        name: &str,
+        existing: &HashMap<String, Bucket>,
+        progress: &Progress<'_>,
+        rights: &mut RightsByKey,
+    ) -> Result<Option<Destination<'a>>> {
+        let mut bucket = Bucket {
+            name: name.into(),
+            hash_key: progress.hash_key(name),
+            aliases: Vec::new(),
+            ..copy.bucket.clone()
+        };
+        let is_new = !existing.contains_key(name);
+        let is_own = existing
+            .get(name)
+            .is_none_or(|known| known.hash_key == bucket.hash_key);
+        if !rights.contains_key(&bucket.owner) {
+            bucket.owner.clear();
+        }
+        let found = match existing.get(name) {
+            Some(known) => Some(known.clone()),
+            None => self.create_bucket(bucket, copy.lock.is_some()).await?,
+        };
+        let Some(bucket) = found else {
+            let loss = Loss::in_bucket(name, "another bucket has this name or alias; use --as");
+            self.done.lost.push(loss);
+            return Ok(None);
+        };
+        let destination = Destination {
+            copy,
+            bucket,
+            is_new,
+            is_own,
+        };
+        if is_new || is_own && progress.stage != Stage::Objects {
+            self.reset_owner(&destination.bucket, rights).await?;
+            // The original may have become private since the backup.
+            let is_beside_original =
+                name != copy.bucket.name && existing.contains_key(&copy.bucket.name);
+            self.settings(&destination, self.with_keys || !is_beside_original)
+                .await?;
+        }
+        Ok(Some(destination))
+    }
+
+    async fn create_bucket(&mut self, bucket: Bucket, locked: bool) -> Result<Option<Bucket>> {
+        let description = format!("create the bucket {}", bucket.name);
+        let create = Operation::CreateBucket {
+            name: bucket.name.clone(),
+            owner: bucket.owner.clone(),
+            hash_key: bucket.hash_key,
+            locked,
+        };
+        let created = match self.is_dry_run {
+            true => bucket,
+            false => match self.node.ask(create).await? {
+                Ok(Reply::Bucket(bucket)) => bucket,
+                Ok(_) => return Err(unexpected()),
+                Err(MetadataError::BucketExists { .. }) => return Ok(None),
+                Err(error) => return Err(fails(format!("cannot {description}"))(error)),
+            },
+        };
+        self.done.changes.push(description);
+        Ok(Some(created))
+    }
+
+    /// Takes away the rights that the creation gives to the owner: rights come from the backup.
+    async fn reset_owner(&self, bucket: &Bucket, rights: &mut RightsByKey) -> Result<()> {
+        let Some(rights) = rights.get_mut(&bucket.owner) else {
+            return Ok(());
+        };
+        rights.remove(&bucket.name);
+        if !self.is_dry_run {
+            let change = Change::SetRights {
+                access_key: bucket.owner.clone(),
+                bucket: bucket.name.clone(),
+                rights: Rights::default(),
+            };
+            self.node.get(change).await?;
+        }
+        Ok(())
+    }
+
+    /// Sets everything except [`Restore::limits`].
+    async fn settings(&mut self, destination: &Destination<'_>, with_grants: bool) -> Result<()> {
+        let copy = destination.copy;
+        let (bucket, name) = (destination.bucket.id, &destination.bucket.name);
+        let describe = |setting: &str| format!("set the {setting} of the bucket {name}");
+        if copy.versioning != Versioning::Off {
+            let change = Operation::PutVersioning {
+                name: name.clone(),
+                versioning: copy.versioning,
+            };
+            self.apply(describe("versioning"), change).await?;
+        }
+        if let Some(lock) = copy.lock {
+            self.apply(
+                describe("object lock"),
+                Change::PutObjectLock { bucket, lock },
+            )
+            .await?;
+        }
+        for (kind, document) in documents(copy)? {
+            if !with_grants && GRANTS.contains(&kind) {
+                self.done.notes.push(format!(
+                    "The bucket {name} does not get the setting {kind:?}, which grants access."
+                ));
+            } else if kind != SettingKind::Lifecycle {
+                self.document(destination, kind, document).await?;
+            }
+        }
+        if !copy.notification.rules.is_empty() {
+            let change = Change::PutNotification {
+                bucket,
+                notification: copy.notification.clone(),
+            };
+            self.apply(describe("notifications"), change).await?;
+        }
+        // The aliases stay with the original name.
+        let aliases = copy
+            .bucket
+            .aliases
+            .iter()
+            .filter(|_| *name == copy.bucket.name);
+        for alias in aliases.filter(|alias| !destination.bucket.aliases.contains(alias)) {
+            let add = Change::AddAlias {
+                name: name.clone(),
+                alias: alias.clone(),
+            };
+            let added = match self.is_dry_run {
+                true => Ok(Reply::Done),
+                false => self.node.ask(add).await?,
+            };
+            match added {
+                Ok(_) => self.done.changes.push(describe(&format!("alias {alias}"))),
+                Err(MetadataError::BucketExists { .. }) => self.done.notes.push(format!(
+                    "The bucket {name} does not get the alias {alias}, which another bucket has."
+                )),
+                Err(error) => return Err(fails(format!("bucket {name}"))(error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the lifecycle rules and the quota, unless the bucket has got others meanwhile.
+    pub(super) async fn limits(&mut self, destination: &Destination<'_>) -> Result<()> {
+        for (kind, document) in documents(destination.copy)? {
+            if kind == SettingKind::Lifecycle {
+                self.document(destination, kind, document).await?;
+            }
+        }
+        let (bucket, quota) = (destination.bucket.id, destination.copy.quota);
+        if quota == Quota::default() {
+            return Ok(());
+        }
+        if !destination.is_new
+            && let Reply::Usage(usage) = self.node.get(Operation::GetUsage { bucket }).await?
+            && usage.quota != Quota::default()
+        {
+            return Ok(());
+        }
+        let description = format!("set the quota of the bucket {}", destination.bucket.name);
+        self.apply(description, Change::SetQuota { bucket, quota })
+            .await
+    }
+
+    /// Sets a document, unless the bucket has one of this kind.
+    async fn document(
+        &mut self,
+        destination: &Destination<'_>,
+        kind: SettingKind,
+        document: &[u8],
+    ) -> Result<()> {
+        let (bucket, name) = (destination.bucket.id, &destination.bucket.name);
+        let present = Operation::GetBucketSetting { bucket, kind };
+        if !destination.is_new && self.node.get(present).await? != Reply::Setting(None) {
+            return Ok(());
+        }
+        let change = Change::SetBucketSetting {
+            name: name.clone(),
+            bucket,
+            kind,
+            document: Some(document.into()),
+        };
+        self.apply(
+            format!("set the setting {kind:?} of the bucket {name}"),
+            change,
+        )
+        .await
+    }
+}
+
+fn documents(copy: &BucketCopy) -> Result<Vec<(SettingKind, &[u8])>> {
+    let settings = copy.settings.iter().map(|(number, document)| {
+        let kind = SettingKind::of_number(*number);
+        let kind = kind.ok_or_else(|| Failure("a setting of a newer release".into()))?;
+        Ok((kind, document.as_slice()))
+    });
+    settings.collect()
+}

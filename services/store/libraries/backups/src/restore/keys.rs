@@ -1,0 +1,196 @@
+//! Restores access keys, their rights, certificates and KMS keys.
+
+use super::progress::{Progress, Stage};
+use super::{Destination, Restore};
+use crate::Result;
+use crate::node::{Node, OWN_ENTRIES, unexpected};
+use crate::records::{Backup, KeyCopy};
+use protocol::metadata::{Change, KmsKey, Operation, Reply, Rights, VaultEntry};
+use std::collections::{HashMap, HashSet};
+
+/// The access keys of the node, each with its rights by bucket.
+pub(super) type RightsByKey = HashMap<String, HashMap<String, Rights>>;
+
+/// Whether the node has only the key of its first start, and is not the source of the backup.
+pub(super) async fn are_unused(node: &Node, backup: &Backup) -> Result<bool> {
+    let origin = node.origin().await?;
+    if origin.is_some() && origin.as_ref() == backup.scope.as_ref().map(|scope| &scope.origin) {
+        return Ok(false);
+    }
+    Ok(match node.keys().await?.as_slice() {
+        [] => true,
+        [(key, _)] => backup
+            .keys
+            .iter()
+            .all(|copy| copy.key.access_key != key.access_key),
+        _ => false,
+    })
+}
+
+/// The keys with rights on one of these buckets; all keys if there is no bucket.
+pub(super) fn chosen<'a>(backup: &'a Backup, buckets: &[String]) -> Vec<&'a KeyCopy> {
+    let has_rights = |copy: &KeyCopy| copy.rights.iter().any(|(name, _)| buckets.contains(name));
+    let keys = backup.keys.iter();
+    keys.filter(|copy| buckets.is_empty() || has_rights(copy))
+        .collect()
+}
+
+impl Restore<'_> {
+    /// Adds the KMS keys and versions that the node lacks. They grant nothing, and objects need them.
+    pub(super) async fn kms_keys(&mut self, copies: &[KmsKey]) -> Result<()> {
+        let Reply::KmsKeys(known) = self.node.get(Operation::KmsKeys).await? else {
+            return Err(unexpected());
+        };
+        for copy in copies {
+            let here = known.iter().find(|key| key.id == copy.id);
+            for version in here.map_or(1, |key| key.version + 1)..=copy.version {
+                let key = KmsKey {
+                    version,
+                    ..copy.clone()
+                };
+                let description = format!("add version {version} of the KMS key {:?}", copy.name);
+                self.apply(description, Change::PutKmsKey(key)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the certificates and roles that the node lacks.
+    pub(super) async fn vault(&mut self, copies: &[VaultEntry]) -> Result<()> {
+        for copy in copies {
+            if copy.name.starts_with(OWN_ENTRIES)
+                || self.node.vault_entry(&copy.name).await?.is_some()
+            {
+                continue;
+            }
+            let description = format!("add the certificate or role {:?}", copy.name);
+            if !self.with_keys {
+                self.done.withheld.push(description);
+                continue;
+            }
+            if !self.is_dry_run {
+                let entry = VaultEntry {
+                    revision: 0,
+                    ..copy.clone()
+                };
+                self.node.put_vault_entry(entry).await?;
+            }
+            self.done.changes.push(description);
+        }
+        Ok(())
+    }
+
+    /// Creates the access keys that the node lacks, with their policies. If another key has the name
+    /// of one, it gets a longer name. Returns the keys that the node has afterwards.
+    pub(super) async fn access_keys(
+        &mut self,
+        copies: &[&KeyCopy],
+        progress: &Progress<'_>,
+    ) -> Result<RightsByKey> {
+        let (mut names, mut unfinished, mut known) =
+            (HashSet::new(), HashSet::new(), RightsByKey::new());
+        for (key, rights) in self.node.keys().await? {
+            // The interrupted command may have created it, and not set its policy.
+            if progress.stage == Stage::KeysAndSettings && key.created_ms >= progress.began_ms {
+                unfinished.insert(key.access_key.clone());
+            }
+            names.insert(key.name);
+            known.insert(key.access_key, rights.into_iter().collect());
+        }
+        for copy in copies {
+            let mut key = copy.key.clone();
+            let access_key = key.access_key.clone();
+            if !known.contains_key(&access_key) {
+                while !names.insert(key.name.clone()) {
+                    key.name.push_str("-restored");
+                }
+                let kind = if key.root { "root key" } else { "access key" };
+                let description = format!("create the {kind} {access_key} ({:?})", key.name);
+                if !self.with_keys {
+                    self.done.withheld.push(description);
+                    continue;
+                }
+                self.apply(description, Change::CreateKey { key }).await?;
+                known.insert(access_key.clone(), HashMap::new());
+            } else if !unfinished.contains(&access_key) || self.has_policy(&access_key).await? {
+                continue;
+            }
+            if let Some(policy) = &copy.policy {
+                let description = format!("set the policy of the key {access_key}");
+                let policy = Some(String::from_utf8_lossy(policy).into_owned());
+                self.apply(description, Change::SetKeyPolicy { access_key, policy })
+                    .await?;
+            }
+        }
+        Ok(known)
+    }
+
+    async fn has_policy(&self, access_key: &str) -> Result<bool> {
+        let access_key = access_key.into();
+        let policy = self
+            .node
+            .get(Operation::GetKeyPolicy { access_key })
+            .await?;
+        Ok(matches!(policy, Reply::Setting(Some(_))))
+    }
+
+    /// Adds the rights that keys had on the restored buckets. It takes none away.
+    pub(super) async fn rights(
+        &mut self,
+        copies: &[&KeyCopy],
+        destinations: &[Destination<'_>],
+        known: &RightsByKey,
+    ) -> Result<()> {
+        let names = destinations
+            .iter()
+            .map(|one| (&one.copy.bucket.name, &one.bucket.name));
+        let names: HashMap<&String, &String> = names.collect();
+        for KeyCopy { key, rights, .. } in copies {
+            let known = known.get(&key.access_key);
+            for (bucket, former) in rights {
+                let Some(&bucket) = names.get(bucket) else {
+                    continue;
+                };
+                let present = known
+                    .and_then(|known| known.get(bucket))
+                    .copied()
+                    .unwrap_or_default();
+                let rights = Rights {
+                    read: present.read || former.read,
+                    write: present.write || former.write,
+                    owner: present.owner || former.owner,
+                };
+                if rights == present {
+                    continue;
+                }
+                let words = [
+                    (rights.read, "read"),
+                    (rights.write, "write"),
+                    (rights.owner, "owner"),
+                ];
+                let words: Vec<&str> = words
+                    .iter()
+                    .filter(|(has, _)| *has)
+                    .map(|(_, word)| *word)
+                    .collect();
+                let description = format!(
+                    "give the key {} ({:?}) these rights on the bucket {bucket}: {}",
+                    key.access_key,
+                    key.name,
+                    words.join(", ")
+                );
+                if !self.with_keys {
+                    self.done.withheld.push(description);
+                    continue;
+                }
+                let change = Change::SetRights {
+                    access_key: key.access_key.clone(),
+                    bucket: bucket.clone(),
+                    rights,
+                };
+                self.apply(description, change).await?;
+            }
+        }
+        Ok(())
+    }
+}

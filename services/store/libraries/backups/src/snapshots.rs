@@ -1,0 +1,124 @@
+//! The snapshots of a running backup. The command removes them at its end and on a signal; after a
+//! crash the next backup does.
+
+use crate::node::{Node, unexpected};
+use crate::{Result, fails, process};
+use nix::sys::signal::{SigSet, Signal, raise};
+use protocol::Channel;
+use protocol::metadata::{Bucket, BucketId, Change, MetadataError, Operation, Reply, Snapshot};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// The node removes a snapshot after this time, if no command does. It limits a backup's duration.
+const SNAPSHOTS_FOR_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+
+/// The numbers of snapshots, with their buckets.
+type Taken = Arc<Mutex<Vec<(BucketId, u64)>>>;
+
+/// Receives the signals that end the command.
+pub(crate) struct Interruption(Taken);
+
+impl Interruption {
+    /// Must precede the start of other threads, which inherit the blocked signals.
+    pub(crate) fn watch(
+        connect: impl FnOnce() -> Result<Channel> + Send + 'static,
+    ) -> Result<Self> {
+        let signals = terminating_signals();
+        signals.thread_block().map_err(fails("signals"))?;
+        let taken = Taken::default();
+        let shared = taken.clone();
+        std::thread::spawn(move || {
+            let signal = signals.wait();
+            // A second signal ends the command at once.
+            let _ = signals.thread_unblock();
+            // Held to the end, so that the command takes no further snapshot.
+            let mut taken = shared.blocking_lock();
+            if !taken.is_empty() {
+                // A connection of its own, because the command can be waiting for the storage.
+                let _ = connect().and_then(|socket| {
+                    Node::run(socket, async |node| {
+                        drop_each(node, &mut taken).await;
+                        Ok(())
+                    })
+                });
+            }
+            let _ = signal.and_then(raise);
+        });
+        Ok(Self(taken))
+    }
+
+    /// `target` identifies the repository, whose lock the command holds.
+    pub(crate) fn snapshots(self, target: &[u8]) -> Snapshots {
+        Snapshots {
+            prefix: format!("backup-{}-", hex::encode(target.get(..6).unwrap_or(target))),
+            taken: self.0,
+        }
+    }
+}
+
+pub(crate) struct Snapshots {
+    /// The start of their names. The tag of this process follows.
+    prefix: String,
+    taken: Taken,
+}
+
+impl Snapshots {
+    /// `None` if the bucket was deleted meanwhile.
+    pub(crate) async fn take(&self, node: &Node, bucket: BucketId) -> Result<Option<Snapshot>> {
+        let mut taken = self.taken.lock().await;
+        let take = Change::TakeSnapshot {
+            bucket,
+            name: format!("{}{}", self.prefix, process::tag()),
+            until_ms: Some(runtime::unix_ms() + SNAPSHOTS_FOR_MS),
+        };
+        match node.ask(take).await? {
+            Ok(Reply::Snapshot(snapshot)) => {
+                taken.push((bucket, snapshot.number));
+                Ok(Some(snapshot))
+            }
+            Ok(_) => Err(unexpected()),
+            Err(MetadataError::NoSuchBucket) => Ok(None),
+            Err(error) => Err(fails("snapshot")(error)),
+        }
+    }
+
+    pub(crate) async fn drop_all(&self, node: &Node) {
+        drop_each(node, &mut *self.taken.lock().await).await;
+    }
+
+    /// Removes the snapshots of earlier backups to this target, and of ended processes.
+    pub(crate) async fn drop_abandoned(&self, node: &Node, buckets: &[Bucket]) -> Result<()> {
+        let is_abandoned = |Snapshot { name, .. }: &&Snapshot| {
+            name.starts_with(&self.prefix)
+                || name.starts_with("backup-") && process::has_ended(name)
+        };
+        let mut abandoned = Vec::new();
+        for Bucket { id, .. } in buckets {
+            if let Ok(Reply::Snapshots(all)) =
+                node.ask(Operation::Snapshots { bucket: *id }).await?
+            {
+                abandoned.extend(all.iter().filter(is_abandoned).map(|one| (*id, one.number)));
+            }
+        }
+        drop_each(node, &mut abandoned).await;
+        Ok(())
+    }
+}
+
+async fn drop_each(node: &Node, snapshots: &mut Vec<(BucketId, u64)>) {
+    for (bucket, snapshot) in snapshots.drain(..) {
+        // If this fails, the next backup removes it.
+        let _ = node.ask(Change::DropSnapshot { bucket, snapshot }).await;
+    }
+}
+
+/// SIGINT, SIGTERM and SIGHUP, except those that the process ignores, as under nohup(1).
+fn terminating_signals() -> SigSet {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP]
+        .into_iter()
+        .filter(|signal| ignored.unwrap_or(0) & (1 << (*signal as u32 - 1)) == 0)
+        .collect()
+}

@@ -1,0 +1,122 @@
+//! The targets to which a node has made backups, so that it notices a disk that is not mounted.
+//! Each is a file in the data directory: a path has its meaning on one node only.
+
+use crate::files::Files;
+use crate::storage::Storage;
+use crate::{Failure, Result, fails};
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+const FOLDER: &str = "backup-targets";
+/// The first line of a target's file. The second one is its address.
+const LOCAL: &str = "local";
+const EXTERNAL: &str = "external";
+
+/// A target that has passed the checks.
+pub(crate) struct Target {
+    /// An absolute path or a URL.
+    pub(crate) address: String,
+    file: PathBuf,
+    is_known: bool,
+    /// Whether it is on a file system of the node's data or operating system.
+    is_local: bool,
+}
+
+impl Target {
+    /// Refuses a target that seems to be unmounted. `is_new`: forget what the node remembers.
+    pub(crate) fn check(data: &Path, storage: &Storage, is_new: bool) -> Result<Self> {
+        let (address, is_local) = match storage {
+            Storage::Bucket(bucket) => (
+                format!("{} at {}", bucket.shown(""), bucket.endpoint()),
+                false,
+            ),
+            Storage::Directory(directory) => {
+                let path = std::path::absolute(directory).map_err(fails(directory.display()))?;
+                let path: PathBuf = path.components().collect();
+                (path.display().to_string(), is_local(data, &path)?)
+            }
+        };
+        let hash = blake3::hash(address.as_bytes()).to_hex();
+        let file = data.join(FOLDER).join(hash.get(..32).unwrap_or_default());
+        let remembered = match fs::read_to_string(&file) {
+            Ok(text) => Some(text).filter(|_| !is_new),
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => return Err(fails(file.display())(error)),
+        };
+        if let Some(text) = &remembered {
+            if !Files::exist(storage)? {
+                return Err(Failure(format!(
+                    "{address}: the earlier backups are not there. Is its disk mounted? To start a new backup there, add --new"
+                )));
+            }
+            if is_local && text.starts_with(EXTERNAL) {
+                return Err(Failure(format!(
+                    "{address}: was on another file system, and is now on the node's own. Is its disk mounted? To continue there, add --new"
+                )));
+            }
+        }
+        Ok(Self {
+            address,
+            file,
+            is_known: remembered.is_some(),
+            is_local,
+        })
+    }
+
+    /// Records the target. Returns warnings for the operator.
+    pub(crate) fn remember(&self) -> Vec<String> {
+        let (address, mut warnings) = (&self.address, Vec::new());
+        if self.is_local && !self.is_known {
+            warnings.push(format!(
+                "{address} is on this node's own file system, so one disk failure can destroy both. If it is a mount point, mount its disk."
+            ));
+        }
+        if let Err(error) = self.write() {
+            warnings.push(format!(
+                "{}: {error}. The node will not notice if the target vanishes.",
+                self.file.display()
+            ));
+        }
+        warnings
+    }
+
+    fn write(&self) -> std::io::Result<()> {
+        let kind = if self.is_local { LOCAL } else { EXTERNAL };
+        let text = format!("{kind}\n{}\n", self.address);
+        if fs::read_to_string(&self.file).is_ok_and(|known| known == text) {
+            return Ok(());
+        }
+        let folder = self.file.parent().unwrap_or(&self.file);
+        fs::create_dir_all(folder)?;
+        fs::write(&self.file, text)?;
+        // Root can run the command for the node of another user.
+        let owner = fs::metadata(folder.join(".."))?;
+        for path in [folder, &self.file] {
+            let _ = chown(path, Some(owner.uid()), Some(owner.gid()));
+            fs::File::open(path)?.sync_all()?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether `path` shares a file system with the node. Fails if its parent directory is missing.
+fn is_local(data: &Path, path: &Path) -> Result<bool> {
+    let parent = path.parent().unwrap_or(path);
+    let target = fs::metadata(path).or_else(|_| fs::metadata(parent));
+    let target = target.map_err(|error| {
+        Failure(format!(
+            "{}: {error}. Is its disk mounted? Otherwise create this directory first",
+            parent.display()
+        ))
+    })?;
+    let own = [
+        "/".into(),
+        data.into(),
+        data.join("blocks"),
+        data.join("metadata"),
+    ];
+    let shares = |own: &PathBuf| fs::metadata(own).is_ok_and(|own| own.dev() == target.dev());
+    Ok(own.iter().any(shares))
+}

@@ -1,0 +1,101 @@
+//! The HTTP client: trusted authorities, proxy and timeouts.
+
+use crate::{Result, fails};
+use std::sync::Arc;
+use std::time::Duration;
+use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, DefaultConnector, NextTimeout, Transport,
+};
+use ureq::{Agent, Error};
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(20);
+
+/// A client that trusts Mozilla's authorities, or those of the file `bundle`. A request fails when
+/// no byte moves for `stall_max`.
+pub(crate) fn new(bundle: Option<String>, endpoint: &str, stall_max: Duration) -> Result<Agent> {
+    let roots = match bundle {
+        None => RootCerts::WebPki,
+        Some(file) => {
+            let text = std::fs::read(&file).map_err(fails(&file))?;
+            let mut certificates: Vec<Certificate<'static>> = Vec::new();
+            for item in parse_pem(&text) {
+                if let PemItem::Certificate(certificate) = item.map_err(fails(&file))? {
+                    certificates.push(certificate);
+                }
+            }
+            RootCerts::new_with_certs(&certificates)
+        }
+    };
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = TlsConfig::builder()
+        .root_certs(roots)
+        .unversioned_rustls_crypto_provider(provider)
+        .build();
+    let config = Agent::config_builder()
+        .tls_config(tls)
+        .proxy(ureq::Proxy::try_from_env().filter(|_| !endpoint.starts_with("http://127.")))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .timeout_connect(Some(CONNECT_WITHIN))
+        .build();
+    let connector = DefaultConnector::new().chain(StallTimeout(stall_max));
+    let resolver = DefaultResolver::default();
+    Ok(Agent::with_parts(config, connector, resolver))
+}
+
+/// Limits each read and write of a connection. ureq's own timeouts limit whole phases of a request,
+/// and would also end a transfer over a slow line.
+#[derive(Debug, Clone, Copy)]
+struct StallTimeout(Duration);
+
+impl StallTimeout {
+    fn limit(self, timeout: NextTimeout) -> NextTimeout {
+        NextTimeout {
+            after: timeout.after.min(self.0.into()),
+            ..timeout
+        }
+    }
+}
+
+impl<T: Transport> Connector<T> for StallTimeout {
+    type Out = Connection<T>;
+
+    fn connect(
+        &self,
+        _: &ConnectionDetails,
+        transport: Option<T>,
+    ) -> std::result::Result<Option<Self::Out>, Error> {
+        Ok(transport.map(|transport| Connection(transport, *self)))
+    }
+}
+
+#[derive(Debug)]
+struct Connection<T>(T, StallTimeout);
+
+impl<T: Transport> Transport for Connection<T> {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        self.0.buffers()
+    }
+
+    fn transmit_output(
+        &mut self,
+        amount: usize,
+        timeout: NextTimeout,
+    ) -> std::result::Result<(), Error> {
+        self.0.transmit_output(amount, self.1.limit(timeout))
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> std::result::Result<bool, Error> {
+        self.0.await_input(self.1.limit(timeout))
+    }
+
+    fn is_open(&mut self) -> bool {
+        self.0.is_open()
+    }
+
+    fn is_tls(&self) -> bool {
+        self.0.is_tls()
+    }
+}

@@ -1,0 +1,100 @@
+//! The client against a server that answers from a script.
+#![allow(clippy::unwrap_used, reason = "tests: a panic is the failure")]
+
+use super::*;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
+const UNAVAILABLE: &str = "HTTP/1.1 503 Busy\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+const HELLO: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 5\r\n\r\nhello";
+
+/// A bucket whose server reads only the head of each request, sends the next of `answers`, and
+/// keeps the connection open.
+fn scripted(answers: &'static [&'static str]) -> Bucket {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let mut connections = Vec::new();
+        for answer in answers {
+            let (mut connection, _) = listener.accept().unwrap();
+            let mut lines = BufReader::new(&connection).lines();
+            while !lines.next().unwrap().unwrap().is_empty() {}
+            connection.write_all(answer.as_bytes()).unwrap();
+            connections.push(connection);
+        }
+        std::thread::park();
+    });
+    let bucket = Bucket::with("bucket", |name| match name {
+        "AWS_ENDPOINT_URL" => Some(endpoint.clone()),
+        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("key".into()),
+        _ => None,
+    });
+    Bucket {
+        agent: agent::new(None, &endpoint, Duration::from_secs(1)).unwrap(),
+        ..bucket.unwrap()
+    }
+}
+
+#[test]
+fn stalled_upload_fails() {
+    let bucket = scripted(&[""]).retrying_for(Duration::ZERO);
+    let error = bucket.put("pack", &vec![0; 32 << 20]).unwrap_err();
+    assert!(error.0.contains("timeout"), "{error}");
+}
+
+#[test]
+fn stalled_download_is_repeated() {
+    let bucket = scripted(&["HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhe", HELLO]);
+    assert_eq!(bucket.get("pack", None).unwrap().unwrap(), b"hello");
+}
+
+#[test]
+fn retries_continue_for_the_given_time() {
+    const BUSY: &str = UNAVAILABLE;
+    let bucket = scripted(&[BUSY, BUSY, BUSY, BUSY, BUSY, HELLO]);
+    let bucket = bucket.retrying_for(Duration::from_secs(300));
+    assert_eq!(bucket.get("pack", None).unwrap().unwrap(), b"hello");
+}
+
+#[test]
+fn unimplemented_request_is_not_repeated() {
+    let bucket = scripted(&["HTTP/1.1 501 No\r\ncontent-length: 0\r\n\r\n", HELLO]);
+    assert!(bucket.get("pack", None).unwrap_err().0.contains("501"));
+}
+
+#[test]
+fn range_holds_if_the_server_ignores_it() {
+    let bucket = scripted(&[HELLO, HELLO]);
+    assert_eq!(bucket.get("pack", Some(1..3)).unwrap().unwrap(), b"el");
+    assert_eq!(bucket.get("pack", Some(7..9)).unwrap().unwrap(), b"");
+}
+
+#[test]
+fn listing_is_parsed_with_escaped_names() {
+    let xml = b"<?xml version=\"1.0\"?><ListBucketResult><IsTruncated>true</IsTruncated>\
+        <Contents><Key>a&amp;b/&#100;</Key><Size>3</Size>\
+        <LastModified>1970-01-01T00:01:00.000Z</LastModified></Contents>\
+        <Contents><Size>0</Size><Key>c</Key></Contents>\
+        <NextContinuationToken>x=</NextContinuationToken></ListBucketResult>";
+    let page = Page::parse(xml).unwrap();
+    let listed = |name: &str, bytes, modified_s| Listed {
+        name: name.into(),
+        bytes,
+        modified_s,
+    };
+    assert_eq!(page.objects, [listed("a&b/d", 3, 60), listed("c", 0, 0)]);
+    assert_eq!(page.next.as_deref(), Some("x="));
+    assert!(Page::parse(b"<a></b>").is_err());
+    assert!(Page::parse(b"<Contents><Key>c</Key></Contents>").is_err());
+    let error = b"<Error><Code>X</Code><Message>no &lt;right&gt;</Message></Error>";
+    assert_eq!(text_of(error, "Message").as_deref(), Some("no <right>"));
+}
+
+proptest::proptest! {
+    #[test]
+    fn any_listing_is_parsed_or_refused(xml in "(</?(Contents|Key|Size|LastModified)>|[0-9&;]){0,40}") {
+        if let Ok(page) = Page::parse(xml.as_bytes()) {
+            assert_eq!(page.objects.len(), xml.matches("</Contents>").count());
+        }
+    }
+}
