@@ -1,9 +1,12 @@
 //! The data directory of the node: its lock, its subdirectories with their owners, and the node's
 //! identity.
 
+mod ownership;
+
 use crate::{Error, files};
 use manifests::{Manifest, Policy};
-use node_config::{Capacity, NodeConfig};
+use node_config::{Capacity, Name, NodeConfig};
+use protocol::cluster::NodeKey;
 use rustix::fs::{
     AtFlags, FlockOperation, Gid, Mode, OFlags, Uid, chownat, fchmod, flock, mkdirat, open, openat,
     statat,
@@ -102,6 +105,17 @@ impl DataDir {
         kept.map(|identity| identity.name)
     }
 
+    /// Refuses a data directory whose blocks or metadata are missing or belong to another node.
+    /// Returns warnings for the log.
+    pub(crate) fn check_ownership(
+        &self,
+        key: &NodeKey,
+        node: &NodeConfig,
+    ) -> Result<Vec<String>, Error> {
+        let confirmation = node.accept_loss.as_ref().map(Name::as_str);
+        ownership::check(self.directory.as_fd(), &self.path, key, confirmation)
+    }
+
     /// Creates the missing subdirectories, makes the user of each service the owner of its
     /// subdirectory, and reads the identity (at the first start: makes it).
     pub(crate) fn prepare(
@@ -167,9 +181,10 @@ impl DataDir {
         Ok(file)
     }
 
-    /// The size of the disk in bytes: the capacity of a node without a configured one.
+    /// The size of the disk for blocks in bytes: the capacity of a node without a configured one.
     pub(crate) fn disk_bytes(&self) -> u64 {
-        let disk = rustix::fs::fstatvfs(&self.directory);
+        let blocks = openat(&self.directory, "blocks", DIRECTORY, Mode::empty());
+        let disk = rustix::fs::fstatvfs(blocks.as_ref().unwrap_or(&self.directory));
         disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize))
     }
 
@@ -319,7 +334,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
     use node_config::Invitation;
-    use protocol::cluster::{ClusterId, NodeKey};
+    use protocol::cluster::ClusterId;
     use protocol::token::Token;
 
     fn configured(text: &str, join: bool) -> NodeConfig {

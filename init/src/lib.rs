@@ -201,12 +201,14 @@ struct Init {
 impl Init {
     fn new(mut config: Config) -> Result<Self, Error> {
         let signals = signals()?;
+        let keys = identity::Keys::of(config.data.as_fd())?;
+        let warnings = config.data.check_ownership(&keys.node_key, &config.node)?;
+        config.warnings.extend(warnings);
         let identity = config
             .data
             .prepare(&config.policy, &config.node, config.root)?;
         host::raise_open_files(&config.policy);
         let processes = processes::Processes::new()?;
-        let keys = identity::Keys::of(config.data.as_fd())?;
         let cgroup = host::cgroup_name(&identity, &keys.node_key);
         let (cgroups, mut missing) =
             host::cgroups(&cgroup, config.root, host::disk_of(&config.data));

@@ -1,0 +1,300 @@
+//! Checks at each start that the directories with the node's data are present and are its own.
+//!
+//! Each of them may be a mount point. If its disk is not mounted, the service would create an empty
+//! store on the wrong disk. If the disk of another node is mounted, garbage collection would erase
+//! it. So each directory contains a *label*: an empty file whose name has the node's key.
+
+use super::{DIRECTORY, IDENTITY, ROSTER};
+use crate::{Error, files};
+use protocol::cluster::NodeKey;
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, fsync, mkdirat, openat, statat};
+use rustix::io::Errno;
+use std::os::fd::BorrowedFd;
+use std::path::Path;
+
+/// The start of a label's name. The node's key follows.
+const LABEL_PREFIX: &str = "node.";
+/// The file in the data directory that exists once all directories have labels. It contains the
+/// last confirmation of a loss, so that each confirmation counts for one start.
+const LABELLED: &str = "labelled";
+
+/// A directory with data that must not disappear unnoticed.
+struct Part {
+    name: &'static str,
+    /// Its service has used it if it contains one of these names.
+    signs_of_use: &'static [&'static str],
+    /// Whether the node can continue with an empty directory in its place.
+    is_replaceable: bool,
+    /// What the operator can do if its disk is lost.
+    remedy: &'static str,
+}
+
+const PARTS: [Part; 2] = [
+    Part {
+        name: "metadata",
+        signs_of_use: &["db", "log", "memory"],
+        is_replaceable: false,
+        remedy: "If the disk is lost, start with an empty data directory: in a cluster with a new invitation, after `trousseau node revoke NAME` on another node; on a single node, then restore a backup",
+    },
+    Part {
+        name: "blocks",
+        signs_of_use: &["files", "packs", "named"],
+        is_replaceable: true,
+        remedy: "If you have replaced the disk, start once with `--accept-loss` (on a machine: a new value of `accept_loss` in node.toml). The other nodes of a cluster then copy the blocks back; a single node has lost all objects larger than 8 KiB",
+    },
+];
+
+/// What a directory contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Contents {
+    has_own_label: bool,
+    has_other_label: bool,
+    is_used: bool,
+}
+
+/// What is known about earlier starts.
+struct History {
+    /// The node's services have run.
+    has_run: bool,
+    /// The data directory is of a release without labels.
+    is_unlabelled: bool,
+    /// The operator confirms a loss for this start.
+    accepts_loss: bool,
+}
+
+/// Checks the directories in `data`, which has this `path`, and labels new ones. Changes nothing if
+/// it refuses one. `confirmation`: the value of `accept_loss`. Returns warnings for the log.
+pub(super) fn check(
+    data: BorrowedFd<'_>,
+    path: &Path,
+    key: &NodeKey,
+    confirmation: Option<&str>,
+) -> Result<Vec<String>, Error> {
+    let fails = |name: &'static str| move |errno| Error::Data(name.into(), errno);
+    let label = format!("{LABEL_PREFIX}{key}");
+    let confirmation = confirmation.map(str::as_bytes);
+    let confirmed = match files::read(data, LABELLED) {
+        Err(Errno::NOENT) => None,
+        other => Some(other.map_err(fails(LABELLED))?),
+    };
+    let mut found = Vec::new();
+    for part in &PARTS {
+        found.push((part, part.read(data, &label).map_err(fails(part.name))?));
+    }
+    let has_content = |name| statat(data, name, AtFlags::empty()).is_ok_and(|one| one.st_size > 0);
+    let is_used = found.iter().any(|(_, contents)| contents.is_used);
+    let history = History {
+        has_run: has_content(IDENTITY) && (is_used || has_content(ROSTER)),
+        is_unlabelled: has_content(IDENTITY) && confirmed.is_none(),
+        accepts_loss: confirmation.is_some() && confirmation != confirmed.as_deref(),
+    };
+    let mut warnings = Vec::new();
+    for (part, contents) in &found {
+        let warning = part.judge(*contents, &history, &path.join(part.name), &label);
+        warnings.extend(warning.map_err(Error::Failed)?);
+    }
+    let write = || {
+        for (part, _) in found.iter().filter(|(_, one)| !one.has_own_label) {
+            part.write_label(data, &label).map_err(fails(part.name))?;
+        }
+        if confirmed.is_none() || history.accepts_loss {
+            let confirmation = confirmation.unwrap_or_default();
+            files::replace(data, LABELLED, confirmation).map_err(fails(LABELLED))?;
+        }
+        Ok(())
+    };
+    match write() {
+        // A node with a full disk must start. The next start writes the rest.
+        Ok(()) | Err(Error::Data(_, Errno::NOSPC | Errno::DQUOT)) => Ok(warnings),
+        Err(error) => Err(error),
+    }
+}
+
+impl Part {
+    fn read(&self, data: BorrowedFd<'_>, label: &str) -> Result<Contents, Errno> {
+        let mut contents = Contents {
+            has_own_label: false,
+            has_other_label: false,
+            is_used: false,
+        };
+        let directory = match openat(data, self.name, DIRECTORY, Mode::empty()) {
+            Err(Errno::NOENT) => return Ok(contents),
+            other => other?,
+        };
+        for entry in Dir::new(directory)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy();
+            let is_label = name.starts_with(LABEL_PREFIX) && name.len() == label.len();
+            contents.has_own_label |= name == label;
+            contents.has_other_label |= is_label && name != label;
+            contents.is_used |= self.signs_of_use.contains(&&*name);
+        }
+        Ok(contents)
+    }
+
+    /// Whether the node may use the directory: a warning if there is one, or the reason to refuse.
+    fn judge(
+        &self,
+        contents: Contents,
+        history: &History,
+        path: &Path,
+        label: &str,
+    ) -> Result<Option<String>, String> {
+        let shown = path.display();
+        if contents.has_own_label {
+            return Ok(None);
+        }
+        if contents.has_other_label {
+            return Err(format!(
+                "{shown} belongs to a node with another key. Mount this node's disk there, or put this node's file `seed` back. To reuse the disk, empty it first"
+            ));
+        }
+        if contents.is_used && !history.is_unlabelled {
+            return Err(format!(
+                "{shown} contains data, but not the label of this node. Mount this node's disk there. If the data is this node's, create the empty file {}",
+                path.join(label).display()
+            ));
+        }
+        if contents.is_used || !history.has_run {
+            return Ok(None);
+        }
+        match self.is_replaceable && history.accepts_loss {
+            true => Ok(Some(format!(
+                "{shown} is empty: the operator has accepted the loss of its data"
+            ))),
+            false => Err(format!(
+                "{shown} is empty or missing, but this node has used it before. Mount its disk, and start again. {}",
+                self.remedy
+            )),
+        }
+    }
+
+    fn write_label(&self, data: BorrowedFd<'_>, label: &str) -> Result<(), Errno> {
+        match mkdirat(data, self.name, Mode::RWXU) {
+            Ok(()) => fsync(data)?,
+            Err(Errno::EXIST) => {}
+            Err(errno) => return Err(errno),
+        }
+        let directory = openat(data, self.name, DIRECTORY, Mode::empty())?;
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        openat(&directory, label, flags, Mode::RUSR)?;
+        fsync(directory)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+    use std::fs;
+    use std::os::fd::AsFd;
+    use std::path::PathBuf;
+
+    struct Node {
+        data: tempfile::TempDir,
+        key: NodeKey,
+    }
+
+    impl Node {
+        fn new(number: u8) -> Self {
+            let (data, key) = (tempfile::tempdir().unwrap(), NodeKey([number; 32]));
+            Self { data, key }
+        }
+
+        /// A node whose services have run. Without `labels`, under release 0.1 or 0.2.
+        fn used(number: u8, labels: bool) -> Self {
+            let node = Self::new(number);
+            if labels {
+                node.start(None).unwrap();
+            }
+            for file in [IDENTITY, ROSTER] {
+                fs::write(node.path(file), "content").unwrap();
+            }
+            for directory in ["blocks/files", "metadata/db"] {
+                fs::create_dir_all(node.path(directory)).unwrap();
+            }
+            node
+        }
+
+        fn path(&self, name: &str) -> PathBuf {
+            self.data.path().join(name)
+        }
+
+        fn start(&self, confirmation: Option<&str>) -> Result<Vec<String>, String> {
+            let directory = fs::File::open(self.data.path()).unwrap();
+            let checked = check(directory.as_fd(), self.data.path(), &self.key, confirmation);
+            checked.map_err(|error| error.to_string())
+        }
+
+        fn assert_refused(&self, confirmation: Option<&str>, words: &str) {
+            let why = self.start(confirmation).unwrap_err();
+            assert!(why.contains(words), "{why}");
+        }
+    }
+
+    #[test]
+    fn unmounted_directory_is_refused_and_stays_empty() {
+        for labels in [true, false] {
+            for part in ["blocks", "metadata"] {
+                let node = Node::used(1, labels);
+                let expected = format!("{part} is empty or missing");
+                fs::rename(node.path(part), node.path("disk")).unwrap();
+                node.assert_refused(None, &expected);
+                assert!(!node.path(part).exists());
+                fs::create_dir_all(node.path(part).join("lost+found")).unwrap();
+                node.assert_refused(None, &expected);
+                assert_eq!(fs::read_dir(node.path(part)).unwrap().count(), 1);
+                fs::remove_dir_all(node.path(part)).unwrap();
+                fs::rename(node.path("disk"), node.path(part)).unwrap();
+                assert_eq!(node.start(None), Ok(Vec::new()));
+            }
+        }
+    }
+
+    #[test]
+    fn node_without_both_directories_is_refused() {
+        let node = Node::used(1, true);
+        for part in ["blocks", "metadata"] {
+            fs::remove_dir_all(node.path(part)).unwrap();
+        }
+        node.assert_refused(Some("today"), "metadata is empty or missing");
+    }
+
+    #[test]
+    fn foreign_blocks_are_refused_despite_a_confirmation() {
+        for (labels, expected) in [(true, "another key"), (false, "not the label of this node")] {
+            let new = Node::new(1);
+            let upgraded = Node::used(1, false);
+            upgraded.start(None).unwrap();
+            for node in [new, upgraded] {
+                let other = Node::used(2, labels);
+                let _ = fs::remove_dir_all(node.path("blocks"));
+                fs::rename(other.path("blocks"), node.path("blocks")).unwrap();
+                node.assert_refused(Some("today"), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn confirmation_accepts_empty_blocks_once() {
+        let node = Node::used(1, true);
+        node.start(Some("earlier")).unwrap();
+        fs::remove_dir_all(node.path("blocks")).unwrap();
+        node.assert_refused(Some("earlier"), "--accept-loss");
+        assert_eq!(node.start(Some("today")).unwrap().len(), 1);
+        assert_eq!(node.start(None), Ok(Vec::new()));
+        fs::remove_dir_all(node.path("blocks")).unwrap();
+        node.assert_refused(Some("today"), "--accept-loss");
+    }
+
+    #[test]
+    fn interrupted_first_start_continues() {
+        let node = Node::new(1);
+        fs::write(node.path(IDENTITY), "content").unwrap();
+        fs::create_dir(node.path("blocks")).unwrap();
+        assert_eq!(node.start(None), Ok(Vec::new()));
+        // Only the block-store has run.
+        fs::create_dir(node.path("blocks/files")).unwrap();
+        assert_eq!(node.start(None), Ok(Vec::new()));
+    }
+}
