@@ -75,6 +75,10 @@ pub(crate) fn of_node(
         ),
         ("zone", identity.zone.clone()),
         ("capacity", capacity.to_string()),
+        (
+            "capacity_limit",
+            if capacity < disk { capacity } else { 0 }.to_string(),
+        ),
         ("join", text(join)),
         (
             "if_refused",

@@ -5,6 +5,7 @@
 //! bytes. A small block (at most [`PACKED_BYTES_MAX`]) travels in the message. *Acknowledged*
 //! always means on disk: data by fdatasync, names by fsync of their directory.
 
+use crate::backlog::StoreBacklog;
 use crate::inventory::Inventory;
 use crate::placement::Placement;
 use crate::wire::Conversation;
@@ -292,10 +293,24 @@ pub enum BlockCall {
         /// At most [`LIST_MAX`].
         unreferenced: Vec<BlockId>,
     },
-    /// From metadata: the blocks that a client has requested here and no reachable node has, at
-    /// most [`LIST_MAX`]. The list may include blocks that are no longer referenced. The store asks
-    /// the other nodes again, for a fraction of a second. A read.
+    /// From metadata: the blocks that were found damaged or missing here and that no reachable node
+    /// has, at most [`LIST_MAX`]. The list may include blocks that are no longer referenced. The
+    /// store asks the other nodes again, for a fraction of a second. A read.
     Unreadable,
+    /// From metadata: no shard references these unreadable blocks, so the store stops reporting
+    /// them. Harmless to repeat.
+    ForgetDamage {
+        /// At most [`LIST_MAX`].
+        blocks: Vec<BlockRef>,
+    },
+    /// From metadata: which of these blocks are not on this disk → [`BlockAnswer::Missing`]. Reads
+    /// no contents. No side effect.
+    Missing {
+        /// At most [`LIST_MAX`].
+        blocks: Vec<BlockRef>,
+    },
+    /// From metadata: the copies that this store owes to other nodes. No side effect.
+    Backlog,
 }
 
 impl BlockCall {
@@ -322,7 +337,10 @@ impl BlockCall {
             | Self::Audit
             | Self::NextInquiry
             | Self::Judge { .. }
-            | Self::Unreadable => &[UPKEEP],
+            | Self::Unreadable
+            | Self::ForgetDamage { .. }
+            | Self::Missing { .. }
+            | Self::Backlog => &[UPKEEP],
         }
     }
 }
@@ -384,6 +402,10 @@ pub enum BlockAnswer {
     Inquiry(Option<Inquiry>),
     /// See [`BlockCall::Unreadable`].
     Unreadable(Vec<BlockRef>),
+    /// See [`BlockCall::Missing`].
+    Missing(Vec<BlockRef>),
+    /// See [`BlockCall::Backlog`].
+    Backlog(StoreBacklog),
 }
 
 /// The number of files that a file system can hold.
@@ -398,7 +420,7 @@ pub struct Inodes {
 /// The used and free space of a block-store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// Size of the file system in bytes.
+    /// Size of the file system in bytes, or the configured capacity if that leaves less space.
     pub capacity_bytes: u64,
     /// Free bytes for writers, without the reserve. Also 0 if no inodes are left ([`Inodes`]).
     pub free_bytes: u64,
@@ -415,10 +437,17 @@ pub struct Usage {
     pub settled: u64,
 }
 
+impl Usage {
+    /// Whether the store refuses a block of the largest size, whose file has one more page.
+    pub fn is_full(&self) -> bool {
+        self.free_bytes < BLOCK_BYTES_MAX + 4_096
+    }
+}
+
 /// Why a call to the block-store failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlockError {
-    /// No space beside the reserve. Reads and deletions still work.
+    /// No space beside the reserve, or within the capacity. Reads and deletions still work.
     Full,
     /// No such block.
     NoSuchBlock,

@@ -4,8 +4,10 @@
 //! These types contain facts only. Conclusions, such as data at risk or a remedy, are up to the
 //! reader.
 
+use crate::backlog::Backlog;
 use crate::block::Usage;
 use crate::cluster::{NodeEntry, NodeKey, Roster};
+use crate::damage::Damage;
 use crate::inventory::{Inventory, Received};
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +87,28 @@ pub struct Holder {
     pub stays: bool,
 }
 
+/// All facts about the safety of the data, as one node knows them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Safety {
+    /// The state of the nodes, partitions and shards.
+    pub health: Health,
+    /// The copies that are not made yet.
+    pub backlog: Backlog,
+    /// The objects that some reachable node cannot read.
+    pub damage: Damage,
+}
+
+impl From<Health> for Safety {
+    /// A cluster without backlog and damage.
+    fn from(health: Health) -> Self {
+        Self {
+            health,
+            backlog: Backlog::default(),
+            damage: Damage::default(),
+        }
+    }
+}
+
 /// The state of the cluster, as one node knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
@@ -97,8 +121,7 @@ pub struct Health {
     pub nodes: Vec<NodeReport>,
     /// Ordered by number.
     pub shards: Vec<ShardReport>,
-    /// The number of blocks that clients have requested at this node and that no reachable node
-    /// has.
+    /// See [`Damage::blocks`].
     pub unreadable: u64,
     /// Why the reporting node does not vote in some shards, and the remedy: sentences for the
     /// operator.
@@ -134,7 +157,8 @@ pub struct Layout {
     /// The placement.
     pub placed: BlockPlacement,
     /// For each partition, the reachable nodes of its placement that have all blocks that any
-    /// reachable node has, except for writes in progress. Indexes into `holders`.
+    /// reachable node has, except for writes in progress and the [`Backlog`]. Indexes into
+    /// `holders`.
     pub complete: Vec<Vec<u8>>,
     /// For each partition, further reachable nodes whose state is still undecided. They differ from
     /// the others, but only for a short time, so copies or deletions may still be in progress.

@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod addresses;
+pub mod backlog;
 pub mod bans;
 pub mod block;
 pub mod bus;
@@ -19,6 +20,7 @@ pub mod channel;
 pub mod clients;
 pub mod cluster;
 pub mod copies;
+pub mod damage;
 pub mod functions;
 pub mod health;
 pub mod inspect;

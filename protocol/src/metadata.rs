@@ -514,6 +514,9 @@ pub enum Operation {
         /// Only entries that are due before this time, in milliseconds since 1970.
         due_ms: Option<u64>,
     },
+    /// As [`Operation::Health`], with the replication backlog and the damaged objects →
+    /// [`Reply::Safety`]. Read.
+    Safety,
 }
 
 /// The result of an [`Operation`] that succeeded.
@@ -749,6 +752,8 @@ pub enum Reply {
         /// The position at which to continue, if more entries follow.
         next: Option<String>,
     },
+    /// To [`Operation::Safety`].
+    Safety(Box<health::Safety>),
 }
 
 impl Reply {

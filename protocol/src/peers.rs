@@ -5,7 +5,9 @@
 //! connection identifies the caller, never the message. Raft messages travel as bytes, because only
 //! metadata knows their form.
 
+use crate::backlog::NodeBacklog;
 use crate::block::{BlockRef, Epoch};
+use crate::damage::{Damage, SearchPage};
 use crate::health::NodeHealth;
 use crate::metadata::{Answer, BucketId, Call, MetadataError, Reply};
 use crate::schedule::{Report, ServiceAssignment};
@@ -166,6 +168,22 @@ pub enum PeersCall {
         /// The shard.
         shard: u16,
     },
+    /// As [`PeersCall::Health`], with backlog and damage → [`PeersAnswer::Safety`]. Since version
+    /// 0.3.
+    Safety {
+        /// Include the placement of blocks.
+        layout: bool,
+    },
+    /// One step of the search for the objects that contain these blocks → [`PeersAnswer::Objects`]
+    /// or [`PeersAnswer::NotLeader`]. A read. Since version 0.3.
+    FindObjects {
+        /// The shard.
+        shard: u16,
+        /// At most [`REFERENCED_MAX`].
+        blocks: Vec<BlockRef>,
+        /// The `next` of the previous step; empty to start.
+        from: Vec<u8>,
+    },
 }
 
 /// A Raft message of openraft, in postcard.
@@ -286,4 +304,8 @@ pub enum PeersAnswer {
     /// To [`PeersCall::Forgot`]: the log position from which the caller may rejoin. Encoded by
     /// metadata.
     Parted(#[serde(with = "crate::bytes")] Vec<u8>),
+    /// To [`PeersCall::Safety`].
+    Safety(Box<(NodeHealth, NodeBacklog, Damage)>),
+    /// To [`PeersCall::FindObjects`].
+    Objects(SearchPage),
 }

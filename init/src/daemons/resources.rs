@@ -15,6 +15,7 @@ const SETTINGS_OF_SERVICES: &[&str] = &[
     "founder",
     "copies",
     "accept_loss",
+    "capacity_limit",
     "zone",
     "region",
     "host",

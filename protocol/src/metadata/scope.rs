@@ -100,6 +100,7 @@ impl Operation {
             | Self::Invite { .. }
             | Self::SetStanding { .. }
             | Self::Health
+            | Self::Safety
             | Self::BackupTimes
             | Self::Shards
             | Self::RunLifecycle

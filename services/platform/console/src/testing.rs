@@ -422,6 +422,11 @@ impl MockNode {
                     health.unwrap_or_else(|| self::health(&[2, 3])),
                 )))
             }
+            Operation::Safety => {
+                let health = self.health.borrow().clone();
+                let health = health.unwrap_or_else(|| self::health(&[2, 3]));
+                Ok(Reply::Safety(Box::new(health.into())))
+            }
             Operation::VaultEntry { .. } => Ok(Reply::VaultEntry(None)),
             Operation::ListVault { .. } => Ok(Reply::VaultEntries {
                 entries: Vec::new(),

@@ -37,7 +37,7 @@ fn main() {
     let packed = SupervisorMessage::Packed(StartupGrants {
         service: "block-store".into(),
         grants: vec!["door".into()],
-        settings: vec![],
+        settings: vec![("capacity_limit".into(), "0".into())],
     });
     supervisor
         .send_message::<Start>(&packed, &[door_of_store.as_fd()], SendFlags::empty())

@@ -15,6 +15,7 @@ use crate::files::transient::TransientSpace;
 use crate::footer::{FOOTER_BYTES, Footer};
 use crate::integrity::FileStamp;
 use crate::layout::is_file;
+use crate::occupancy::Occupant;
 use crate::packs::Packs;
 use crate::pins::{LocalId, SessionId};
 use crate::shared::Shared;
@@ -83,6 +84,7 @@ impl<D: Disk> Files<D> {
             .layout
             .create_writing(number)
             .map_err(|errno| self.shared.system("creating a file", errno))?;
+        self.shared.layout.occupy(Occupant::Writing(number), bytes);
         let made = async {
             // The ring needs a descriptor of its own, because it keeps the one that it adopts. The
             // file's size stays 0, so that its length shows what the client has really written.
@@ -226,6 +228,8 @@ impl<D: Disk> Files<D> {
         let file = self
             .disk
             .adopt(file.map_err(|errno| shared.system("creating a file", errno))?);
+        let file_bytes = u64::from(length) + FOOTER_BYTES as u64;
+        shared.layout.occupy(Occupant::Writing(number), file_bytes);
         let written = async {
             let system = |errno| shared.system("writing a block", errno);
             let (written, mut bytes) = file.write_at(bytes, 0).await;
@@ -342,6 +346,7 @@ impl<D: Disk> Files<D> {
             ),
             fewer => {
                 let gone = fewer.unsigned_abs();
+                self.shared.vanished.set(self.shared.vanished.get() + gone);
                 runtime::error!(
                     "{gone} blocks are missing in files/{first:02x}: something other than this store has removed their files"
                 );

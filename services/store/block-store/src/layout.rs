@@ -12,12 +12,15 @@
 //! - `placement`: which nodes store which blocks
 //! - `scrubbed`: time of the last complete scrub
 //! - `lives/<incarnation>.<store>`: number of starts, and the store's random identity
+//! - `node.<64 hex>`: the label by which init recognises the directory; not used here
 //!
 //! All calls are relative to the directory descriptor, and none follows a symbolic link.
 
+use crate::occupancy::{Occupancy, Occupant};
 use protocol::block::BlockId;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, RenameFlags, Stat};
 use rustix::io::Errno;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -44,7 +47,7 @@ const NEW_PLACEMENT: &str = "placement.new";
 const SCRUBBED: &str = "scrubbed";
 
 /// The two kinds of packs. Each has its own directory and numbers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PackKind {
     /// Metadata keeps the place of each record. Used by a node without a cluster.
     Placed,
@@ -76,13 +79,16 @@ pub(crate) struct RunRange {
 #[derive(Debug)]
 pub(crate) struct Layout {
     pub(crate) root: OwnedFd,
+    /// `None` if only the disk limits the space for blocks.
+    pub(crate) occupancy: Option<RefCell<Occupancy>>,
 }
 
 impl Layout {
     /// Creates missing directories durably, and removes the unfinished files of earlier
     /// incarnations.
     pub(crate) fn open(root: OwnedFd) -> Result<Self, Errno> {
-        let layout = Self { root };
+        let occupancy = None;
+        let layout = Self { root, occupancy };
         let mut made = false;
         for name in [FILES, PACKS, NAMED, INDEX, WRITING, DAMAGED, OWED, LIVES] {
             made |= layout.make_directory(name)?;
@@ -198,6 +204,7 @@ impl Layout {
 
     /// Removes a file that will not become a block.
     pub(crate) fn remove_writing(&self, number: u64) -> Result<bool, Errno> {
+        self.occupy(Occupant::Writing(number), 0);
         self.remove(&writing_name(number))
     }
 
@@ -213,6 +220,41 @@ impl Layout {
                 None => rename(RenameFlags::empty()),
             },
             other => other,
+        }?;
+        self.occupy(Occupant::Writing(number), 0);
+        self.count_file(id, self.occupied_by_block(id));
+        Ok(())
+    }
+
+    /// Sets the space that counts against the capacity for `occupant`.
+    pub(crate) fn occupy(&self, occupant: Occupant, bytes: u64) {
+        if let Some(occupancy) = &self.occupancy {
+            occupancy.borrow_mut().set(occupant, bytes);
+        }
+    }
+
+    fn count_file(&self, id: &BlockId, bytes: i64) {
+        if let Some(occupancy) = &self.occupancy {
+            occupancy.borrow_mut().count_file(id, bytes);
+        }
+    }
+
+    /// The size of a block's file; 0 if there is none, or if the store has no capacity. Not the
+    /// allocated space, which some file systems change later.
+    pub(crate) fn occupied_by_block(&self, id: &BlockId) -> i64 {
+        let stat = self.occupancy.as_ref().map(|_| self.stat_block(id));
+        let stat = stat.and_then(Result::ok).flatten();
+        stat.filter(is_file).map_or(0, |stat| stat.st_size)
+    }
+
+    /// Counts the allocated space of a pack against the capacity, after it has changed.
+    pub(crate) fn measure_pack(&self, kind: PackKind, number: u32) {
+        if self.occupancy.is_some() {
+            let pack = self.open_file(&pack_name(kind, number), OFlags::PATH);
+            if let Ok(stat) = pack.and_then(rustix::fs::fstat) {
+                let bytes = u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
+                self.occupy(Occupant::Pack(kind, number), bytes);
+            }
         }
     }
 
@@ -240,11 +282,14 @@ impl Layout {
 
     /// Removes a block's file. Returns whether it existed.
     pub(crate) fn remove_block(&self, id: &BlockId) -> Result<bool, Errno> {
-        match self.remove(&block_name(id)) {
+        let bytes = self.occupied_by_block(id);
+        let existed = match self.remove(&block_name(id)) {
             // The directory is not from this store, so its contents are kept.
             Err(Errno::ISDIR) => self.quarantine(&block_name(id), &format!("{id:?}.directory")),
             other => other,
-        }
+        }?;
+        self.count_file(id, -bytes);
+        Ok(existed)
     }
 
     /// Moves a file to `damaged/`. Returns whether it existed.
@@ -269,7 +314,10 @@ impl Layout {
         if kept >= QUARANTINED_MAX {
             return self.remove_block(id);
         }
-        self.quarantine(&block_name(id), &unrepaired_name(id))
+        let bytes = self.occupied_by_block(id);
+        let existed = self.quarantine(&block_name(id), &unrepaired_name(id))?;
+        self.count_file(id, -bytes);
+        Ok(existed)
     }
 
     /// Blocks that have a quarantined file and no other one.
@@ -425,6 +473,7 @@ impl Layout {
 
     /// Removes a pack. Returns whether it existed.
     pub(crate) fn remove_pack(&self, kind: PackKind, number: u32) -> Result<bool, Errno> {
+        self.occupy(Occupant::Pack(kind, number), 0);
         self.remove(&pack_name(kind, number))
     }
 

@@ -10,6 +10,7 @@
 //! - `index`: where the records of a node in a cluster lie
 //! - `replication`: copies on other nodes
 //! - `pins`, `epochs`: which blocks a sweep may remove
+//! - `occupancy`: the space that counts against the capacity
 //! - `layout`: names in the data directory
 //!
 //! Invariants: the store knows nothing of objects and buckets. It takes no path from outside. It
@@ -28,6 +29,7 @@ mod index;
 mod integrity;
 mod layout;
 mod limits;
+mod occupancy;
 mod pack_format;
 mod packs;
 mod peers;
@@ -47,6 +49,7 @@ use runtime::{Bus, Conversations, Given};
 use rustix::io::Errno;
 use std::fmt;
 use std::mem::ManuallyDrop;
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -94,6 +97,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let root = given.root().map_err(Error::Given)?;
     let door = given.channel("door").map_err(Error::Given)?;
     let bus = given.channel("bus").map_err(Error::Given)?;
+    let capacity = NonZeroU64::new(given.parsed("capacity_limit").map_err(Error::Given)?);
     let supervisor = given.finish().map_err(Error::Given)?;
 
     runtime::heap::keep_freed(runtime::heap::USUAL_KIB);
@@ -104,7 +108,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let ring = ManuallyDrop::new(tokio_uring::Runtime::new(&ring).map_err(Error::Ring)?);
     ring.block_on(async {
             let bus = Bus::new(bus).map_err(Error::Ring)?;
-            let store = Rc::new(Store::open(root, Ring, Rc::new(PeerLinks::new(bus))).await?);
+            let peers = Rc::new(PeerLinks::new(bus));
+            let store = Rc::new(Store::open(root, capacity, Ring, peers).await?);
             supervisor.ready("blocks").map_err(Error::Given)?;
             tokio::task::spawn_local(store.clone().run_scrub());
             tokio::task::spawn_local(store.clone().run_replication());

@@ -268,6 +268,7 @@ impl<D: Disk> Packs<D> {
                 return Ok(false);
             }
         }
+        self.shared.layout.measure_pack(self.kind, number);
         if self.kind == PackKind::Placed {
             let local_id = self.local_id(id, number, page);
             self.shared.damaged.borrow_mut().remove(&local_id);

@@ -7,6 +7,7 @@
 //! - [`transfers`]: sends blocks to a node. A commit succeeds once a majority of the replicas has
 //!   the block
 //! - [`pending`]: completes the remaining copies, which are recorded in `owed/`
+//! - [`backlog`]: reports which nodes lack those copies
 //! - [`audit`]: compares all partitions between nodes, to replace lost copies and to move blocks to
 //!   a new placement
 //! - [`inquiries`]: asks metadata, before such a repair, which blocks are still referenced, so that
@@ -16,6 +17,7 @@
 //! - [`strays`]: removes blocks that belong to other nodes only
 
 mod audit;
+mod backlog;
 mod confirm;
 mod fetch;
 mod in_flight;
@@ -137,7 +139,7 @@ impl<D: Disk> Replication<D> {
                 }
             },
         };
-        let pending = PendingCopies::open(&shared.layout)?;
+        let pending = PendingCopies::open(&shared)?;
         let own = shared.pins.borrow_mut().begin();
         Ok(Self {
             shared,
@@ -219,6 +221,9 @@ impl<D: Disk> Replication<D> {
             .borrow_mut()
             .retain(|name, _| named(name));
         let was_standalone = self.placement().is_none();
+        if let Some(old) = self.placement() {
+            self.renumber_holders(&old, &placement);
+        }
         *self.placement_state.borrow_mut() = PlacementState::Current(Rc::new(placement));
         if was_standalone {
             // These marks are from before the node joined the cluster: their sweep only checks
@@ -333,7 +338,7 @@ impl<D: Disk> Replication<D> {
             }
         }
         let is_everywhere = others.iter().all(|node| holders.contains_key(node));
-        let seen = holders.into_values().collect();
+        let seen = holders.values().copied().collect();
         self.shared
             .pins
             .borrow_mut()
@@ -344,7 +349,8 @@ impl<D: Disk> Replication<D> {
             }
             return Ok(());
         }
-        self.mark_pending(&block.id).await
+        let holders = holders.keys().map(|node| replicas.name(*node));
+        self.mark_pending(block, holders).await
     }
 
     /// Some nodes may have stored the block, and no mark records it. The audit makes the nodes

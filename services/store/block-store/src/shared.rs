@@ -4,6 +4,7 @@
 use crate::epochs::Epochs;
 use crate::integrity::{CheckedFiles, DamagedBlocks};
 use crate::layout::Layout;
+use crate::occupancy::Occupancy;
 use crate::pins::{LocalId, Pins};
 use crate::tallies::Tallies;
 use protocol::block::{BlockError, BlockId, Inodes};
@@ -45,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) checked: RefCell<CheckedFiles>,
     pub(crate) damaged: RefCell<DamagedBlocks>,
     pub(crate) tallies: Tallies,
+    /// The number of files that something other than this store has removed since the start.
+    pub(crate) vanished: Cell<u64>,
     /// Time of the last complete scrub in milliseconds since 1970; 0: none yet.
     pub(crate) scrubbed_ms: Cell<u64>,
     /// Files that have changed since their last check, and are to be checked again.
@@ -62,7 +65,7 @@ pub(crate) struct Shared {
 /// The free space of the file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskSpace {
-    /// Size of the file system in bytes.
+    /// Size of the file system in bytes, or the configured capacity.
     pub(crate) capacity_bytes: u64,
     /// Bytes available for blocks, without the reserve.
     pub(crate) free_bytes: u64,
@@ -70,6 +73,8 @@ pub(crate) struct DiskSpace {
     pub(crate) transient_bytes: u64,
     /// `None` if the file system creates inodes on demand.
     pub(crate) inodes: Option<Inodes>,
+    /// The configured capacity leaves less space than the file system does.
+    pub(crate) is_capped: bool,
 }
 
 impl DiskSpace {
@@ -80,6 +85,21 @@ impl DiskSpace {
             free_bytes: available_bytes.saturating_sub(reserve_bytes),
             transient_bytes: available_bytes.saturating_sub(reserve_bytes / METADATA_PART),
             inodes: None,
+            is_capped: false,
+        }
+    }
+
+    /// Applies a capacity, if it is the tighter limit. It does not limit transient blocks and the
+    /// index, so reads and deletions continue.
+    fn within(self, occupancy: &Occupancy) -> Self {
+        match occupancy.free_bytes() <= self.free_bytes {
+            true => Self {
+                capacity_bytes: occupancy.capacity_bytes,
+                free_bytes: occupancy.free_bytes(),
+                is_capped: true,
+                ..self
+            },
+            false => self,
         }
     }
 
@@ -121,6 +141,7 @@ impl Shared {
             checked: RefCell::default(),
             damaged: RefCell::default(),
             tallies: Tallies::default(),
+            vanished: Cell::new(0),
             scrubbed_ms: Cell::new(0),
             suspects: RefCell::default(),
             repair_needed: Notify::new(),
@@ -135,7 +156,9 @@ impl Shared {
     pub(crate) fn space(&self) -> Result<DiskSpace, BlockError> {
         let stat = rustix::fs::fstatfs(&self.layout.root)
             .map_err(|errno| self.system("fstatfs of the data directory", errno))?;
-        Ok(stat.into())
+        let space = DiskSpace::from(stat);
+        let occupancy = self.layout.occupancy.as_ref();
+        Ok(occupancy.map_or(space, |occupancy| space.within(&occupancy.borrow())))
     }
 
     /// Converts the error of a system call. A lack of space or of descriptors is reported to the

@@ -11,6 +11,7 @@ use crate::files::Files;
 use crate::footer::Footer;
 use crate::layout::{Layout, PackKind};
 use crate::limits::{check_length, check_list};
+use crate::occupancy::Occupancy;
 use crate::packs::Packs;
 use crate::peers::Peers;
 use crate::pins::{LocalId, SessionId};
@@ -24,6 +25,7 @@ use protocol::bus::Accept;
 use runtime::Serve;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
+use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
@@ -57,9 +59,15 @@ impl Drop for Session {
 
 impl<D: Disk + Clone> Store<D> {
     /// Opens the store in the directory `root`. Creates missing directories, removes what a crash
-    /// has left, and recovers the packs.
-    pub async fn open(root: OwnedFd, disk: D, peers: Rc<dyn Peers>) -> Result<Self, Error> {
-        let layout = Layout::open(root).map_err(Error::Directory)?;
+    /// has left, and recovers the packs. Blocks may occupy at most `capacity` bytes.
+    pub async fn open(
+        root: OwnedFd,
+        capacity: Option<NonZeroU64>,
+        disk: D,
+        peers: Rc<dyn Peers>,
+    ) -> Result<Self, Error> {
+        let mut layout = Layout::open(root).map_err(Error::Directory)?;
+        layout.occupancy = capacity.map(|bytes| RefCell::new(Occupancy::new(bytes.get())));
         let epochs = Epochs::begin(&layout).map_err(Error::Directory)?;
         let shared = Rc::new(Shared::new(layout, epochs));
         let packs = Packs::open(disk.clone(), shared.clone(), PackKind::Placed, None);
@@ -107,6 +115,7 @@ impl<D: Disk> Store<D> {
             self.replication.clone().run_repairs(),
             self.replication.clone().run_unreferenced_reviews(),
             crate::files::recount::recount(self.files.clone()),
+            self.clone().run_occupancy_measurements(),
         );
     }
 
@@ -205,10 +214,15 @@ impl<D: Disk> Store<D> {
         if again {
             self.shared.checked.borrow_mut().remove(&block.id);
         }
-        let opened = self.open_or_fetch(block).await;
+        let mut opened = self.open_or_fetch(block).await;
         if again && matches!(opened, Err(BlockError::NoSuchBlock)) {
             let what = "it is missing, and no other node has it";
-            return Err(self.shared.found_damaged(LocalId::from(block), what));
+            opened = Err(self.shared.found_damaged(LocalId::from(block), what));
+        }
+        match &opened {
+            Ok(_) => self.replication.note_readable(block),
+            Err(BlockError::Damaged) => self.replication.note_unreadable(block),
+            Err(_) => {}
         }
         opened
     }
@@ -359,6 +373,16 @@ impl<D: Disk> Store<D> {
             }
             BlockCall::Inodes => BlockAnswer::Inodes(self.shared.space()?.inodes),
             BlockCall::Unreadable => BlockAnswer::Unreadable(self.replication.unreadable().await),
+            BlockCall::ForgetDamage { blocks } => {
+                check_list(&blocks)?;
+                self.replication.forget_damage(&blocks);
+                BlockAnswer::Done
+            }
+            BlockCall::Missing { blocks } => {
+                check_list(&blocks)?;
+                BlockAnswer::Missing(self.replication.missing(blocks).await?)
+            }
+            BlockCall::Backlog => BlockAnswer::Backlog(self.replication.backlog()?),
             BlockCall::NextInquiry => {
                 BlockAnswer::Inquiry(self.replication.inquiries.next(session.id).await)
             }

@@ -7,6 +7,7 @@
     reason = "a test may fail by panicking"
 )]
 
+mod capacity;
 mod damage;
 pub(crate) mod full;
 mod large;
@@ -16,6 +17,7 @@ mod restart;
 mod ring;
 mod small;
 mod sweep;
+mod unreadable;
 
 use crate::disk::Disk;
 use crate::disk::blocking::Blocking;
@@ -90,7 +92,11 @@ impl<D: Disk + Clone> Node<D> {
 
     pub(crate) async fn start_among(directory: &Path, disk: D, peers: Rc<dyn Peers>) -> Self {
         let root = OwnedFd::from(File::open(directory).unwrap());
-        let store = Rc::new(Store::open(root, disk, peers).await.unwrap());
+        Self::serve(Store::open(root, None, disk, peers).await.unwrap())
+    }
+
+    fn serve(store: Store<D>) -> Self {
+        let store = Rc::new(store);
         let (door, door_of_store) = Channel::pair().unwrap();
         let (supervisor, start) = Channel::pair().unwrap();
         let packed = SupervisorMessage::Packed(StartupGrants {

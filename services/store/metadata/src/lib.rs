@@ -39,6 +39,7 @@ pub use proposer::Clock;
 pub use serving::peer_service::Peering;
 
 use cluster::block_layout::BlockLayout;
+use cluster::damage::DamageSearch;
 use cluster::disk_rollback::RollbackDetector;
 use cluster::duties::Duties;
 use cluster::roster::{Cluster, Part};
@@ -248,6 +249,7 @@ impl Parts {
             sweep.clone(),
             rollback.clone(),
             bus.clone(),
+            DamageSearch::new(proposer.clone(), blocks(), sweep.clone()),
         );
         let buckets = Rc::new(Buckets::new(proposer.clone()));
         let duties = Duties::new(proposer.clone());
@@ -300,7 +302,7 @@ impl Parts {
         let service_schedule = self.service.service_schedule.clone();
         tokio::task::spawn_local(async move { service_schedule.tend().await });
         let health = self.service.health.clone();
-        tokio::task::spawn_local(async move { health.tend().await });
+        tokio::task::spawn_local(async move { tokio::join!(health.tend(), health.damage.run()) });
         tokio::task::spawn_local(self.sweep.clone().answer_inquiries());
     }
 

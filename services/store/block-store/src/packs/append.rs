@@ -209,6 +209,9 @@ impl<D: Disk> Packs<D> {
             Err(errno) => Err(self.shared.fail("writing to a pack", errno)),
             Ok(()) => self.sync(&group.pack).await,
         };
+        self.shared
+            .layout
+            .measure_pack(self.kind, group.pack.number);
         if let Some(writing) = self.appending.place.borrow_mut().as_mut() {
             writing.group += 1;
             if result.is_ok() {
@@ -249,6 +252,7 @@ impl<D: Disk> Packs<D> {
             old.pack.pages.set(old.page);
             rustix::fs::ftruncate(&old.pack.file, offset(old.page))
                 .map_err(failed("truncating a pack"))?;
+            self.shared.layout.measure_pack(self.kind, old.pack.number);
             let synced = old.pack.file.sync(Sync::All).await;
             synced.map_err(|errno| self.shared.fail("fsync of a pack", errno))?;
         }
@@ -292,6 +296,7 @@ impl<D: Disk> Packs<D> {
             other => other,
         }
         .map_err(|errno| shared.system("reserving space for a pack", errno))?;
+        layout.measure_pack(self.kind, number);
         let key = new_key().map_err(|errno| shared.system("getrandom", errno))?;
         let (written, _) = file.write_at(encode_head(number, &key), 0).await;
         written.map_err(|errno| shared.system("writing a pack's head", errno))?;
@@ -384,6 +389,7 @@ mod tests {
                 free_bytes,
                 transient_bytes: free_bytes,
                 inodes: None,
+                is_capped: false,
             };
             assert_eq!(pack_bytes(space), expected, "{space:?}");
         }

@@ -2,26 +2,30 @@
 //! file with its id in `owed/` until its copies are complete.
 
 use super::Replication;
+use super::backlog::PendingBlock;
 use super::reconcile::Remaining;
-
 use crate::disk::{Disk, DiskFile, Sync};
-use crate::layout::Layout;
 use crate::pins::LocalId;
-use protocol::block::{BlockError, BlockId};
+use crate::shared::Shared;
+use protocol::block::{BlockError, BlockId, BlockRef};
 use protocol::copies::NAMES_MAX;
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 /// Interval between two attempts to complete pending copies.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// The marks in `owed/`.
 pub(crate) struct PendingCopies {
-    marked: RefCell<BTreeSet<BlockId>>,
+    pub(super) marked: RefCell<BTreeMap<BlockId, PendingBlock>>,
+    /// The start of the store, as a time and as the number of its epoch.
+    pub(super) started: Instant,
+    pub(super) first_epoch: u64,
     /// Callers whose marks are not synced yet.
     unsynced: RefCell<Vec<oneshot::Sender<Result<(), BlockError>>>>,
     syncing: Cell<bool>,
@@ -29,9 +33,12 @@ pub(crate) struct PendingCopies {
 }
 
 impl PendingCopies {
-    pub(crate) fn open(layout: &Layout) -> Result<Self, Errno> {
+    pub(crate) fn open(shared: &Shared) -> Result<Self, Errno> {
+        let marks = shared.layout.pending_copies()?.into_iter();
         Ok(Self {
-            marked: RefCell::new(layout.pending_copies()?),
+            marked: RefCell::new(marks.map(|id| (id, PendingBlock::default())).collect()),
+            started: Instant::now(),
+            first_epoch: shared.epochs.now().number,
             unsynced: RefCell::default(),
             syncing: Cell::new(false),
             more: Notify::new(),
@@ -43,15 +50,25 @@ impl PendingCopies {
     }
 
     pub(crate) fn contains(&self, id: &BlockId) -> bool {
-        self.marked.borrow().contains(id)
+        self.marked.borrow().contains_key(id)
     }
 }
 
 impl<D: Disk> Replication<D> {
-    /// Marks a block that lacks copies. The mark is on disk when this returns. Marks that are made
-    /// during a sync share the next one.
-    pub(super) async fn mark_pending(self: &Rc<Self>, id: &BlockId) -> Result<(), BlockError> {
-        if self.pending.marked.borrow_mut().insert(*id) {
+    /// Marks a block that only the nodes `holders` have. The mark is on disk when this returns.
+    /// Marks that are made during a sync share the next one.
+    pub(super) async fn mark_pending(
+        self: &Rc<Self>,
+        block: &BlockRef,
+        holders: impl IntoIterator<Item = &str>,
+    ) -> Result<(), BlockError> {
+        let id = &block.id;
+        let new = PendingBlock::new(block.length, self.pending.started.elapsed());
+        let before = self.pending.marked.borrow_mut().insert(*id, new);
+        for node in holders {
+            self.note_holder(id, node, true);
+        }
+        if before.is_none() {
             let made = self.shared.layout.mark_pending(id);
             made.map_err(|errno| self.shared.system("marking a pending copy", errno))?;
         }
@@ -63,6 +80,15 @@ impl<D: Disk> Replication<D> {
         self.pending.more.notify_one();
         let lost = || BlockError::Disk("the commit was cancelled".into());
         waiting.await.unwrap_or_else(|_| Err(lost()))
+    }
+
+    /// Removes the mark of a block, if it has one.
+    pub(super) fn unmark_pending(&self, id: &BlockId) {
+        if self.pending.marked.borrow_mut().remove(id).is_some()
+            && let Err(errno) = self.shared.layout.unmark_pending(id)
+        {
+            runtime::warn!("the mark of pending block {id:?} was not removed: {errno}");
+        }
     }
 
     /// Runs for as long as the store does.
@@ -93,7 +119,7 @@ impl<D: Disk> Replication<D> {
         let marked = self.pending.marked.borrow();
         let from = after.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
         let rest = marked.range((from, std::ops::Bound::Unbounded));
-        rest.take(NAMES_MAX).copied().collect()
+        rest.take(NAMES_MAX).map(|(id, _)| *id).collect()
     }
 
     async fn copy_pending_page(&self, page: Vec<BlockId>) {
@@ -103,10 +129,7 @@ impl<D: Disk> Replication<D> {
         // Unreferenced blocks need no copies, so their marks are removed, too.
         let Remaining { lacking, .. } = self.reconcile(&page, |id| self.file_here(id)).await;
         for id in page.iter().filter(|id| !lacking.contains(*id)) {
-            self.pending.marked.borrow_mut().remove(id);
-            if let Err(errno) = self.shared.layout.unmark_pending(id) {
-                runtime::warn!("the mark of pending block {id:?} was not removed: {errno}");
-            }
+            self.unmark_pending(id);
             // The block may have been kept only until its replicas had it.
             if self.is_stray(id)
                 && let Some(block) = self.file_here(id)

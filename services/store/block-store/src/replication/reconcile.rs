@@ -66,6 +66,9 @@ impl<D: Disk> Replication<D> {
                 }
             }
         }
+        for id in of_nodes.values().flatten() {
+            self.note_compared(id);
+        }
         remaining.unreferenced = self.unreferenced_of(&views).await;
         for view in views {
             let sent = self.send_lacking(view, &remaining.unreferenced).await;
@@ -100,6 +103,9 @@ impl<D: Disk> Replication<D> {
         };
         if !in_question.is_empty() {
             let (lacking, _) = self.lacking_at(node, in_question.clone()).await.ok()?;
+            for id in &in_question {
+                self.note_holder(id, node, !lacking.contains(id));
+            }
             view.has = in_question.into_iter().collect();
             view.has.retain(|id| !lacking.contains(id));
             view.lacks = lacking.iter().filter_map(here).collect();

@@ -90,6 +90,7 @@ impl<D: Disk> Replication<D> {
             Ok(false) => Err(BlockError::Full),
             Err(error) => Err(error),
         };
+        self.note_fetch(&file(*id, 1), &fetched);
         match fetched {
             Ok(Fetched::Kept) => {
                 runtime::info!("block {id:?} was damaged, and is repaired");

@@ -129,6 +129,7 @@ impl<D: Disk> Replication<D> {
 
     /// Notes that a sweep has removed a block.
     pub(crate) fn note_swept(&self, id: &BlockId) {
+        self.unmark_pending(id);
         self.strays.borrow_mut().forget(id);
         // Without a cluster no other node could send the block again.
         if self.placement().is_some() {

@@ -6,6 +6,7 @@
     reason = "a test may fail by panicking"
 )]
 
+mod backlog;
 mod damage;
 mod full;
 mod garbage;

@@ -11,6 +11,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
+use tokio::time::Instant;
 
 /// The most data in flight to one node, in KiB: two large blocks, each of which takes its size
 /// twice in memory, or many small ones.
@@ -33,6 +34,8 @@ pub(crate) struct TransferQueue {
     pub(super) transfers: InFlight<Result<Epoch, PeerError>>,
     /// Smoothed as in TCP (RFC 6298, section 2.3); `None` before the first measurement.
     round_trip: Cell<Option<Duration>>,
+    /// When this node last accepted a block.
+    pub(super) last_accepted: Cell<Option<Instant>>,
 }
 
 impl Default for TransferQueue {
@@ -42,6 +45,7 @@ impl Default for TransferQueue {
             waiting: Cell::new(0),
             transfers: InFlight::default(),
             round_trip: Cell::new(None),
+            last_accepted: Cell::new(None),
         }
     }
 }
@@ -139,7 +143,11 @@ impl<D: Disk> Replication<D> {
         let answer = self.call_peer(node, put, SEND_WITHIN).await;
         drop(turn);
         match answer? {
-            CopyAnswer::Kept(epoch) => Ok(epoch),
+            CopyAnswer::Kept(epoch) => {
+                queue.last_accepted.set(Some(Instant::now()));
+                self.note_holder(&id, node, true);
+                Ok(epoch)
+            }
             _ => Err(wrong_answer()),
         }
     }
@@ -150,7 +158,7 @@ impl<D: Disk> Replication<D> {
         node: &str,
         blocks: Vec<BlockId>,
     ) -> Result<(Vec<BlockId>, Epoch), PeerError> {
-        let begun = tokio::time::Instant::now();
+        let begun = Instant::now();
         match self
             .call_peer(node, CopyCall::Lacking { blocks }, ASK_WITHIN)
             .await?

@@ -1,10 +1,11 @@
-//! Blocks that a read has requested and that no node could deliver. They are reported to the
-//! operator.
+//! Blocks that are damaged or missing here, and that no other node could deliver. Metadata finds
+//! their objects, and reports them to the operator.
 
-use super::{Fetched, Replication};
+use super::{Fetched, Replication, file};
 use crate::disk::Disk;
+use crate::pins::LocalId;
 use futures_util::future::join_all;
-use protocol::block::{BlockError, BlockId, BlockRef, LIST_MAX};
+use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, LIST_MAX};
 use protocol::copies::{CopyAnswer, CopyCall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,39 +13,84 @@ use std::time::Duration;
 /// How long another node may take to answer whether it has the blocks by now.
 const ASK_WITHIN: Duration = Duration::from_millis(400);
 
-/// At most [`LIST_MAX`] blocks, which is enough to alarm the operator.
+/// The length of at most [`LIST_MAX`] blocks, which is enough to alarm the operator. The length is
+/// not part of the key, because it is unknown for a block whose file is in quarantine.
 #[derive(Debug, Default)]
-pub(super) struct Unreadable(BTreeMap<BlockId, BlockRef>);
+pub(super) struct Unreadable(BTreeMap<(BlockId, BlockLocation), u32>);
 
 impl<D: Disk> Replication<D> {
-    /// Notes the result of a fetch for a reader.
+    /// Notes the result of a fetch.
     pub(crate) fn note_fetch(&self, block: &BlockRef, fetched: &Result<Fetched, BlockError>) {
-        let Unreadable(blocks) = &mut *self.unreadable.borrow_mut();
         match fetched {
             Err(BlockError::NoSuchBlock | BlockError::Damaged | BlockError::TooFewCopies(_)) => {
-                if blocks.len() < LIST_MAX {
-                    blocks.insert(block.id, *block);
-                }
+                self.note_unreadable(block);
             }
             Err(_) => {}
-            Ok(_) => drop(blocks.remove(&block.id)),
+            Ok(_) => self.note_readable(block),
         }
+    }
+
+    pub(crate) fn note_unreadable(&self, block: &BlockRef) {
+        let Unreadable(blocks) = &mut *self.unreadable.borrow_mut();
+        if blocks.len() < LIST_MAX {
+            blocks.insert((block.id, block.place), block.length);
+        }
+    }
+
+    pub(crate) fn note_readable(&self, block: &BlockRef) {
+        let Unreadable(blocks) = &mut *self.unreadable.borrow_mut();
+        blocks.remove(&(block.id, block.place));
+    }
+
+    /// See [`protocol::block::BlockCall::ForgetDamage`].
+    pub(crate) fn forget_damage(&self, blocks: &[BlockRef]) {
+        for block in blocks {
+            self.note_readable(block);
+            match LocalId::from(block) {
+                LocalId::File(id) => self.files.forget_damage(&id),
+                record => drop(self.shared.damaged.borrow_mut().remove(&record)),
+            }
+        }
+    }
+
+    /// See [`protocol::block::BlockCall::Missing`].
+    pub(crate) async fn missing(&self, blocks: Vec<BlockRef>) -> Result<Vec<BlockRef>, BlockError> {
+        let mut missing = Vec::new();
+        for block in blocks {
+            let is_record = match block.place {
+                BlockLocation::File => false,
+                BlockLocation::Packed { pack, page } => {
+                    let exists = self.packs.exists(&block.id, block.length, pack, page);
+                    exists.await?
+                }
+            };
+            if !is_record && self.files.length(&block.id)?.is_none() {
+                missing.push(block);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(missing)
     }
 
     /// See [`protocol::block::BlockCall::Unreadable`].
     pub(crate) async fn unreadable(&self) -> Vec<BlockRef> {
-        let asked: Vec<BlockId> = self.unreadable.borrow().0.keys().copied().collect();
+        if self.placement().is_none() {
+            // No repair is attempted, so every damaged block is unreadable.
+            for id in self.shared.damaged.borrow().files() {
+                self.note_unreadable(&file(id, 1));
+            }
+        }
+        let asked: BTreeSet<BlockId> = self.unreadable.borrow().0.keys().map(|key| key.0).collect();
         let mut of_nodes: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
         let mut found: BTreeSet<BlockId> = BTreeSet::new();
         for id in asked {
-            match (self.has(&id), self.replicas(&id)) {
-                (Ok(false), Some(replicas)) => {
-                    for node in replicas.others() {
-                        let blocks = of_nodes.entry(replicas.name(node).to_owned());
-                        blocks.or_default().push(id);
-                    }
+            if self.has(&id) == Ok(true) {
+                found.insert(id);
+            } else if let Some(replicas) = self.replicas(&id) {
+                for node in replicas.others() {
+                    let blocks = of_nodes.entry(replicas.name(node).to_owned());
+                    blocks.or_default().push(id);
                 }
-                _ => drop(found.insert(id)),
             }
         }
         let asking = of_nodes.into_iter().map(|(node, blocks)| async move {
@@ -60,7 +106,8 @@ impl<D: Disk> Replication<D> {
         });
         found.extend(join_all(asking).await.into_iter().flatten());
         let Unreadable(blocks) = &mut *self.unreadable.borrow_mut();
-        blocks.retain(|id, _| !found.contains(id));
-        blocks.values().copied().collect()
+        blocks.retain(|(id, _), _| !found.contains(id));
+        let block = |(&(id, place), &length)| BlockRef { id, length, place };
+        blocks.iter().map(block).collect()
     }
 }

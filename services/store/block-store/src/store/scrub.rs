@@ -12,7 +12,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::packs::WalkStep;
 use crate::store::Store;
 use futures_util::FutureExt;
-use protocol::block::BlockError;
+use protocol::block::{BlockError, BlockLocation, BlockRef};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -210,7 +210,12 @@ async fn pack<D: Disk>(
             .read(&header.id, header.length, number, found)
             .await
         {
-            Ok(_) | Err(BlockError::Damaged | BlockError::NoSuchBlock | BlockError::Refused(_)) => {
+            Ok(_) | Err(BlockError::NoSuchBlock | BlockError::Refused(_)) => {}
+            Err(BlockError::Damaged) => {
+                let (id, length, pack, page) = (header.id, header.length, number, found);
+                let place = BlockLocation::Packed { pack, page };
+                let block = BlockRef { id, length, place };
+                store.replication.note_unreadable(&block);
             }
             Err(error) => return Err(error),
         }

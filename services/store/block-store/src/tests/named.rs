@@ -66,7 +66,7 @@ fn damaged_index_is_rebuilt_from_the_packs() {
             let index = files_below(&data.path().join("names"));
             flip(&index[0], damage);
             let root = OwnedFd::from(File::open(data.path()).unwrap());
-            let store = Store::open(root, Blocking::default(), Rc::new(NoPeers)).await;
+            let store = Store::open(root, None, Blocking::default(), Rc::new(NoPeers)).await;
             if let Ok(store) = &store {
                 for block in &blocks {
                     // The read may fail, but it never returns another block.

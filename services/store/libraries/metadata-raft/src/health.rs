@@ -4,6 +4,7 @@
 use super::Group;
 use super::group::is_near;
 use openraft::async_runtime::WatchReceiver;
+use protocol::backlog::LogProgress;
 use protocol::health::ShardHealth;
 use std::collections::BTreeSet;
 
@@ -32,5 +33,18 @@ impl Group {
             }),
             voters: voters.into_iter().collect(),
         }
+    }
+
+    /// Returns how far each member has stored the log; `None` unless this node leads.
+    pub fn log_progress(&self) -> Option<LogProgress> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let stored = metrics.replication.as_ref()?.iter();
+        let stored = stored.map(|(id, last)| (*id, last.map_or(0, |last| last.index)));
+        Some(LogProgress {
+            shard: self.number(),
+            applied: metrics.last_applied.map_or(0, |applied| applied.index),
+            stored: stored.collect(),
+        })
     }
 }

@@ -15,6 +15,7 @@ mod aliases;
 mod backup_times;
 mod bounds;
 mod changes;
+mod damage;
 mod error;
 mod kms;
 mod layout;
@@ -46,6 +47,7 @@ pub mod testing;
 mod tests;
 
 pub use bounds::check;
+pub use damage::{find_objects, referenced_blocks};
 pub use error::Error;
 pub use kms::has_kms_keys;
 pub use layout::{Arrangement, Layout, LayoutChange, Moving, layout, wished_copies};

@@ -638,6 +638,11 @@ pub(crate) fn references(block: &BlockRef) -> Vec<u8> {
     key(b'r', None, &[&block_bytes(block)])
 }
 
+/// The start of all `r` rows of a shard.
+pub(crate) fn all_references() -> Vec<u8> {
+    key(b'r', None, &[])
+}
+
 /// The start of all `r` rows of blocks with this name, whatever their location.
 pub(crate) fn references_of(id: &BlockId) -> Vec<u8> {
     key(b'r', None, &[&id.0])
@@ -666,7 +671,6 @@ pub(crate) fn garbage_of(key: &[u8]) -> Result<(u64, BlockRef), Error> {
 }
 
 /// The block, from the key of an `r` row.
-#[cfg(any(test, feature = "testing"))]
 pub(crate) fn referenced_of(key: &[u8]) -> Option<BlockRef> {
     block_of(key.get(1..)?)
 }

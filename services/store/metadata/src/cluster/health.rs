@@ -1,7 +1,8 @@
 //! The state of the cluster: this node's report, the reports of the other nodes, and the comparison
 //! of all reports. It contains facts only. The console derives advice for people from them.
 //!
-//! - Which nodes have all blocks is decided by several comparisons ([`looks`]).
+//! - The copies that the nodes owe each other are summed in [`backlog`].
+//! - Which nodes have all other blocks is decided by several comparisons ([`looks`]).
 //! - Another node has [`ASK_WITHIN`] for its report. The last report of a node is kept, and shown
 //!   while the node does not answer.
 //! - If the tallies of blocks differ for long, this node's block-store starts an audit. So a disk
@@ -9,23 +10,28 @@
 
 use crate::block_store;
 use crate::cluster::block_layout;
+use crate::cluster::damage::{self, DamageSearch};
 use crate::cluster::disk_rollback::RollbackDetector;
 use crate::cluster::voter_changes::{Keepers, Wanted};
 use crate::garbage::sweep::{self, Sweep};
 use crate::proposer::Proposer;
+use backlog::{Report, Reports, SlowVoters};
 use futures_util::future::join_all;
-use looks::Looks;
+use looks::{Compared, Holding, Looks};
 use metadata_raft::{Group, Members, number_of};
+use protocol::backlog::{NodeBacklog, StoreBacklog};
 use protocol::block::{BlockAnswer, BlockCall, Blocks, Usage};
-use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeKey, Roster};
+use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
+use protocol::damage::Damage;
 use protocol::health::{
-    BlockPlacement, Health, Holder, LastReport, Layout, NodeHealth, NodeReport, ShardHealth,
-    ShardReport,
+    BlockPlacement, Health, Holder, LastReport, Layout, NodeHealth, NodeReport, Safety,
+    ShardHealth, ShardReport,
 };
-use protocol::inventory::{Inventory, Received, Tally};
+use protocol::inventory::{Inventory, Received};
 use protocol::metadata::HEALTH_WITHIN_MS;
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::placement::PARTITIONS;
+use protocol::release;
 use runtime::{Bus, Link};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +39,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
+mod backlog;
 mod looks;
 #[cfg(test)]
 mod tests;
@@ -62,11 +69,23 @@ pub(crate) struct Watch {
     sweep: Rc<Sweep>,
     rollback: Rc<RollbackDetector>,
     bus: Bus,
+    pub(crate) damage: DamageSearch,
     /// The last report of each node, and its time.
     known: RefCell<BTreeMap<NodeKey, (Instant, LastReport)>>,
     looks: RefCell<Looks>,
+    slow_voters: RefCell<SlowVoters>,
     /// Whether this node had other blocks than the others at the last comparison.
     uneven: Cell<bool>,
+}
+
+/// The result of asking all members.
+#[derive(Default)]
+struct Answers {
+    reports: Reports,
+    /// Why the other members, and holders that are no members, have not answered.
+    silent: BTreeMap<NodeKey, String>,
+    /// The damage that other nodes know.
+    damage: Damage,
 }
 
 impl Watch {
@@ -76,6 +95,7 @@ impl Watch {
         sweep: Rc<Sweep>,
         rollback: Rc<RollbackDetector>,
         bus: Bus,
+        damage: DamageSearch,
     ) -> Self {
         Self {
             proposer,
@@ -83,6 +103,8 @@ impl Watch {
             sweep,
             rollback,
             bus,
+            damage,
+            slow_voters: RefCell::default(),
             known: RefCell::default(),
             looks: RefCell::default(),
             uneven: Cell::new(false),
@@ -98,7 +120,7 @@ impl Watch {
             if self.proposer.is_alone() {
                 continue;
             }
-            let uneven = is_uneven(&self.of_all().await, self.proposer.store().number());
+            let uneven = is_uneven(&self.looks().await.health, self.proposer.store().number());
             // Twice in a row, because copies in progress need no audit.
             if self.uneven.replace(uneven) && uneven {
                 let _ = timeout(BLOCKS_WITHIN, self.blocks.repeat(&BlockCall::Audit)).await;
@@ -144,6 +166,25 @@ impl Watch {
         }
     }
 
+    /// See [`PeersCall::Safety`].
+    pub(crate) async fn own_safety(&self, with_layout: bool) -> (NodeHealth, NodeBacklog, Damage) {
+        let store = timeout(BLOCKS_WITHIN, self.ask_backlog());
+        let (health, store) = tokio::join!(self.own(with_layout), store);
+        let groups = self.proposer.groups().iter();
+        let backlog = NodeBacklog {
+            store: store.ok().flatten(),
+            shards: groups.filter_map(|group| group.log_progress()).collect(),
+        };
+        (health, backlog, self.damage.last())
+    }
+
+    async fn ask_backlog(&self) -> Option<StoreBacklog> {
+        match block_store::ask(&self.blocks, &BlockCall::Backlog).await {
+            Ok(BlockAnswer::Backlog(backlog)) => Some(backlog),
+            _ => None,
+        }
+    }
+
     async fn ask_blocks(&self) -> Result<(Usage, Inventory), String> {
         let usage = block_store::usage(&self.blocks).await?;
         match block_store::ask(&self.blocks, &BlockCall::Inventory).await? {
@@ -158,148 +199,177 @@ impl Watch {
         layout.ok().flatten()
     }
 
-    /// See [`protocol::metadata::Operation::Health`].
-    pub(crate) async fn of_all(&self) -> Health {
-        let (mut health, unreadable) = tokio::join!(self.looks(), self.unreadable());
-        health.unreadable = unreadable;
-        health
+    /// See [`protocol::metadata::Operation::Safety`].
+    pub(crate) async fn of_all(&self) -> Safety {
+        let (mut safety, own) = tokio::join!(self.looks(), self.damage.current());
+        let others = std::mem::replace(&mut safety.damage, own);
+        damage::merge(&mut safety.damage, others);
+        safety.health.unreadable = safety.damage.blocks;
+        safety
     }
 
     /// Compares the nodes until it is clear which of them have all blocks, or until
     /// [`AGAIN_WITHIN`] is over.
-    async fn looks(&self) -> Health {
+    async fn looks(&self) -> Safety {
         let began = Instant::now();
         loop {
-            let health = self.look().await;
-            let mut undecided = health.layout.iter().flat_map(|layout| &layout.undecided);
+            let safety = self.look().await;
+            let layout = safety.health.layout.iter();
+            let mut undecided = layout.flat_map(|layout| &layout.undecided);
             if undecided.all(Vec::is_empty) || began.elapsed() >= AGAIN_WITHIN {
-                return health;
+                return safety;
             }
             sleep(AGAIN_AFTER).await;
         }
     }
 
-    /// The number of blocks that a shard references and that clients could not read here. Blocks
-    /// for which this cannot be decided at once are counted.
-    async fn unreadable(&self) -> u64 {
-        let asked = block_store::ask(&self.blocks, &BlockCall::Unreadable);
-        let Ok(Ok(BlockAnswer::Unreadable(blocks))) = timeout(BLOCKS_WITHIN, asked).await else {
-            return 0;
-        };
-        let all = blocks.len();
-        let garbage = self.sweep.unreferenced(blocks, None);
-        let garbage = match timeout(BLOCKS_WITHIN, garbage).await {
-            Ok(Ok(garbage)) => garbage.len(),
-            _ => 0,
-        };
-        u64::try_from(all.saturating_sub(garbage)).unwrap_or(u64::MAX)
-    }
-
-    /// Asks every node once.
-    async fn look(&self) -> Health {
+    /// Asks every node once. The result has the damage that the other nodes know.
+    async fn look(&self) -> Safety {
         let rows = self.proposer.registry().rows();
         let applied = metadata_state::roster(rows).ok().flatten();
         let roster = applied.or_else(|| self.proposer.roster().borrow().clone());
-        let own = self.proposer.store().number();
-        let mut keys: BTreeMap<NodeKey, Option<String>> = BTreeMap::new();
-        for node in roster.iter().flat_map(Roster::members) {
-            keys.insert(node.key, Some(node.name.clone()));
-        }
         let applied = self.applied_layout();
+        let mut answers = self.ask_all(roster.as_ref(), applied.is_none()).await;
+        let placed = applied.as_ref().map(placed).or_else(|| {
+            let mut reports = answers.reports.values();
+            reports.find_map(|report| report.health.layout.clone())
+        });
+        for holder in placed.iter().flat_map(|placed| &placed.holders) {
+            if !answers.reports.contains_key(&holder.key) {
+                let silent = answers.silent.entry(holder.key);
+                silent.or_insert_with(|| "it does not belong any more".into());
+            }
+        }
+        self.remember(&answers);
         let present = applied.as_ref().map(present);
-        let layout = applied.as_ref().map(placed);
-        let with_layout = layout.is_none();
-        let asked = keys.iter().filter_map(|(key, name)| {
-            let name = name.clone().filter(|_| number_of(key) != own)?;
-            Some(async move { (*key, self.ask(&name, with_layout).await) })
+        let compared = placed.map(|placed| {
+            let compared = self.compare(
+                roster.as_ref(),
+                &placed,
+                present.as_deref(),
+                &answers.reports,
+            );
+            (placed, compared)
         });
-        let (mine, others) = tokio::join!(self.own(false), join_all(asked));
-        let mut answers: BTreeMap<NodeKey, Result<NodeHealth, String>> =
-            others.into_iter().collect();
-        if let Some(key) = keys.keys().find(|key| number_of(key) == own) {
-            answers.insert(*key, Ok(mine));
-        }
-        let layout = layout.or_else(|| {
-            let mut said = answers.values().flatten();
-            said.find_map(|health| health.layout.clone())
-        });
-        for holder in layout.iter().flat_map(|layout| &layout.holders) {
-            keys.entry(holder.key).or_insert(None);
-        }
-        self.remember(&answers, &keys);
-        let wanted = wanted_voters(roster.as_ref(), layout.as_ref());
-        let layout = layout.map(|layout| (layout, present));
-        let mut health = self.put_together(roster, layout, &keys, &answers, wanted);
+        let mut health = self.put_together(roster, compared, &answers);
+        let slow_voters = &mut self.slow_voters.borrow_mut();
+        let mut backlog = backlog::combine(&health, &answers.reports, slow_voters, Instant::now());
         if let (Some(layout), Some(applied)) = (&mut health.layout, &applied) {
             layout.impossible = block_layout::obstacle(applied);
+            backlog.quorums = backlog::quorums(applied);
         }
-        health
+        Safety {
+            health,
+            backlog,
+            damage: answers.damage,
+        }
     }
 
-    async fn ask(&self, name: &str, layout: bool) -> Result<NodeHealth, String> {
-        let call = PeersCall::Health { layout };
-        match self
-            .proposer
-            .peer_links()
-            .call(name, &call, ASK_WITHIN)
-            .await
-        {
-            Ok(PeersAnswer::Health(health)) => {
-                match is_bounded(&health, self.proposer.groups().len()) {
-                    true => Ok(health),
-                    false => Err("its answer breaks its bounds".into()),
+    async fn ask_all(&self, roster: Option<&Roster>, with_layout: bool) -> Answers {
+        let own = self.proposer.store().number();
+        let members = roster.into_iter().flat_map(Roster::members);
+        let asked = members.map(|node| async move {
+            if number_of(&node.key) != own {
+                return (node.key, self.ask(node, with_layout).await);
+            }
+            let (health, backlog, _) = self.own_safety(false).await;
+            let backlog = Some(backlog);
+            (
+                node.key,
+                Ok((Report { health, backlog }, Damage::default())),
+            )
+        });
+        let mut answers = Answers::default();
+        for (key, answer) in join_all(asked).await {
+            match answer {
+                Ok((report, found)) => {
+                    answers.reports.insert(key, report);
+                    damage::merge(&mut answers.damage, found);
+                }
+                Err(why) => drop(answers.silent.insert(key, why)),
+            }
+        }
+        answers
+    }
+
+    async fn ask(&self, node: &NodeEntry, layout: bool) -> Result<(Report, Damage), String> {
+        let links = self.proposer.peer_links();
+        let call = match links.release_of(number_of(&node.key)) >= release::V0_3 {
+            true => PeersCall::Safety { layout },
+            false => PeersCall::Health { layout },
+        };
+        let (health, backlog, found) = match links.call(&node.name, &call, ASK_WITHIN).await {
+            Ok(PeersAnswer::Health(health)) => (health, None, Damage::default()),
+            Ok(PeersAnswer::Safety(answer)) => (answer.0, Some(answer.1), answer.2),
+            Ok(PeersAnswer::Refused(why)) => return Err(why),
+            Ok(_) => return Err("another answer than was asked for".into()),
+            Err(error) => return Err(error.to_string()),
+        };
+        let shards = self.proposer.groups().len();
+        let is_valid = is_bounded(&health, shards)
+            && backlog.iter().all(|one| backlog::is_bounded(one, shards))
+            && damage::is_bounded(&found.named);
+        match is_valid {
+            true => Ok((Report { health, backlog }, found)),
+            false => Err("its answer breaks its bounds".into()),
+        }
+    }
+
+    fn remember(&self, answers: &Answers) {
+        let mut known = self.known.borrow_mut();
+        known.retain(|key, _| answers.silent.contains_key(key));
+        for (key, report) in &answers.reports {
+            known.insert(*key, (Instant::now(), said_now(&report.health)));
+        }
+    }
+
+    /// Compares the blocks of all holders.
+    fn compare(
+        &self,
+        roster: Option<&Roster>,
+        placed: &BlockPlacement,
+        present: Option<&[Vec<u8>]>,
+        reports: &Reports,
+    ) -> Compared {
+        let holdings = placed.holders.iter().map(|holder| {
+            let name = roster.and_then(|roster| roster.entry(&holder.key));
+            let mut owed = vec![0; PARTITIONS];
+            for report in reports.values() {
+                let counts = report.owed_to(name.map_or("", |node| &node.name));
+                for (sum, count) in owed.iter_mut().zip(counts) {
+                    *sum += u64::from(*count);
                 }
             }
-            Ok(PeersAnswer::Refused(why)) => Err(why),
-            Ok(_) => Err("another answer than was asked for".into()),
-            Err(error) => Err(error.to_string()),
-        }
-    }
-
-    fn remember(
-        &self,
-        answers: &BTreeMap<NodeKey, Result<NodeHealth, String>>,
-        keys: &BTreeMap<NodeKey, Option<String>>,
-    ) {
-        let mut known = self.known.borrow_mut();
-        known.retain(|key, _| keys.contains_key(key));
-        for (key, answer) in answers {
-            if let Ok(health) = answer {
-                known.insert(*key, (Instant::now(), said_now(health)));
+            let report = reports.get(&holder.key);
+            let store = report.and_then(Report::store);
+            Holding {
+                tallies: report.and_then(inventory).map_or(&[], |one| &one.tallies),
+                owed,
+                generation: store.map_or(0, |store| store.generation),
             }
+        });
+        let (mut looks, now) = (self.looks.borrow_mut(), Instant::now());
+        if reports.values().any(|report| report.health.older_disk) {
+            looks.forget();
         }
+        let answering = reports.iter().filter(|(_, one)| one.health.blocks.is_ok());
+        let unreported = reports.values().any(Report::owes_unreported);
+        looks.note_members(now, answering.map(|(key, _)| *key).collect(), unreported);
+        looks.compare(now, placed, present, &holdings.collect::<Vec<_>>())
     }
 
     fn put_together(
         &self,
         roster: Option<Roster>,
-        layout: Option<(BlockPlacement, Option<Vec<Vec<u8>>>)>,
-        keys: &BTreeMap<NodeKey, Option<String>>,
-        answers: &BTreeMap<NodeKey, Result<NodeHealth, String>>,
-        wanted_voters: u8,
+        compared: Option<(BlockPlacement, Compared)>,
+        Answers {
+            reports, silent, ..
+        }: &Answers,
     ) -> Health {
-        let inventory = |key: &NodeKey| match answers.get(key) {
-            Some(Ok(health)) => health.blocks.as_ref().ok().map(|(_, inventory)| inventory),
-            _ => None,
-        };
-        let compared = layout.map(|(placed, present)| {
-            let tallies = placed.holders.iter();
-            let tallies: Vec<&[Tally]> = tallies
-                .map(|holder| inventory(&holder.key).map_or(&[][..], |one| &one.tallies))
-                .collect();
-            let (mut looks, now) = (self.looks.borrow_mut(), Instant::now());
-            if answers.values().flatten().any(|health| health.older_disk) {
-                looks.forget();
-            }
-            let compared = looks.compare(now, &placed, present.as_deref(), &tallies);
-            (placed, compared)
-        });
-        let received: Vec<Received> = keys
-            .keys()
-            .filter_map(inventory)
-            .map(|one| one.received)
-            .collect();
-        let nodes = keys.keys().map(|key| {
+        let inventories = reports.values().filter_map(inventory);
+        let received: Vec<Received> = inventories.map(|one| one.received).collect();
+        let keys: BTreeSet<&NodeKey> = reports.keys().chain(silent.keys()).collect();
+        let nodes = keys.into_iter().map(|key| {
             let place = compared.as_ref().and_then(|(placed, compared)| {
                 let mut holders = placed.holders.iter();
                 let place = holders.position(|holder| holder.key == *key)?;
@@ -310,24 +380,19 @@ impl Watch {
                 key: *key,
                 number: number_of(key),
                 said: self.said(key),
-                silent: match answers.get(key) {
-                    Some(Ok(_)) => None,
-                    Some(Err(why)) => Some(why.clone()),
-                    None => Some("it does not belong any more".into()),
-                },
+                silent: silent.get(key).cloned(),
                 lacking_blocks,
                 lacking_bytes: lacking_blocks.and_then(|blocks| bytes_of(blocks, &received)),
             }
         });
         let nodes = nodes.collect();
-        let parts = answers.iter().filter_map(|(key, answer)| {
-            let health = answer.as_ref().ok()?;
-            Some((number_of(key), health.shards.as_slice()))
-        });
+        let parts = reports.iter();
+        let parts = parts.map(|(key, one)| (number_of(key), one.health.shards.as_slice()));
+        let wanted = wanted_voters(roster.as_ref(), compared.as_ref().map(|(placed, _)| placed));
         Health {
             roster,
             nodes,
-            shards: shards(&parts.collect::<Vec<_>>(), wanted_voters),
+            shards: shards(&parts.collect::<Vec<_>>(), wanted),
             unreadable: 0,
             trouble: self.rollback.trouble(),
             layout: compared.map(|(placed, compared)| Layout {
@@ -347,6 +412,11 @@ impl Watch {
             ..said.clone()
         })
     }
+}
+
+fn inventory(report: &Report) -> Option<&Inventory> {
+    let (_, inventory) = report.health.blocks.as_ref().ok()?;
+    Some(inventory)
 }
 
 /// The part of a node's current report that is shown.

@@ -11,9 +11,11 @@
 //!   restarts
 //! - `rolling_restart.rs`: which node restarts next
 //! - `health.rs`: the state of all nodes, as the operator sees it
+//! - `damage.rs`: which objects cannot be read
 //! - `disk_rollback.rs`: how a node detects that its disk was replaced by an earlier copy
 
 pub(crate) mod block_layout;
+pub(crate) mod damage;
 pub(crate) mod disk_rollback;
 pub(crate) mod duties;
 pub(crate) mod health;

@@ -4,6 +4,7 @@
 //! It answers only members of the cluster, whose keys the bus has verified. It checks everything
 //! else that they send.
 
+use crate::cluster::damage;
 use crate::garbage::sweep;
 use crate::proposer::Failure;
 use crate::serving::buckets;
@@ -140,6 +141,24 @@ impl Peering {
             PeersCall::Health { layout } => {
                 PeersAnswer::Health(self.service.health.own(layout).await)
             }
+            PeersCall::Safety { layout } => {
+                PeersAnswer::Safety(Box::new(self.service.health.own_safety(layout).await))
+            }
+            PeersCall::FindObjects {
+                shard,
+                blocks,
+                from,
+            } => match self.group(shard) {
+                None => no_such_shard(),
+                Some(_) if blocks.len() > REFERENCED_MAX => refused("too many blocks"),
+                Some(group) if !group.leads() => PeersAnswer::NotLeader {
+                    leader: group.leader(),
+                },
+                Some(group) => answered(
+                    damage::search_here(group, blocks, from).await,
+                    PeersAnswer::Objects,
+                ),
+            },
             PeersCall::Remember { marks } => self.service.rollback.hear(member.number, &marks),
             PeersCall::Forgot { shard } => {
                 let Some(group) = self.group(shard) else {

@@ -100,10 +100,13 @@ impl Service {
 
     /// Answers a call of a client that was granted `scope`.
     pub(crate) async fn answer_in(&self, scope: &str, call: Call) -> Answer {
-        if matches!(call.operation, Operation::Health) {
+        if matches!(call.operation, Operation::Health | Operation::Safety) {
             // This also works without any leader, because the operator then needs it most.
-            let health = Box::pin(self.health.of_all()).await;
-            return self.answer_with(Ok(Reply::Overview(Box::new(health))));
+            let safety = Box::pin(self.health.of_all()).await;
+            return self.answer_with(Ok(match call.operation {
+                Operation::Health => Reply::Overview(Box::new(safety.health)),
+                _ => Reply::Safety(Box::new(safety)),
+            }));
         }
         if !self.is_alone() {
             return Box::pin(self.anywhere(scope, call)).await;

@@ -415,6 +415,8 @@ impl FakeBlocks {
                 behind: 0,
                 settled: 0,
             })),
+            BlockCall::Unreadable => Ok(BlockAnswer::Unreadable(Vec::new())),
+            BlockCall::Missing { .. } => Ok(BlockAnswer::Missing(Vec::new())),
             other => panic!("metadata does not ask for {other:?}"),
         }
     }

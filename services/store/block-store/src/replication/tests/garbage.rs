@@ -280,7 +280,7 @@ fn returning_node_does_not_restore_deleted_blocks() {
         assert_eq!(leftovers, BTreeSet::from([(name(2), deleted.id)]));
         // A pending copy does not bring it back either.
         let replication = cluster.replication(2);
-        replication.mark_pending(&deleted.id).await.unwrap();
+        replication.mark_pending(&deleted, []).await.unwrap();
         replication.copy_pending().await;
         assert_eq!(
             (replication.pending_count(), cluster.holders(&deleted)),

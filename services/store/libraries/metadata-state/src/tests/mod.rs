@@ -8,6 +8,7 @@
 
 mod aliases;
 mod damage;
+mod damaged_objects;
 mod garbage;
 mod layout;
 mod lifecycle;

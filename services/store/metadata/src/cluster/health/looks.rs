@@ -1,10 +1,13 @@
 //! Decides which nodes have all blocks of a partition, by several comparisons of their tallies.
 //!
-//! At any single moment, nodes can differ although no block is missing: a copy is in progress, or
-//! one node has removed garbage that another will remove soon. So a node has one of three states:
-//! - *Complete*: it has recently agreed with the others.
-//! - *Undecided*: it has just returned, and does not agree yet.
-//! - *Lacking*: it has differed for longer than any copy or removal takes.
+//! Copies that are owed to a node are known exactly, and are reported in the backlog. The
+//! comparison finds other missing blocks. At any single moment, nodes can differ although no
+//! acknowledged block is missing: a write is in progress, or one node has removed garbage that
+//! another will remove soon. So a node has one of three states:
+//! - *Complete*: it agrees with the others, apart from the owed copies. Or it has agreed recently,
+//!   it has lost no block since, and all nodes have reported the copies that they owe since then.
+//! - *Undecided*: it differs, and has just returned or may lack copies that nobody has reported.
+//! - *Lacking*: it has differed for longer than any write or removal takes.
 //!
 //! Majorities decide which blocks are right. Every acknowledged write is on a majority of a
 //! partition's nodes. Take a group of nodes that have exactly the same blocks, and that is so large
@@ -23,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longer than a copy takes, and longer than garbage stays on one node after another has removed
+/// Longer than a write takes, and longer than garbage stays on one node after another has removed
 /// it.
 const UNDER_WAY: Duration = Duration::from_secs(3 * 60);
 /// After this time without an answer, a node has missed writes. A shorter silence is only a late
@@ -47,10 +50,29 @@ pub(super) struct Compared {
     pub(super) lacking: Vec<Option<u64>>,
 }
 
+/// What is known about one holder.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Holding<'a> {
+    /// Empty if it did not answer.
+    pub(super) tallies: &'a [Tally],
+    /// For each partition, the number of blocks that other nodes owe to it. Empty: none.
+    pub(super) owed: Vec<u64>,
+    /// See [`protocol::backlog::StoreBacklog::generation`].
+    pub(super) generation: u64,
+}
+
+impl Holding<'_> {
+    fn owed_in(&self, partition: usize) -> u64 {
+        self.owed.get(partition).copied().unwrap_or(0)
+    }
+}
+
 /// The knowledge from earlier comparisons.
 #[derive(Debug, Default)]
 pub(super) struct Looks {
     nodes: BTreeMap<NodeKey, Node>,
+    /// The members whose block-stores answered at the last comparison.
+    answering: BTreeSet<NodeKey>,
 }
 
 /// A node that stores blocks.
@@ -63,6 +85,9 @@ struct Node {
     blocks: u64,
     /// For each partition, the last time at which the node agreed with the others.
     agreed: Vec<Option<Instant>>,
+    /// Earlier agreements do not prove that the node is complete.
+    valid_from: Instant,
+    generation: u64,
 }
 
 impl Node {
@@ -72,6 +97,8 @@ impl Node {
             missed: None,
             blocks: 0,
             agreed: vec![None; PARTITIONS],
+            valid_from: now,
+            generation: 0,
         }
     }
 }
@@ -81,39 +108,59 @@ struct Partition<'a> {
     /// The nodes of which every write reaches a majority.
     present: &'a [u8],
     known: Vec<(u8, Tally)>,
+    /// The number of blocks that are owed to each holder.
+    owed: Vec<u64>,
 }
 
 impl Looks {
-    /// Compares the `tallies` of all holders. An empty one means that the holder did not answer.
-    /// `present` has the nodes of each partition without those to which blocks are only moving, if
+    /// Notes the members whose block-stores answer, and whether one of them owes copies that it
+    /// does not report. If so, or if a member has stopped answering, any node may lack blocks that
+    /// were written since it last agreed.
+    pub(super) fn note_members(
+        &mut self,
+        now: Instant,
+        answering: BTreeSet<NodeKey>,
+        unreported: bool,
+    ) {
+        if unreported || !self.answering.is_subset(&answering) {
+            self.nodes
+                .values_mut()
+                .for_each(|node| node.valid_from = now);
+        }
+        self.answering = answering;
+    }
+
+    /// Compares all holders. `present` has the nodes of each partition without those to which blocks are only moving, if
     /// that is known.
     pub(super) fn compare(
         &mut self,
         now: Instant,
         placed: &BlockPlacement,
         present: Option<&[Vec<u8>]>,
-        tallies: &[&[Tally]],
+        holdings: &[Holding<'_>],
     ) -> Compared {
-        self.note(now, placed, tallies);
+        self.note(now, placed, holdings);
         let mut compared = Compared {
             complete: Vec::new(),
             undecided: Vec::new(),
-            lacking: tallies
+            lacking: holdings
                 .iter()
-                .map(|tallies| (!tallies.is_empty()).then_some(0))
+                .map(|one| (!one.tallies.is_empty()).then_some(0))
                 .collect(),
         };
         for (partition, homes) in placed.partitions.iter().enumerate() {
             let known = homes.iter().filter_map(|node| {
-                let tally = tallies.get(usize::from(*node))?.get(partition)?;
+                let tally = holdings.get(usize::from(*node))?.tallies.get(partition)?;
                 Some((*node, *tally))
             });
-            let one = Partition {
+            let mut one = Partition {
                 present: present
                     .and_then(|present| present.get(partition))
                     .unwrap_or(homes),
                 known: known.collect(),
+                owed: holdings.iter().map(|one| one.owed_in(partition)).collect(),
             };
+            one.add_owed_copies();
             self.judge(now, placed, partition, &one, &mut compared);
         }
         compared
@@ -126,11 +173,12 @@ impl Looks {
 
     /// Updates the knowledge of each node. It starts anew for a node that was away or has lost
     /// blocks.
-    fn note(&mut self, now: Instant, placed: &BlockPlacement, tallies: &[&[Tally]]) {
+    fn note(&mut self, now: Instant, placed: &BlockPlacement, holdings: &[Holding<'_>]) {
         let holders = &placed.holders;
         self.nodes
             .retain(|key, _| holders.iter().any(|holder| holder.key == *key));
-        for (holder, tallies) in holders.iter().zip(tallies) {
+        for (holder, holding) in holders.iter().zip(holdings) {
+            let tallies = holding.tallies;
             let node = self.nodes.entry(holder.key);
             let node = node.or_insert_with(|| Node::new(now));
             if tallies.is_empty() {
@@ -145,6 +193,9 @@ impl Looks {
             let has_lost_most = blocks < node.blocks / LOST_PART;
             if was_away || has_lost_much || has_lost_most {
                 *node = Node::new(now);
+            }
+            if node.generation != holding.generation {
+                (node.generation, node.valid_from) = (holding.generation, now);
             }
             node.blocks = blocks;
         }
@@ -161,10 +212,9 @@ impl Looks {
         let key = |node: u8| placed.holders.get(usize::from(node)).map(|one| one.key);
         let seen = |node: u8| self.nodes.get(&key(node)?);
         let is_late = |at: Instant| now - at >= UNDER_WAY;
-        let agreed_lately = |node: u8| {
-            let agreed = seen(node).and_then(|node| *node.agreed.get(partition)?);
-            agreed.is_some_and(|at| !is_late(at))
-        };
+        let agreed = |node: u8| seen(node).and_then(|node| *node.agreed.get(partition)?);
+        let agreed_lately = |node: u8| agreed(node).is_some_and(|at| !is_late(at));
+        let is_valid = |node: u8| agreed(node) >= seen(node).map(|node| node.valid_from);
         // If one of the nodes has only just joined the comparison, its missing or extra blocks may
         // still be in progress.
         let begun = one.known.iter().filter_map(|(node, _)| seen(*node));
@@ -189,9 +239,12 @@ impl Looks {
                 agree.push(*node);
                 complete.push(*node);
                 0
-            } else if agreed_lately(*node) {
+            } else if agreed_lately(*node) && is_valid(*node) {
                 complete.push(*node);
                 0
+            } else if agreed_lately(*node) {
+                undecided.push(*node);
+                agreeing.map_or(0, |agreeing| agreeing.blocks.saturating_sub(tally.blocks))
             } else if let Some(agreeing) = agreeing {
                 if is_young && !is_new {
                     undecided.push(*node);
@@ -207,7 +260,7 @@ impl Looks {
                 most - tally.blocks
             };
             if let Some(Some(lacking)) = compared.lacking.get_mut(usize::from(*node)) {
-                *lacking = lacking.saturating_add(lacks);
+                *lacking = lacking.saturating_add(lacks.max(one.owed_to(*node)));
             }
         }
         for node in agree {
@@ -221,6 +274,24 @@ impl Looks {
 }
 
 impl Partition<'_> {
+    fn owed_to(&self, node: u8) -> u64 {
+        self.owed.get(usize::from(node)).copied().unwrap_or(0)
+    }
+
+    /// Gives each node the tally of the fullest one, if the copies that are owed to it explain the
+    /// difference.
+    fn add_owed_copies(&mut self) {
+        let tallies = self.known.iter().map(|(_, tally)| *tally);
+        let fullest = tallies.max_by_key(|tally| tally.blocks).unwrap_or_default();
+        let explained = |(node, tally): &(u8, Tally)| match (1..=self.owed_to(*node))
+            .contains(&(fullest.blocks - tally.blocks))
+        {
+            true => (*node, fullest),
+            false => (*node, *tally),
+        };
+        self.known = self.known.iter().map(explained).collect();
+    }
+
     /// The tally of the nodes that have all blocks, if enough nodes agree to be sure.
     fn agreeing(&self) -> Option<Tally> {
         let majority = self.present.len() / 2 + 1;
@@ -251,217 +322,4 @@ impl Partition<'_> {
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(
-        clippy::unwrap_used,
-        clippy::indexing_slicing,
-        reason = "a panic is how a test fails"
-    )]
-    use super::*;
-    use crate::tests::Dice;
-    use protocol::health::Holder;
-
-    fn placed(nodes: u8, homes: &[u8]) -> BlockPlacement {
-        let holder = |number: u8| Holder {
-            key: NodeKey([number; 32]),
-            zone: format!("z{number}"),
-            stays: true,
-        };
-        BlockPlacement {
-            copies: 3,
-            holders: (0..nodes).map(holder).collect(),
-            partitions: vec![homes.to_vec(); PARTITIONS],
-            moving_since_ms: None,
-            staged: false,
-        }
-    }
-
-    fn set(names: &[u64]) -> BTreeSet<u64> {
-        names.iter().copied().collect()
-    }
-
-    /// Partition 0 has these blocks on each node, and the others are empty. `None`: the node does
-    /// not answer.
-    fn tallies(nodes: &[Option<&BTreeSet<u64>>]) -> Vec<Vec<Tally>> {
-        let of = |blocks: &BTreeSet<u64>| {
-            let mut tallies = vec![Tally::default(); PARTITIONS];
-            let mix = |name: &u64| name.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-            tallies[0] = Tally {
-                blocks: blocks.len() as u64,
-                names: blocks.iter().map(mix).fold(0, |all, name| all ^ name),
-            };
-            tallies
-        };
-        nodes
-            .iter()
-            .map(|node| node.map_or(Vec::new(), of))
-            .collect()
-    }
-
-    /// One comparison: the complete nodes, the undecided nodes, and the numbers of lacking blocks.
-    fn look(
-        looks: &mut Looks,
-        at: Instant,
-        placed: &BlockPlacement,
-        nodes: &[Option<&BTreeSet<u64>>],
-    ) -> (Vec<u8>, Vec<u8>, Vec<Option<u64>>) {
-        let tallies = tallies(nodes);
-        let tallies: Vec<&[Tally]> = tallies.iter().map(Vec::as_slice).collect();
-        let found = looks.compare(at, placed, None, &tallies);
-        (
-            found.complete[0].clone(),
-            found.undecided[0].clone(),
-            found.lacking,
-        )
-    }
-
-    #[test]
-    fn equal_majority_is_complete_and_others_are_decided_later() {
-        let (whole, less, other) = (set(&[1, 2, 3]), set(&[1, 2]), set(&[1, 2, 4, 5]));
-        let three = placed(3, &[0, 1, 2]);
-        let two = placed(2, &[0, 1]);
-        type Found<'a> = (&'a [u8], &'a [u8], &'a [Option<u64>]);
-        let check = |placed: &BlockPlacement,
-                     nodes: &[Option<&BTreeSet<u64>>],
-                     first: Found,
-                     late: Found| {
-            let (mut looks, now) = (Looks::default(), Instant::now());
-            for (at, expected) in [(now, first), (now + UNDER_WAY, late)] {
-                let (complete, undecided, lacking) = look(&mut looks, at, placed, nodes);
-                let found: Found = (&complete, &undecided, &lacking);
-                assert_eq!(found, expected, "{nodes:?}");
-            }
-        };
-        let (all, none) = ([0, 1, 2].as_slice(), [].as_slice());
-        let same = (all, none, [Some(0); 3].as_slice());
-        check(&three, &[Some(&whole); 3], same, same);
-        // The third node has missed a block.
-        let nodes = [Some(&whole), Some(&whole), Some(&less)];
-        let lacking = [Some(0), Some(0), Some(1)];
-        check(
-            &three,
-            &nodes,
-            (&[0, 1], &[2], &lacking),
-            (&[0, 1], none, &lacking),
-        );
-        // The third node has blocks that may have been deleted while it was away. If they stay,
-        // they were not deleted.
-        let nodes = [Some(&whole), Some(&whole), Some(&other)];
-        let late = (&[2][..], none, &[Some(1), Some(1), Some(0)][..]);
-        check(&three, &nodes, (none, all, &[Some(0); 3]), late);
-        // One of two nodes has a block that the other lacks.
-        let nodes = [Some(&whole), Some(&less)];
-        let late = (&[0][..], none, &[Some(0), Some(1)][..]);
-        check(&two, &nodes, (none, &[0, 1], &[Some(0); 2]), late);
-        // The only reachable node has all blocks that any reachable node has.
-        let nodes = [Some(&whole), None, None];
-        let alone = [Some(0), None, None];
-        check(&three, &nodes, (none, &[0], &alone), (&[0], none, &alone));
-    }
-
-    #[test]
-    fn node_that_was_away_or_lost_blocks_is_compared_anew() {
-        let placed = placed(2, &[0, 1]);
-        let (whole, less) = (set(&(0..100).collect::<Vec<u64>>()), set(&[1, 2]));
-        let now = Instant::now();
-        let at = |seconds| now + Duration::from_secs(seconds);
-        let mut looks = Looks::default();
-        let both = look(&mut looks, now, &placed, &[Some(&whole), Some(&whole)]);
-        assert_eq!(both.0, [0, 1]);
-        // The disk of a node is almost empty from one comparison to the next.
-        let emptied = look(&mut looks, at(1), &placed, &[Some(&whole), Some(&less)]);
-        assert_eq!((emptied.0, emptied.1), (vec![0], vec![1]));
-
-        let mut one_more = whole.clone();
-        one_more.insert(1_000);
-        for (away, expected) in [(AWAY_AFTER.as_secs(), vec![0]), (1, vec![0, 1])] {
-            let mut looks = Looks::default();
-            look(&mut looks, now, &placed, &[Some(&whole), Some(&whole)]);
-            look(&mut looks, at(1), &placed, &[Some(&whole), None]);
-            let back = look(
-                &mut looks,
-                at(1 + away),
-                &placed,
-                &[Some(&one_more), Some(&whole)],
-            );
-            assert_eq!(back.0, expected, "away for {away} s");
-        }
-    }
-
-    /// The second node was away during a write, and the third has forgotten it.
-    #[test]
-    fn write_that_a_restored_disk_has_forgotten_is_missing() {
-        let placed = placed(3, &[0, 1, 2]);
-        let (before, after) = (set(&[1, 2]), set(&[1, 2, 3]));
-        let (mut looks, now) = (Looks::default(), Instant::now());
-        let at = |seconds| now + Duration::from_secs(seconds);
-        let same = look(&mut looks, now, &placed, &[Some(&before); 3]);
-        assert_eq!(same.0, [0, 1, 2]);
-        looks.forget();
-        let nodes = [Some(&after), Some(&before), Some(&before)];
-        let found = look(&mut looks, at(30), &placed, &nodes);
-        assert_eq!((found.0, found.1), (vec![], vec![0, 1, 2]));
-        let copied = look(&mut looks, at(40), &placed, &[Some(&after); 3]);
-        assert_eq!(copied.0, [0, 1, 2]);
-    }
-
-    /// Clients write and delete all the time. Each copy and each removal reaches each node at a
-    /// different time.
-    #[test]
-    fn busy_cluster_lacks_nothing_and_a_lost_block_is_found() {
-        for seed in 0..20 {
-            let (placed, mut dice) = (placed(3, &[0, 1, 2]), Dice(seed));
-            let mut looks = Looks::default();
-            let mut nodes = [set(&[1]), set(&[1]), set(&[1])];
-            // The second, the node, the block, and whether the block is added or removed.
-            let mut under_way: Vec<(u64, usize, u64, bool)> = Vec::new();
-            let began = Instant::now();
-            for second in 0..1_000 {
-                for _ in 0..dice.roll(3) {
-                    let name = 10 + second * 10 + dice.roll(10);
-                    for node in 0..3 {
-                        let copied = second + dice.roll(4);
-                        under_way.push((copied, node, name, true));
-                        // The nodes sweep within some seconds of each other.
-                        let swept = (second / 30 + 3) * 30 + dice.roll(12);
-                        under_way.push((swept, node, name, false));
-                    }
-                }
-                under_way.retain(|(at, node, name, comes)| {
-                    match (*at > second, comes) {
-                        (true, _) => {}
-                        (false, true) => drop(nodes[*node].insert(*name)),
-                        (false, false) => drop(nodes[*node].remove(name)),
-                    }
-                    *at > second
-                });
-                if second % 30 != 25 && dice.roll(5) > 0 {
-                    continue;
-                }
-                let at = began + Duration::from_secs(second);
-                let [a, b, c] = &nodes;
-                let (complete, undecided, lacking) =
-                    look(&mut looks, at, &placed, &[Some(a), Some(b), Some(c)]);
-                if second >= 120 {
-                    let found = (complete, undecided, lacking);
-                    let expected = (vec![0, 1, 2], vec![], vec![Some(0); 3]);
-                    assert_eq!(found, expected, "seed {seed}, second {second}");
-                }
-            }
-            // Then the clients stop, and one node has lost a block.
-            nodes.iter_mut().for_each(|node| *node = set(&[1, 2, 3, 4]));
-            let at = began + Duration::from_secs(2_000);
-            let lost = set(&[1, 2, 3]);
-            let found = look(
-                &mut looks,
-                at,
-                &placed,
-                &[Some(&nodes[0]), Some(&lost), Some(&nodes[2])],
-            );
-            assert_eq!(
-                (found.0, found.2),
-                (vec![0, 2], vec![Some(0), Some(1), Some(0)])
-            );
-        }
-    }
-}
+mod tests;

@@ -1,0 +1,130 @@
+//! The replication backlog: acknowledged data that some of its replicas do not have yet.
+//!
+//! A write is acknowledged when a majority has it. The node that accepted a block *owes* the other
+//! copies, and records this on its disk before the acknowledgement.
+
+use crate::cluster::NodeKey;
+use serde::{Deserialize, Serialize};
+
+/// The most entries of [`StoreBacklog::by_holders`].
+pub const HOLDER_SETS_MAX: usize = 1_024;
+
+/// An amount of blocks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amount {
+    /// Their number.
+    pub blocks: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// The age of the oldest one in milliseconds.
+    pub age_ms: u64,
+    /// Some were written before the last start of their store, so `age_ms` is a lower bound.
+    pub predates_start: bool,
+}
+
+impl Amount {
+    /// Adds other blocks.
+    pub fn add(&mut self, other: Self) {
+        self.blocks = self.blocks.saturating_add(other.blocks);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.age_ms = self.age_ms.max(other.age_ms);
+        self.predates_start |= other.predates_start;
+    }
+}
+
+/// The copies that one block-store owes. See [`crate::block::BlockCall::Backlog`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreBacklog {
+    /// One entry for each node of the store's placement.
+    pub by_node: Vec<OwedCopies>,
+    /// The same blocks by the other nodes that have them: bit N stands for entry N of `by_node`.
+    pub by_holders: Vec<(u64, Amount)>,
+    /// Further blocks with owed copies, whose holders are not known.
+    pub unchecked_blocks: u64,
+    /// Changes with each start of the store, and whenever it finds blocks damaged or missing.
+    pub generation: u64,
+    /// Whether [`crate::block::Usage`] describes the configured capacity instead of the disk.
+    pub is_capped: bool,
+}
+
+/// The copies that a block-store owes to one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwedCopies {
+    /// The name of that node.
+    pub node: String,
+    /// The blocks that it lacks.
+    pub amount: Amount,
+    /// Their number in each partition. Empty if there are none.
+    pub partitions: Vec<u32>,
+    /// How long copies have been owed without that node accepting one, in milliseconds.
+    pub stalled_ms: u64,
+}
+
+/// The backlog of one node, as it reports it to others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeBacklog {
+    /// That of its block-store; `None` if the store does not answer.
+    pub store: Option<StoreBacklog>,
+    /// That of the shards that it leads.
+    pub shards: Vec<LogProgress>,
+}
+
+/// How far the members of a shard have stored its log, according to the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogProgress {
+    /// The shard.
+    pub shard: u16,
+    /// The index of the last applied entry. No later one was acknowledged.
+    pub applied: u64,
+    /// The number of each member, and the index of the last entry on its disk.
+    pub stored: Vec<(u64, u64)>,
+}
+
+/// The backlog of the cluster, from the reports of all reachable nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backlog {
+    /// The nodes that have answered, and those to which copies are owed.
+    pub nodes: Vec<NodeLag>,
+    /// The zones with data that no reachable node in another zone has.
+    pub zones: Vec<ZoneLag>,
+    /// Reachable nodes that may have such data, but do not report it: nodes of earlier releases,
+    /// and nodes that have just started.
+    pub unreported: Vec<NodeKey>,
+    /// Whether such a node leads a shard whose newest entries may be in one zone only.
+    pub is_metadata_unknown: bool,
+    /// The distinct sets of nodes of which the write of a block needs a majority. Empty if the
+    /// reporting node does not know them.
+    pub quorums: Vec<Vec<NodeKey>>,
+}
+
+impl Backlog {
+    /// The entry of a node.
+    pub fn node(&self, key: &NodeKey) -> Option<&NodeLag> {
+        self.nodes.iter().find(|node| node.key == *key)
+    }
+}
+
+/// How far one node is behind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLag {
+    /// The node.
+    pub key: NodeKey,
+    /// The blocks that other nodes owe to it.
+    pub owed: Amount,
+    /// How long it has been behind without accepting a block, or an entry of some shard, in
+    /// milliseconds.
+    pub stalled_ms: u64,
+    /// See [`StoreBacklog::is_capped`].
+    pub is_capped: bool,
+}
+
+/// The data that is in one zone only.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneLag {
+    /// The zone.
+    pub zone: String,
+    /// The blocks.
+    pub amount: Amount,
+    /// The number of entries in the logs of the shards.
+    pub entries: u64,
+}

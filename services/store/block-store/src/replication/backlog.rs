@@ -1,0 +1,148 @@
+//! Which nodes have the blocks with pending copies, and the report about them. `status` derives
+//! from it what the loss of a zone would cost.
+
+use super::{ReplicaSet, Replication};
+use crate::disk::Disk;
+use protocol::backlog::{Amount, HOLDER_SETS_MAX, OwedCopies, StoreBacklog};
+use protocol::block::{BlockError, BlockId};
+use protocol::placement::{PARTITIONS, Placement};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// What is known about a block with pending copies. It is small, because a node that is away for
+/// days leaves millions of them.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct PendingBlock {
+    /// The other nodes that have it: bit N stands for node N of the placement.
+    holders: u64,
+    /// In bytes; 0 for a mark from before the start that has not been compared yet.
+    length: u32,
+    /// The time of its acknowledgement in seconds since the start, plus one; 0: before the start.
+    written_s: u32,
+}
+
+impl PendingBlock {
+    /// A block that is acknowledged `uptime` after the start.
+    pub(super) fn new(length: u32, uptime: Duration) -> Self {
+        let written_s = u32::try_from(uptime.as_secs() + 1).unwrap_or(u32::MAX);
+        Self {
+            holders: 0,
+            length,
+            written_s,
+        }
+    }
+
+    fn amount(self, uptime: Duration) -> Amount {
+        let written = Duration::from_secs(self.written_s.saturating_sub(1).into());
+        Amount {
+            blocks: 1,
+            bytes: self.length.into(),
+            age_ms: milliseconds(uptime.saturating_sub(written)),
+            predates_start: self.written_s == 0,
+        }
+    }
+}
+
+impl<D: Disk> Replication<D> {
+    /// Notes whether a node has a block, if copies of that block are pending.
+    pub(super) fn note_holder(&self, id: &BlockId, node: &str, has: bool) {
+        let mut marked = self.pending.marked.borrow_mut();
+        if let (Some(block), Some(placement)) = (marked.get_mut(id), self.placement()) {
+            let bit = bit_of(&placement, node);
+            block.holders = (block.holders & !bit) | if has { bit } else { 0 };
+        }
+    }
+
+    /// Notes that a block was compared with all nodes that answer.
+    pub(super) fn note_compared(&self, id: &BlockId) {
+        let mut marked = self.pending.marked.borrow_mut();
+        if let Some(block) = marked.get_mut(id).filter(|block| block.length == 0) {
+            block.length = self.file_here(id).map_or(0, |here| here.length);
+        }
+    }
+
+    /// Translates the holders of all blocks to the node numbers of a new placement.
+    pub(super) fn renumber_holders(&self, old: &Placement, new: &Placement) {
+        let bits: Vec<u64> = old.nodes.iter().map(|one| bit_of(new, &one.name)).collect();
+        for block in self.pending.marked.borrow_mut().values_mut() {
+            let held = (0..)
+                .zip(&bits)
+                .filter(|(node, _)| has(block.holders, *node));
+            block.holders = held.fold(0, |all, (_, bit)| all | bit);
+        }
+    }
+
+    /// See [`protocol::block::BlockCall::Backlog`].
+    pub(crate) fn backlog(&self) -> Result<StoreBacklog, BlockError> {
+        let losses = self.shared.damaged.borrow().found() + self.shared.vanished.get();
+        let mut backlog = StoreBacklog {
+            generation: self.pending.first_epoch.wrapping_add(losses),
+            is_capped: self.shared.space()?.is_capped,
+            ..StoreBacklog::default()
+        };
+        let Some(placement) = self.placement() else {
+            backlog.unchecked_blocks = self.pending.count();
+            return Ok(backlog);
+        };
+        let others = (0..=u8::MAX).map(|one| ReplicaSet::of(placement.clone(), one).others());
+        let others: Vec<Vec<u8>> = others.collect();
+        let mut by_node = vec![OwedCopies::default(); placement.nodes.len()];
+        let mut by_holders: BTreeMap<u64, Amount> = BTreeMap::new();
+        let uptime = self.pending.started.elapsed();
+        for (id, block) in self.pending.marked.borrow().iter() {
+            let partition = usize::from(id.partition());
+            let replicas = others.get(partition).into_iter().flatten();
+            let lacking = replicas.filter(|node| !has(block.holders, **node));
+            if lacking.clone().next().is_none() {
+                continue;
+            }
+            let fits =
+                by_holders.len() < HOLDER_SETS_MAX || by_holders.contains_key(&block.holders);
+            if block.length == 0 || !fits {
+                backlog.unchecked_blocks += 1;
+                continue;
+            }
+            let amount = block.amount(uptime);
+            by_holders.entry(block.holders).or_default().add(amount);
+            for node in lacking {
+                if let Some(owed) = by_node.get_mut(usize::from(*node)) {
+                    add_copy(owed, partition, amount);
+                }
+            }
+        }
+        for (owed, node) in by_node.iter_mut().zip(&placement.nodes) {
+            let accepted = self.transfer_queue(&node.name).last_accepted.get();
+            let idle = accepted.map_or(uptime, |at: Instant| at.elapsed());
+            owed.stalled_ms = milliseconds(idle).min(owed.amount.age_ms);
+            owed.node.clone_from(&node.name);
+        }
+        backlog.by_node = by_node;
+        backlog.by_holders = by_holders.into_iter().collect();
+        Ok(backlog)
+    }
+}
+
+fn add_copy(owed: &mut OwedCopies, partition: usize, amount: Amount) {
+    owed.amount.add(amount);
+    owed.partitions.resize(PARTITIONS, 0);
+    if let Some(count) = owed.partitions.get_mut(partition) {
+        *count = count.saturating_add(1);
+    }
+}
+
+/// The bit of the node with this name; 0 if the placement does not have it.
+fn bit_of(placement: &Placement, name: &str) -> u64 {
+    let node = (0..u64::BITS)
+        .zip(&placement.nodes)
+        .find(|(_, one)| one.name == name);
+    node.map_or(0, |(node, _)| 1 << node)
+}
+
+fn has(holders: u64, node: u8) -> bool {
+    holders.checked_shr(node.into()).unwrap_or(0) & 1 == 1
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

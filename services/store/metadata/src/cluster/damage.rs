@@ -1,0 +1,278 @@
+//! Finds the objects that this node cannot read, and names them in the log and for `status`.
+//!
+//! The block-store knows the unreadable blocks, but no objects. The search for these reads whole
+//! shards, so it runs in the background, and only while there is damage.
+
+use crate::block_store;
+use crate::garbage::sweep::Sweep;
+use crate::proposer::{Failure, Found, Proposer, search_until, unexpected};
+use metadata_raft::Group;
+use protocol::block::{BlockAnswer, BlockCall, BlockRef, Blocks, LIST_MAX};
+use protocol::damage::{Damage, DamagedObject, NAMED_MAX, SearchPage};
+use protocol::metadata::{HEALTH_WITHIN_MS, KEY_BYTES_MAX, MetadataError};
+use protocol::peers::{PeersAnswer, PeersCall};
+use protocol::release;
+use runtime::Link;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The time limit for the block-store's list, and for the check of its references.
+const STEP_WITHIN: Duration = Duration::from_millis(HEALTH_WITHIN_MS / 2);
+/// How long `status` waits for a new search. After that it gets the result of the last one.
+const SEARCH_WITHIN: Duration = Duration::from_millis(400);
+/// The interval at which the block-store is asked without a request.
+const ASK_EVERY: Duration = Duration::from_secs(10);
+/// After long work, the task pauses for this many times as long.
+const PAUSE_FACTOR: u32 = 10;
+/// The delay of the first check for missing blocks after the start …
+const FIRST_CHECK_AFTER: Duration = Duration::from_secs(10);
+/// … the interval between two checks …
+const CHECK_EVERY: Duration = Duration::from_secs(24 * 3_600);
+/// … and the interval while a check fails or finds more blocks than the store can list.
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(10 * 60);
+
+/// The damage that this node knows.
+pub(crate) struct DamageSearch {
+    proposer: Rc<Proposer>,
+    blocks: Link<Blocks>,
+    sweep: Rc<Sweep>,
+    found: watch::Sender<Damage>,
+    requested: Notify,
+}
+
+impl DamageSearch {
+    pub(crate) fn new(proposer: Rc<Proposer>, blocks: Link<Blocks>, sweep: Rc<Sweep>) -> Self {
+        Self {
+            proposer,
+            blocks,
+            sweep,
+            found: watch::Sender::default(),
+            requested: Notify::new(),
+        }
+    }
+
+    /// The result of the last search.
+    pub(crate) fn last(&self) -> Damage {
+        self.found.borrow().clone()
+    }
+
+    /// The damage now, within a bounded time.
+    pub(crate) async fn current(&self) -> Damage {
+        let blocks = self.unreadable().await.unwrap_or_default();
+        if blocks.is_empty() {
+            return Damage::default();
+        }
+        let mut found = self.found.subscribe();
+        self.requested.notify_one();
+        let _ = timeout(SEARCH_WITHIN, found.changed()).await;
+        let mut damage = self.last();
+        let named = damage.named.len();
+        let is_unreadable =
+            |one: &DamagedObject| blocks.iter().any(|block| block.id == one.block.id);
+        damage.named.retain(is_unreadable);
+        if damage.named.len() != named || damage.blocks != blocks.len() as u64 {
+            (damage.blocks, damage.versions) = (blocks.len() as u64, None);
+        }
+        damage
+    }
+
+    /// Runs until the service ends.
+    pub(crate) async fn run(&self) {
+        tokio::join!(self.run_searches(), self.run_checks());
+    }
+
+    async fn run_searches(&self) {
+        loop {
+            let _ = timeout(ASK_EVERY, self.requested.notified()).await;
+            let Some(blocks) = self.unreadable().await else {
+                continue;
+            };
+            let began = Instant::now();
+            match self.search(&blocks).await {
+                Ok(damage) => self.publish(damage),
+                // A shard has no leader, which `status` reports.
+                Err(_) => sleep(ASK_EVERY).await,
+            }
+            if began.elapsed() > SEARCH_WITHIN {
+                sleep(began.elapsed() * PAUSE_FACTOR).await;
+            }
+        }
+    }
+
+    fn publish(&self, damage: Damage) {
+        let before = self.found.send_replace(damage.clone());
+        for object in &damage.named {
+            let name = object.to_string();
+            if !before.named.iter().any(|old| old.to_string() == name) {
+                runtime::error!(
+                    "object {name} cannot be read: no reachable node has an intact copy of block {:?}",
+                    object.block.id
+                );
+            }
+        }
+        if damage.named.is_empty() && !before.named.is_empty() {
+            runtime::info!("no object is known to be unreadable any more");
+        }
+    }
+
+    /// The blocks that a shard references and that cannot be read here. Blocks whose references
+    /// cannot be checked at once count as referenced. `None` if the block-store does not answer.
+    async fn unreadable(&self) -> Option<Vec<BlockRef>> {
+        let asked = block_store::ask(&self.blocks, &BlockCall::Unreadable);
+        let Ok(Ok(BlockAnswer::Unreadable(mut blocks))) = timeout(STEP_WITHIN, asked).await else {
+            return None;
+        };
+        let forget_garbage = async {
+            let garbage = self.sweep.unreferenced(blocks.clone(), None).await;
+            let garbage = garbage.unwrap_or_default();
+            if !garbage.is_empty() {
+                blocks.retain(|block| !garbage.contains(block));
+                let forget = BlockCall::ForgetDamage { blocks: garbage };
+                let _ = block_store::ask(&self.blocks, &forget).await;
+            }
+        };
+        let _ = timeout(STEP_WITHIN, forget_garbage).await;
+        Some(blocks)
+    }
+
+    async fn search(&self, blocks: &[BlockRef]) -> Result<Damage, MetadataError> {
+        if blocks.is_empty() {
+            return Ok(Damage::default());
+        }
+        let (mut versions, mut named) = (0_u64, Vec::new());
+        for group in self.proposer.groups() {
+            let mut next = Some(Vec::new());
+            while let Some(from) = next {
+                let page = self.search_step(group, blocks.to_vec(), from).await?;
+                versions = versions.saturating_add(page.versions);
+                named.extend(page.named);
+                named.truncate(NAMED_MAX);
+                next = page.next;
+            }
+        }
+        Ok(Damage {
+            blocks: blocks.len() as u64,
+            versions: Some(versions),
+            named,
+        })
+    }
+
+    /// Asks the leader of the shard. While a member may not know the call, searches the own copy.
+    async fn search_step(
+        &self,
+        group: &Group,
+        blocks: Vec<BlockRef>,
+        from: Vec<u8>,
+    ) -> Result<SearchPage, MetadataError> {
+        if self.proposer.release() >= release::V0_3 {
+            let call = PeersCall::FindObjects {
+                shard: group.number(),
+                blocks: blocks.clone(),
+                from: from.clone(),
+            };
+            let found = self.proposer.ask_leader(group, &call, true, search_until());
+            match found.await? {
+                Found::Answer(PeersAnswer::Objects(page)) if is_bounded(&page.named) => {
+                    return Ok(page);
+                }
+                Found::Answer(other) => return Err(unexpected(&other)),
+                Found::Here => {}
+            }
+        }
+        Ok(search_here(group, blocks, from).await?)
+    }
+
+    /// A single node looks for every referenced block on its disk, because its scrub reads only the
+    /// blocks that exist. In a cluster, the comparison with other nodes finds missing blocks.
+    async fn run_checks(&self) {
+        sleep(FIRST_CHECK_AFTER).await;
+        loop {
+            let is_complete = !self.proposer.is_alone() || self.check_references().await.is_some();
+            sleep(match is_complete {
+                true => CHECK_EVERY,
+                false => CHECK_AGAIN_AFTER,
+            })
+            .await;
+        }
+    }
+
+    /// `None` if the check has ended early.
+    async fn check_references(&self) -> Option<()> {
+        let mut found = 0;
+        for group in self.proposer.groups() {
+            let mut after = None;
+            loop {
+                let began = Instant::now();
+                let page = group.rows().beside(move |rows| {
+                    metadata_state::referenced_blocks(rows, after.as_ref(), LIST_MAX)
+                });
+                let blocks = page.await.ok()?;
+                let Some(last) = blocks.last() else { break };
+                after = Some(*last);
+                found += self.report_missing(blocks).await?;
+                if found >= LIST_MAX || !self.proposer.is_alone() {
+                    return None;
+                }
+                sleep(began.elapsed() * PAUSE_FACTOR).await;
+            }
+        }
+        Some(())
+    }
+
+    /// Has the block-store record those of the blocks that it lacks. Returns their number.
+    async fn report_missing(&self, blocks: Vec<BlockRef>) -> Option<usize> {
+        let asked = block_store::ask(&self.blocks, &BlockCall::Missing { blocks }).await;
+        let Ok(BlockAnswer::Missing(mut missing)) = asked else {
+            return None;
+        };
+        // Their objects may have been deleted meanwhile.
+        let garbage = self.sweep.unreferenced(missing.clone(), None).await.ok()?;
+        missing.retain(|block| !garbage.contains(block));
+        for block in &missing {
+            let open = BlockCall::Open {
+                block: *block,
+                next: None,
+                again: true,
+            };
+            // The store records the failure.
+            let _ = block_store::ask(&self.blocks, &open).await;
+        }
+        Some(missing.len())
+    }
+}
+
+/// See [`PeersCall::FindObjects`]. Searches this node's copy of the shard.
+pub(crate) async fn search_here(
+    group: &Group,
+    blocks: Vec<BlockRef>,
+    from: Vec<u8>,
+) -> Result<SearchPage, Failure> {
+    let rows = group.rows();
+    let page = rows.beside(move |rows| metadata_state::find_objects(rows, &blocks, &from));
+    Ok(page.await?)
+}
+
+/// Adds the damage that another node knows. Both may have counted the same blocks and versions, so
+/// the counts are not summed.
+pub(crate) fn merge(damage: &mut Damage, other: Damage) {
+    if other.blocks == 0 {
+        return;
+    }
+    damage.blocks = damage.blocks.max(other.blocks);
+    damage.versions = damage.versions.max(other.versions);
+    for object in other.named {
+        let name = object.to_string();
+        if !damage.named.iter().any(|old| old.to_string() == name) {
+            damage.named.push(object);
+        }
+    }
+    damage.named.truncate(NAMED_MAX);
+}
+
+/// Whether a list from another node respects its bounds.
+pub(crate) fn is_bounded(named: &[DamagedObject]) -> bool {
+    let is_short = |one: &DamagedObject| one.bucket.len().max(one.key.len()) <= KEY_BYTES_MAX;
+    named.len() <= NAMED_MAX && named.iter().all(is_short)
+}

@@ -1,0 +1,404 @@
+//! Combines the backlogs of all reachable nodes: what each node lacks, and which data is in one
+//! zone only. No I/O.
+
+use metadata_raft::number_of;
+use protocol::backlog::{
+    Amount, Backlog, HOLDER_SETS_MAX, LogProgress, NodeBacklog, NodeLag, StoreBacklog, ZoneLag,
+};
+use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
+use protocol::health::{Health, NodeHealth, ShardReport};
+use protocol::placement::{PARTITIONS, PLACED_NODES_MAX};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::Instant;
+
+/// The answer of one node.
+#[derive(Debug, Clone)]
+pub(super) struct Report {
+    pub(super) health: NodeHealth,
+    /// `None` from a node of a release before 0.3.
+    pub(super) backlog: Option<NodeBacklog>,
+}
+
+/// The answers of the reachable nodes.
+pub(super) type Reports = BTreeMap<NodeKey, Report>;
+
+impl Report {
+    pub(super) fn store(&self) -> Option<&StoreBacklog> {
+        self.backlog.as_ref()?.store.as_ref()
+    }
+
+    /// Whether the node owes copies and does not say to which nodes.
+    pub(super) fn owes_unreported(&self) -> bool {
+        match (self.store(), &self.health.blocks) {
+            (Some(store), _) => store.unchecked_blocks > 0,
+            (None, Ok((usage, _))) => usage.behind > 0,
+            (None, Err(_)) => false,
+        }
+    }
+
+    /// The number of blocks in each partition that this node owes to the node `name`.
+    pub(super) fn owed_to(&self, name: &str) -> &[u32] {
+        let mut nodes = self.store().into_iter().flat_map(|store| &store.by_node);
+        let owed = nodes.find(|owed| owed.node == name);
+        owed.map_or(&[], |owed| &owed.partitions)
+    }
+
+    fn log_progress(&self, shard: u16) -> Option<&LogProgress> {
+        let mut shards = self.backlog.as_ref()?.shards.iter();
+        shards.find(|one| one.shard == shard)
+    }
+
+    fn applied(&self, shard: u16) -> u64 {
+        let own = self.health.shards.iter().find(|one| one.shard == shard);
+        own.map_or(0, |own| own.applied)
+    }
+}
+
+/// The voters that were behind at the last comparison, by shard and node: the index of their last
+/// entry, and since when they have been behind with that index.
+#[derive(Debug, Default)]
+pub(super) struct SlowVoters(BTreeMap<(u16, u64), (u64, Instant)>);
+
+/// The backlog of the cluster that `health` describes.
+pub(super) fn combine(
+    health: &Health,
+    reports: &Reports,
+    slow_voters: &mut SlowVoters,
+    now: Instant,
+) -> Backlog {
+    let mut sum = Sum {
+        health,
+        reports,
+        nodes: BTreeMap::new(),
+        zones: BTreeMap::new(),
+        is_metadata_unknown: false,
+    };
+    for (key, report) in reports {
+        if let Some(store) = report.store() {
+            sum.add_store(key, store);
+        }
+    }
+    let before = std::mem::take(&mut slow_voters.0);
+    for shard in &health.shards {
+        for (key, stored) in sum.add_shard(shard) {
+            let voter = (shard.shard, number_of(&key));
+            let unchanged = before.get(&voter).filter(|(then, _)| *then == stored);
+            let since = unchanged.map_or(now, |(_, since)| *since);
+            slow_voters.0.insert(voter, (stored, since));
+            let stalled_ms = u64::try_from((now - since).as_millis()).unwrap_or(u64::MAX);
+            let node = sum.node(key);
+            node.stalled_ms = node.stalled_ms.max(stalled_ms);
+        }
+    }
+    let unreported = reports.iter().filter(|(_, one)| one.owes_unreported());
+    Backlog {
+        nodes: sum.nodes.into_values().collect(),
+        zones: sum.zones.into_values().collect(),
+        unreported: unreported.map(|(key, _)| *key).collect(),
+        is_metadata_unknown: sum.is_metadata_unknown,
+        quorums: Vec::new(),
+    }
+}
+
+struct Sum<'a> {
+    health: &'a Health,
+    reports: &'a Reports,
+    nodes: BTreeMap<NodeKey, NodeLag>,
+    zones: BTreeMap<&'a str, ZoneLag>,
+    is_metadata_unknown: bool,
+}
+
+impl<'a> Sum<'a> {
+    fn node(&mut self, key: NodeKey) -> &mut NodeLag {
+        self.nodes.entry(key).or_insert(NodeLag {
+            key,
+            owed: Amount::default(),
+            stalled_ms: 0,
+            is_capped: false,
+        })
+    }
+
+    fn zone(&mut self, zone: &'a str) -> &mut ZoneLag {
+        self.zones.entry(zone).or_insert_with(|| ZoneLag {
+            zone: zone.into(),
+            ..ZoneLag::default()
+        })
+    }
+
+    fn member(&self, name: &str) -> Option<&'a NodeEntry> {
+        let mut members = self.health.roster.iter().flat_map(Roster::members);
+        members.find(|node| node.name == name)
+    }
+
+    /// The zone of a node in the layout, or in the roster if it stores no blocks.
+    fn zone_of(&self, key: &NodeKey) -> Option<&'a str> {
+        let layout = self.health.layout.iter();
+        let mut holders = layout.flat_map(|layout| &layout.placed.holders);
+        match holders.find(|holder| holder.key == *key) {
+            Some(holder) => Some(&holder.zone),
+            None => Some(&self.health.entry(key)?.zone),
+        }
+    }
+
+    fn add_store(&mut self, key: &NodeKey, store: &StoreBacklog) {
+        self.node(*key).is_capped = store.is_capped;
+        let own_zone = self.zone_of(key);
+        // Bit N: node N is reachable, and in another zone.
+        let mut elsewhere = 0_u64;
+        for (bit, owed) in (0..u64::BITS).zip(&store.by_node) {
+            let Some(other) = self.member(&owed.node) else {
+                continue;
+            };
+            let report = self.reports.get(&other.key);
+            let serves = report.is_some_and(|report| report.health.blocks.is_ok());
+            elsewhere |= u64::from(serves && self.zone_of(&other.key) != own_zone) << bit;
+            let node = self.node(other.key);
+            node.owed.add(owed.amount);
+            node.stalled_ms = node.stalled_ms.max(owed.stalled_ms);
+        }
+        for (holders, amount) in &store.by_holders {
+            if let (0, Some(zone)) = (holders & elsewhere, own_zone) {
+                self.zone(zone).amount.add(*amount);
+            }
+        }
+    }
+
+    /// Adds the entries of a shard that are in one zone only. Returns the reachable voters that are
+    /// behind, each with the index of its last entry.
+    fn add_shard(&mut self, shard: &ShardReport) -> Vec<(NodeKey, u64)> {
+        let reports = self.reports;
+        let report_of = |number: u64| reports.iter().find(|(key, _)| number_of(key) == number);
+        let Some((_, leader)) = shard.leader.and_then(report_of) else {
+            return Vec::new();
+        };
+        let progress = leader.log_progress(shard.shard);
+        let applied = progress.map_or(leader.applied(shard.shard), |one| one.applied);
+        let voters = shard.voters.iter().filter_map(|number| {
+            let (key, report) = report_of(*number)?;
+            let mut stored = progress.iter().flat_map(|one| &one.stored);
+            let stored = stored.find(|(member, _)| member == number);
+            let stored = stored.map_or(0, |(_, index)| *index);
+            // A new leader does not know yet what the voter has stored.
+            let stored = stored.max(report.applied(shard.shard));
+            Some((*key, self.zone_of(key)?, stored))
+        });
+        let voters: Vec<(NodeKey, &str, u64)> = voters.collect();
+        for zone in BTreeSet::from_iter(voters.iter().map(|(_, zone, _)| *zone)) {
+            let outside = voters.iter().filter(|(_, other, _)| *other != zone);
+            // Then every majority, and so every acknowledged entry, includes one of them.
+            let suffice = shard.voters.len() - outside.clone().count() <= shard.voters.len() / 2;
+            let stored = outside.map(|(_, _, stored)| *stored).max();
+            match (
+                stored.map(|stored| applied.saturating_sub(stored)),
+                progress,
+            ) {
+                _ if suffice => {}
+                (None | Some(0), _) => {}
+                (Some(entries), Some(_)) => {
+                    let lag = self.zone(zone);
+                    lag.entries = lag.entries.saturating_add(entries);
+                }
+                (Some(_), None) => self.is_metadata_unknown = true,
+            }
+        }
+        let behind = voters.into_iter().filter(|(.., stored)| *stored < applied);
+        behind.map(|(key, _, stored)| (key, stored)).collect()
+    }
+}
+
+/// The distinct sets of nodes of which the write of a block needs a majority.
+pub(super) fn quorums(layout: &metadata_state::Layout) -> Vec<Vec<NodeKey>> {
+    let sets = layout.arrangements().flat_map(|arrangement| {
+        arrangement.partitions.iter().map(|places| {
+            let role = |place: &u8| arrangement.roles.get(usize::from(*place));
+            BTreeSet::from_iter(places.iter().filter_map(role).map(|role| role.key))
+        })
+    });
+    let sets: BTreeSet<BTreeSet<NodeKey>> = sets.collect();
+    sets.into_iter().map(Vec::from_iter).collect()
+}
+
+/// Whether the backlog of another node respects its bounds.
+pub(super) fn is_bounded(backlog: &NodeBacklog, shards: usize) -> bool {
+    let store = backlog.store.iter().all(|store| {
+        store.by_holders.len() <= HOLDER_SETS_MAX
+            && store.by_node.len() <= PLACED_NODES_MAX
+            && store.by_node.iter().all(|owed| {
+                owed.node.len() <= NODE_NAME_BYTES_MAX && owed.partitions.len() <= PARTITIONS
+            })
+    });
+    let mut logs = backlog.shards.iter();
+    store && backlog.shards.len() <= shards && logs.all(|one| one.stored.len() <= NODES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(
+        clippy::unwrap_used,
+        clippy::indexing_slicing,
+        reason = "a panic is how a test fails"
+    )]
+    use super::*;
+    use protocol::backlog::OwedCopies;
+    use protocol::block::Usage;
+    use protocol::cluster::{ClusterId, GossipKey, NodeStatus};
+    use protocol::health::ShardHealth;
+    use protocol::inventory::Inventory;
+    use std::time::Duration;
+
+    fn key(node: u8) -> NodeKey {
+        NodeKey([node + 1; 32])
+    }
+
+    /// Nodes `n0` to `n2` in these zones. `n0` leads one shard, of which all have 50 entries.
+    fn cluster(zones: [&str; 3]) -> (Health, Reports) {
+        let entry = |(node, zone): (u8, &str)| NodeEntry {
+            key: key(node),
+            gossip_key: GossipKey([node; 32]),
+            name: format!("n{node}"),
+            zone: zone.into(),
+            capacity_bytes: 1,
+            mesh: String::new(),
+            gossip: String::new(),
+            standing: NodeStatus::Member,
+        };
+        let voters: Vec<u64> = (0..3).map(|node| number_of(&key(node))).collect();
+        let usage = Usage {
+            capacity_bytes: 1,
+            free_bytes: 1,
+            files: 0,
+            packs: 0,
+            damaged: 0,
+            behind: 0,
+            settled: 0,
+        };
+        let report = Report {
+            health: NodeHealth {
+                blocks: Ok((usage, Inventory::default())),
+                shards: vec![ShardHealth {
+                    shard: 0,
+                    term: 1,
+                    applied: 50,
+                    voters: voters.clone(),
+                    current: None,
+                }],
+                sealing: None,
+                older_disk: false,
+                layout: None,
+            },
+            backlog: Some(NodeBacklog::default()),
+        };
+        let health = Health {
+            roster: Some(Roster {
+                cluster: ClusterId([1; 16]),
+                version: 1,
+                nodes: (0..).zip(zones).map(entry).collect(),
+            }),
+            layout: None,
+            nodes: Vec::new(),
+            shards: vec![ShardReport {
+                shard: 0,
+                leader: Some(voters[0]),
+                current: voters.clone(),
+                voters,
+                wanted: 3,
+            }],
+            unreadable: 0,
+            trouble: None,
+        };
+        (health, (0..3).map(|n| (key(n), report.clone())).collect())
+    }
+
+    fn zones(health: &Health, reports: &Reports) -> Vec<(String, u64, u64)> {
+        let backlog = combine(health, reports, &mut SlowVoters::default(), Instant::now());
+        let zones = backlog.zones.into_iter();
+        zones
+            .map(|one| (one.zone, one.amount.blocks, one.entries))
+            .collect()
+    }
+
+    #[test]
+    fn blocks_count_for_a_zone_if_no_other_in_reach_has_them() {
+        // Blocks on n0 and n1, which n2 lacks.
+        let check = |layout: [&str; 3], away: Option<u8>, expected: &[(String, u64, u64)]| {
+            let (health, mut reports) = cluster(layout);
+            let amount = Amount {
+                blocks: 7,
+                ..Amount::default()
+            };
+            let owed = |node: u8| OwedCopies {
+                node: format!("n{node}"),
+                amount: if node == 2 { amount } else { Amount::default() },
+                ..OwedCopies::default()
+            };
+            let backlog = reports.get_mut(&key(0)).unwrap().backlog.as_mut().unwrap();
+            backlog.store = Some(StoreBacklog {
+                by_node: (0..3).map(owed).collect(),
+                by_holders: vec![(0b011, amount)],
+                ..StoreBacklog::default()
+            });
+            reports.retain(|one, _| Some(*one) != away.map(key));
+            assert_eq!(zones(&health, &reports), expected, "{layout:?} {away:?}");
+            let sum = combine(
+                &health,
+                &reports,
+                &mut SlowVoters::default(),
+                Instant::now(),
+            );
+            assert_eq!(sum.node(&key(2)).unwrap().owed, amount);
+        };
+        check(["a", "a", "b"], None, &[("a".into(), 7, 0)]);
+        check(["a", "b", "c"], None, &[]);
+        check(["a", "b", "c"], Some(2), &[]);
+        check(["a", "b", "c"], Some(1), &[("a".into(), 7, 0)]);
+    }
+
+    /// The leader has applied 60 entries, and n2 has stored `stored`.
+    fn lead(reports: &mut Reports, stored: u64) {
+        let leader = reports.get_mut(&key(0)).unwrap();
+        leader.health.shards[0].applied = 60;
+        let stored = (0..).zip([60, 60, stored]);
+        leader.backlog.as_mut().unwrap().shards = vec![LogProgress {
+            shard: 0,
+            applied: 60,
+            stored: stored.map(|(n, at)| (number_of(&key(n)), at)).collect(),
+        }];
+    }
+
+    #[test]
+    fn entries_of_a_majority_in_one_zone_are_counted() {
+        let (health, mut reports) = cluster(["a", "a", "b"]);
+        lead(&mut reports, 56);
+        assert_eq!(zones(&health, &reports), [("a".into(), 0, 4)]);
+        assert_eq!(zones(&cluster(["a", "b", "c"]).0, &reports), []);
+        lead(&mut reports, 60);
+        assert_eq!(zones(&health, &reports), []);
+    }
+
+    #[test]
+    fn backlog_of_an_earlier_release_is_unknown() {
+        let (health, mut reports) = cluster(["a", "a", "b"]);
+        reports.get_mut(&key(0)).unwrap().backlog = None;
+        let sum = |reports: &Reports| {
+            let sum = combine(&health, reports, &mut SlowVoters::default(), Instant::now());
+            (sum.unreported, sum.is_metadata_unknown)
+        };
+        assert_eq!(sum(&reports), (vec![], false));
+        let old = &mut reports.get_mut(&key(0)).unwrap().health;
+        old.blocks.as_mut().unwrap().0.behind = 3;
+        old.shards[0].applied = 60;
+        assert_eq!(sum(&reports), (vec![key(0)], true));
+    }
+
+    #[test]
+    fn voter_is_stalled_while_its_log_does_not_grow() {
+        let (health, mut reports) = cluster(["a", "b", "c"]);
+        let (mut slow, start) = (SlowVoters::default(), Instant::now());
+        for (second, stored, stalled_ms) in [(0, 55, 0), (30, 55, 30_000), (60, 56, 0)] {
+            lead(&mut reports, stored);
+            let now = start + Duration::from_secs(second);
+            let sum = combine(&health, &reports, &mut slow, now);
+            assert_eq!(sum.node(&key(2)).unwrap().stalled_ms, stalled_ms);
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Comparisons of nodes that differ in one partition.
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a panic is how a test fails"
+)]
+use super::*;
+use crate::tests::Dice;
+use protocol::health::Holder;
+
+fn placed(nodes: u8, homes: &[u8]) -> BlockPlacement {
+    let holder = |number: u8| Holder {
+        key: NodeKey([number; 32]),
+        zone: format!("z{number}"),
+        stays: true,
+    };
+    BlockPlacement {
+        copies: 3,
+        holders: (0..nodes).map(holder).collect(),
+        partitions: vec![homes.to_vec(); PARTITIONS],
+        moving_since_ms: None,
+        staged: false,
+    }
+}
+
+fn set(names: &[u64]) -> BTreeSet<u64> {
+    names.iter().copied().collect()
+}
+
+/// Partition 0 has these blocks on each node, and the others are empty. `None`: the node does
+/// not answer.
+fn tallies(nodes: &[Option<&BTreeSet<u64>>]) -> Vec<Vec<Tally>> {
+    let of = |blocks: &BTreeSet<u64>| {
+        let mut tallies = vec![Tally::default(); PARTITIONS];
+        let mix = |name: &u64| name.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        tallies[0] = Tally {
+            blocks: blocks.len() as u64,
+            names: blocks.iter().map(mix).fold(0, |all, name| all ^ name),
+        };
+        tallies
+    };
+    nodes
+        .iter()
+        .map(|node| node.map_or(Vec::new(), of))
+        .collect()
+}
+
+/// One comparison: the complete nodes, the undecided nodes, and the numbers of lacking blocks.
+fn look(
+    looks: &mut Looks,
+    at: Instant,
+    placed: &BlockPlacement,
+    nodes: &[Option<&BTreeSet<u64>>],
+) -> (Vec<u8>, Vec<u8>, Vec<Option<u64>>) {
+    look_with(looks, at, placed, nodes, |_| {})
+}
+
+/// As [`look`], with further facts about the last node.
+fn look_with(
+    looks: &mut Looks,
+    at: Instant,
+    placed: &BlockPlacement,
+    nodes: &[Option<&BTreeSet<u64>>],
+    change: impl Fn(&mut Holding<'_>),
+) -> (Vec<u8>, Vec<u8>, Vec<Option<u64>>) {
+    let tallies = tallies(nodes);
+    let holdings = tallies.iter().map(|tallies| Holding {
+        tallies,
+        ..Holding::default()
+    });
+    let mut holdings: Vec<Holding<'_>> = holdings.collect();
+    change(holdings.last_mut().unwrap());
+    let found = looks.compare(at, placed, None, &holdings);
+    (
+        found.complete[0].clone(),
+        found.undecided[0].clone(),
+        found.lacking,
+    )
+}
+
+#[test]
+fn equal_majority_is_complete_and_others_are_decided_later() {
+    let (whole, less, other) = (set(&[1, 2, 3]), set(&[1, 2]), set(&[1, 2, 4, 5]));
+    let three = placed(3, &[0, 1, 2]);
+    let two = placed(2, &[0, 1]);
+    type Found<'a> = (&'a [u8], &'a [u8], &'a [Option<u64>]);
+    let check =
+        |placed: &BlockPlacement, nodes: &[Option<&BTreeSet<u64>>], first: Found, late: Found| {
+            let (mut looks, now) = (Looks::default(), Instant::now());
+            for (at, expected) in [(now, first), (now + UNDER_WAY, late)] {
+                let (complete, undecided, lacking) = look(&mut looks, at, placed, nodes);
+                let found: Found = (&complete, &undecided, &lacking);
+                assert_eq!(found, expected, "{nodes:?}");
+            }
+        };
+    let (all, none) = ([0, 1, 2].as_slice(), [].as_slice());
+    let same = (all, none, [Some(0); 3].as_slice());
+    check(&three, &[Some(&whole); 3], same, same);
+    // The third node has missed a block.
+    let nodes = [Some(&whole), Some(&whole), Some(&less)];
+    let lacking = [Some(0), Some(0), Some(1)];
+    check(
+        &three,
+        &nodes,
+        (&[0, 1], &[2], &lacking),
+        (&[0, 1], none, &lacking),
+    );
+    // The third node has blocks that may have been deleted while it was away. If they stay,
+    // they were not deleted.
+    let nodes = [Some(&whole), Some(&whole), Some(&other)];
+    let late = (&[2][..], none, &[Some(1), Some(1), Some(0)][..]);
+    check(&three, &nodes, (none, all, &[Some(0); 3]), late);
+    // One of two nodes has a block that the other lacks.
+    let nodes = [Some(&whole), Some(&less)];
+    let late = (&[0][..], none, &[Some(0), Some(1)][..]);
+    check(&two, &nodes, (none, &[0, 1], &[Some(0); 2]), late);
+    // The only reachable node has all blocks that any reachable node has.
+    let nodes = [Some(&whole), None, None];
+    let alone = [Some(0), None, None];
+    check(&three, &nodes, (none, &[0], &alone), (&[0], none, &alone));
+}
+
+#[test]
+fn node_that_was_away_or_lost_blocks_is_compared_anew() {
+    let placed = placed(2, &[0, 1]);
+    let (whole, less) = (set(&(0..100).collect::<Vec<u64>>()), set(&[1, 2]));
+    let now = Instant::now();
+    let at = |seconds| now + Duration::from_secs(seconds);
+    let mut looks = Looks::default();
+    let both = look(&mut looks, now, &placed, &[Some(&whole), Some(&whole)]);
+    assert_eq!(both.0, [0, 1]);
+    // The disk of a node is almost empty from one comparison to the next.
+    let emptied = look(&mut looks, at(1), &placed, &[Some(&whole), Some(&less)]);
+    assert_eq!((emptied.0, emptied.1), (vec![0], vec![1]));
+
+    let mut one_more = whole.clone();
+    one_more.insert(1_000);
+    for (away, expected) in [(AWAY_AFTER.as_secs(), vec![0]), (1, vec![0, 1])] {
+        let mut looks = Looks::default();
+        look(&mut looks, now, &placed, &[Some(&whole), Some(&whole)]);
+        look(&mut looks, at(1), &placed, &[Some(&whole), None]);
+        let back = look(
+            &mut looks,
+            at(1 + away),
+            &placed,
+            &[Some(&one_more), Some(&whole)],
+        );
+        assert_eq!(back.0, expected, "away for {away} s");
+    }
+}
+
+#[test]
+fn owed_copies_are_counted_at_once_and_for_any_time() {
+    let (placed, now) = (placed(3, &[0, 1, 2]), Instant::now());
+    let (old, new) = (set(&[1]), set(&[1, 2, 3]));
+    let mut looks = Looks::default();
+    look(&mut looks, now, &placed, &[Some(&old); 3]);
+    let nodes = [Some(&new), Some(&new), Some(&old)];
+    let lacking = vec![Some(0), Some(0), Some(2)];
+    for at in [now + Duration::from_secs(1), now + 2 * UNDER_WAY] {
+        let found = look_with(&mut looks, at, &placed, &nodes, |last| last.owed = vec![2]);
+        assert_eq!(found, (vec![0, 1, 2], vec![], lacking.clone()));
+    }
+    // The node lacks more than is owed to it.
+    let at = now + 4 * UNDER_WAY;
+    let found = look_with(&mut looks, at, &placed, &nodes, |last| last.owed = vec![1]);
+    assert_eq!(found, (vec![0, 1], vec![], lacking));
+}
+
+#[test]
+fn earlier_agreement_needs_all_reports_and_no_loss() {
+    let (placed, now) = (placed(3, &[0, 1, 2]), Instant::now());
+    let (old, new) = (set(&[1]), set(&[1, 2, 3]));
+    let members = |count: u8| (0..count).map(|node| NodeKey([node; 32])).collect();
+    // The fourth member is a gateway.
+    let check = |answering: u8, unreported: bool, generation: u64, undecided: &[u8]| {
+        let mut looks = Looks::default();
+        looks.note_members(now, members(4), false);
+        look(&mut looks, now, &placed, &[Some(&old); 3]);
+        let later = now + Duration::from_secs(1);
+        looks.note_members(later, members(answering), unreported);
+        let nodes = [Some(&new), Some(&new), Some(&old)];
+        let found = look_with(&mut looks, later, &placed, &nodes, |last| {
+            last.generation = generation;
+        });
+        assert_eq!(found.1, undecided, "{answering} {unreported} {generation}");
+    };
+    check(4, false, 0, &[]);
+    check(3, false, 0, &[2]);
+    check(4, true, 0, &[2]);
+    check(4, false, 1, &[2]);
+}
+
+/// The second node was away during a write, and the third has forgotten it.
+#[test]
+fn write_that_a_restored_disk_has_forgotten_is_missing() {
+    let placed = placed(3, &[0, 1, 2]);
+    let (before, after) = (set(&[1, 2]), set(&[1, 2, 3]));
+    let (mut looks, now) = (Looks::default(), Instant::now());
+    let at = |seconds| now + Duration::from_secs(seconds);
+    let same = look(&mut looks, now, &placed, &[Some(&before); 3]);
+    assert_eq!(same.0, [0, 1, 2]);
+    looks.forget();
+    let nodes = [Some(&after), Some(&before), Some(&before)];
+    let found = look(&mut looks, at(30), &placed, &nodes);
+    assert_eq!((found.0, found.1), (vec![], vec![0, 1, 2]));
+    let copied = look(&mut looks, at(40), &placed, &[Some(&after); 3]);
+    assert_eq!(copied.0, [0, 1, 2]);
+}
+
+/// Clients write and delete all the time. Each copy and each removal reaches each node at a
+/// different time.
+#[test]
+fn busy_cluster_lacks_nothing_and_a_lost_block_is_found() {
+    for seed in 0..20 {
+        let (placed, mut dice) = (placed(3, &[0, 1, 2]), Dice(seed));
+        let mut looks = Looks::default();
+        let mut nodes = [set(&[1]), set(&[1]), set(&[1])];
+        // The second, the node, the block, and whether the block is added or removed.
+        let mut under_way: Vec<(u64, usize, u64, bool)> = Vec::new();
+        let began = Instant::now();
+        for second in 0..1_000 {
+            for _ in 0..dice.roll(3) {
+                let name = 10 + second * 10 + dice.roll(10);
+                for node in 0..3 {
+                    let copied = second + dice.roll(4);
+                    under_way.push((copied, node, name, true));
+                    // The nodes sweep within some seconds of each other.
+                    let swept = (second / 30 + 3) * 30 + dice.roll(12);
+                    under_way.push((swept, node, name, false));
+                }
+            }
+            under_way.retain(|(at, node, name, comes)| {
+                match (*at > second, comes) {
+                    (true, _) => {}
+                    (false, true) => drop(nodes[*node].insert(*name)),
+                    (false, false) => drop(nodes[*node].remove(name)),
+                }
+                *at > second
+            });
+            if second % 30 != 25 && dice.roll(5) > 0 {
+                continue;
+            }
+            let at = began + Duration::from_secs(second);
+            let [a, b, c] = &nodes;
+            let (complete, undecided, lacking) =
+                look(&mut looks, at, &placed, &[Some(a), Some(b), Some(c)]);
+            if second >= 120 {
+                let found = (complete, undecided, lacking);
+                let expected = (vec![0, 1, 2], vec![], vec![Some(0); 3]);
+                assert_eq!(found, expected, "seed {seed}, second {second}");
+            }
+        }
+        // Then the clients stop, and one node has lost a block.
+        nodes.iter_mut().for_each(|node| *node = set(&[1, 2, 3, 4]));
+        let at = began + Duration::from_secs(2_000);
+        let lost = set(&[1, 2, 3]);
+        let found = look(
+            &mut looks,
+            at,
+            &placed,
+            &[Some(&nodes[0]), Some(&lost), Some(&nodes[2])],
+        );
+        assert_eq!(
+            (found.0, found.2),
+            (vec![0, 2], vec![Some(0), Some(1), Some(0)])
+        );
+    }
+}
