@@ -145,6 +145,7 @@ export default {
   "Status": "État",
   "Stop keeping versions": "Ne plus conserver les versions",
   "Take back": "Retirer l’accès",
+  "The cluster is catching up": "Le cluster rattrape son retard",
   "The cluster is degraded": "Le cluster est dégradé",
   "The cluster is safe": "Le cluster est sûr",
   "The files stay public until you make them private.":

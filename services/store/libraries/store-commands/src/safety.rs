@@ -1,20 +1,29 @@
 //! Assesses how safe the data of a cluster is now, and advises its operator. No I/O.
 //!
 //! The cost of a loss is computed from the facts: the reachable nodes that have all blocks of each
-//! partition, and the voters of each shard that are up to date. From these it simulates the loss of
-//! each zone. Unknown facts are reported as unknown, never guessed.
+//! partition, the copies that are still owed, and the voters of each shard that are up to date.
+//! From these it simulates the loss of each zone. Unknown facts are reported as unknown, never
+//! guessed.
 
 use advice::Advice;
 use copies::Copies;
+use lag::Uploads;
+use protocol::backlog::{Amount, Backlog, NodeLag};
 use protocol::block::Usage;
 use protocol::cluster::{ClusterId, GossipKey, NodeEntry, NodeKey, NodeStatus, Roster};
-use protocol::health::{Health, LastReport, NodeReport, ShardReport};
+use protocol::damage::Damage;
+use protocol::health::{Health, LastReport, NodeReport, Safety};
 use protocol::inventory::Received;
 use std::collections::BTreeSet;
 
+pub(crate) use nodes::lacking_bytes;
+
 pub(crate) mod advice;
 mod copies;
+mod damage;
+mod lag;
 mod nodes;
+mod shards;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -74,6 +83,8 @@ pub(crate) struct Assessment {
     pub(crate) service: Losses,
     /// All blocks, votes and leaders are where they belong, and nothing is being repaired.
     pub(crate) settled: bool,
+    /// Recent writes are in one zone only, and their other copies are being made.
+    pub(crate) is_catching_up: bool,
     /// The most serious one first.
     pub(crate) findings: Vec<Finding>,
 }
@@ -83,6 +94,19 @@ impl Assessment {
     pub(crate) fn with_notes(mut self, notes: impl IntoIterator<Item = Finding>) -> Self {
         self.findings.extend(notes);
         self
+    }
+
+    /// The state in a word, for people and programs.
+    pub(crate) fn state(&self) -> &'static str {
+        match self.level {
+            Level::Note | Level::Unknown if self.is_catching_up => "catching up",
+            level => level.as_str(),
+        }
+    }
+
+    /// Whether all nodes are in order, and no single loss would lose data.
+    pub(crate) fn is_safe(&self) -> bool {
+        self.level == Level::Note && !self.is_catching_up
     }
 
     /// A single finding.
@@ -97,8 +121,8 @@ impl Assessment {
     }
 }
 
-/// Assesses a single node by its disk.
-pub(crate) fn assess_one(name: &str, usage: Usage) -> Assessment {
+/// Assesses a single node by its disk. `is_capped`: `usage` describes its configured capacity.
+pub(crate) fn assess_one(name: &str, usage: Usage, is_capped: bool, damage: Damage) -> Assessment {
     let key = NodeKey([0; 32]);
     let entry = NodeEntry {
         key,
@@ -126,7 +150,7 @@ pub(crate) fn assess_one(name: &str, usage: Usage) -> Assessment {
         lacking_blocks: None,
         lacking_bytes: None,
     };
-    let assessment = assess(&Health {
+    let health = Health {
         trouble: None,
         roster: Some(Roster {
             cluster: ClusterId([0; 16]),
@@ -136,7 +160,22 @@ pub(crate) fn assess_one(name: &str, usage: Usage) -> Assessment {
         layout: None,
         nodes: vec![node],
         shards: Vec::new(),
-        unreadable: 0,
+        unreadable: damage.blocks,
+    };
+    let lag = NodeLag {
+        key,
+        owed: Amount::default(),
+        stalled_ms: 0,
+        is_capped,
+    };
+    let backlog = Backlog {
+        nodes: vec![lag],
+        ..Backlog::default()
+    };
+    let assessment = assess(&Safety {
+        health,
+        backlog,
+        damage,
     });
     let summary = match assessment.findings.first() {
         Some(first) => first.what.clone(),
@@ -149,29 +188,40 @@ pub(crate) fn assess_one(name: &str, usage: Usage) -> Assessment {
 }
 
 /// Assesses the state of a cluster.
-pub(crate) fn assess(health: &Health) -> Assessment {
+pub(crate) fn assess(safety: &Safety) -> Assessment {
+    let health = &safety.health;
     let mut assessor = Assessor {
         health,
+        backlog: &safety.backlog,
         findings: Vec::new(),
         settled: true,
     };
-    let data = assessor.blocks();
-    let service = assessor.shards();
+    let mut data = assessor.blocks();
+    let mut service = assessor.shards();
+    assessor.metadata_in_one_zone(&mut data);
+    let lag = assessor.lag(&mut data);
+    let uploads = assessor.uploads();
     assessor.nodes();
     if let Some(trouble) = &health.trouble {
         assessor.alarm(Level::Degraded, "trouble", trouble, "");
     }
     assessor.layout();
-    assessor.unreadable();
+    assessor.unreadable(&safety.damage);
     let level = assessor.findings.iter().map(|finding| finding.level).max();
     let level = level.unwrap_or(Level::Note);
-    let is_a_node_away = assessor.is_a_node_away();
+    let summary = match (level, assessor.is_a_node_away()) {
+        (Level::OutOfReach, true) if health.unreadable == 0 => "Some data cannot be reached now. Everything that was acknowledged is on the disks that are away.".into(),
+        (Level::OutOfReach, _) => "Some data cannot be reached now: see below.".into(),
+        _ => summary(&data, &lag, &service, &uploads),
+    };
+    service.zones.extend(uploads.zones);
     assessor
         .findings
         .sort_by_key(|finding| std::cmp::Reverse(finding.level));
     Assessment {
         level,
-        summary: summary(level, is_a_node_away, &data, &service),
+        summary,
+        is_catching_up: !lag.is_empty(),
         data,
         service,
         settled: assessor.settled,
@@ -190,6 +240,7 @@ pub(crate) struct Losses {
 
 struct Assessor<'a> {
     health: &'a Health,
+    backlog: &'a Backlog,
     findings: Vec<Finding>,
     settled: bool,
 }
@@ -218,22 +269,6 @@ impl<'a> Assessor<'a> {
 
     fn is_a_node_away(&self) -> bool {
         self.health.nodes.iter().any(|node| node.silent.is_some())
-    }
-
-    fn names_of(&self, numbers: impl IntoIterator<Item = u64>) -> String {
-        let name = |number| {
-            let node = self.health.numbered(number);
-            node.map_or_else(
-                || format!("node {number}"),
-                |node| self.health.name_of(&node.key),
-            )
-        };
-        listed(numbers.into_iter().map(name))
-    }
-
-    fn zone_of(&self, number: u64) -> Option<&'a str> {
-        let entry = self.health.entry(&self.health.numbered(number)?.key)?;
-        Some(&entry.zone)
     }
 
     /// Assesses the copies of blocks. Returns the zones whose loss would lose data.
@@ -269,35 +304,10 @@ impl<'a> Assessor<'a> {
         }
     }
 
-    /// Blocks that clients have requested and that no reachable node has.
-    fn unreadable(&mut self) {
-        let blocks = self.health.unreadable;
-        if blocks == 0 {
-            return;
-        }
-        let nodes = self.health.nodes.iter();
-        let away = nodes.filter(|node| node.silent.is_some());
-        let away = self.names(away.map(|node| &node.key));
-        let todo = match away.is_empty() {
-            false => format!("Bring back {away}."),
-            true => "See `trousseau logs block-store` on each node for the reason. Objects whose blocks are on no disk any more have to be uploaded again.".into(),
-        };
-        self.alarm(
-            Level::OutOfReach,
-            "unreadable blocks",
-            format!("{blocks} blocks that clients requested from this node are on no reachable node. Requests for their objects fail with 503."),
-            todo,
-        );
-    }
-
     /// Partitions without a copy on a reachable node.
     fn unreachable(&mut self, count: &Copies, all: usize) {
-        let is_member = |key: &&NodeKey| {
-            let entry = self.health.entry(key);
-            entry.is_some_and(|entry| entry.standing == NodeStatus::Member)
-        };
         let (members, others): (Vec<&NodeKey>, Vec<&NodeKey>) =
-            count.away.iter().partition(is_member);
+            count.away.iter().partition(|key| self.is_member(key));
         let todo = match members.is_empty() {
             false => format!(
                 "Bring back {}: check `trousseau logs` there, and the network connection.",
@@ -338,7 +348,7 @@ impl<'a> Assessor<'a> {
             let names = self.names(&count.comparing);
             let meanwhile = match count.undecided {
                 0 => "the other nodes have all blocks".to_owned(),
-                some => format!("{some} of {all} partitions may have only one copy in reach"),
+                some => format!("{some} of {all} partitions may be complete in one zone only"),
             };
             self.add(
                 level,
@@ -400,110 +410,6 @@ impl<'a> Assessor<'a> {
         listed(keys.into_iter().map(|key| self.health.name_of(key)))
     }
 
-    /// Assesses the voters of the shards. Returns the zones whose loss would leave a shard without
-    /// a majority.
-    fn shards(&mut self) -> Losses {
-        let shards = &self.health.shards;
-        self.settled &= shards
-            .iter()
-            .all(|one| one.leader.is_some() && one.current == one.voters);
-        self.leaderless_shards();
-        self.voters_behind();
-        self.missing_voters();
-        let mut losses = Losses {
-            unknown: shards.is_empty() || shards.iter().any(|one| one.leader.is_none()),
-            ..Losses::default()
-        };
-        for shard in shards {
-            let voters = shard.current.iter();
-            let zones = voters.filter_map(|number| self.zone_of(*number));
-            for zone in zones.collect::<BTreeSet<&str>>() {
-                if !shard.outlives(|number| self.zone_of(number) == Some(zone)) {
-                    losses.zones.insert(zone.to_owned());
-                }
-            }
-        }
-        losses
-    }
-
-    fn leaderless_shards(&mut self) {
-        let shards = self.health.shards.iter();
-        let leaderless: Vec<&ShardReport> = shards.filter(|one| one.leader.is_none()).collect();
-        if leaderless.is_empty() {
-            return;
-        }
-        let missing = self.names_of(leaderless.iter().flat_map(|one| missing(one)));
-        let todo = match missing.is_empty() {
-            true => "All of their voters answer, so a new leader is elected within seconds. Run `trousseau status` again."
-                .to_owned(),
-            false => format!(
-                "Bring back {missing}: more than half of the voters must reach each other."
-            ),
-        };
-        let numbers = numbers(&leaderless);
-        self.alarm(
-            Level::OutOfReach,
-            "leaders",
-            format!("{numbers} no leader, so objects there can be neither read nor written."),
-            todo,
-        );
-    }
-
-    /// Shards that have a leader, while some of their voters are unreachable or behind.
-    fn voters_behind(&mut self) {
-        let shards = &self.health.shards;
-        let behind =
-            |one: &&ShardReport| one.leader.is_some() && one.current.len() < one.voters.len();
-        let behind: Vec<&ShardReport> = shards.iter().filter(behind).collect();
-        let Some(first) = behind.first() else { return };
-        let missing = self.names_of(behind.iter().flat_map(|one| missing(one)));
-        self.alarm(
-            Level::Degraded,
-            format!("voters {missing}"),
-            format!(
-                "Metadata of {} of {} shards is on {} of {} voters: without {missing}.",
-                behind.len(),
-                shards.len(),
-                first.current.len(),
-                first.voters.len()
-            ),
-            "It catches up by itself when it is back. After five minutes another node votes in its place, if there is one.",
-        );
-    }
-
-    /// Shards that have fewer or more voters than they should have, because these are being
-    /// changed.
-    fn missing_voters(&mut self) {
-        let shards = &self.health.shards;
-        let unfinished = |one: &&ShardReport| one.voters.len() != usize::from(one.wanted);
-        let unfinished: Vec<&ShardReport> = shards.iter().filter(unfinished).collect();
-        let Some(first) = unfinished.first() else {
-            return;
-        };
-        self.settled = false;
-        // With three voters a shard outlives the loss of any of them, with two it does not.
-        let is_weak = |one: &&ShardReport| one.voters.len() < 3 && one.wanted >= 3;
-        let (level, subject, todo) = match unfinished.iter().any(is_weak) {
-            true => (
-                Level::Degraded,
-                "few voters",
-                "Do not stop a node before they have them, which takes seconds.",
-            ),
-            false => (Level::Note, "", ""),
-        };
-        self.alarm(
-            level,
-            subject,
-            format!(
-                "{} of {} shards do not have their {} voters yet.",
-                unfinished.len(),
-                shards.len(),
-                first.wanted
-            ),
-            todo,
-        );
-    }
-
     /// The move under way, staged changes, and nodes that are not in the layout.
     fn layout(&mut self) {
         let several = self
@@ -562,41 +468,39 @@ fn listed(names: impl Iterator<Item = String>) -> String {
     names.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-/// Voters that are unreachable or behind.
-fn missing(shard: &ShardReport) -> impl Iterator<Item = u64> {
-    let behind = |number: &&u64| !shard.current.contains(number);
-    shard.voters.iter().filter(behind).copied()
-}
-
-fn numbers(shards: &[&ShardReport]) -> String {
-    let numbers: Vec<String> = shards.iter().map(|one| one.shard.to_string()).collect();
-    match numbers.as_slice() {
-        [one] => format!("Shard {one} has"),
-        many => format!("Shards {} have", many.join(", ")),
-    }
-}
-
-fn summary(level: Level, is_a_node_away: bool, data: &Losses, service: &Losses) -> String {
+/// What the next loss would cost. `lag`: a sentence for each zone of `data` that has normal lag.
+fn summary(data: &Losses, lag: &[String], service: &Losses, uploads: &Uploads) -> String {
     let named = |zones: &BTreeSet<String>| zones.iter().cloned().collect::<Vec<_>>().join(" or ");
-    match (level, is_a_node_away) {
-        (Level::OutOfReach, true) => return "Some data cannot be reached now. Everything that was acknowledged is on the disks that are away.".into(),
-        (Level::OutOfReach, false) => return "Some data cannot be reached now: see below.".into(),
-        _ => {}
-    }
-    if !data.zones.is_empty() {
+    if data.zones.len() > lag.len() {
         return format!("One more loss in {} loses data.", named(&data.zones));
+    }
+    if !lag.is_empty() {
+        return format!("{} The other copies are being made.", lag.join(" "));
     }
     if data.unknown || service.unknown {
         return "Whether a further loss would lose data is not known yet: see below.".into();
     }
-    match service.zones.is_empty() {
+    let mut effects = Vec::new();
+    if !service.zones.is_empty() {
+        let zones = named(&service.zones);
+        effects.push(format!(
+            "The loss of {zones} stops the store until it is back."
+        ));
+    }
+    let only_uploads = &uploads.zones - &service.zones;
+    if uploads.fail_now {
+        effects.push("Uploads fail now, because too few nodes accept blocks.".into());
+    } else if !only_uploads.is_empty() {
+        let zones = named(&only_uploads);
+        effects.push(format!(
+            "The loss of {zones} makes uploads fail until it is back."
+        ));
+    }
+    match effects.is_empty() {
         true => {
             "Any one zone may be lost: no data would be lost, and the store would keep working."
                 .into()
         }
-        false => format!(
-            "No single loss loses data. The loss of {} stops the store until it is back.",
-            named(&service.zones)
-        ),
+        false => format!("No single loss loses data. {}", effects.join(" ")),
     }
 }

@@ -11,7 +11,8 @@ use console::status::NodeStatus as NodeOwnStatus;
 use console::{Console, exclusion, unexpected_answer};
 use protocol::block::Usage;
 use protocol::cluster::{NodeEntry, NodeStatus};
-use protocol::health::{Health, NodeReport, Sealing};
+use protocol::damage::Damage;
+use protocol::health::{Health, NodeReport, Safety, Sealing};
 use protocol::membership::{Member, MemberState};
 use protocol::metadata::{HEALTH_WITHIN_MS, Operation, Reply};
 use serde_json::{Value, json};
@@ -47,7 +48,7 @@ enum Membership {
     /// No cluster any more; [`console::status::NodeStatus::exclusion`] says why.
     Excluded,
     /// A cluster in this state.
-    Cluster(Box<Health>),
+    Cluster(Box<Safety>),
     /// A cluster whose state is not known, for this reason.
     Unknown(String),
 }
@@ -63,11 +64,11 @@ async fn membership(console: &Console, status: &mut NodeOwnStatus) -> Membership
         return Membership::Excluded;
     }
     match settled_health(console).await {
-        Ok(health) => {
-            status.exclusion = exclusion::from_other_nodes(&own.key, &health);
+        Ok(safety) => {
+            status.exclusion = exclusion::from_other_nodes(&own.key, &safety.health);
             match status.exclusion {
                 Some(_) => Membership::Excluded,
-                None => Membership::Cluster(Box::new(health)),
+                None => Membership::Cluster(Box::new(safety)),
             }
         }
         Err(error) => Membership::Unknown(error.reason()),
@@ -122,7 +123,11 @@ pub(crate) async fn status(console: &Console) -> Answer {
     let (parts, cluster) = match membership(console, &mut status).await {
         Membership::Excluded => return Ok(status.report()),
         Membership::Alone => {
-            let assessment = alone(status.name(), usage).with_notes(notes);
+            let (assessment, damage) = alone(console, status.name(), usage).await;
+            if damage.blocks > 0 {
+                status.add("damaged_objects", damaged_objects(&damage));
+            }
+            let assessment = assessment.with_notes(notes);
             if assessment.findings.is_empty() {
                 return Ok(status.report());
             }
@@ -130,10 +135,10 @@ pub(crate) async fn status(console: &Console) -> Answer {
             status.add("findings", findings.collect());
             return Ok(status.report_after(vec![Report::Lines(lines(&assessment.findings))], None));
         }
-        Membership::Cluster(health) => cluster(
-            &health,
+        Membership::Cluster(facts) => cluster(
+            &facts,
             &status.members,
-            safety::assess(&health).with_notes(notes),
+            safety::assess(&facts).with_notes(notes),
         ),
         Membership::Unknown(reason) => {
             let line = format!("The state of the cluster is not known: {reason}");
@@ -147,8 +152,12 @@ pub(crate) async fn status(console: &Console) -> Answer {
 pub(crate) async fn findings(console: &Console) -> Answer {
     let mut status = console::status::of_node(console).await?;
     let assessment = match membership(console, &mut status).await {
-        Membership::Alone => alone(status.name(), disk::usage(console).await.ok()),
-        Membership::Cluster(health) => safety::assess(&health),
+        Membership::Alone => {
+            alone(console, status.name(), disk::usage(console).await.ok())
+                .await
+                .0
+        }
+        Membership::Cluster(facts) => safety::assess(&facts),
         Membership::Excluded => {
             let excluded = status.exclusion.as_ref();
             let (what, todo) = excluded.map_or(("", ""), |one| (one.what, one.todo));
@@ -183,29 +192,62 @@ pub(crate) async fn findings(console: &Console) -> Answer {
 
 /// The assessment of a single node: that of its disk. Without an answer of the block-store there is
 /// none, and the facts about the node say why.
-fn alone(name: &str, usage: Option<Usage>) -> Assessment {
-    usage.map_or_else(Assessment::default, |usage| safety::assess_one(name, usage))
+async fn alone(console: &Console, name: &str, usage: Option<Usage>) -> (Assessment, Damage) {
+    let Some(usage) = usage else {
+        return Default::default();
+    };
+    let assessment = safety::assess_one(name, usage, false, Damage::default());
+    if assessment.findings.is_empty() {
+        return (assessment, Damage::default());
+    }
+    let Ok(Safety {
+        backlog, damage, ..
+    }) = read_safety(console).await
+    else {
+        return (assessment, Damage::default());
+    };
+    // Read again, because metadata has just discarded the damage of deleted objects.
+    let usage = disk::usage(console).await.unwrap_or(usage);
+    let is_capped = backlog.nodes.iter().any(|node| node.is_capped);
+    (
+        safety::assess_one(name, usage, is_capped, damage.clone()),
+        damage,
+    )
 }
 
-/// As [`health`]. If all nodes answer and a shard still lacks its leader or a voter, its leadership
+fn damaged_objects(damage: &Damage) -> Value {
+    let objects = damage.named.iter().map(|object| {
+        let version = object.version.map(|version| version.to_string());
+        json!({"bucket": object.bucket, "key": object.key, "version": version})
+    });
+    objects.collect()
+}
+
+/// As [`read_safety`]. If all nodes answer and a shard still lacks its leader or a voter, its leadership
 /// may just be moving, so the facts of a moment later count.
-async fn settled_health(console: &Console) -> Result<Health, CommandError> {
-    let first = health(console).await?;
+async fn settled_health(console: &Console) -> Result<Safety, CommandError> {
+    let first = read_safety(console).await?;
     let is_whole = first
+        .health
         .shards
         .iter()
         .all(|shard| shard.leader.is_some() && shard.current.len() >= shard.voters.len());
-    if is_whole || first.nodes.iter().any(|node| node.silent.is_some()) {
+    if is_whole || first.health.nodes.iter().any(|node| node.silent.is_some()) {
         return Ok(first);
     }
     tokio::time::sleep(HANDED_OVER_WITHIN).await;
-    health(console).await
+    read_safety(console).await
+}
+
+/// As [`read_safety`], without backlog and damage.
+pub(crate) async fn health(console: &Console) -> Result<Health, CommandError> {
+    Ok(read_safety(console).await?.health)
 }
 
 /// Metadata's facts about the cluster, within a bounded time.
-pub(crate) async fn health(console: &Console) -> Result<Health, CommandError> {
-    match timeout(METADATA_WITHIN, console.read(Operation::Health)).await {
-        Ok(Ok(Reply::Overview(health))) => Ok(*health),
+async fn read_safety(console: &Console) -> Result<Safety, CommandError> {
+    match timeout(METADATA_WITHIN, console.read(Operation::Safety)).await {
+        Ok(Ok(Reply::Safety(safety))) => Ok(*safety),
         Ok(Ok(_)) => Err(unexpected_answer("metadata")),
         Ok(Err(error)) => Err(error),
         Err(_) => Err(CommandError::Failed(
@@ -214,11 +256,16 @@ pub(crate) async fn health(console: &Console) -> Result<Health, CommandError> {
     }
 }
 
-fn cluster(health: &Health, members: &[Member], assessment: Assessment) -> (Vec<Report>, Value) {
-    let rows = rows(health, members);
+fn cluster(safety: &Safety, members: &[Member], assessment: Assessment) -> (Vec<Report>, Value) {
+    let health = &safety.health;
+    let rows = rows(safety, members);
     let head = match assessment.level {
-        Level::Unknown => assessment.summary.clone(),
-        level => format!("The cluster is {}. {}", level.as_str(), assessment.summary),
+        Level::Unknown if !assessment.is_catching_up => assessment.summary.clone(),
+        _ => format!(
+            "The cluster is {}. {}",
+            assessment.state(),
+            assessment.summary
+        ),
     };
     let mut parts = vec![
         Report::Lines(vec![head, String::new()]),
@@ -237,9 +284,16 @@ fn cluster(health: &Health, members: &[Member], assessment: Assessment) -> (Vec<
     });
     let (data, service) = (&assessment.data, &assessment.service);
     let is_complete = !data.unknown && !service.unknown && assessment.level != Level::OutOfReach;
+    let lag = safety.backlog.zones.iter().map(|lag| {
+        json!({
+            "zone": lag.zone, "blocks": lag.amount.blocks, "bytes": lag.amount.bytes, "age_ms": lag.amount.age_ms,
+            "metadata_changes": lag.entries,
+        })
+    });
     let facts = json!({
+        "in_one_zone": lag.collect::<Vec<_>>(), "damaged_objects": damaged_objects(&safety.damage),
         "losses": {"data": data.zones, "service": service.zones, "complete": is_complete},
-        "state": assessment.level.as_str(), "safe": assessment.level == Level::Note, "done": assessment.settled,
+        "state": assessment.state(), "safe": assessment.is_safe(), "done": assessment.settled,
         "summary": assessment.summary, "findings": findings, "nodes": rows, "shards": shards.collect::<Vec<_>>(),
         "copies": health.layout.as_ref().map(|layout| layout.placed.copies), "unreadable_blocks": health.unreadable,
     });
@@ -281,13 +335,14 @@ fn names(health: &Health, numbers: &[u64]) -> Vec<String> {
 }
 
 /// The rows of all nodes, sorted by zone and name.
-fn rows(health: &Health, members: &[Member]) -> Vec<Value> {
+fn rows(safety: &Safety, members: &[Member]) -> Vec<Value> {
+    let health = &safety.health;
     let mut rows: Vec<(String, String, Value)> = health
         .nodes
         .iter()
         .filter_map(|node| {
             let entry = health.entry(&node.key)?;
-            let row = row(health, node, entry, members);
+            let row = row(safety, node, entry, members);
             Some((entry.zone.clone(), entry.name.clone(), row))
         })
         .collect();
@@ -295,7 +350,8 @@ fn rows(health: &Health, members: &[Member]) -> Vec<Value> {
     rows.into_iter().map(|(_, _, row)| row).collect()
 }
 
-fn row(health: &Health, node: &NodeReport, entry: &NodeEntry, members: &[Member]) -> Value {
+fn row(safety: &Safety, node: &NodeReport, entry: &NodeEntry, members: &[Member]) -> Value {
+    let health = &safety.health;
     let member = members.iter().find(|member| member.key == node.key);
     let report = node.said.as_ref();
     let usage = report.and_then(|report| report.usage.as_ref().ok());
@@ -328,7 +384,7 @@ fn row(health: &Health, node: &NodeReport, entry: &NodeEntry, members: &[Member]
         "disk_bytes": usage.map(|usage| usage.capacity_bytes), "used_bytes": used,
         "capacity": match entry.capacity_bytes { 0 => "none".into(), bytes => format_bytes(bytes) }, "capacity_bytes": entry.capacity_bytes,
         "leads": leads.map(|shard| shard.shard).collect::<Vec<u16>>(),
-        "behind": node.lacking_blocks, "behind_bytes": node.lacking_bytes, "owes": usage.map(|usage| usage.behind),
+        "behind": node.lacking_blocks, "behind_bytes": safety::lacking_bytes(node, &safety.backlog), "owes": usage.map(|usage| usage.behind),
         "damaged": usage.map(|usage| usage.damaged),
         "last_scrub": time_since(scrubbed_ms), "scrubbed_ms": (scrubbed_ms > 0).then_some(scrubbed_ms), "links": links,
         "version": member.map(|member| member.version.clone()).filter(|version| !version.is_empty()),

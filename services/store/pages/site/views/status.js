@@ -23,6 +23,7 @@ function headline({cluster, findings = [], ready}) {
   }
   return {
     "safe": ["good", t("The cluster is safe")],
+    "catching up": ["warn", t("The cluster is catching up")],
     "degraded": ["warn", t("The cluster is degraded")],
     "at risk": ["bad", t("One more loss may lose data")],
     "out of reach": ["bad", t("Some data is out of reach")],

@@ -3,6 +3,7 @@
 use super::advice::Advice;
 use super::{Assessor, Level};
 use console::report::{format_bytes, format_duration};
+use protocol::backlog::Backlog;
 use protocol::block::Usage;
 use protocol::cluster::NodeStatus;
 use protocol::health::NodeReport;
@@ -26,8 +27,7 @@ impl<'a> Assessor<'a> {
         self.missing_copies();
     }
 
-    /// Copies that wait for a node that is away. While all nodes answer, they are made within
-    /// seconds, and not worth a finding.
+    /// Copies that wait for an unreachable node.
     fn missing_copies(&mut self) {
         let nodes = self.health.nodes.iter();
         let reports = nodes.clone().filter_map(|node| node.said.as_ref());
@@ -92,6 +92,7 @@ impl<'a> Assessor<'a> {
                 return;
             }
         }
+        self.stalled(node, name);
         self.lacking(node, name);
     }
 
@@ -119,23 +120,45 @@ impl<'a> Assessor<'a> {
     fn full(&mut self, node: &NodeReport, usage: &Usage, name: &str) {
         let entry = self.health.entry(&node.key);
         let gives = entry.is_some_and(|entry| entry.capacity_bytes > 0);
-        if !gives || usage.free_bytes >= usage.capacity_bytes / FREE_PART {
+        let has_space = usage.free_bytes >= usage.capacity_bytes / FREE_PART && !usage.is_full();
+        if !gives || has_space {
             return;
         }
-        let level = match usage.free_bytes {
-            0 => Level::Degraded,
-            _ => Level::Note,
+        let (level, effect) = match usage.is_full() {
+            true => (Level::Degraded, " It is full, and refuses new blocks."),
+            false => (Level::Note, ""),
         };
-        self.alarm(
-            level,
-            format!("room {name}"),
-            format!(
-                "The disk of {name} has {} free of {}.",
-                format_bytes(usage.free_bytes),
-                format_bytes(usage.capacity_bytes)
-            ),
-            Advice(self.health).more_room(name),
+        let (free, all) = (
+            format_bytes(usage.free_bytes),
+            format_bytes(usage.capacity_bytes),
         );
+        let mut todo = Advice(self.health).more_room(name);
+        let what = if self
+            .backlog
+            .node(&node.key)
+            .is_some_and(|one| one.is_capped)
+        {
+            todo += &format!(" Or start {name} with a larger --capacity.");
+            format!("{name} has {free} free of its capacity of {all}.{effect}")
+        } else {
+            format!("The disk of {name} has {free} free of {all}.{effect}")
+        };
+        self.alarm(level, format!("room {name}"), what, todo);
+    }
+
+    /// A node that answers and has space, but does not accept the missing data.
+    fn stalled(&mut self, node: &NodeReport, name: &str) {
+        let usage = node.said.as_ref().and_then(|one| one.usage.as_ref().ok());
+        let is_full = usage.is_some_and(Usage::is_full);
+        if let (Some(stalled_ms), false) = (self.stalled_ms(&node.key), is_full) {
+            self.settled = false;
+            self.alarm(
+                Level::Degraded,
+                format!("stalled {name}"),
+                format!("{name} answers, but has not accepted its missing data for {}.", format_duration(stalled_ms)),
+                format!("Check the disk and the network connection of {name}, and see `trousseau logs` there."),
+            );
+        }
     }
 
     fn lacking(&mut self, node: &NodeReport, name: &str) {
@@ -143,12 +166,16 @@ impl<'a> Assessor<'a> {
             return;
         };
         self.settled = false;
-        let bytes = node.lacking_bytes.map_or_else(String::new, |bytes| {
+        let bytes = lacking_bytes(node, self.backlog).map_or_else(String::new, |bytes| {
             format!(", about {}", format_bytes(bytes))
         });
+        let progress = match self.accepts_blocks(&node.key) {
+            true => "the other nodes are copying them",
+            false => "the other nodes copy them when it accepts blocks again",
+        };
         self.add(
             Level::Note,
-            format!("{name} lacks {blocks} blocks{bytes}; the other nodes are copying them."),
+            format!("{name} lacks {blocks} blocks{bytes}; {progress}."),
             "",
         );
     }
@@ -177,4 +204,11 @@ impl<'a> Assessor<'a> {
             format!("Have other nodes make these copies: {without}."),
         );
     }
+}
+
+/// The size of a node's missing blocks: exact if all of them are owed, otherwise an estimate.
+pub(crate) fn lacking_bytes(node: &NodeReport, backlog: &Backlog) -> Option<u64> {
+    let owed = backlog.node(&node.key).map(|lag| lag.owed);
+    let owed = owed.filter(|owed| owed.blocks > 0 && Some(owed.blocks) == node.lacking_blocks);
+    owed.map(|owed| owed.bytes).or(node.lacking_bytes)
 }

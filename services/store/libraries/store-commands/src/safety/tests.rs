@@ -6,13 +6,22 @@
 )]
 
 mod advice;
+mod backlog;
 
 use super::*;
 use protocol::block::Usage;
 use protocol::cluster::{ClusterId, GossipKey, NodeEntry, Roster};
+use protocol::health::ShardReport;
 use protocol::health::{BlockPlacement, Holder, LastReport, Layout, NodeReport};
 use protocol::inventory::Received;
 use protocol::placement::PARTITIONS;
+
+/// Assesses a cluster without a backlog.
+fn assess(health: &Health) -> Assessment {
+    let mut safety = Safety::from(health.clone());
+    safety.damage.blocks = health.unreadable;
+    super::assess(&safety)
+}
 
 /// Nodes 1 to `zones.len()`, named `n1` …. Each has a complete copy of every partition, and votes
 /// in all 4 shards, which the first one leads.
@@ -237,7 +246,7 @@ fn node_that_has_just_come_back_is_no_risk() {
         &health,
         Level::Unknown,
         "is not known",
-        &["1 of 256 partitions may have only one copy in reach"],
+        &["1 of 256 partitions may be complete in one zone only"],
     );
     // If all of these copies are in one zone, nothing is unknown.
     let layout = health.layout.as_mut().unwrap();
@@ -368,7 +377,7 @@ fn unknown_facts_are_reported_as_unknown() {
 fn blocks_on_no_reachable_node_are_reported() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     health.unreadable = 3;
-    let expected = "3 blocks that clients requested from this node are on no reachable node";
+    let expected = "3 blocks have no intact copy on a reachable node";
     check(&health, Level::OutOfReach, "see below", &[expected]);
     lose(&mut health, 2);
     let assessment = assess(&health);

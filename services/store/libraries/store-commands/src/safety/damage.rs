@@ -1,0 +1,66 @@
+//! Reports the objects that cannot be read.
+
+use super::{Assessor, Level};
+use protocol::damage::{Damage, DamagedObject};
+
+/// Longer names are shortened in sentences, so that these fit an alert. `--json` has them whole.
+const NAME_CHARS_MAX: usize = 200;
+
+impl Assessor<'_> {
+    /// Blocks of which no reachable node has an intact copy.
+    pub(super) fn unreadable(&mut self, damage: &Damage) {
+        if damage.blocks == 0 {
+            return;
+        }
+        let blocks = match damage.blocks {
+            1 => "1 block has".into(),
+            blocks => format!("{blocks} blocks have"),
+        };
+        let mut what = format!("{blocks} no intact copy on a reachable node. ");
+        let named: Vec<String> = damage.named.iter().map(shortened).collect();
+        let more = damage
+            .versions
+            .unwrap_or(0)
+            .saturating_sub(named.len() as u64);
+        what += &match (named.is_empty(), damage.versions, more) {
+            (true, None, _) => "The affected objects are not known yet.".into(),
+            (true, Some(_), _) => {
+                "No affected object was found; snapshots and unfinished uploads were not searched."
+                    .into()
+            }
+            (false, _, 0) => format!("These objects cannot be read: {}.", named.join(", ")),
+            (false, _, more) => format!(
+                "These objects cannot be read: {}, and at least {more} more.",
+                named.join(", ")
+            ),
+        };
+        let away = self
+            .health
+            .nodes
+            .iter()
+            .filter(|node| node.silent.is_some());
+        let away = self.names(away.map(|node| &node.key).filter(|key| self.is_member(key)));
+        let todo = match (away.is_empty(), named.is_empty()) {
+            (false, _) => format!("Bring back {away}."),
+            (true, false) => "Upload them again, restore them from a backup, or delete them. `trousseau logs block-store` shows the cause.".into(),
+            (true, true) => "`trousseau logs block-store` shows the cause.".into(),
+        };
+        let level = match (named.is_empty(), damage.versions) {
+            (true, Some(_)) => Level::Degraded,
+            _ => Level::OutOfReach,
+        };
+        self.alarm(level, "unreadable blocks", what, todo);
+    }
+}
+
+fn shortened(object: &DamagedObject) -> String {
+    let mut key: String = object.key.chars().take(NAME_CHARS_MAX).collect();
+    if key.len() < object.key.len() {
+        key.push('…');
+    }
+    let object = DamagedObject {
+        key,
+        ..object.clone()
+    };
+    object.to_string()
+}

@@ -1,0 +1,168 @@
+//! Assesses the replication backlog, and which losses would stop uploads.
+//!
+//! Data that is in one zone only is *normal lag* while its copies are being made. `status` reports
+//! it, and alerts do not.
+
+use super::{Assessor, Level, Losses};
+use console::report::{format_bytes, format_duration};
+use protocol::backlog::ZoneLag;
+use protocol::cluster::{NodeKey, NodeStatus};
+use protocol::health::Layout;
+use std::collections::BTreeSet;
+
+/// A node that is behind and has accepted nothing for this long is stalled. A transfer of one block
+/// may take 70 s.
+const STALLED_MS: u64 = 90_000;
+/// Data that has been in one zone for longer than this is at risk, even if copies are being made.
+const LAG_MS_MAX: u64 = 3_600_000;
+
+/// The effect of losses on uploads.
+#[derive(Debug, Default)]
+pub(super) struct Uploads {
+    /// Some partitions have no majority of nodes that accept blocks.
+    pub(super) fail_now: bool,
+    /// The zones whose loss would have that effect.
+    pub(super) zones: BTreeSet<String>,
+}
+
+impl Assessor<'_> {
+    /// How long the node has been stalled, in milliseconds.
+    pub(super) fn stalled_ms(&self, key: &NodeKey) -> Option<u64> {
+        let stalled_ms = self.backlog.node(key)?.stalled_ms;
+        (stalled_ms >= STALLED_MS).then_some(stalled_ms)
+    }
+
+    /// Whether the node stores the blocks that it is sent.
+    pub(super) fn accepts_blocks(&self, key: &NodeKey) -> bool {
+        let node = self.health.node(key).filter(|node| node.silent.is_none());
+        let usage = node.and_then(|node| node.said.as_ref()?.usage.as_ref().ok());
+        usage.is_some_and(|usage| !usage.is_full()) && self.stalled_ms(key).is_none()
+    }
+
+    /// Adds the zones whose loss would lose data that has too few copies so far. Returns a sentence
+    /// about each of them with normal lag.
+    pub(super) fn lag(&mut self, data: &mut Losses) -> Vec<String> {
+        let backlog = self.backlog;
+        let mut normal = Vec::new();
+        for lag in &backlog.zones {
+            self.settled = false;
+            if !data.zones.insert(lag.zone.clone()) {
+                continue;
+            }
+            let what = format!("{} in zone {} only.", describe(lag), lag.zone);
+            let layout = self.health.layout.iter();
+            let holders = layout.flat_map(|layout| &layout.placed.holders);
+            let outside = holders.filter(|holder| holder.zone != lag.zone);
+            let stuck = self.names(outside.map(|one| &one.key).filter(|key| {
+                let is_owed = backlog.node(key).is_some_and(|one| one.owed.blocks > 0);
+                let is_away = self.health.node(key).is_none_or(|one| one.silent.is_some());
+                let is_stuck = is_away || self.stalled_ms(key).is_some();
+                self.is_member(key) && (is_stuck || (is_owed && !self.accepts_blocks(key)))
+            }));
+            let todo = if !stuck.is_empty() {
+                format!(
+                    "Keep the nodes in {} running, and see the findings about {stuck}.",
+                    lag.zone
+                )
+            } else if lag.amount.age_ms > LAG_MS_MAX {
+                "The copies are being made, but the connection between the zones is too slow for this much data. Pause large uploads until they are complete.".into()
+            } else {
+                normal.push(what);
+                continue;
+            };
+            self.alarm(Level::AtRisk, format!("loss of {}", lag.zone), what, todo);
+        }
+        if backlog.is_metadata_unknown {
+            data.unknown = true;
+            self.add(
+                Level::Unknown,
+                "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this.",
+                "Run `trousseau status` again in a minute.",
+            );
+        }
+        if data.unknown && !backlog.unreported.is_empty() {
+            let names = self.names(&backlog.unreported);
+            self.add(
+                Level::Note,
+                format!("Copies of blocks on {names} are still to be made. Nodes of an earlier release, and nodes that have just started, do not report where these are missing."),
+                "",
+            );
+        }
+        normal
+    }
+
+    /// Simulates the loss of each zone for the writes of blocks.
+    pub(super) fn uploads(&self) -> Uploads {
+        let mut uploads = Uploads::default();
+        let Some(layout) = &self.health.layout else {
+            return uploads;
+        };
+        let zone_of = |key: &NodeKey| {
+            let mut holders = layout.placed.holders.iter();
+            Some(&holders.find(|holder| holder.key == *key)?.zone)
+        };
+        for mut quorum in self.quorums(layout) {
+            quorum.retain(|key| self.is_member(key));
+            let majority = quorum.len() / 2 + 1;
+            quorum.retain(|key| self.accepts_blocks(key));
+            uploads.fail_now |= quorum.len() < majority;
+            for zone in quorum.iter().filter_map(zone_of) {
+                let left = quorum.iter().filter(|key| zone_of(key) != Some(zone));
+                if left.count() < majority {
+                    uploads.zones.insert(zone.clone());
+                }
+            }
+        }
+        uploads
+    }
+
+    /// A node without the registry knows only the present and the future nodes of a partition
+    /// together, which is exact unless blocks are moving.
+    fn quorums(&self, layout: &Layout) -> Vec<Vec<NodeKey>> {
+        if !self.backlog.quorums.is_empty() {
+            return self.backlog.quorums.clone();
+        }
+        let key = |place: &u8| Some(layout.placed.holders.get(usize::from(*place))?.key);
+        let partitions = layout.placed.partitions.iter();
+        partitions
+            .map(|places| places.iter().filter_map(key).collect())
+            .collect()
+    }
+
+    pub(super) fn is_member(&self, key: &NodeKey) -> bool {
+        let entry = self.health.entry(key);
+        entry.is_some_and(|entry| entry.standing == NodeStatus::Member)
+    }
+}
+
+/// The subject and the verb of a sentence about this data.
+fn describe(lag: &ZoneLag) -> String {
+    let bytes = format_bytes(lag.amount.bytes);
+    let unit = if lag.amount.bytes < 1_024 {
+        " bytes"
+    } else {
+        ""
+    };
+    let blocks = match (lag.amount.blocks, lag.amount.predates_start) {
+        (0, _) => None,
+        (_, true) => Some(format!("{bytes}{unit}")),
+        (_, false) => {
+            // Rounded up, so that the period includes the oldest block.
+            let age_ms = lag.amount.age_ms;
+            let step_ms = match age_ms / 1_000 {
+                0..119 => 1_000,
+                119..7_140 => 60_000,
+                7_140..169_200 => 3_600_000,
+                _ => 86_400_000,
+            };
+            let period = format_duration(age_ms.saturating_add(step_ms));
+            Some(format!("{bytes}{unit} written in the last {period}"))
+        }
+    };
+    match (blocks, lag.entries) {
+        (Some(blocks), 0) => format!("{blocks} are"),
+        (Some(blocks), _) => format!("{blocks} and the newest changes of metadata are"),
+        (None, 1) => "The newest change of metadata is".into(),
+        (None, entries) => format!("The newest {entries} changes of metadata are"),
+    }
+}

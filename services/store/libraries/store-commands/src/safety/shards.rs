@@ -1,0 +1,167 @@
+//! Assesses the voters of the shards.
+
+use super::{Assessor, Level, Losses, listed};
+use protocol::health::ShardReport;
+use std::collections::BTreeSet;
+
+impl<'a> Assessor<'a> {
+    /// Assesses the voters of the shards. Returns the zones whose loss would leave a shard without
+    /// a majority.
+    pub(super) fn shards(&mut self) -> Losses {
+        let shards = &self.health.shards;
+        self.settled &= shards
+            .iter()
+            .all(|one| one.leader.is_some() && one.current == one.voters);
+        self.leaderless_shards();
+        self.voters_behind();
+        self.missing_voters();
+        let mut losses = Losses {
+            unknown: shards.is_empty() || shards.iter().any(|one| one.leader.is_none()),
+            ..Losses::default()
+        };
+        for shard in shards {
+            let voters = shard.current.iter();
+            let zones = voters.filter_map(|number| self.zone_of(*number));
+            for zone in zones.collect::<BTreeSet<&str>>() {
+                if !shard.outlives(|number| self.zone_of(number) == Some(zone)) {
+                    losses.zones.insert(zone.to_owned());
+                }
+            }
+        }
+        losses
+    }
+
+    /// Adds the zones that have all current voters of a shard.
+    pub(super) fn metadata_in_one_zone(&mut self, data: &mut Losses) {
+        let health = self.health;
+        for shard in &health.shards {
+            let zones = shard.current.iter().filter_map(|one| self.zone_of(*one));
+            let zones = Vec::from_iter(zones.collect::<BTreeSet<&str>>());
+            // A reachable voter elsewhere lacks only the newest entries, which are in the backlog.
+            let is_elsewhere = |zone, number: &u64| {
+                let node = health.numbered(*number);
+                node.is_some_and(|node| node.silent.is_none())
+                    && self.zone_of(*number) != Some(zone)
+            };
+            if let [zone] = zones[..]
+                && !shard.voters.iter().any(|number| is_elsewhere(zone, number))
+                && data.zones.insert(zone.to_owned())
+            {
+                self.alarm(
+                    Level::AtRisk,
+                    format!("loss of {zone}"),
+                    format!("One more loss in {zone} loses data: all reachable voters of shard {} are there.", shard.shard),
+                    format!("Keep the nodes in {zone} running until a node in another zone votes."),
+                );
+            }
+        }
+    }
+
+    fn leaderless_shards(&mut self) {
+        let shards = self.health.shards.iter();
+        let leaderless: Vec<&ShardReport> = shards.filter(|one| one.leader.is_none()).collect();
+        if leaderless.is_empty() {
+            return;
+        }
+        let missing = self.names_of(leaderless.iter().flat_map(|one| missing(one)));
+        let todo = match missing.is_empty() {
+            true => "All of their voters answer, so a new leader is elected within seconds. Run `trousseau status` again."
+                .to_owned(),
+            false => format!(
+                "Bring back {missing}: more than half of the voters must reach each other."
+            ),
+        };
+        let numbers = numbers(&leaderless);
+        self.alarm(
+            Level::OutOfReach,
+            "leaders",
+            format!("{numbers} no leader, so objects there can be neither read nor written."),
+            todo,
+        );
+    }
+
+    /// Shards that have a leader, while some of their voters are unreachable or behind.
+    fn voters_behind(&mut self) {
+        let shards = &self.health.shards;
+        let behind =
+            |one: &&ShardReport| one.leader.is_some() && one.current.len() < one.voters.len();
+        let behind: Vec<&ShardReport> = shards.iter().filter(behind).collect();
+        let Some(first) = behind.first() else { return };
+        let missing = self.names_of(behind.iter().flat_map(|one| missing(one)));
+        self.alarm(
+            Level::Degraded,
+            format!("voters {missing}"),
+            format!(
+                "Metadata of {} of {} shards is on {} of {} voters: without {missing}.",
+                behind.len(),
+                shards.len(),
+                first.current.len(),
+                first.voters.len()
+            ),
+            "It catches up by itself when it is back. After five minutes another node votes in its place, if there is one.",
+        );
+    }
+
+    /// Shards that have fewer or more voters than they should have, because these are being
+    /// changed.
+    fn missing_voters(&mut self) {
+        let shards = &self.health.shards;
+        let unfinished = |one: &&ShardReport| one.voters.len() != usize::from(one.wanted);
+        let unfinished: Vec<&ShardReport> = shards.iter().filter(unfinished).collect();
+        let Some(first) = unfinished.first() else {
+            return;
+        };
+        self.settled = false;
+        // With three voters a shard outlives the loss of any of them, with two it does not.
+        let is_weak = |one: &&ShardReport| one.voters.len() < 3 && one.wanted >= 3;
+        let (level, subject, todo) = match unfinished.iter().any(is_weak) {
+            true => (
+                Level::Degraded,
+                "few voters",
+                "Do not stop a node before they have them, which takes seconds.",
+            ),
+            false => (Level::Note, "", ""),
+        };
+        self.alarm(
+            level,
+            subject,
+            format!(
+                "{} of {} shards do not have their {} voters yet.",
+                unfinished.len(),
+                shards.len(),
+                first.wanted
+            ),
+            todo,
+        );
+    }
+
+    fn names_of(&self, numbers: impl IntoIterator<Item = u64>) -> String {
+        let name = |number| {
+            let node = self.health.numbered(number);
+            node.map_or_else(
+                || format!("node {number}"),
+                |node| self.health.name_of(&node.key),
+            )
+        };
+        listed(numbers.into_iter().map(name))
+    }
+
+    fn zone_of(&self, number: u64) -> Option<&'a str> {
+        let entry = self.health.entry(&self.health.numbered(number)?.key)?;
+        Some(&entry.zone)
+    }
+}
+
+/// Voters that are unreachable or behind.
+fn missing(shard: &ShardReport) -> impl Iterator<Item = u64> {
+    let behind = |number: &&u64| !shard.current.contains(number);
+    shard.voters.iter().filter(behind).copied()
+}
+
+fn numbers(shards: &[&ShardReport]) -> String {
+    let numbers: Vec<String> = shards.iter().map(|one| one.shard.to_string()).collect();
+    match numbers.as_slice() {
+        [one] => format!("Shard {one} has"),
+        many => format!("Shards {} have", many.join(", ")),
+    }
+}

@@ -1,0 +1,151 @@
+//! Clusters with owed copies, full nodes and damaged objects.
+
+use super::*;
+use crate::safety::assess;
+use protocol::backlog::ZoneLag;
+use protocol::block::{BlockId, BlockLocation, BlockRef};
+use protocol::damage::DamagedObject;
+use protocol::metadata::VersionId;
+
+/// n1 and n2 in lille have 11 blocks that n3 in brest lacks.
+fn lagging() -> Safety {
+    let mut safety = Safety::from(cluster(&["lille", "lille", "brest"]));
+    let amount = Amount {
+        blocks: 11,
+        bytes: 42 << 20,
+        age_ms: 19_300,
+        predates_start: false,
+    };
+    safety.health.nodes[2].lacking_blocks = Some(11);
+    safety.backlog.nodes = vec![NodeLag {
+        key: NodeKey([3; 32]),
+        owed: amount,
+        stalled_ms: 2_000,
+        is_capped: false,
+    }];
+    safety.backlog.zones = vec![ZoneLag {
+        zone: "lille".into(),
+        amount,
+        entries: 0,
+    }];
+    safety
+}
+
+fn fill(safety: &mut Safety, node: usize) {
+    let report = safety.health.nodes[node].said.as_mut().unwrap();
+    report.usage.as_mut().unwrap().free_bytes = 3 << 20;
+}
+
+fn alerts(assessment: &Assessment) -> Vec<&str> {
+    let subjects = assessment.findings.iter().map(|one| one.subject.as_str());
+    subjects.filter(|subject| !subject.is_empty()).collect()
+}
+
+#[test]
+fn normal_lag_is_not_safe_and_raises_no_alert() {
+    let assessment = assess(&lagging());
+    assert_eq!(
+        assessment.summary,
+        "42.0 MiB written in the last 20 s are in zone lille only. The other copies are being made."
+    );
+    assert_eq!(
+        (assessment.state(), assessment.is_safe()),
+        ("catching up", false)
+    );
+    assert_eq!(assessment.data.zones, ["lille".to_owned()].into());
+    assert_eq!(alerts(&assessment), [""; 0]);
+    let expected = "n3 lacks 11 blocks, about 42.0 MiB; the other nodes are copying them.";
+    assert_eq!(assessment.findings[0].what, expected);
+}
+
+#[test]
+fn lag_that_does_not_end_by_itself_is_a_risk() {
+    let check = |change: fn(&mut Safety), expected: &[&str]| {
+        let mut safety = lagging();
+        change(&mut safety);
+        let assessment = assess(&safety);
+        assert_eq!(assessment.state(), "at risk");
+        assert_eq!(assessment.summary, "One more loss in lille loses data.");
+        assert_eq!(alerts(&assessment), expected);
+    };
+    check(|safety| fill(safety, 2), &["loss of lille", "room n3"]);
+    check(
+        |safety| safety.backlog.nodes[0].stalled_ms = 100_000,
+        &["loss of lille", "stalled n3"],
+    );
+    check(
+        |safety| safety.backlog.zones[0].amount.age_ms = 4_000_000,
+        &["loss of lille"],
+    );
+}
+
+#[test]
+fn lag_of_metadata_is_reported_or_unknown() {
+    let mut safety = lagging();
+    (
+        safety.backlog.zones[0].amount,
+        safety.backlog.zones[0].entries,
+    ) = (Amount::default(), 5);
+    let expected = "The newest 5 changes of metadata are in zone lille only.";
+    assert!(assess(&safety).summary.starts_with(expected));
+    safety.backlog.zones.clear();
+    safety.backlog.is_metadata_unknown = true;
+    let assessment = assess(&safety);
+    assert_eq!(
+        (assessment.state(), alerts(&assessment)),
+        ("not known yet", vec![])
+    );
+}
+
+#[test]
+fn shard_with_all_voters_in_one_zone_is_at_risk() {
+    let mut health = cluster(&["lille", "nantes", "brest"]);
+    (health.shards[1].voters, health.shards[1].current) = (vec![1], vec![1]);
+    let assessment = assess(&health.into());
+    assert_eq!(assessment.summary, "One more loss in lille loses data.");
+}
+
+#[test]
+fn full_node_does_not_count_for_uploads() {
+    let mut safety = Safety::from(cluster(&["lille", "nantes", "brest"]));
+    fill(&mut safety, 2);
+    let assessment = assess(&safety);
+    assert_eq!(assessment.state(), "degraded");
+    assert_eq!(
+        assessment.summary,
+        "No single loss loses data. The loss of lille or nantes makes uploads fail until it is back."
+    );
+    assert_eq!(assessment.service.zones.len(), 2);
+    fill(&mut safety, 1);
+    assert!(assess(&safety).summary.contains("Uploads fail now"));
+}
+
+#[test]
+fn damaged_objects_are_named_as_plain_text() {
+    let object = |key: &str, version| DamagedObject {
+        bucket: "photos".into(),
+        key: key.into(),
+        version,
+        block: BlockRef {
+            id: BlockId([1; 32]),
+            length: 1,
+            place: BlockLocation::File,
+        },
+    };
+    let mut safety = Safety::from(cluster(&["lille", "nantes", "brest"]));
+    safety.damage = Damage {
+        blocks: 2,
+        versions: Some(5),
+        named: vec![
+            object("a\n\u{1b}", None),
+            object("b", Some(VersionId::Null)),
+        ],
+    };
+    let assessment = assess(&safety);
+    assert_eq!(assessment.level, Level::OutOfReach);
+    let expected = r#"read: "photos/a\n\u{1b}", "photos/b" (version null), and at least 3 more."#;
+    assert!(
+        assessment.findings[0].what.ends_with(expected),
+        "{assessment:#?}"
+    );
+}
