@@ -24,7 +24,7 @@ from home import Home
 from wires import clients_address, enter, mesh_address
 
 MESH_PORT = 3901
-FAULTS = {"cut", "delay", "jitter", "loss", "twice"}
+FAULTS = {"cut", "delay", "jitter", "loss", "rate", "twice"}
 
 
 class Homes(Cluster):

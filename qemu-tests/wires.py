@@ -89,7 +89,7 @@ def tun():
 class Wires:
     """The links between nodes, which are numbers from 0 on. A `fault` applies to one direction
     between two nodes: `cut`, `delay` and `jitter` in seconds, `loss` and `twice` as
-    probabilities."""
+    probabilities, `rate` in bits per second."""
 
     def __init__(self, homes):
         self.clients = new_namespace()
@@ -120,6 +120,7 @@ class Wires:
         self.capture = None
         self.under_way, self.count = [], 0
         self.last_due = {}
+        self.busy_until = {}  # Of each direction with a limited `rate`.
         # Of each node's uplink: bits per second (0: unlimited), when its queue will be empty, and
         # the bytes that it has sent.
         self.rates, self.free, self.sent = [0] * homes, [0.0] * homes, [0] * homes
@@ -174,6 +175,11 @@ class Wires:
                 self.dropped += 1
                 return
             sent = self.free[one] = begin + 8 * len(packet) / self.rates[one]
+        if "rate" in fault:
+            begin = max(sent, self.busy_until.get(way, 0))
+            if begin - sent > QUEUE_S:
+                return
+            sent = self.busy_until[way] = begin + 8 * len(packet) / fault["rate"]
         self.sent[one] += len(packet)
         # Packets of one direction do not overtake each other, except duplicates.
         due = sent + fault.get("delay", 0) + self.rng.random() * fault.get("jitter", 0)

@@ -1,0 +1,191 @@
+"""What `status` says about copies that are not made yet, full nodes and damaged objects. Also the
+limit of `--capacity`, and the start of a node whose disk is not mounted."""
+
+import shutil
+
+import pytest
+from botocore.exceptions import ClientError
+
+from cluster import Cluster
+from home import DidNotStart, Home, wait_until
+from homes import Homes
+from samples import MIB, bytes_of, refused
+
+WITHIN = 120
+"""Seconds. Copies, sweeps and comparisons take some seconds each."""
+
+
+def cluster_of(home):
+    return home.ask("status")["cluster"]
+
+
+def wait_for_cluster(home, condition):
+    """Returns the first state of the cluster that meets the condition."""
+    def state():
+        found = cluster_of(home)
+        return condition(found) and found
+
+    return wait_until(state, WITHIN, lambda: home.trousseau("status").stdout)
+
+
+def is_whole(cluster):
+    return cluster["safe"] and cluster["done"]
+
+
+def behind(cluster):
+    return [node["behind"] for node in sorted(cluster["nodes"], key=lambda node: node["node"])]
+
+
+def bytes_on_disk(directory):
+    return sum(path.stat().st_blocks * 512 for path in directory.rglob("*") if path.is_file())
+
+
+def damage(home, body):
+    """Overwrites a part of this object on the disk, in a file or in a pack."""
+    files = (path for path in (home.data / "blocks").rglob("*") if path.is_file())
+    [(path, at)] = [(path, at) for path in files if (at := path.read_bytes().find(body[-100:])) >= 0]
+    with path.open("r+b") as file:
+        file.seek(at)
+        file.write(b"other bytes")
+
+
+def named(facts):
+    return sorted(f"{one['bucket']}/{one['key']}" for one in facts.get("damaged_objects", []))
+
+
+def assert_refuses_to_start(home, words):
+    before = len(home.log())
+    with pytest.raises(DidNotStart) as failure:
+        home.run()
+    assert failure.value.status == 1 and words in home.log()[before:]
+
+
+def test_data_behind_a_slow_line_is_reported_without_an_alert():
+    with Homes.of(3, zones=2) as homes:
+        writer, far, near = homes
+        writer.put("first", b"makes the bucket")
+        wait_for_cluster(near, is_whole)
+        homes.fault(0, 1, rate=4_000_000)
+        for number in range(8):
+            writer.put(f"large/{number}", bytes_of(4 * MIB, number))
+        writer.put("small", bytes_of(20_000))
+        for home in (writer, near):
+            cluster = cluster_of(home)
+            assert len(far.blocks()) < 8
+            assert not cluster["safe"] and "No single loss" not in cluster["summary"], cluster["summary"]
+        cluster = wait_for_cluster(near, lambda cluster: cluster["state"] == "catching up")
+        assert "MiB written in the last" in cluster["summary"] and "in zone z0 only" in cluster["summary"]
+        [lag] = cluster["in_one_zone"]
+        assert lag["zone"] == "z0" and cluster["losses"]["data"] == ["z0"]
+        assert behind(cluster) == [0, lag["blocks"], 0] and lag["bytes"] % (4 * MIB) == 20_000
+        assert {one["level"] for one in cluster["findings"]} == {"note"}
+        homes.heal()
+        cluster = wait_for_cluster(near, is_whole)
+        assert len(far.blocks()) == 8 and "No single loss loses data" in cluster["summary"]
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster.of(3) as cluster:
+        cluster[0].put("first", bytes_of(MIB, 100))
+        yield cluster
+
+
+def test_full_replica_keeps_to_its_capacity_and_is_reported(cluster):
+    first, full = cluster[0], cluster[2]
+    assert full.stop() == 0
+    full.arguments += ["--capacity", "12MiB"]
+    cluster.restart(2)
+    wait_for_cluster(first, is_whole)
+    for number in range(6):
+        first.put(f"large/{number}", bytes_of(4 * MIB, number))
+    found = wait_for_cluster(first, lambda found: behind(found) == [0, 0, 4] and len(full.blocks()) == 3)
+    assert bytes_on_disk(full.data / "blocks") <= 12 * MIB
+    assert found["state"] == "degraded" and "The loss of z0 or z1 makes uploads fail" in found["summary"]
+    assert any("free of its capacity of 12.0 MiB. It is full" in one["what"] for one in found["findings"])
+    assert all(full.get(f"large/{number}") == bytes_of(4 * MIB, number) for number in range(6))
+    assert full.stop() == 0
+    full.arguments[-1] = "1GB"
+    cluster.restart(2)
+    wait_for_cluster(first, is_whole)
+    assert len(full.blocks()) == 7
+
+
+def test_object_that_is_damaged_on_all_nodes_is_named(cluster):
+    body = bytes_of(200_000, 101)
+    cluster[0].put("lost", body)
+    cluster.wait_until_replicas_match()
+    for home in cluster:
+        damage(home, body)
+    with pytest.raises(ClientError):
+        cluster[1].client(cluster[0].ready).get_object(Bucket="home", Key="lost")
+    found = wait_for_cluster(cluster[1], named)
+    assert named(found) == ["home/lost"] and found["state"] == "out of reach"
+    cluster[0].s3.delete_object(Bucket="home", Key="lost")
+    wait_for_cluster(cluster[1], lambda found: not named(found) and found["safe"])
+
+
+def test_replaced_disk_is_filled_after_a_confirmation(cluster):
+    home = cluster[1]
+    blocks = cluster.wait_until_replicas_match()
+    assert home.stop() == 0
+    shutil.rmtree(home.data / "blocks")
+    assert_refuses_to_start(home, "start once with `--accept-loss`")
+    home.arguments.append("--accept-loss")
+    cluster.restart(1)
+    assert home.get("first") == bytes_of(MIB, 100)
+    wait_until(lambda: set(home.blocks()) == blocks, WITHIN, "the other nodes fill the disk")
+
+
+def test_single_node_keeps_to_its_capacity():
+    with Home.start(options=["--capacity", "16896KiB"]) as home:
+        for number in range(4):
+            home.put(f"{number}", bytes_of(4 * MIB, number))
+        with refused("InsufficientStorage", 507):
+            home.put("4", bytes_of(4 * MIB, 4))
+        assert "free of its capacity of 16.5 MiB. It is full" in home.trousseau("status").stdout
+        home.s3.delete_object(Bucket="home", Key="0")
+        wait_until(lambda: len(home.blocks()) == 3, WITHIN, "the block is removed")
+        home.put("4", bytes_of(4 * MIB, 4))
+        assert home.get("4") == bytes_of(4 * MIB, 4)
+
+
+def test_single_node_names_damaged_and_missing_objects():
+    with Home.start() as home:
+        home.put("missing", bytes_of(300_000, 1))
+        [path] = home.blocks().values()
+        path.unlink()
+        bodies = {"large\n": bytes_of(5 * MIB, 2), "packed": bytes_of(20_000, 3)}
+        for key, body in {**bodies, "intact": bytes_of(20_000, 4)}.items():
+            home.put(key, body)
+        for body in bodies.values():
+            damage(home, body)
+        with refused("InternalError", 500):
+            home.get("packed")
+        # Nobody reads the other two: the scrub and the check of references find them.
+        expected = ["home/large\n", "home/missing", "home/packed"]
+        wait_until(lambda: named(home.ask("status")) == expected, WITHIN, lambda: home.trousseau("status").stdout)
+        for text in (home.trousseau("status").stdout, home.log()):
+            assert all(name in text for name in (r'"home/large\n"', '"home/missing"', '"home/packed"')), text
+        home.put("packed", bytes_of(20_000, 5))
+        home.s3.delete_object(Bucket="home", Key="missing")
+        assert named(home.ask("status")) == ["home/large\n"]
+        home.s3.delete_object(Bucket="home", Key="large\n")
+        assert "findings" not in home.ask("status")
+
+
+def test_node_refuses_a_disk_that_is_not_mounted_or_not_its_own():
+    with Home.start() as home, Home.start() as other:
+        home.put("kept", bytes_of(MIB))
+        assert home.stop() == other.stop() == 0
+        for part in ("blocks", "metadata"):
+            mount_point, disk = home.data / part, home.own / "disk"
+            mount_point.rename(disk)
+            mount_point.mkdir()
+            assert_refuses_to_start(home, f"{mount_point} is empty or missing")
+            assert list(mount_point.iterdir()) == []
+            (other.data / part).replace(mount_point)
+            assert_refuses_to_start(home, f"{mount_point} belongs to a node with another key")
+            shutil.rmtree(mount_point)
+            disk.rename(mount_point)
+        assert home.run().get("kept") == bytes_of(MIB)
