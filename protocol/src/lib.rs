@@ -36,6 +36,7 @@ pub mod port;
 pub mod ports;
 pub mod reach;
 pub mod records;
+pub mod recovery;
 pub mod relay;
 pub mod release;
 pub mod sandboxes;

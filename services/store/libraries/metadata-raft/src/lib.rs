@@ -26,6 +26,7 @@ mod network;
 mod peer_links;
 mod promises;
 mod queue;
+mod recovery;
 mod repair;
 mod rules;
 mod serving;

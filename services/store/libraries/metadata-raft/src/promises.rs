@@ -158,14 +158,19 @@ impl Group {
     /// [`Error::Damaged`] if this version cannot decode `parting`.
     pub fn begin_anew(&self, parting: &[u8], heard: Mark) -> Result<(), Error> {
         let parting: Parting = encoding::decode(parting, "answer of another node")?;
+        self.count_rejoin(heard)?;
+        self.parting.set(Some(parting.last));
+        self.gate.begin_anew(parting.leader);
+        Ok(())
+    }
+
+    /// Raises this node's marks above `heard`. Durable on return.
+    pub(super) fn count_rejoin(&self, heard: Mark) -> Result<(), Error> {
         let number = self.number();
         self.memory.change(|known| {
             let begun = known.begun.entry(number).or_default();
             *begun = heard.begun.max(*begun).saturating_add(1);
-        })?;
-        self.parting.set(Some(parting.last));
-        self.gate.begin_anew(parting.leader);
-        Ok(())
+        })
     }
 
     /// Completes this node's rejoin once it has applied the log up to its removal from the group.
