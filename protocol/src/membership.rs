@@ -29,7 +29,10 @@ impl Conversation for Membership {
     fn is_in_scope(scope: &str, call: &MembershipCall) -> bool {
         let scopes: &[&str] = match call {
             MembershipCall::Members => &[scope::MEMBERS, scope::ROSTER],
-            MembershipCall::Own | MembershipCall::Learn { .. } => &[scope::ROSTER],
+            MembershipCall::Own
+            | MembershipCall::Learn { .. }
+            | MembershipCall::Exclude { .. }
+            | MembershipCall::Contact { .. } => &[scope::ROSTER],
             MembershipCall::Roster { .. } => &[scope::ROSTER, scope::LINES],
             MembershipCall::Use { .. } | MembershipCall::Join => &[scope::LINES],
         };
@@ -78,6 +81,21 @@ pub enum MembershipCall {
         /// The whole roster.
         roster: Roster,
     },
+    /// From metadata, in a disaster recovery: revokes nodes in the stored roster before shard 0 can
+    /// commit that. The version stays, and no later roster makes them members again. On disk when
+    /// answered. `Refused` for this node's own key. Harmless to repeat.
+    Exclude {
+        /// The keys of the nodes.
+        keys: Vec<NodeKey>,
+    },
+    /// From metadata: sends a member one announcement at this address. If the member is there, both
+    /// nodes learn each other's addresses. `Refused` for a non-member. Harmless to repeat.
+    Contact {
+        /// The key of the member.
+        key: NodeKey,
+        /// `ip:port` of its gossip.
+        address: String,
+    },
 }
 
 /// An answer of membership.
@@ -101,7 +119,7 @@ pub enum MembershipAnswer {
     },
     /// To [`MembershipCall::Own`].
     Own(NodeEntry),
-    /// To [`MembershipCall::Learn`].
+    /// To [`MembershipCall::Learn`], [`MembershipCall::Exclude`] and [`MembershipCall::Contact`].
     Learned,
     /// The call lacks its descriptor, or has one that it must not have.
     Refused,

@@ -126,6 +126,17 @@ impl Gossip {
         self.restart_announcements();
     }
 
+    /// Sends an announcement to another member at an address that the operator has given. Later
+    /// announcements use it too, until the roster changes.
+    pub(crate) fn contact(&mut self, key: NodeKey, address: SocketAddr) {
+        if let Some((_, known)) = self.others.iter_mut().find(|(other, _)| *other == key) {
+            *known = Some(address);
+            let to = NodeId::to_announce(key, address);
+            // It fails only if an identity cannot be encoded, which cannot happen here.
+            let _ = self.foca.announce(to, &mut self.runtime);
+        }
+    }
+
     fn restart_announcements(&mut self) {
         self.announce = (!self.others.is_empty()).then_some((self.now, ANNOUNCE_FIRST));
     }

@@ -31,7 +31,7 @@ use identity::NodeId;
 use joining::Joining;
 use local_node::LocalNode;
 use protocol::channel::ReceiveBuffer;
-use protocol::cluster::{NodeKey, Roster, address_of};
+use protocol::cluster::{NodeKey, NodeStatus, Roster, address_of};
 use protocol::membership::{Membership, MembershipAnswer, MembershipCall, scope};
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
 use protocol::token::Token;
@@ -305,6 +305,8 @@ impl Node {
                 .entry(&self.gossip)
                 .map_or(MembershipAnswer::Refused, MembershipAnswer::Own),
             MembershipCall::Learn { roster } => self.update_roster(roster)?,
+            MembershipCall::Exclude { keys } => self.exclude(&keys)?,
+            MembershipCall::Contact { key, address } => self.contact(key, &address),
         })
     }
 
@@ -345,7 +347,7 @@ impl Node {
     }
 
     /// Applies a roster from metadata.
-    fn update_roster(&mut self, roster: Roster) -> Result<MembershipAnswer, Error> {
+    fn update_roster(&mut self, mut roster: Roster) -> Result<MembershipAnswer, Error> {
         if let Some(broken) = roster.broken_rule() {
             runtime::error!("metadata's roster: {broken}");
             return Ok(MembershipAnswer::Refused);
@@ -362,9 +364,37 @@ impl Node {
             if saved.version >= roster.version {
                 return Ok(MembershipAnswer::Learned);
             }
+            // Shard 0 may commit other changes between an exclusion and the revocation.
+            let entries = saved.nodes.iter();
+            let revoked = entries.filter(|node| node.standing == NodeStatus::Revoked);
+            revoke(
+                &mut roster,
+                &revoked.map(|node| node.key).collect::<Vec<_>>(),
+            );
         }
         self.save(roster)?;
         Ok(MembershipAnswer::Learned)
+    }
+
+    /// See [`MembershipCall::Exclude`].
+    fn exclude(&mut self, keys: &[NodeKey]) -> Result<MembershipAnswer, Error> {
+        let roster = self.roster().cloned();
+        let Some(mut roster) = roster.filter(|_| !keys.contains(&self.local_node.key)) else {
+            return Ok(MembershipAnswer::Refused);
+        };
+        revoke(&mut roster, keys);
+        self.save(roster)?;
+        Ok(MembershipAnswer::Learned)
+    }
+
+    /// See [`MembershipCall::Contact`].
+    fn contact(&mut self, key: NodeKey, address: &str) -> MembershipAnswer {
+        let member = self.roster().and_then(|roster| roster.member(&key));
+        let Some(address) = member.and(address_of(address)) else {
+            return MembershipAnswer::Refused;
+        };
+        self.gossip.contact(key, address);
+        MembershipAnswer::Learned
     }
 
     /// Saves a roster and applies it.
@@ -460,6 +490,14 @@ impl Node {
             }
         }
         Ok(())
+    }
+}
+
+fn revoke(roster: &mut Roster, keys: &[NodeKey]) {
+    for node in &mut roster.nodes {
+        if keys.contains(&node.key) {
+            node.standing = NodeStatus::Revoked;
+        }
     }
 }
 

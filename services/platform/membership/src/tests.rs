@@ -263,6 +263,28 @@ fn each_scope_has_its_own_calls() {
 }
 
 #[test]
+fn exclusion_survives_a_restart_and_newer_rosters() {
+    let file: OwnedFd = tempfile::tempfile().unwrap().into();
+    let ask = |service: &Service, asked| call(&connect(&service.door, "roster"), asked, &[]);
+    let exclude = |number: u8| MembershipCall::Exclude {
+        keys: vec![entry(number).key],
+    };
+    let service = Service::start_as(1, &file, "");
+    let mut all = roster([entry(1), entry(2), entry(3)]);
+    ask(&service, update_roster(&all));
+    assert_eq!(ask(&service, exclude(1)), MembershipAnswer::Refused);
+    assert_eq!(ask(&service, exclude(2)), MembershipAnswer::Learned);
+    service.stop().unwrap();
+    let service = Service::start_as(1, &file, "");
+    all.version += 1;
+    ask(&service, update_roster(&all));
+    all.nodes[1].standing = NodeStatus::Revoked;
+    let stored = ask(&service, MembershipCall::Roster { newer_than: 0 });
+    assert_eq!(stored, MembershipAnswer::Roster(Some(all)));
+    service.stop().unwrap();
+}
+
+#[test]
 fn newest_roster_survives_a_restart() {
     let file: OwnedFd = tempfile::tempfile().unwrap().into();
     let ask = |service: &Service, newer_than| {

@@ -210,6 +210,24 @@ fn member_unknown_to_some_is_neither_suspected_nor_lost() {
 }
 
 #[test]
+fn one_node_reconnects_a_cluster_that_has_moved() {
+    let mut cluster = Simulation::of(5, 8);
+    for number in 0..5 {
+        cluster.nodes[number].0 = cluster.start(number, true);
+    }
+    cluster.run_for(100);
+    assert_eq!(cluster.state(1, 0), None);
+    for number in 1..5 {
+        let first = &mut cluster.nodes[0].0;
+        first.contact(key(number), address(number, true));
+    }
+    cluster.run_for(10);
+    assert!(cluster.all_see_all_alive());
+    let known = with_addresses(&cluster.roster, &cluster.nodes[4].0);
+    assert_eq!(known.nodes[1].gossip, address(1, true).to_string());
+}
+
+#[test]
 fn non_member_sends_nothing() {
     let now = Instant::now();
     let mut alone = Gossip::new(life(5, 1), 1, now);
