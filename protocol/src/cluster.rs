@@ -179,6 +179,13 @@ impl Roster {
         self.members().find(|node| node.name == name)
     }
 
+    /// The member with this name, or else the last former member: names are reused.
+    pub fn last_named(&self, name: &str) -> Option<&NodeEntry> {
+        let mut all = self.nodes.iter().rev();
+        self.named(name)
+            .or_else(|| all.find(|node| node.name == name))
+    }
+
     /// The first rule that the roster breaks, in words. It checks the bounds and the entries, and
     /// that all keys and all names of members are unique.
     pub fn broken_rule(&self) -> Option<String> {

@@ -55,6 +55,7 @@ use crate::block::HashKey;
 use crate::cluster::{NodeKey, NodeStatus, Roster};
 use crate::health::{self, Health};
 use crate::placement::Placement;
+use crate::recovery::RecoveryPlan;
 use crate::schedule::ScheduleReport;
 use crate::settings::{AccessDocuments, SettingKind};
 use crate::wire::{self, Conversation, DecodeError, Numbered};
@@ -517,6 +518,23 @@ pub enum Operation {
     /// As [`Operation::Health`], with the replication backlog and the damaged objects →
     /// [`Reply::Safety`]. Read.
     Safety,
+    /// Continues from the surviving nodes after a majority is lost for good → [`Reply::Recovery`].
+    /// `Refused` if a lost node responds, if a survivor does not, or if every shard has a quorum.
+    /// Never forwarded. Harmless to repeat, which also completes an interrupted recovery.
+    Recover {
+        /// The names of the lost nodes.
+        lost: Vec<String>,
+        /// False: only returns the plan.
+        confirmed: bool,
+    },
+    /// Sends a member one gossip announcement at a new address. Never forwarded. Harmless to
+    /// repeat.
+    Contact {
+        /// The key of the member.
+        key: NodeKey,
+        /// `ip:port` of its gossip.
+        address: String,
+    },
 }
 
 /// The result of an [`Operation`] that succeeded.
@@ -754,6 +772,8 @@ pub enum Reply {
     },
     /// To [`Operation::Safety`].
     Safety(Box<health::Safety>),
+    /// To [`Operation::Recover`].
+    Recovery(Box<RecoveryPlan>),
 }
 
 impl Reply {

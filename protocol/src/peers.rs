@@ -10,6 +10,7 @@ use crate::block::{BlockRef, Epoch};
 use crate::damage::{Damage, SearchPage};
 use crate::health::NodeHealth;
 use crate::metadata::{Answer, BucketId, Call, MetadataError, Reply};
+use crate::recovery::{RecoveryStep, StepResult};
 use crate::schedule::{Report, ServiceAssignment};
 use crate::stream::FRAME_BYTES_MAX;
 use crate::wire::Conversation;
@@ -184,6 +185,8 @@ pub enum PeersCall {
         /// The `next` of the previous step; empty to start.
         from: Vec<u8>,
     },
+    /// A step of a disaster recovery → [`PeersAnswer::Recovery`]. Since release 2.
+    Recovery(RecoveryStep),
 }
 
 /// A Raft message of openraft, in postcard.
@@ -308,4 +311,6 @@ pub enum PeersAnswer {
     Safety(Box<(NodeHealth, NodeBacklog, Damage)>),
     /// To [`PeersCall::FindObjects`].
     Objects(SearchPage),
+    /// To [`PeersCall::Recovery`].
+    Recovery(Box<StepResult>),
 }

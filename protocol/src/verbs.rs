@@ -236,6 +236,19 @@ pub static VERBS: &[Form] = {
         ),
         form(&["node"], "", "", Admin),
         form(
+            &["cluster", "recover"],
+            "NAME... [--confirm]",
+            "continue without these nodes, a majority that is lost for good",
+            Admin,
+        ),
+        form(
+            &["cluster", "reconnect"],
+            "NAME=ADDRESS:PORT...",
+            "contact the other nodes after all addresses have changed at once",
+            Admin,
+        ),
+        form(&["cluster"], "recover|reconnect ...", "", Admin),
+        form(
             &["key", "create"],
             "NAME [--create-buckets | --root]",
             "create an access key",

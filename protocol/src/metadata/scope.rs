@@ -107,6 +107,8 @@ impl Operation {
             | Self::Sweep { .. }
             | Self::Schedule
             | Self::Drain { .. }
+            | Self::Recover { .. }
+            | Self::Contact { .. }
             | Self::RestartRolling => &[CLUSTER],
         }
     }

@@ -9,17 +9,23 @@ use protocol::metadata::{INVITATION_MS_MAX, INVITATION_MS_MIN, Operation, Reply}
 use protocol::verbs;
 use serde_json::{Value, json};
 
-/// `members`: all nodes, in the state that this node sees.
-pub(crate) async fn members(console: &Console) -> Answer {
+/// All nodes in the state that this node sees, this node first. Needs no quorum.
+pub(crate) async fn known_members(console: &Console) -> Result<Vec<Member>, CommandError> {
     let call = MembershipCall::Members;
     let (answer, _) = console
         .membership
         .repeat(&call)
         .await
         .map_err(|error| no_answer("membership", &error))?;
-    let MembershipAnswer::Members(members) = answer else {
-        return Err(unexpected_answer("membership"));
-    };
+    match answer {
+        MembershipAnswer::Members(members) => Ok(members),
+        _ => Err(unexpected_answer("membership")),
+    }
+}
+
+/// `members`: all nodes, in the state that this node sees.
+pub(crate) async fn members(console: &Console) -> Answer {
+    let members = known_members(console).await?;
     let schedule = schedule::schedule(console).await;
     let draining = schedule.map_or_else(Vec::new, |schedule| schedule.draining);
     let columns = &[
@@ -111,7 +117,9 @@ pub(crate) async fn node(console: &Console, words: &[&str]) -> Answer {
 /// The roster's entry of the node with this name.
 pub async fn entry_of(console: &Console, name: &str) -> Result<NodeEntry, CommandError> {
     let roster = known_roster(console).await?;
-    let node = named(&roster, name).ok_or_else(|| unknown_node(&roster, name))?;
+    let node = roster
+        .last_named(name)
+        .ok_or_else(|| unknown_node(&roster, name))?;
     Ok(node.clone())
 }
 
@@ -136,14 +144,6 @@ pub async fn roster(console: &Console) -> Result<Option<Roster>, CommandError> {
         Reply::Roster(roster) => Ok(roster),
         _ => Err(unexpected_answer("metadata")),
     }
-}
-
-/// The member with this name, or else the last former member: names are reused.
-fn named<'a>(roster: &'a Roster, name: &str) -> Option<&'a NodeEntry> {
-    let mut others = roster.nodes.iter().rev();
-    roster
-        .named(name)
-        .or_else(|| others.find(|node| node.name == name))
 }
 
 /// Parses the lifetime of an invitation.

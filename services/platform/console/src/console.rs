@@ -4,7 +4,7 @@
 
 use crate::audit::{AuditLog, Caller};
 use crate::report::{Answer, CommandError, Report};
-use crate::{bans, can, cluster, install, logs, metrics, node, schedule, status, trace};
+use crate::{bans, can, cluster, install, logs, metrics, node, reconnect, schedule, status, trace};
 use manifests::Destinations;
 use manifests::Policy;
 use protocol::inspect::{
@@ -135,6 +135,7 @@ impl Console {
             ["members"] => cluster::members(self).await,
             ["invite", options @ ..] => cluster::invite(self, options).await,
             ["node", words @ ..] => cluster::node(self, words).await,
+            ["cluster", "reconnect", words @ ..] => reconnect::reconnect(self, words).await,
             ["ban", words @ ..] => bans::ban(self, words).await,
             ["services"] => node::services(self).await,
             ["caps"] => node::caps(self).await,

@@ -21,6 +21,7 @@ mod install;
 pub mod logs;
 pub mod metrics;
 pub mod node;
+mod reconnect;
 pub mod report;
 mod schedule;
 mod sessions;

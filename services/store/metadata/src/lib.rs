@@ -42,6 +42,7 @@ use cluster::block_layout::BlockLayout;
 use cluster::damage::DamageSearch;
 use cluster::disk_rollback::RollbackDetector;
 use cluster::duties::Duties;
+use cluster::recovery::Exclusions;
 use cluster::roster::{Cluster, Part};
 use cluster::service_schedule::ServiceSchedule;
 use cluster::{health, voter_changes};
@@ -271,6 +272,7 @@ impl Parts {
             duties,
             health: Rc::new(health),
             rollback,
+            exclusions: Exclusions::default(),
         });
         let parts = Self {
             store,

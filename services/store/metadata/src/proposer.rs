@@ -356,7 +356,7 @@ pub(crate) fn unexpected(answer: &PeersAnswer) -> MetadataError {
 /// The shard of a bucket's objects. This function must never change, because it determines where
 /// the data is. It uses Fibonacci hashing (Knuth, TAOCP 3, 6.4), because the numbers of buckets are
 /// consecutive.
-fn shard_of(bucket: BucketId, shards: usize) -> usize {
+pub(crate) fn shard_of(bucket: BucketId, shards: usize) -> usize {
     let mixed = bucket.0.wrapping_mul(0x9E37_79B9_7F4A_7C15);
     // The upper half of the product is below the number of shards.
     let scaled = (u128::from(mixed) * shards as u128) >> 64;

@@ -4,6 +4,7 @@ use super::objects::{is_long, is_small};
 use super::rows::{self, UPLOAD_BYTES_MAX};
 use object_encryption::sealed_bytes;
 use protocol::block::{BLOCK_BYTES_MAX, BlockRef};
+use protocol::cluster::NODES_MAX;
 use protocol::metadata::{
     ACCESS_LIST, ACCESS_LIST_BYTES_MAX, AccessKey, AttributeChange, BLOCKS_MAX, Change, Checksum,
     Content, DUTY_BYTES_MAX, EVENTS_PAGE_MAX, Encryption, EventKind, HEADERS_BYTES_MAX,
@@ -48,6 +49,7 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             bound(duty.len() <= DUTY_BYTES_MAX, "name of a duty")?;
             bound(note.len() <= NOTE_BYTES_MAX, "note")
         }
+        Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(
             (INVITATION_MS_MIN..=INVITATION_MS_MAX).contains(for_ms),
             "time of an invitation",

@@ -24,6 +24,7 @@ mod prometheus;
 mod publish;
 mod random;
 mod reach;
+mod recovery;
 mod requests;
 mod roles;
 mod router;
@@ -107,6 +108,7 @@ fn answer<'a>(console: &'a Console, words: &'a [&'a str], input: Option<&'a str>
             ["layout", "apply", words @ ..] => layout::apply(console, words).await,
             // The platform removes the node, if the store does not depend on it.
             ["node", "leave", name] => Err(leaving::check(console, name).await.err()?),
+            ["cluster", "recover", words @ ..] => recovery::recover(console, words).await,
             ["shards"] => upkeep::shards(console).await,
             ["lifecycle"] => upkeep::lifecycle(console).await,
             ["sweep"] => upkeep::sweep(console).await,

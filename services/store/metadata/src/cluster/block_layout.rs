@@ -1,6 +1,8 @@
 //! The layout of blocks: converts the layout of shard 0 into an assignment, sends the placement to
 //! this node's block-store, and carries out the operator's changes.
 
+pub(crate) mod recovery;
+
 use crate::block_store;
 use crate::proposer::{Failure, Proposer};
 use layout::{Assignment, Proposal, StorageNode};
@@ -317,15 +319,27 @@ fn placement(layout: &Layout, roster: &Roster, own: &NodeKey) -> Option<Placemen
             .map(list)
             .collect::<Option<Vec<Vec<u8>>>>()
     };
+    let mut partitions = lists(&layout.present)?;
+    let next = match &layout.moving {
+        Some(moving) => Some(lists(&moving.to)?),
+        None => None,
+    };
+    // If all present nodes of a partition have left, writes wait only for its future nodes.
+    let is_member = |number: &u8| {
+        let mut known = numbers.iter();
+        known.any(|(key, known)| known == number && roster.member(key).is_some())
+    };
+    for (present, future) in partitions.iter_mut().zip(next.iter().flatten()) {
+        if !present.iter().any(is_member) {
+            present.clone_from(future);
+        }
+    }
     Some(Placement {
         version: version_of(layout, roster)?,
         copies: layout.present.copies,
         own: numbers.get(own).copied(),
-        partitions: lists(&layout.present)?,
-        next: match &layout.moving {
-            Some(moving) => Some(lists(&moving.to)?),
-            None => None,
-        },
+        partitions,
+        next,
         nodes,
     })
 }

@@ -105,7 +105,9 @@ impl RollbackDetector {
             let is_asked = others.keys().all(|number| told.contains_key(number));
             if (is_asked && !others.is_empty()) || begun.elapsed() >= PATIENCE {
                 let heard = told.keys().copied().collect();
-                let suffice = |group: &&Rc<Group>| group.suffice(&heard);
+                // After a recovery, a log may list voters that can never answer.
+                let is_complete = is_asked && self.proposer.roster().borrow().is_some();
+                let suffice = |group: &&Rc<Group>| is_complete || group.suffice(&heard);
                 self.groups()
                     .filter(suffice)
                     .for_each(|group| group.trust());
@@ -245,13 +247,17 @@ impl RollbackDetector {
         let Some(parting) = parting.next() else {
             return;
         };
-        let heard = self.known.borrow().get(&shard).copied().unwrap_or_default();
-        match group.begin_anew(&parting, heard) {
+        match group.begin_anew(&parting, self.known_mark(shard)) {
             Ok(()) => runtime::info!(
                 "shard {shard}: nothing rests on this node any more, and it gets the rows anew"
             ),
             Err(error) => self.proposer.store().end(error),
         }
+    }
+
+    /// The latest mark of this node in a shard that any other node knows.
+    pub(crate) fn known_mark(&self, shard: u16) -> Mark {
+        self.known.borrow().get(&shard).copied().unwrap_or_default()
     }
 
     /// Records the marks of another node, and answers with the marks that were known of it.

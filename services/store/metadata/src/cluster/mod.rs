@@ -13,6 +13,7 @@
 //! - `health.rs`: the state of all nodes, as the operator sees it
 //! - `damage.rs`: which objects cannot be read
 //! - `disk_rollback.rs`: how a node detects that its disk was replaced by an earlier copy
+//! - `recovery.rs`: how the survivors continue after a majority is lost for good
 
 pub(crate) mod block_layout;
 pub(crate) mod damage;
@@ -20,6 +21,7 @@ pub(crate) mod disk_rollback;
 pub(crate) mod duties;
 pub(crate) mod health;
 pub(crate) mod joining;
+pub(crate) mod recovery;
 pub(crate) mod rolling_restart;
 pub(crate) mod roster;
 pub(crate) mod service_plan;

@@ -10,7 +10,7 @@ use crate::proposer::Proposer;
 use metadata_raft::Error;
 use metadata_state::{AnyChange, ClusterChange, Outcome};
 use protocol::cluster::{ClusterId, NodeEntry, NodeKey, NodeStatus, Roster, address_of};
-use protocol::membership::{Membership, MembershipAnswer, MembershipCall};
+use protocol::membership::{Member, Membership, MembershipAnswer, MembershipCall};
 use protocol::metadata::{MetadataError, Operation, Reply};
 use protocol::token::Token;
 use runtime::{CallError, Client, Link};
@@ -258,8 +258,7 @@ impl Cluster {
     pub(crate) async fn follow_releases(&self) {
         loop {
             if !self.proposer.is_alone()
-                && let Some(MembershipAnswer::Members(members)) =
-                    self.ask(&MembershipCall::Members).await
+                && let Some(members) = self.members().await
             {
                 self.proposer.peer_links().learn_releases(&members);
             }
@@ -267,8 +266,36 @@ impl Cluster {
         }
     }
 
+    /// All nodes in the state that gossip reports. `None` if membership does not answer.
+    pub(crate) async fn members(&self) -> Option<Vec<Member>> {
+        match self.ask(&MembershipCall::Members).await? {
+            MembershipAnswer::Members(members) => Some(members),
+            _ => None,
+        }
+    }
+
+    /// See [`MembershipCall::Exclude`].
+    pub(crate) async fn exclude(&self, keys: Vec<NodeKey>) -> Outcome {
+        self.order(&MembershipCall::Exclude { keys }).await
+    }
+
+    /// See [`protocol::metadata::Operation::Contact`].
+    pub(crate) async fn contact(&self, key: NodeKey, address: String) -> Outcome {
+        self.order(&MembershipCall::Contact { key, address }).await
+    }
+
+    async fn order(&self, call: &MembershipCall) -> Outcome {
+        match self.ask(call).await {
+            Some(MembershipAnswer::Learned) => Ok(Reply::Done),
+            Some(_) => Err(MetadataError::Refused("membership refuses".into())),
+            None => Err(MetadataError::Unavailable(
+                "membership does not answer".into(),
+            )),
+        }
+    }
+
     /// The roster that membership has stored.
-    async fn remembered(&self) -> Option<Roster> {
+    pub(crate) async fn remembered(&self) -> Option<Roster> {
         match self.ask(&MembershipCall::Roster { newer_than: 0 }).await? {
             MembershipAnswer::Roster(roster) => roster,
             _ => None,

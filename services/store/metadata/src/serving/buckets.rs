@@ -18,6 +18,8 @@
 //! former leader can neither add nor remove a name, even if the new leader has assigned the
 //! bucket's number again.
 
+mod recovery;
+
 use crate::proposer::{Failure, Found, Proposer, search_until, unexpected};
 use metadata_raft::Error;
 use metadata_raft::Group;
@@ -183,10 +185,12 @@ impl Buckets {
                 }
             }
             for (id, name) in cut_off {
-                runtime::info!("bucket {name:?}: finishing its deletion, which was cut off");
+                let message = format!("bucket {name:?}: finishing its deletion, which was cut off");
                 self.register(AnyChange::UnregisterBucket { id, name })
                     .await?;
-                self.forget(group, id).await?;
+                if self.forget_if_empty(group, id).await? {
+                    runtime::info!("{message}");
+                }
             }
             for (id, name) in unmarked {
                 self.register(AnyChange::MarkVersioned { id, name }).await?;
@@ -224,6 +228,19 @@ impl Buckets {
                 Some(last) => after = last,
                 None => return Ok(places),
             }
+        }
+    }
+
+    /// Like [`Self::forget`], but returns false for a bucket with contents. Only a disaster
+    /// recovery leaves such a bucket without a name.
+    async fn forget_if_empty(
+        &self,
+        place: &Rc<Group>,
+        id: BucketId,
+    ) -> Result<bool, MetadataError> {
+        match self.forget(place, id).await {
+            Err(MetadataError::BucketNotEmpty | MetadataError::WrongBucketState(_)) => Ok(false),
+            outcome => outcome.map(|_| true),
         }
     }
 

@@ -5,6 +5,7 @@
 //! else that they send.
 
 use crate::cluster::damage;
+use crate::cluster::recovery;
 use crate::garbage::sweep;
 use crate::proposer::Failure;
 use crate::serving::buckets;
@@ -58,6 +59,9 @@ impl Serve<Peers> for Peering {
 
 impl Peering {
     pub(crate) async fn answer_to(&self, member: &Member, call: PeersCall) -> PeersAnswer {
+        if self.service.exclusions.contains(member.number) {
+            return refused("a recovery has excluded the calling node");
+        }
         match call {
             PeersCall::Raft { shard, message } => {
                 let Some(group) = self.group(shard) else {
@@ -170,6 +174,7 @@ impl Peering {
                     None => PeersAnswer::Done,
                 })
             }
+            PeersCall::Recovery(step) => Box::pin(recovery::answer(&self.service, step)).await,
             PeersCall::Confirm { revision } => self.service.registry_lease.confirm(revision).await,
             PeersCall::TakeKeys(keys) => match self.service.keyring.take(&keys.0) {
                 Ok(()) => PeersAnswer::Done,

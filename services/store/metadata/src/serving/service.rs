@@ -5,6 +5,7 @@ use crate::cluster::block_layout::BlockLayout;
 use crate::cluster::disk_rollback::RollbackDetector;
 use crate::cluster::duties::Duties;
 use crate::cluster::health::Watch;
+use crate::cluster::recovery::{self, Exclusions};
 use crate::cluster::roster::Cluster;
 use crate::cluster::service_schedule::ServiceSchedule;
 use crate::garbage::fence::Fence;
@@ -46,6 +47,7 @@ pub(crate) struct Service {
     pub(crate) duties: Duties,
     pub(crate) health: Rc<Watch>,
     pub(crate) rollback: Rc<RollbackDetector>,
+    pub(crate) exclusions: Exclusions,
 }
 
 impl Serve<Metadata> for Service {
@@ -183,6 +185,10 @@ impl Service {
             Operation::SetStanding { key, standing } => {
                 self.cluster.set_standing(key, standing).await?
             }
+            Operation::Recover { lost, confirmed } => {
+                recovery::recover(self, &lost, confirmed).await?
+            }
+            Operation::Contact { key, address } => self.cluster.contact(key, address).await?,
             Operation::Layout => self.block_layout.report().await?,
             Operation::PlacementOf { key } => self.block_layout.placement_of(&key).await?,
             Operation::EditLayout(edit) => self.block_layout.edit(edit).await?,

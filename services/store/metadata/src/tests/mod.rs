@@ -15,6 +15,7 @@
 mod linear;
 mod promises;
 mod recall;
+mod recovery;
 mod rights;
 mod storm;
 mod sweeps;

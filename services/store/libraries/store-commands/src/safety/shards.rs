@@ -68,7 +68,8 @@ impl<'a> Assessor<'a> {
             true => "All of their voters answer, so a new leader is elected within seconds. Run `trousseau status` again."
                 .to_owned(),
             false => format!(
-                "Bring back {missing}: more than half of the voters must reach each other."
+                "Bring back {missing}: more than half of the voters must reach each other.{}",
+                crate::recovery::advice(self.health)
             ),
         };
         let numbers = numbers(&leaderless);

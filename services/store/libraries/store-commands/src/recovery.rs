@@ -1,0 +1,156 @@
+//! `cluster recover NAME... [--confirm]`: continues from the surviving nodes after a majority is
+//! lost for good. Without `--confirm` it only shows the plan.
+
+use console::report::{Answer, CommandError, Report, format_past};
+use console::{Console, unexpected_answer};
+use protocol::cluster::Roster;
+use protocol::health::Health;
+use protocol::metadata::{Operation, Reply};
+use protocol::placement::PARTITIONS;
+use protocol::recovery::{RecoveryPlan, ShardPlan, ShardSource};
+use serde_json::{Value, json};
+
+const CONFIRM: &str = "--confirm";
+
+/// Runs the command. `words` are the names of the lost nodes, separated by spaces or commas.
+pub(crate) async fn recover(console: &Console, words: &[&str]) -> Answer {
+    let confirmed = words.contains(&CONFIRM);
+    let names = words.iter().filter(|word| **word != CONFIRM);
+    let names = names.flat_map(|word| word.split_terminator(','));
+    let mut lost: Vec<String> = names.map(str::to_owned).collect();
+    lost.sort_unstable();
+    lost.dedup();
+    if lost.is_empty() || lost.iter().any(|name| name.starts_with("--")) {
+        let usage = "usage: cluster recover NAME... [--confirm], with the names of all nodes that are lost for good";
+        return Err(CommandError::Usage(usage.into()));
+    }
+    let operation = Operation::Recover {
+        lost: lost.clone(),
+        confirmed,
+    };
+    let Reply::Recovery(plan) = console.change(operation).await? else {
+        return Err(unexpected_answer("metadata"));
+    };
+    Ok(report(&plan, &lost, confirmed))
+}
+
+/// The sentence about this command that `status` appends for a shard without a quorum. Empty if all
+/// members respond.
+pub(crate) fn advice(health: &Health) -> String {
+    let members = health.roster.iter().flat_map(Roster::members);
+    let silent = members.filter(|one| {
+        health
+            .node(&one.key)
+            .is_some_and(|one| one.silent.is_some())
+    });
+    let names: Vec<&str> = silent.map(|node| node.name.as_str()).collect();
+    match names.is_empty() {
+        true => String::new(),
+        false => format!(
+            " If that is impossible, `trousseau cluster recover {}` shows how to continue with the other nodes, and what may be lost.",
+            names.join(" ")
+        ),
+    }
+}
+
+fn report(plan: &RecoveryPlan, lost: &[String], confirmed: bool) -> Report {
+    let (names, survivors) = (lost.join(", "), plan.survivors.join(", "));
+    let heading = match confirmed {
+        true => format!("The cluster continues with {survivors}. Revoked: {names}."),
+        false => format!(
+            "Nothing was changed. A recovery continues with {survivors}, and revokes {names} for ever."
+        ),
+    };
+    let shards: Vec<Value> = plan.shards.iter().enumerate().map(shard_row).collect();
+    let losses = losses(plan);
+    let warning = format!(
+        "The survivors reject the lost nodes, but cannot stop them. If those run again, they can still serve old data among themselves, and accept writes that this cluster never sees. Keep {names} off, direct clients and DNS names to the survivors, and erase the data directories before you reuse the machines."
+    );
+    let mut lines = vec![String::new(), "What may be lost:".into()];
+    lines.extend(losses.iter().map(|loss| format!("  - {loss}")));
+    lines.extend([String::new(), format!("Warning: {warning}"), String::new()]);
+    lines.push(format!(
+        "Copies of each block: {} before, {} after the recovery. Its layout replaces all staged changes.",
+        plan.copies_before, plan.copies_after
+    ));
+    lines.push(match confirmed {
+        true => "Next: make a backup, and add nodes. `trousseau status` shows how.".into(),
+        false => format!(
+            "If a lost node can come back, start it instead: that loses nothing. Otherwise run `trousseau cluster recover {} {CONFIRM}`.",
+            lost.join(" ")
+        ),
+    });
+    let facts = json!({
+        "recovered": confirmed, "lost": lost, "survivors": plan.survivors, "shards": shards,
+        "partitions_lost": plan.partitions_lost, "copies_before": plan.copies_before,
+        "copies_after": plan.copies_after, "losses": losses, "warning": warning,
+    });
+    let parts = vec![
+        Report::Lines(vec![heading, String::new()]),
+        Report::Table(&["shard", "source", "node", "changed"], shards),
+        Report::Lines(lines),
+    ];
+    Report::Page(parts, facts)
+}
+
+fn shard_row((number, shard): (usize, &ShardPlan)) -> Value {
+    let (source, node, changed_ms) = match &shard.source {
+        ShardSource::Quorum => ("quorum", None, None),
+        ShardSource::Empty => ("empty", None, None),
+        ShardSource::Replica {
+            node,
+            changed_ms,
+            is_outdated,
+        } => match is_outdated {
+            true => ("outdated", Some(node), *changed_ms),
+            false => ("replica", Some(node), *changed_ms),
+        },
+    };
+    json!({
+        "shard": number, "source": source, "node": node, "changed": changed_ms.map(format_past),
+        "changed_ms": changed_ms, "bucket_count": shard.bucket_count, "buckets": shard.buckets,
+    })
+}
+
+/// One sentence or two for each kind of loss.
+fn losses(plan: &RecoveryPlan) -> Vec<String> {
+    let mut losses = vec![
+        "Writes that had not reached a survivor, even acknowledged ones. Such objects are missing, older or unreadable. Deleted objects, keys and permissions can return.".to_owned(),
+    ];
+    for (number, shard) in plan.shards.iter().enumerate() {
+        let buckets = bucket_names(shard);
+        match &shard.source {
+            _ if shard.bucket_count == 0 => {}
+            ShardSource::Empty => losses.push(format!(
+                "All objects of {buckets}, with quotas, object locks and notifications: no survivor has shard {number}."
+            )),
+            ShardSource::Replica {
+                node,
+                is_outdated: true,
+                ..
+            } => losses.push(format!(
+                "All changes to {buckets} since {node} last received shard {number}. Its replica may be much older than the loss."
+            )),
+            ShardSource::Quorum | ShardSource::Replica { .. } => {}
+        }
+    }
+    if plan.partitions_lost > 0 {
+        losses.push(format!(
+            "The blocks in {} of {PARTITIONS} partitions, of which no survivor has a replica. Objects with such a block stay listed, and reading them fails.",
+            plan.partitions_lost
+        ));
+    }
+    losses.push("The files of servers that are installed on the lost nodes.".into());
+    losses
+}
+
+fn bucket_names(shard: &ShardPlan) -> String {
+    let names = shard.buckets.join(", ");
+    match shard
+        .bucket_count
+        .saturating_sub(shard.buckets.len() as u64)
+    {
+        0 => names,
+        more => format!("{names} and {more} more buckets"),
+    }
+}

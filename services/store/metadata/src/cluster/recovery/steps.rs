@@ -1,0 +1,127 @@
+//! The steps of a recovery on one survivor.
+
+use super::stored_roster;
+use crate::serving::service::Service;
+use futures_util::future::{join_all, try_join_all};
+use metadata_raft::{Group, Peer, number_of};
+use protocol::cluster::{NODES_MAX, NodeKey, NodeStatus, Roster};
+use protocol::membership::MemberState;
+use protocol::metadata::{MetadataError, Reply};
+use protocol::peers::PeersCall;
+use protocol::recovery::{Ballot, RecoveryStep, StepResult, Survey};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::time::Duration;
+
+/// The time limit for the answer of a node that the operator has named as lost.
+const PROBE_MAX: Duration = Duration::from_secs(2);
+
+/// The nodes that a recovery has excluded since the start. The bus closes their connections a
+/// moment later, and until then their calls must have no effect.
+#[derive(Default)]
+pub(crate) struct Exclusions(RefCell<BTreeSet<u64>>);
+
+impl Exclusions {
+    /// Whether the node with this number is excluded.
+    pub(crate) fn contains(&self, number: u64) -> bool {
+        self.0.borrow().contains(&number)
+    }
+}
+
+/// Carries out a step. The error is a message for the operator.
+pub(super) async fn take(service: &Service, step: RecoveryStep) -> Result<StepResult, String> {
+    let result = match step {
+        RecoveryStep::Survey { lost } => survey(service, &lost).await,
+        RecoveryStep::Exclude { lost } => exclude(service, lost).await,
+        RecoveryStep::Fence { shard, ballot } => fence(service, shard, ballot).await,
+        RecoveryStep::Promote {
+            shard,
+            ballot,
+            learners,
+        } => promote(service, shard, ballot, &learners).await,
+        RecoveryStep::Finish { lost } => finish(service, &lost).await,
+    };
+    result.map_err(|error| error.to_string())
+}
+
+type Outcome = Result<StepResult, Box<dyn Error>>;
+
+async fn survey(service: &Service, lost: &[NodeKey]) -> Outcome {
+    let roster = stored_roster(service).await?;
+    let gossip = service.cluster.members().await;
+    let gossip = gossip.ok_or("membership does not answer")?;
+    let probed = roster.members().filter(|node| lost.contains(&node.key));
+    let probes = probed.map(async |node| {
+        let call = PeersCall::Health { layout: false };
+        let links = service.proposer.peer_links();
+        let answers = links.call(&node.name, &call, PROBE_MAX).await.is_ok();
+        // Gossip also reaches a node whose metadata service is down.
+        let mut alive = gossip.iter().filter(|one| one.state == MemberState::Alive);
+        (answers || alive.any(|one| one.key == node.key)).then_some(node.key)
+    });
+    let responding = join_all(probes).await.into_iter().flatten().collect();
+    let groups = service.proposer.groups().iter();
+    let replicas = try_join_all(groups.map(|group| group.replica())).await?;
+    Ok(StepResult::Survey(Survey {
+        roster,
+        responding,
+        replicas,
+    }))
+}
+
+async fn exclude(service: &Service, lost: Vec<NodeKey>) -> Outcome {
+    if lost.len() > NODES_MAX {
+        return Err("too many nodes".into());
+    }
+    let numbers: Vec<u64> = lost.iter().map(number_of).collect();
+    service.cluster.exclude(lost).await?;
+    service.exclusions.0.borrow_mut().extend(numbers);
+    Ok(StepResult::Done)
+}
+
+async fn fence(service: &Service, shard: u16, ballot: Ballot) -> Outcome {
+    let replica = group(service, shard)?.fence(ballot).await?;
+    Ok(StepResult::Fenced(replica))
+}
+
+async fn promote(service: &Service, shard: u16, ballot: Ballot, learners: &[NodeKey]) -> Outcome {
+    let store = service.proposer.store();
+    let roster = service.proposer.roster().borrow().clone();
+    let learners = roster
+        .iter()
+        .flat_map(Roster::members)
+        .filter(|node| learners.contains(&node.key))
+        .map(|node| (number_of(&node.key), node.name.clone()));
+    let members = learners.chain([(store.number(), store.name().to_owned())]);
+    let members: BTreeMap<u64, Peer> = members
+        .map(|(number, name)| (number, Peer { name }))
+        .collect();
+    let heard = service.rollback.known_mark(shard);
+    group(service, shard)?
+        .promote(ballot, members, heard)
+        .await?;
+    runtime::warn!("recovery: shard {shard} continues with this node as its only voter");
+    Ok(StepResult::Done)
+}
+
+async fn finish(service: &Service, lost: &[NodeKey]) -> Outcome {
+    let registry = service.proposer.read(service.proposer.registry()).await;
+    let roster = metadata_state::roster(registry.map_err(MetadataError::from)?)?;
+    let mut roster = roster.ok_or("the registry has no roster")?;
+    let keys: Vec<NodeKey> = roster.nodes.iter().map(|node| node.key).collect();
+    for key in keys.into_iter().filter(|key| lost.contains(key)) {
+        let revoked = service.cluster.set_standing(key, NodeStatus::Revoked);
+        if let Reply::Roster(Some(changed)) = revoked.await? {
+            roster = changed;
+        }
+    }
+    service.block_layout.keep_only_members(&roster).await?;
+    service.buckets.match_registry().await?;
+    Ok(StepResult::Done)
+}
+
+fn group(service: &Service, shard: u16) -> Result<&Group, &'static str> {
+    let group = service.proposer.groups().get(usize::from(shard));
+    group.map(|group| &**group).ok_or("no such shard")
+}

@@ -1,0 +1,78 @@
+//! Makes the buckets in the shards match the registry after a disaster recovery, in which each
+//! shard may have continued from a different moment.
+
+use super::{Buckets, unavailable};
+use metadata_state::AnyChange;
+use protocol::block::HashKey;
+use protocol::metadata::{BucketId, MetadataError, Versioning};
+use protocol::peers::ShardBucket;
+use std::collections::BTreeMap;
+
+impl Buckets {
+    /// Creates the registered buckets that their shards lack, and registers the buckets with
+    /// objects that the registry lacks. This node must lead shard 0. Harmless to repeat.
+    pub(crate) async fn match_registry(&self) -> Result<(), MetadataError> {
+        let _one = self.one_at_a_time.lock().await;
+        let registry = self.proposer.read(self.proposer.registry()).await?;
+        let next = metadata_state::next_bucket(registry).map_err(unavailable)?;
+        let registered = registry.beside(|rows| {
+            let mut all = Vec::new();
+            metadata_state::registered(rows, |one| all.push((one.id, one.name, one.versioned)))?;
+            Ok(all)
+        });
+        let registered = registered.await.map_err(unavailable)?;
+        let mut stored = BTreeMap::new();
+        for group in self.proposer.groups() {
+            let buckets = self.places(group).await?.into_iter();
+            stored.extend(buckets.map(|one| (one.bucket.0, one)));
+        }
+        for (id, name, versioned) in registered {
+            let row = stored.get(&id.0);
+            let shard = self.proposer.shard(id);
+            if row.is_none() {
+                runtime::warn!("recovery: the objects of bucket {name:?} are lost");
+                let locked = false;
+                let open = AnyChange::OpenBucket { id, name, locked };
+                self.proposer.propose(shard, open).await?;
+            }
+            if versioned && row.is_none_or(|row| row.open && !row.versioned) {
+                let enable = AnyChange::PutVersioning {
+                    bucket: id,
+                    versioning: Versioning::Enabled,
+                };
+                self.proposer.propose(shard, enable).await?;
+            }
+        }
+        // In ascending order, because the registry accepts no lower number than its last one.
+        for bucket in stored.split_off(&next.0).into_values() {
+            let shard = self.proposer.shard(bucket.bucket);
+            if !self.forget_if_empty(shard, bucket.bucket).await? {
+                self.adopt(bucket).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Registers a bucket without an owner. Otherwise its objects would be unreachable, and its
+    /// number would block the creation of buckets.
+    async fn adopt(&self, bucket: ShardBucket) -> Result<(), MetadataError> {
+        let BucketId(number) = bucket.bucket;
+        let rows = self.proposer.registry().rows();
+        let name = match metadata_state::find_bucket(rows, &bucket.name).map_err(unavailable)? {
+            Some(_) => format!("recovered-{number}"),
+            None => bucket.name,
+        };
+        let mut hash_key = [0; 32];
+        getrandom::fill(&mut hash_key)
+            .map_err(|error| MetadataError::Unavailable(error.to_string()))?;
+        runtime::warn!("recovery: bucket {name:?} has lost its owner, rights and settings");
+        let register = AnyChange::RegisterBucket {
+            id: bucket.bucket,
+            name,
+            owner: String::new(),
+            hash_key: HashKey(hash_key),
+            versioned: bucket.versioned,
+        };
+        self.register(register).await.map(drop)
+    }
+}
