@@ -1,0 +1,157 @@
+"""Disaster recovery: the survivors continue after a majority is lost for good, and nodes find each
+other after all addresses have changed."""
+
+from cluster import SHARDS, Cluster
+from home import wait_until
+from samples import bytes_of, keys_of
+
+WITHIN = 90
+"""Seconds."""
+OBJECTS = {f"object-{size}": bytes_of(size) for size in (100, 20_000, 200_000)}
+
+
+def fill(home, buckets):
+    for bucket in buckets:
+        for key, body in OBJECTS.items():
+            home.put(key, body, bucket)
+
+
+def check_objects(home, buckets):
+    for bucket in buckets:
+        assert {key: home.get(key, bucket) for key in OBJECTS} == OBJECTS, bucket
+
+
+def refusal(home, *words):
+    done = home.trousseau("cluster", *words)
+    assert done.returncode != 0, done.stdout
+    return done.stderr
+
+
+def wait_for_plan(home, *lost):
+    """The text of the plan, as soon as the lost nodes no longer count as responding."""
+    done = None
+
+    def is_planned():
+        nonlocal done
+        done = home.trousseau("cluster", "recover", *lost)
+        return done.returncode == 0
+
+    wait_until(is_planned, WITHIN, lambda: done.stderr)
+    return done.stdout
+
+
+def states(home):
+    return {member["name"]: member["state"] for member in home.ask("members")}
+
+
+def wait_until_done(home):
+    wait_until(lambda: home.ask("status")["cluster"]["done"], WITHIN, lambda: home.trousseau("status").stdout)
+
+
+def test_survivor_continues_after_the_loss_of_two_zones_and_then_of_one_of_two_copies():
+    buckets = [f"bucket-{number}" for number in range(SHARDS)]
+    with Cluster.of(3) as cluster:
+        first, second, survivor = cluster
+        fill(survivor, buckets)
+        cluster.wait_until_replicas_match()
+        assert "usage" in refusal(survivor, "recover", "--confirm")
+        assert "no node is named" in refusal(survivor, "recover", "n9", "--confirm")
+        assert "is this node" in refusal(survivor, "recover", "n2", "--confirm")
+        assert "n0 still responds" in refusal(survivor, "recover", "n0", "n1", "--confirm")
+        first.kill_tree()
+        wait_until(lambda: "alive" not in (states(survivor)["n0"], states(second)["n0"]), WITHIN, "n0 is missed")
+        assert "node revoke n0`" in refusal(survivor, "recover", "n0", "--confirm")
+        second.kill_tree()
+        assert "n1 does not respond" in refusal(survivor, "recover", "n0", "--confirm")
+
+        plan = wait_for_plan(survivor, "n0", "n1")
+        assert "Nothing was changed" in plan and "old data among themselves" in plan
+        assert "left" not in states(survivor).values()
+        advice = "cluster recover n0 n1`"
+        wait_until(lambda: advice in survivor.trousseau("status").stdout, WITHIN, "status names the command")
+
+        result = survivor.ask("cluster", "recover", "n0", "n1", "--confirm")
+        assert [(shard["source"], shard["node"]) for shard in result["shards"]] == [("replica", "n2")] * SHARDS
+        assert (result["partitions_lost"], result["copies_after"]) == (0, 1)
+        check_objects(survivor, buckets)
+        fill(survivor, ["afterwards"])
+        buckets.append("afterwards")
+        assert "cluster recover n0 n1 --confirm" in survivor.trousseau("logs", "--audit").stdout
+        assert survivor.ask("cluster", "recover", "n0", "n1", "--confirm")["recovered"]
+
+        # The lost nodes return with a quorum of their own, and change nothing here.
+        survivor.kill_tree()
+        second.run(await_ready=False)
+        cluster.restart(0)
+        cluster.restart(2)
+        first.s3.delete_object(Bucket=buckets[0], Key="object-100")
+        assert states(survivor) == {"n0": "left", "n1": "left", "n2": "alive"}
+        swept = survivor.ask("sweep")
+        assert swept["seen"] > 0 and (swept["removed"], swept["waiting"]) == (0, 0)
+        check_objects(survivor, buckets)
+        for home in (first, second):
+            home.end()
+
+        # A new node receives everything, and can be the survivor of the next loss.
+        cluster.homes = [survivor]
+        new = cluster.add(zone="new")
+        cluster.apply_layout(2)
+        for home in cluster:
+            home.kill_tree()
+        new.run(await_ready=False)
+        wait_for_plan(new, "n2")
+        new.ask("cluster", "recover", "n2", "--confirm")
+        check_objects(new, buckets)
+        new.wait_until_serving()
+
+
+def test_survivors_continue_without_shards_and_partitions_that_only_the_lost_node_had():
+    buckets = [f"bucket-{number}" for number in range(SHARDS)]
+    with Cluster.of(3, copies=1) as cluster:
+        lost, *survivors = cluster
+        fill(lost, buckets)
+        lost.kill_tree()
+        # The survivors have shard 0 only.
+        plan = wait_for_plan(survivors[0], "n0")
+        result = survivors[1].ask("cluster", "recover", "n0", "--confirm")
+        assert [shard["source"] for shard in result["shards"]] == ["replica"] + ["empty"] * (SHARDS - 1)
+        assert f"in {result['partitions_lost']} of 256 partitions" in plan
+        assert 80 <= result["partitions_lost"] <= 90
+        (kept,) = result["shards"][0]["buckets"]
+        assert survivors[0].get("object-100", kept) == OBJECTS["object-100"]
+        for bucket in set(buckets) - {kept}:
+            assert f"All objects of {bucket}," in plan
+            assert keys_of(survivors[0].s3.list_objects_v2(Bucket=bucket)) == []
+        # Some of these 16 blocks belong to the lost partitions.
+        fill(survivors[0], buckets)
+        check_objects(survivors[1], buckets)
+        wait_until_done(survivors[0])
+
+
+def test_one_command_reconnects_nodes_that_have_all_moved():
+    with Cluster.of(3) as cluster:
+        fill(cluster[0], ["home"])
+        addresses = [cluster.mesh() for _ in cluster]
+        for home in cluster:
+            home.kill_tree()
+        for home, address in zip(cluster, addresses, strict=True):
+            home.arguments[home.arguments.index("--mesh") + 1] = address
+            home.run(await_ready=False)
+        for home in cluster:
+            wait_until(lambda: home.trousseau("shards").returncode == 0, WITHIN, f"{home.name} runs")
+        assert states(cluster[0]) == {"n0": "alive", "n1": "gone", "n2": "gone"}
+        assert "usage" in refusal(cluster[0], "reconnect", addresses[1])
+        assert "no member is named" in refusal(cluster[0], "reconnect", f"n9={addresses[1]}")
+
+        result = cluster[0].ask("cluster", "reconnect", f"n1={addresses[1]}", f"n2={addresses[2]}")
+        assert result == {"connected": ["n1", "n2"], "silent": []}
+        for home in cluster:
+            wait_until(lambda: set(states(home).values()) == {"alive"}, WITHIN, f"{home.name} reaches all")
+            check_objects(home, ["home"])
+
+        # The roster has the new addresses, so the next start needs no command.
+        wait_until_done(cluster[0])
+        for home in cluster:
+            home.kill_tree()
+        cluster[1].run(await_ready=False)
+        cluster.restart(2).wait_until_serving()
