@@ -58,7 +58,7 @@ fn report(plan: &RecoveryPlan, lost: &[String], confirmed: bool) -> Report {
     let heading = match confirmed {
         true => format!("The cluster continues with {survivors}. Revoked: {names}."),
         false => format!(
-            "Nothing was changed. A recovery continues with {survivors}, and revokes {names} for ever."
+            "Nothing was changed. A recovery continues with {survivors}, and revokes {names} permanently."
         ),
     };
     let shards: Vec<Value> = plan.shards.iter().enumerate().map(shard_row).collect();
