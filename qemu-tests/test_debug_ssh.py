@@ -60,10 +60,10 @@ def test_every_verb_prints_text_and_json(home, verb, key):
     json.loads(document.stdout)
 
 
-@pytest.mark.parametrize("verb", ["cluster recover lost --confirm", "cluster reconnect lost=127.0.0.1:9"])
-def test_disaster_recovery_needs_the_role_admin(home, verb):
-    assert "needs a key of the role admin" in home.ssh(*verb.split(), key="inspect").stderr
-    assert 'is named "lost"' in home.ssh(*verb.split(), key="admin").stderr
+@pytest.mark.parametrize("command", ["cluster recover lost --confirm", "cluster reconnect lost=127.0.0.1:9"])
+def test_disaster_recovery_needs_the_role_admin(home, command):
+    assert "needs a key of the role admin" in home.ssh(*command.split(), key="inspect").stderr
+    assert 'is named "lost"' in home.ssh(*command.split(), key="admin").stderr
 
 
 @pytest.mark.parametrize("verb", ADMIN)

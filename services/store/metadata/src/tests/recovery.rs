@@ -66,7 +66,8 @@ impl World {
         self.until("all survivors vote", all_vote).await;
         // The leadership moves to the voter whose turn it is.
         sleep(Duration::from_secs(5)).await;
-        let matched = self.on(&self.leader(0).unwrap(), async |service| {
+        let leader = self.leader(0).unwrap();
+        let matched = self.on(&leader, async |service| {
             service.buckets.match_registry().await
         });
         matched.await.unwrap();
