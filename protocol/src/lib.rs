@@ -29,6 +29,7 @@ pub mod membership;
 pub mod mesh;
 pub mod metadata;
 pub mod names;
+pub mod options;
 pub mod passage;
 pub mod peers;
 pub mod placement;

@@ -8,7 +8,7 @@ use crate::listeners::CONSOLE_PORT;
 use crate::output::print;
 use crate::{
     completion, control, extra_services, follow, function, image, install, nodes, own_services,
-    text_file, up,
+    repeated_options, text_file, up,
 };
 use node_config::{Console, Copies, Invitation, Name, NodeConfig, Platform};
 use protocol::verbs;
@@ -64,6 +64,9 @@ pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
         .next();
     let command = arguments.split_off(end.unwrap_or(arguments.len()));
     let arguments = separate_values(arguments);
+    if let Err(mistake) = repeated_options::check(&arguments) {
+        return usage(&mistake);
+    }
     if let Some((first, rest)) = arguments.split_first()
         && first == "image"
     {

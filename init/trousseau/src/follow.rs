@@ -22,6 +22,9 @@ pub(crate) fn logs(data: &Path, words: &[String], json: bool) -> ExitCode {
         Ok(lines) => lines,
         Err((status, text)) => return control::show(status, &text),
     };
+    while let Some(at) = words.iter().position(|word| word == "--lines") {
+        words.drain(at..words.len().min(at + 2));
+    }
     words.extend(["--lines".into(), LIST_MAX.to_string()]);
     let mut new = known.clone();
     while new

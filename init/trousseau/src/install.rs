@@ -39,6 +39,9 @@ pub(crate) fn is_about_a_server(words: &[&str]) -> bool {
 
 /// Runs a command for the init of a machine, which keeps the output.
 pub(crate) fn on_machine(words: Vec<String>) -> ExitCode {
+    if let Err(mistake) = crate::repeated_options::check(&words) {
+        return crate::help::usage(&mistake);
+    }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let (status, text) = command(machine::boot::DATA.as_ref(), &words, false);
     eprint!("{text}");

@@ -26,6 +26,7 @@ mod output;
 mod own_s3;
 mod own_services;
 mod ready;
+mod repeated_options;
 mod running_node;
 mod static_program;
 mod sys;

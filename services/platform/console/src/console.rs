@@ -12,7 +12,7 @@ use protocol::inspect::{
 };
 use protocol::membership::{self, Membership};
 use protocol::metadata::{Call, Metadata, Operation, Reply, scope};
-use protocol::{Conversation, verbs};
+use protocol::{Conversation, options, verbs};
 use runtime::{AbuseReports, Bus, CallError, Link};
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
@@ -110,6 +110,8 @@ impl Console {
                 command.role.as_str()
             )));
         }
+        options::check_repeats(&words, |option| form.takes_one_value(option))
+            .map_err(CommandError::Usage)?;
         // A system arrives in hundreds of pieces, and its last command has no input.
         let is_piece = form.words == ["install"] && input.is_some();
         // The options of a server can contain passwords. Its command notes the rights itself.
