@@ -63,7 +63,7 @@ pub(crate) fn xml(body: &[u8]) -> bool {
 /// A policy of a bucket, of a key, or of a form.
 pub(crate) fn policy(body: &[u8]) -> bool {
     let of_bucket = Policy::parse(body, PolicyOwner::Bucket("home")).is_ok();
-    let of_key = Policy::parse(body, PolicyOwner::Key).is_ok();
+    let of_key = Policy::parse_new(body, PolicyOwner::Key).is_ok();
     let text = std::str::from_utf8(body).unwrap_or_default();
     let of_form = PostPolicy::parse(text).is_ok();
     let _ = tags::from_header(text);

@@ -18,9 +18,10 @@ pub(crate) async fn key_policy(console: &Console, words: &[&str], input: Option<
     match (options, input) {
         ([], None) => show(console, &access_key).await,
         (["--file", _], Some(text)) => {
-            Policy::parse(text.as_bytes(), PolicyOwner::Key).map_err(|error| {
-                CommandError::Failed(format!("the policy is not valid: {}", error.message))
-            })?;
+            if let Some(mistake) = mistake_in(console, text).await? {
+                let why = format!("the policy is not valid: {mistake}");
+                return Err(CommandError::Failed(why));
+            }
             set(console, &access_key, Some(text.to_owned())).await?;
             Ok(Report::Done(
                 format!(
@@ -40,6 +41,36 @@ pub(crate) async fn key_policy(console: &Console, words: &[&str], input: Option<
         }
         _ => Err(CommandError::Usage(USAGE.into())),
     }
+}
+
+/// Why `text` is refused as a new policy of a key, if it is.
+pub(crate) async fn mistake_in(
+    console: &Console,
+    text: &str,
+) -> Result<Option<String>, CommandError> {
+    let policy = match Policy::parse_new(text.as_bytes(), PolicyOwner::Key) {
+        Ok(policy) => policy,
+        Err(error) => return Ok(Some(error.message.to_string())),
+    };
+    // Requests through an alias are authorized with the name of the bucket.
+    for (statement, name) in policy.restricted_buckets() {
+        let operation = Operation::Authorize {
+            access_key: None,
+            bucket: Some(name.into()),
+        };
+        if let Reply::Authorized {
+            bucket: Some(bucket),
+            ..
+        } = console.read(operation).await?
+            && bucket.name != name
+        {
+            return Ok(Some(format!(
+                "Statement {statement}: {name} is an alias, which no policy matches: write {}",
+                bucket.name
+            )));
+        }
+    }
+    Ok(None)
 }
 
 async fn show(console: &Console, access_key: &str) -> Answer {

@@ -3,8 +3,8 @@
 //! Source:
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_elements_condition_operators.html>
 
-use super::pattern::{Pattern, variables};
-use super::{Context, malformed};
+use super::pattern::{Pattern, after_start, has_open_variable, variables};
+use super::{Context, USER_ARN, malformed};
 use crate::dates::parse_iso8601;
 use crate::error::S3Error;
 use base64::Engine;
@@ -215,6 +215,41 @@ impl Condition {
             }
         }
         Ok(())
+    }
+
+    /// Why the comparison can never succeed, if it cannot.
+    pub(super) fn mistake(&self) -> Option<String> {
+        if self.values.is_empty() {
+            return Some("the list of values is empty".into());
+        }
+        let key = self.key.as_str();
+        let is_tag = key.contains('/');
+        let fits = match self.test {
+            Operator::Ip => key == "aws:sourceip",
+            Operator::Bool => key == "aws:securetransport",
+            Operator::Date(_) => key.ends_with("time") || key == "s3:object-lock-retain-until-date",
+            Operator::Number(_) => {
+                ["aws:epochtime", "s3:max-keys", "s3:signatureage"].contains(&key)
+            }
+            _ => true,
+        };
+        if !fits && !is_tag {
+            return Some("the operator does not fit the type of this key".into());
+        }
+        let is_text = matches!(self.test, Operator::Equals | Operator::Like);
+        self.values.iter().find_map(|value| {
+            let why = match key {
+                _ if has_open_variable(value) => "has a variable without its closing }",
+                "aws:sourceip" if is_text && value.contains('/') => {
+                    "is a network, which needs IpAddress or NotIpAddress"
+                }
+                "aws:principalarn" if is_text && after_start(value, USER_ARN).is_none() => {
+                    "matches no key: write arn:aws:iam:::user/NAME, without an account"
+                }
+                _ => return None,
+            };
+            Some(format!("{value:?} {why}"))
+        })
     }
 
     /// Whether the condition holds for a request.

@@ -3,13 +3,15 @@
 //! Pure: parses a document into a [`Policy`], which turns a [`Question`] into a [`Verdict`]. The
 //! caller combines the verdicts with the rights of the access key. The parser refuses everything
 //! that it does not support when a policy is put, so that no part of a stored policy is without
-//! effect.
+//! effect. [`Policy::parse_new`] also refuses mistakes that earlier releases accepted.
 //!
 //! Source:
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_evaluation-logic.html>
 
 mod actions;
 mod conditions;
+mod duplicates;
+mod mistakes;
 mod parse;
 mod pattern;
 #[cfg(test)]
@@ -36,6 +38,9 @@ pub const CALLER_KEYS: [&str; 4] = [
 
 /// The prefix of every resource.
 const ARN: &str = "arn:aws:s3:::";
+
+/// The prefix of the ARN of every access key.
+const USER_ARN: &str = "arn:aws:iam:::user/";
 
 /// The owner of a policy, which determines the allowed elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +141,7 @@ impl Principal<'_> {
         match key {
             "aws:username" => caller.map(|one| one.name.to_owned()),
             "aws:userid" => Some(caller.map_or("anonymous", |one| one.access_key).to_owned()),
-            "aws:principalarn" => caller.map(|one| format!("arn:aws:iam:::user/{}", one.name)),
+            "aws:principalarn" => caller.map(|one| format!("{USER_ARN}{}", one.name)),
             "aws:principaltype" => Some(caller.map_or("Anonymous", |_| "User").to_owned()),
             _ => None,
         }

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 const LOG_DELIVERY: &str = "logging.s3.amazonaws.com";
 
 impl Policy {
-    /// Parses a document.
+    /// Parses a stored document. See [`Policy::parse_new`] for one that a client sets.
     ///
     /// # Errors
     /// `MalformedPolicy` with the reason, mostly with AWS's message.
@@ -141,7 +141,7 @@ fn texts(value: &Value, name: &str) -> Result<Vec<String>, S3Error> {
 }
 
 /// The resource types of the actions that a pattern matches.
-fn resource_types(pattern: &str) -> impl Iterator<Item = ResourceType> {
+pub(super) fn resource_types(pattern: &str) -> impl Iterator<Item = ResourceType> {
     let pattern = pattern.to_ascii_lowercase();
     ACTIONS
         .iter()
@@ -151,7 +151,7 @@ fn resource_types(pattern: &str) -> impl Iterator<Item = ResourceType> {
 
 /// Whether an action belongs to another service of AWS (`kms:Decrypt`). Such an action allows
 /// nothing here.
-fn is_foreign(pattern: &str) -> bool {
+pub(super) fn is_foreign(pattern: &str) -> bool {
     let service = pattern.split_once(':').map(|(service, _)| service);
     service.is_some_and(|service| {
         let is_name = service

@@ -90,6 +90,25 @@ impl Pattern {
     }
 }
 
+/// The rest of `pattern` after it has matched `start`; `None` if it matches no text with this start.
+/// It stops at a `*` or a variable, which can match the rest of `start`.
+pub(super) fn after_start<'a>(pattern: &'a str, start: &str) -> Option<&'a str> {
+    let mut rest = pattern;
+    for expected in start.chars() {
+        if rest.starts_with('*') || rest.starts_with("${") {
+            break;
+        }
+        rest = rest.strip_prefix([expected, '?'])?;
+    }
+    Some(rest)
+}
+
+/// Whether `text` has a `${` without its `}`.
+pub(super) fn has_open_variable(text: &str) -> bool {
+    let last = text.rsplit_once("${");
+    last.is_some_and(|(_, rest)| !rest.contains('}'))
+}
+
 /// The names of the variables in `text`.
 pub(super) fn variables(text: &str) -> Vec<&str> {
     let (mut names, mut rest) = (Vec::new(), text);

@@ -94,6 +94,15 @@ fn with_statement(
         Some(text) => serde_json::from_slice(text).map_err(|_| unreadable())?,
         None => json!({"Version": "2012-10-17"}),
     };
+    // Rewriting would keep the mistake or hide it. Ending public access must always work.
+    if let (Some(text), true) = (before, is_public)
+        && let Err(error) = Policy::parse_new(text, PolicyOwner::Bucket(bucket))
+    {
+        return Err(CommandError::Failed(format!(
+            "the policy of bucket {bucket} has a mistake: {}. Correct it first with `aws s3api put-bucket-policy`",
+            error.message
+        )));
+    }
     let document = policy.as_object_mut().ok_or_else(unreadable)?;
     let mut statements = match document.remove("Statement") {
         Some(Value::Array(statements)) => statements,
@@ -143,5 +152,12 @@ mod tests {
         assert_eq!(second["Statement"][0]["Sid"], "mine");
         assert_eq!(second["Statement"][1]["Effect"], "Allow");
         assert!(with_statement(Some(b"[]"), "site", true).is_err());
+    }
+
+    #[test]
+    fn policy_with_a_mistake_is_closed_but_not_opened() {
+        let own = br#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::site/"}}"#;
+        assert!(with_statement(Some(own), "site", true).is_err());
+        assert!(with_statement(Some(own), "site", false).is_ok());
     }
 }

@@ -13,7 +13,7 @@ use s3_wire::settings::PublicAccessBlock;
 /// See the module.
 pub(crate) async fn put_bucket_policy(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::body(request).await?;
-    let policy = Policy::parse(
+    let policy = Policy::parse_new(
         &document,
         PolicyOwner::Bucket(&request.admission.bucket()?.name),
     )?;
