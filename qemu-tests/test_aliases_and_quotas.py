@@ -85,7 +85,9 @@ def test_byte_quota_applies_to_every_kind_of_write(home, s3, bucket):
             Bucket=bucket, Key="c", CopySource={"Bucket": bucket, "Key": "a"})
     s3.delete_object(Bucket=bucket, Key="b")
     upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
+    home.ask("bucket", "quota", bucket, "--none")
     part = s3.upload_part(Bucket=bucket, Key="parts", UploadId=upload, PartNumber=1, Body=bytes(PART_MIN))
+    home.ask("bucket", "quota", bucket, "--max-size", "6MiB")
     parts = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
     with exceeded():
         s3.complete_multipart_upload(Bucket=bucket, Key="parts", UploadId=upload, MultipartUpload=parts)

@@ -7,6 +7,7 @@
 //! harmless to repeat. Reads may always be repeated.
 
 mod changes;
+mod clock;
 mod encryption;
 mod entries;
 mod error;
@@ -20,6 +21,7 @@ mod vault;
 mod versions;
 
 pub use changes::Change;
+pub use clock::{CLOCK_TOLERANCE_MS, ClockGap, ClockReport};
 pub use encryption::{
     DataKey, Encryption, KMS_CONTEXT_BYTES_MAX, KMS_KEYS_MAX, KeySource, KmsKey, KmsUse, Salt,
 };
@@ -36,7 +38,9 @@ pub use notification::{
 pub use objects::{
     AfterUpload, Checksum, Content, NewObject, Object, Part, Precondition, Upload, UploadEntry,
 };
-pub use registry::{ALIASES_MAX, AccessKey, Bucket, BucketId, BucketUsage, Quota, Rights};
+pub use registry::{
+    ALIASES_MAX, AccessKey, Bucket, BucketId, BucketUsage, PolicyHolder, Quota, Rights,
+};
 pub use snapshots::{
     BACKUPS_APART_MS, BackupTimes, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOTS_MAX, Snapshot, StoredVersion,
     is_snapshot_name,
@@ -535,6 +539,27 @@ pub enum Operation {
         /// `ip:port` of its gossip.
         address: String,
     },
+    /// The multipart uploads in progress in a bucket → [`Reply::UploadUsage`]. Read. Since release
+    /// 0.3.
+    GetUploadUsage {
+        /// The bucket.
+        bucket: BucketId,
+    },
+    /// The policies of buckets and access keys in this node's copy of the registry, which may be
+    /// out of date → [`Reply::Policies`]. Read.
+    ListPolicies {
+        /// The `next` of the previous page.
+        after: Option<PolicyHolder>,
+    },
+    /// The clocks of this node and of the others → [`Reply::Clocks`]. Read.
+    Clocks,
+    /// Accepts the time that this node's clock shows → [`Reply::Clocks`] as they were before.
+    /// `Refused` if the time is impossible. Harmless to repeat.
+    AcceptClock {
+        /// Whether the node was switched off for the time that the clock is ahead. Only then does
+        /// this time count for the age of objects.
+        is_downtime: bool,
+    },
 }
 
 /// The result of an [`Operation`] that succeeded.
@@ -774,6 +799,25 @@ pub enum Reply {
     Safety(Box<health::Safety>),
     /// To [`Operation::Recover`].
     Recovery(Box<RecoveryPlan>),
+    /// To [`Operation::GetUploadUsage`].
+    UploadUsage {
+        /// The number of uploads.
+        uploads: u64,
+        /// The size of their parts in bytes.
+        bytes: u64,
+    },
+    /// To [`Operation::ListPolicies`].
+    Policies {
+        /// The revision of the registry that was read.
+        revision: u64,
+        /// The documents. A page can be empty although more follow.
+        policies: Vec<(PolicyHolder, String)>,
+        /// The position at which to continue, if more may follow.
+        next: Option<PolicyHolder>,
+    },
+    /// To [`Operation::Clocks`] and [`Operation::AcceptClock`]: by the name of the node, this node
+    /// first.
+    Clocks(Vec<(String, ClockReport)>),
 }
 
 impl Reply {

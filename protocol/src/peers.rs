@@ -187,6 +187,8 @@ pub enum PeersCall {
     },
     /// A step of a disaster recovery → [`PeersAnswer::Recovery`]. Since release 2.
     Recovery(RecoveryStep),
+    /// The receiver's clock → [`PeersAnswer::Clock`]. Since release 0.3.
+    Clock,
 }
 
 /// A Raft message of openraft, in postcard.
@@ -313,4 +315,6 @@ pub enum PeersAnswer {
     Objects(SearchPage),
     /// To [`PeersCall::Recovery`].
     Recovery(Box<StepResult>),
+    /// To [`PeersCall::Clock`].
+    Clock(crate::metadata::ClockReport),
 }

@@ -470,6 +470,12 @@ pub static VERBS: &[Form] = {
         form(&["sweep"], "", "run the garbage collection now", Admin),
         form(&["lifecycle"], "", "run the lifecycle rules now", Admin),
         form(
+            &["clock", "accept"],
+            "[--downtime]",
+            "accept the time after a jump; --downtime: the node was off, and objects have aged",
+            Admin,
+        ),
+        form(
             &["restart", "--rolling"],
             "",
             "restart all nodes, zone by zone, without downtime; `status` shows the progress",

@@ -82,6 +82,15 @@ pub struct BucketUsage {
 pub struct Quota {
     /// The most objects, counted as in [`BucketUsage::objects`]; `None` for no limit.
     pub objects_max: Option<u64>,
-    /// The most bytes; `None` for no limit.
+    /// The most bytes, including the parts of uploads in progress; `None` for no limit.
     pub bytes_max: Option<u64>,
+}
+
+/// The bucket or the access key that has a policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PolicyHolder {
+    /// The name of a bucket.
+    Bucket(String),
+    /// An access key.
+    Key(String),
 }

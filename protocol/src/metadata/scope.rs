@@ -64,7 +64,9 @@ impl Operation {
             Self::KmsKeys => &[OBJECTS, KEYS, BACKUP],
             Self::Duties => &[OBJECTS],
             Self::GetUsage { .. } | Self::Snapshots { .. } => &[BUCKETS, BACKUP],
-            Self::RevertBucket { .. } => &[BUCKETS],
+            Self::RevertBucket { .. } | Self::GetUploadUsage { .. } => &[BUCKETS],
+            Self::ListPolicies { .. } => &[KEYS],
+            Self::Clocks | Self::AcceptClock { .. } => &[CLUSTER],
             Self::VaultEntry { .. } | Self::ListVault { .. } => &[VAULT, BACKUP],
             Self::SnapshotVersions { .. } | Self::SnapshotParts { .. } => &[BACKUP],
             // The reply includes the key's secret, which the caller needs to verify signatures.

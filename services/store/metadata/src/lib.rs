@@ -13,6 +13,7 @@
 //! The `mod.rs` of each folder lists its files and the questions that they answer:
 //! - `serving`: calls of this node's services and of other nodes
 //! - `cluster`: members, voters, the placement of blocks and services, the state of all nodes
+//! - `clock`: timestamps, and the protection against jumps of the clock
 //! - `garbage`: removal of unreferenced blocks and expired objects
 //!
 //! `proposer.rs` gives all of them access to the shards, on this node or through the node that
@@ -24,18 +25,21 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod block_store;
+mod clock;
 mod cluster;
 mod error;
 mod garbage;
 mod proposer;
+mod releases;
 mod serving;
+mod state_file;
 
 #[cfg(test)]
 mod tests;
 
+pub use clock::{Clock, ClockReading};
 pub use error::Error;
 pub use metadata_raft::{Connect, PeerLinks, PeerTransport};
-pub use proposer::Clock;
 pub use serving::peer_service::Peering;
 
 use cluster::block_layout::BlockLayout;
@@ -74,7 +78,11 @@ const HOME: &str = "/";
 /// Takes the descriptors, opens the database, and serves until the supervisor stops the service.
 pub fn run(given: Given) -> Result<(), Error> {
     runtime::heap::keep_freed(runtime::heap::USUAL_KIB);
-    run_in(given, Path::new(HOME), Rc::new(runtime::unix_ms))
+    let clock = || ClockReading {
+        unix_ms: runtime::unix_ms(),
+        since_boot_ms: runtime::since_boot_ms(),
+    };
+    run_in(given, Path::new(HOME), Rc::new(clock))
 }
 
 /// As [`run`], with the data directory `home` and the time of `clock`, for tests.
@@ -229,7 +237,7 @@ impl Parts {
         let store = metadata_raft::Store::open(home, shards, me).await?;
         let keyring = Keyring::open(home)?;
         let store = Rc::new(store);
-        let proposer = Rc::new(Proposer::new(store.clone(), clock, peer_links));
+        let proposer = Rc::new(Proposer::new(store.clone(), home, clock, peer_links));
         let registry_lease = Rc::new(RegistryLease::new(proposer.clone()));
         let fence = Rc::new(Fence::default());
         let blocks = || Link::in_scope(bus.clone(), "block-store", UPKEEP);
@@ -315,6 +323,8 @@ impl Parts {
         tokio::task::spawn_local(async move { rollback.run().await });
         let (space, proposer) = (service.space.clone(), service.proposer.clone());
         tokio::task::spawn_local(space.tend(proposer));
+        let proposer = service.proposer.clone();
+        tokio::task::spawn_local(async move { proposer.clock().run(&proposer).await });
         let lifecycle = service.lifecycle.clone();
         tokio::task::spawn_local(async move { lifecycle.run().await });
         let buckets = self.buckets.clone();

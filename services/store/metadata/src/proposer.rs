@@ -1,6 +1,8 @@
 //! Access to the shards: selects the shard, stamps commands with the time, and translates errors
 //! into those of the protocol. If another node leads the shard, the request goes to that node.
 
+use crate::clock::{Clock, StoreClock};
+use crate::releases::Releases;
 use metadata_raft::Error;
 use metadata_raft::{Consensus, Group, Shard, Store, number_of};
 use metadata_raft::{PeerLinkError, PeerLinks};
@@ -8,8 +10,10 @@ use metadata_state::{AnyChange, Command, Outcome};
 use protocol::cluster::Roster;
 use protocol::metadata::{BucketId, MetadataError, Operation, Reply, scope};
 use protocol::peers::{PeersAnswer, PeersCall};
+use protocol::release;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -28,9 +32,6 @@ const WRITE_MAX: Duration = Duration::from_secs(12);
 /// How long to wait for the answer of a former leader after another node has become the leader. The
 /// answer may already be on its way.
 const REPLACED_MAX: Duration = Duration::from_secs(1);
-
-/// Returns the milliseconds since 1970. An argument, so that a test can stop the time.
-pub type Clock = Rc<dyn Fn() -> u64>;
 
 /// Why this node did not carry out a request.
 #[derive(Debug)]
@@ -86,8 +87,8 @@ pub(crate) enum Found {
 /// Reads from and writes to shards.
 pub(crate) struct Proposer {
     store: Rc<Store>,
-    clock: Clock,
-    last_ms: Cell<u64>,
+    clock: StoreClock,
+    releases: Releases,
     peer_links: Rc<PeerLinks>,
     /// The leaders that other nodes have named. They take precedence over the leader that this
     /// node's own group knows, which may be outdated.
@@ -97,21 +98,37 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    pub(crate) fn new(store: Rc<Store>, clock: Clock, peer_links: Rc<PeerLinks>) -> Self {
+    pub(crate) fn new(
+        store: Rc<Store>,
+        home: &Path,
+        clock: Clock,
+        peer_links: Rc<PeerLinks>,
+    ) -> Self {
         Self {
             store,
-            clock,
-            last_ms: Cell::new(0),
+            clock: StoreClock::open(home, clock),
+            releases: Releases::open(home),
             peer_links,
             said: RefCell::default(),
             turn: Cell::new(0),
         }
     }
 
-    /// The time in milliseconds since 1970. It never goes backwards while this process lives.
+    /// The timestamp of a write, in milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.last_ms.set((self.clock)().max(self.last_ms.get()));
-        self.last_ms.get()
+        self.clock.stamp_ms()
+    }
+
+    /// The time with which `change` is proposed now. A change that can end a retention or a
+    /// snapshot gets the earliest time that it can be.
+    pub(crate) fn time_of(&self, group: &Group, change: &AnyChange) -> Result<u64, Failure> {
+        let time = || self.clock.expiry_time();
+        let expiry_ms = metadata_state::expiry_time_of(group.rows(), change, time)?;
+        Ok(expiry_ms.unwrap_or_else(|| self.now_ms()))
+    }
+
+    pub(crate) fn clock(&self) -> &StoreClock {
+        &self.clock
     }
 
     pub(crate) fn store(&self) -> &Store {
@@ -133,13 +150,41 @@ impl Proposer {
         self.peer_links.release_of_all(self.store.number())
     }
 
+    /// Whether every member knows the messages and commands of `release`. A member that is down
+    /// counts with the release that it had last.
+    pub(crate) fn all_know(&self, release: u32) -> bool {
+        let knows_members = self.roster().borrow().is_some() || self.is_alone();
+        knows_members && self.others_with(release).len() == self.others().len()
+    }
+
+    /// Stores the releases of the members for the next start.
+    pub(crate) async fn save_releases(&self) {
+        let numbers: Vec<u64> = self.other_members().iter().map(|one| one.0).collect();
+        // The roster is not known in the first moments after a start.
+        if !numbers.is_empty() {
+            self.releases.save(&self.peer_links, &numbers).await;
+        }
+    }
+
     /// The names of the other members, as far as this node knows.
     pub(crate) fn others(&self) -> Vec<String> {
-        let own = self.store.number();
+        self.other_members().into_iter().map(|one| one.1).collect()
+    }
+
+    /// The names of the other members that know the messages of `release`.
+    pub(crate) fn others_with(&self, release: u32) -> Vec<String> {
+        let others = self.other_members().into_iter();
+        let knowing =
+            others.filter(|one| self.releases.of(&self.peer_links, one.0) >= Some(release));
+        knowing.map(|one| one.1).collect()
+    }
+
+    /// The numbers and names of the other members.
+    fn other_members(&self) -> Vec<(u64, String)> {
         let roster = self.roster().borrow();
         let members = roster.iter().flat_map(Roster::members);
-        let others = members.filter(|node| number_of(&node.key) != own);
-        others.map(|node| node.name.clone()).collect()
+        let members = members.map(|node| (number_of(&node.key), node.name.clone()));
+        members.filter(|one| one.0 != self.store.number()).collect()
     }
 
     pub(crate) fn groups(&self) -> &[Rc<Group>] {
@@ -176,11 +221,29 @@ impl Proposer {
         group: &Rc<Group>,
         change: impl Into<AnyChange>,
     ) -> Result<Reply, Failure> {
-        let command = Command {
-            at_ms: self.now_ms(),
-            change: change.into(),
-        };
-        Ok(group.propose(command).await??)
+        let mut change = change.into();
+        if let Some(bucket) = metadata_state::limited_bucket(group.rows(), &change)?
+            && self.all_know(release::V0_3)
+        {
+            Box::pin(self.count_uploads(group, bucket)).await?;
+            change = change.counted();
+        }
+        let at_ms = self.time_of(group, &change)?;
+        Ok(group.propose(Command { at_ms, change }).await??)
+    }
+
+    /// Has the shard add up the bucket's uploads in progress, unless it has a current sum.
+    async fn count_uploads(&self, group: &Rc<Group>, bucket: BucketId) -> Result<(), Failure> {
+        let roster_version = self.roster().borrow().as_ref().map_or(0, |one| one.version);
+        if !metadata_state::has_upload_count(group.rows(), bucket, roster_version)? {
+            let change = AnyChange::CountUploads {
+                bucket,
+                roster_version,
+            };
+            let at_ms = self.now_ms();
+            group.propose(Command { at_ms, change }).await??;
+        }
+        Ok(())
     }
 
     /// Commits a change of a shard, whichever node leads it. [`MetadataError::Unavailable`]: the

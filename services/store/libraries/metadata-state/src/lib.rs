@@ -17,6 +17,7 @@ mod bounds;
 mod changes;
 mod damage;
 mod error;
+mod expiry;
 mod kms;
 mod layout;
 mod lifecycle;
@@ -24,6 +25,7 @@ mod listing;
 mod locks;
 mod notifications;
 mod objects;
+mod policy_listing;
 mod quotas;
 mod registry;
 mod renaming;
@@ -36,6 +38,7 @@ mod snapshots;
 mod store;
 mod sweeping;
 mod upload_listing;
+mod upload_quota;
 mod uploads;
 mod vault;
 mod version_listing;
@@ -49,11 +52,13 @@ mod tests;
 pub use bounds::check;
 pub use damage::{find_objects, referenced_blocks};
 pub use error::Error;
+pub use expiry::{ExpiryTime, expiry_time_of};
 pub use kms::has_kms_keys;
 pub use layout::{Arrangement, Layout, LayoutChange, Moving, layout, wished_copies};
 pub use lifecycle::{Cursor, Due, Expired, Look, look};
 pub use listing::{Room, rolled_up};
 pub use notifications::next_events;
+pub use policy_listing::policies;
 pub use registry::{
     BucketInShard, buckets_in_shard, find_bucket, is_versioned, next_bucket, registered, revision,
     usage,
@@ -65,6 +70,7 @@ pub use snapshots::changed_since;
 pub use store::{MemoryStore, Rows, Store};
 pub use sweeping::{garbage, has_barrier, is_referenced, reclaimable};
 pub use upload_listing::Page as UploadPage;
+pub use upload_quota::{has_upload_count, limited_bucket};
 
 use changes::Changes;
 use protocol::block::{BlockRef, Epoch, HashKey};
@@ -162,6 +168,15 @@ pub enum AnyChange {
         snapshot: u64,
         key: String,
     },
+    /// Adds up the parts of a bucket's uploads in progress, so that [`AnyChange::Counted`] need not
+    /// read them. Harmless to repeat. Since release 0.3.
+    CountUploads {
+        bucket: BucketId,
+        roster_version: u64,
+    },
+    /// As [`AnyChange::Brought`], but the parts of uploads in progress count towards the bucket's
+    /// quota. The witness may be empty. Since release 0.3.
+    Counted { change: Change, witness: Vec<Epoch> },
 }
 
 impl From<Change> for AnyChange {
@@ -184,7 +199,7 @@ pub fn apply<S: Store>(store: &mut S, command: &Command) -> Result<Outcome, Erro
     if outcome.is_err() {
         let brought = match &command.change {
             AnyChange::Asked(change) => brought_blocks(change),
-            AnyChange::Brought { change, .. }
+            AnyChange::Brought { change, .. } | AnyChange::Counted { change, .. }
                 if !matches!(outcome, Err(MetadataError::BlocksStale(_))) =>
             {
                 brought_blocks(change)
@@ -243,6 +258,7 @@ pub fn lists(operation: &Operation) -> bool {
             | Operation::ListParts { .. }
             | Operation::ListObjectParts { .. }
             | Operation::ListVault { .. }
+            | Operation::GetUploadUsage { .. }
             | Operation::SnapshotVersions { .. }
             | Operation::SnapshotParts { .. }
     )
@@ -256,6 +272,13 @@ pub fn searches(change: &AnyChange) -> bool {
             | AnyChange::UnregisterBucket { .. }
             | AnyChange::Reclaim
             | AnyChange::Revert { .. }
+            | AnyChange::CountUploads { .. }
+            | AnyChange::Counted {
+                change: Change::CompleteUpload { .. }
+                    | Change::AbortUpload { .. }
+                    | Change::RestoreVersion { .. },
+                ..
+            }
             | AnyChange::Asked(
                 Change::CompleteUpload { .. }
                     | Change::RestoreVersion { .. }
@@ -297,6 +320,10 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
         } => objects::get(rows, *bucket, key, *version)?,
         Operation::Roster => Ok(Reply::Roster(roster(rows)?)),
         Operation::GetUsage { bucket } => Ok(Reply::Usage(usage(rows, *bucket)?)),
+        Operation::GetUploadUsage { bucket } => {
+            let (uploads, bytes) = upload_quota::scan(rows, *bucket)?;
+            Ok(Reply::UploadUsage { uploads, bytes })
+        }
         Operation::GetVersioning { bucket } => locks::get_versioning(rows, *bucket)?,
         Operation::GetNotification { bucket } => notifications::get(rows, *bucket)?,
         Operation::ListVersions {
@@ -412,12 +439,13 @@ fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<O
         AnyChange::Layout(change) => layout::change(changes, change),
         AnyChange::Cluster(change) => roster::change(changes, change),
         AnyChange::Schedule(change) => schedule::change(changes, change),
-        AnyChange::Brought { change, witness } => {
-            let begun = sweeping::begun_since(changes.rows, witness)?;
-            match begun.is_empty() {
-                true => asked(changes, change),
-                false => Ok(Err(MetadataError::BlocksStale(begun))),
-            }
+        AnyChange::Brought { change, witness } => brought(changes, change, witness),
+        AnyChange::CountUploads {
+            bucket,
+            roster_version,
+        } => upload_quota::count(changes, *bucket, *roster_version),
+        AnyChange::Counted { change, witness } => {
+            upload_quota::counted(changes, change, |changes| brought(changes, change, witness))
         }
         AnyChange::Barrier { since } => sweeping::raise(changes, *since),
         AnyChange::Revert {
@@ -428,7 +456,20 @@ fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<O
     }
 }
 
+fn brought<R: Rows>(
+    changes: &mut Changes<'_, R>,
+    change: &Change,
+    witness: &[Epoch],
+) -> Result<Outcome, Error> {
+    let begun = sweeping::begun_since(changes.rows, witness)?;
+    match begun.is_empty() {
+        true => asked(changes, change),
+        false => Ok(Err(MetadataError::BlocksStale(begun))),
+    }
+}
+
 fn asked<R: Rows>(changes: &mut Changes<'_, R>, change: &Change) -> Result<Outcome, Error> {
+    upload_quota::invalidate(changes, change)?;
     match change {
         Change::FirstKey { key } => registry::first_key(changes, key),
         Change::CreateKey { key } => registry::create_key(changes, key),

@@ -9,7 +9,7 @@ use super::notifications::By;
 use super::objects;
 use super::rows::{self, ObjectHead, Older, UploadRow};
 use super::store::Rows;
-use super::{AnyChange, Outcome};
+use super::{AnyChange, ExpiryTime, Outcome};
 use crate::Error;
 use protocol::metadata::{BucketId, Change, Precondition, Reply};
 use protocol::settings::{Expiration, Lifecycle, LifecycleRule, expiry_ms};
@@ -137,7 +137,7 @@ pub fn look<R: Rows>(
     bucket: BucketId,
     lifecycle: &Lifecycle,
     cursor: Cursor,
-    now_ms: u64,
+    time: impl Into<ExpiryTime>,
     limit: u64,
 ) -> Result<Look, Error> {
     let rules: Vec<&LifecycleRule> = lifecycle.enabled().collect();
@@ -146,7 +146,7 @@ pub fn look<R: Rows>(
         rows,
         bucket,
         rules: &rules,
-        now_ms,
+        time: time.into(),
         look: Look::default(),
     };
     let end = rows::behind(Cursor::phase(bucket, phase).from);
@@ -182,7 +182,7 @@ struct Looking<'a, R> {
     rows: &'a R,
     bucket: BucketId,
     rules: &'a [&'a LifecycleRule],
-    now_ms: u64,
+    time: ExpiryTime,
     look: Look,
 }
 
@@ -211,6 +211,10 @@ impl<R: Rows> Looking<'_, R> {
         self.rules.iter().any(|rule| holds(rule))
     }
 
+    fn is_older(&self, stamp_ms: u64, days: u32) -> bool {
+        self.time.now_ms >= expiry_ms(self.time.corrected(stamp_ms), days)
+    }
+
     fn due(&mut self, key: String, what: Expired) {
         self.look.due.push(Due::Version { key, what });
     }
@@ -222,12 +226,11 @@ impl<R: Rows> Looking<'_, R> {
             return Ok(());
         }
         let head: ObjectHead = rows::decode(value, "object")?;
-        let now_ms = self.now_ms;
         let is_due = self.any(|rule| {
             is_meant(rule, key, &head)
                 && match rule.expiration {
-                    Some(Expiration::Days(days)) => now_ms >= expiry_ms(head.modified_ms, days),
-                    Some(Expiration::Date(date_ms)) => now_ms >= date_ms,
+                    Some(Expiration::Days(days)) => self.is_older(head.modified_ms, days),
+                    Some(Expiration::Date(date_ms)) => self.time.now_ms >= date_ms,
                     Some(Expiration::DeleteMarker) | None => false,
                 }
         });
@@ -263,7 +266,7 @@ impl<R: Rows> Looking<'_, R> {
                 }
             }
             Some(newer_ms) => {
-                let (rank, now_ms) = (above.noncurrent, self.now_ms);
+                let rank = above.noncurrent;
                 above.noncurrent += 1;
                 let is_due = self.any(|rule| {
                     let meant = match &older {
@@ -273,7 +276,7 @@ impl<R: Rows> Looking<'_, R> {
                     meant
                         && rule.noncurrent.is_some_and(|noncurrent| {
                             rank >= noncurrent.keep.unwrap_or(0)
-                                && now_ms >= expiry_ms(newer_ms, noncurrent.days)
+                                && self.is_older(newer_ms, noncurrent.days)
                         })
                 });
                 if is_due {
@@ -293,7 +296,7 @@ impl<R: Rows> Looking<'_, R> {
             is_meant_marker(rule, key)
                 && match rule.expiration {
                     Some(Expiration::DeleteMarker) => true,
-                    Some(Expiration::Days(days)) => self.now_ms >= expiry_ms(modified_ms, days),
+                    Some(Expiration::Days(days)) => self.is_older(modified_ms, days),
                     Some(Expiration::Date(_)) | None => false,
                 }
         })
@@ -309,12 +312,11 @@ impl<R: Rows> Looking<'_, R> {
         else {
             return Ok(());
         };
-        let now_ms = self.now_ms;
         let is_due = self.any(|rule| {
             key.starts_with(&rule.filter.prefix)
                 && rule
                     .abort_uploads_days
-                    .is_some_and(|days| now_ms >= expiry_ms(initiated_ms, days))
+                    .is_some_and(|days| self.is_older(initiated_ms, days))
         });
         if is_due {
             self.look.due.push(Due::Upload { key, upload });

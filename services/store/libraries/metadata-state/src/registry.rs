@@ -355,6 +355,7 @@ pub(super) fn forget_bucket<R: Rows>(
         if row.notifies {
             changes.delete(rows::notification(id));
         }
+        super::upload_quota::discard_count(changes, id)?;
         changes.delete(rows::bucket(id));
     }
     Ok(Ok(Reply::Done))

@@ -39,6 +39,7 @@
 //! | `u` | bucket, object key, time, upload | empty: uploads in the order of listings |
 //! | `p` | bucket, name length, upload, number | [`PartHead`], also of completed and dead uploads |
 //! | `q` | as `p` | the blocks of a part, if they are too many for its head |
+//! | `y` | bucket | [`UploadBytes`]: the size of its uploads in progress, while commands count it |
 //! | `x` | bucket, upload | the numbers of the parts to keep; the others are no longer needed |
 //! | `s` | bucket | `Vec<SnapshotRow>`: its snapshots, the oldest first |
 //! | `h` | bucket, snapshot, letter, rest of a key | a row as it was at the snapshot; empty if there was none |
@@ -267,6 +268,14 @@ pub(crate) struct UploadRow {
     pub(crate) initiated_ms: u64,
 }
 
+/// The size of the parts of all uploads in progress in a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UploadBytes {
+    pub(crate) bytes: u64,
+    /// The version of the roster when the count began.
+    pub(crate) roster_version: u64,
+}
+
 /// A part without a long list of blocks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartHead {
@@ -487,6 +496,10 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 
 pub(crate) fn upload(bucket: BucketId, upload: &str) -> Vec<u8> {
     key(b'U', Some(bucket), &[upload.as_bytes()])
+}
+
+pub(crate) fn upload_bytes(bucket: BucketId) -> Vec<u8> {
+    key(b'y', Some(bucket), &[])
 }
 
 pub(crate) fn dead_upload(bucket: BucketId, upload: &str) -> Vec<u8> {

@@ -193,6 +193,11 @@ pub fn check_invariants(store: &MemoryStore) {
                 let webhook = rows::webhook_of_queue(key).unwrap();
                 events.extend((queue.first..queue.next).map(|one| rows::event(webhook, one)));
             }
+            b'y' => {
+                let row: rows::UploadBytes = rows::decode(value, "size of uploads").unwrap();
+                let (_, bytes) = crate::upload_quota::scan(store, bucket()).unwrap();
+                assert_eq!(row.bytes, bytes, "the cached size must match the parts");
+            }
             b'w' => drop(events_waiting.insert(key.clone())),
             _ => {}
         }

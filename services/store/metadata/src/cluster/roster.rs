@@ -261,6 +261,7 @@ impl Cluster {
                 && let Some(members) = self.members().await
             {
                 self.proposer.peer_links().learn_releases(&members);
+                self.proposer.save_releases().await;
             }
             sleep(LOOK_EVERY).await;
         }

@@ -74,6 +74,10 @@ impl Worker {
             .beside(metadata_state::lifecycles)
             .await
             .map_err(failed)?;
+        if !buckets.is_empty() {
+            // Another node may know of a jump that makes objects look older than they are.
+            self.proposer.clock().compare(&self.proposer).await;
+        }
         let mut passed = Passed::default();
         for (bucket, lifecycle) in buckets {
             if !self.proposer.shard(bucket.id).leads() {
@@ -110,11 +114,11 @@ impl Worker {
         let mut next = Some(Cursor::start(bucket));
         let shard = self.proposer.shard(bucket);
         while let Some(cursor) = next {
-            let now_ms = self.proposer.now_ms();
+            let time = self.proposer.clock().expiry_time();
             let rows = self.proposer.read(shard).await?;
             let lifecycle = lifecycle.clone();
             let look = rows.beside(move |rows| {
-                metadata_state::look(rows, bucket, &lifecycle, cursor, now_ms, ROWS_PER_LOOK)
+                metadata_state::look(rows, bucket, &lifecycle, cursor, time, ROWS_PER_LOOK)
             });
             let look = look.await.map_err(failed)?;
             passed.looked += look.rows;

@@ -317,7 +317,7 @@ impl Sweep {
     ) -> Result<u64, Failure> {
         let mut removed = 0;
         while {
-            let now_ms = self.proposer.now_ms();
+            let now_ms = self.proposer.time_of(group, &AnyChange::Reclaim)?;
             let rows = self.proposer.read(group).await?;
             rows.beside(move |rows| metadata_state::reclaimable(rows, now_ms))
                 .await
@@ -482,8 +482,8 @@ impl Sweep {
         }
         let deleted = self.delete_fenced(fenced.clone(), since).await;
         // Without an answer, all of them may be gone.
-        self.fence
-            .end(deleted.as_ref().unwrap_or(&fenced), self.proposer.now_ms());
+        let now_ms = self.proposer.clock().since_boot_ms();
+        self.fence.end(deleted.as_ref().unwrap_or(&fenced), now_ms);
         deleted.map(|deleted| deleted.len() as u64)
     }
 

@@ -175,6 +175,7 @@ impl Peering {
                 })
             }
             PeersCall::Recovery(step) => Box::pin(recovery::answer(&self.service, step)).await,
+            PeersCall::Clock => PeersAnswer::Clock(self.service.proposer.clock().report()),
             PeersCall::Confirm { revision } => self.service.registry_lease.confirm(revision).await,
             PeersCall::TakeKeys(keys) => match self.service.keyring.take(&keys.0) {
                 Ok(()) => PeersAnswer::Done,

@@ -45,6 +45,12 @@ impl Service {
         {
             return self.answer_with(Err(error));
         }
+        if matches!(call.operation, Operation::GetUploadUsage { .. })
+            && !self.proposer.all_know(release::V0_3)
+        {
+            let why = "nodes before release 0.3 do not know this request: upgrade them first";
+            return self.answer_with(Err(MetadataError::Unavailable(why.into())));
+        }
         if self.is_unknown_to_others(&call.operation) {
             return self.list_upload_entries(scope, call).await;
         }

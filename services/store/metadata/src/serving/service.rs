@@ -101,7 +101,14 @@ impl Service {
     }
 
     /// Answers a call of a client that was granted `scope`.
-    pub(crate) async fn answer_in(&self, scope: &str, call: Call) -> Answer {
+    pub(crate) async fn answer_in(&self, scope: &str, mut call: Call) -> Answer {
+        if let Operation::Change(Change::TakeSnapshot {
+            until_ms: Some(until_ms),
+            ..
+        }) = &mut call.operation
+        {
+            *until_ms = self.proposer.clock().deadline_ms(*until_ms);
+        }
         if matches!(call.operation, Operation::Health | Operation::Safety) {
             // This also works without any leader, because the operator then needs it most.
             let safety = Box::pin(self.health.of_all()).await;
@@ -173,6 +180,19 @@ impl Service {
             Operation::Shards => {
                 let shards = self.proposer.groups().iter().map(|group| group.status());
                 Reply::Shards(shards.collect())
+            }
+            Operation::Clocks => self.proposer.clock().reports(self.proposer.store().name()),
+            Operation::AcceptClock { is_downtime } => {
+                let clock = self.proposer.clock();
+                clock.compare(&self.proposer).await;
+                let before = clock.reports(self.proposer.store().name());
+                clock.accept(is_downtime).await?;
+                before
+            }
+            Operation::ListPolicies { after } => {
+                let rows = self.proposer.registry().rows();
+                let page = rows.beside(move |rows| metadata_state::policies(rows, after.as_ref()));
+                page.await?
             }
             Operation::RunLifecycle => self.lifecycle.pass().await?,
             Operation::NextEvents { webhook } => {
@@ -317,7 +337,8 @@ impl Service {
             }
             Guard::Unwitnessed => return Err(MetadataError::BlocksStale(Vec::new()).into()),
         }
-        let (entry, doubtful) = self.fence.enter(blocks, self.proposer.now_ms()).await;
+        let now_ms = self.proposer.clock().since_boot_ms();
+        let (entry, doubtful) = self.fence.enter(blocks, now_ms).await;
         self.exist(&doubtful).await?;
         // Checked at the last moment, because the steps before took time.
         self.entitled(revision)?;
@@ -399,6 +420,7 @@ pub(crate) fn shard_of_read(operation: &Operation) -> Option<ShardOfRead> {
         | Operation::GetVersioning { bucket }
         | Operation::GetNotification { bucket }
         | Operation::GetUsage { bucket }
+        | Operation::GetUploadUsage { bucket }
         | Operation::ListVersions { bucket, .. }
         | Operation::ListObjectParts { bucket, .. }
         | Operation::ListObjects { bucket, .. }

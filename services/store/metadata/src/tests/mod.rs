@@ -12,8 +12,10 @@
     reason = "tests: a panic is the failure"
 )]
 
+mod clock;
 mod linear;
 mod promises;
+mod quotas;
 mod recall;
 mod recovery;
 mod rights;
@@ -314,9 +316,13 @@ impl World {
             let began = self.began;
             let (net, own) = (self.net.clone(), name.to_owned());
             let clock = move || {
-                let right = 1_800_000_000_000 + began.elapsed().as_millis() as u64;
+                let since_boot_ms = began.elapsed().as_millis() as u64;
+                let right = 1_800_000_000_000 + since_boot_ms;
                 let ahead_ms = net.ahead_ms.borrow().get(&own).copied();
-                right.saturating_add_signed(ahead_ms.unwrap_or(0))
+                crate::ClockReading {
+                    unix_ms: right.saturating_add_signed(ahead_ms.unwrap_or(0)),
+                    since_boot_ms,
+                }
             };
             let opening = Parts::open(self.shards, company, &home, Rc::new(clock), root, bus);
             match set.run_until(opening).await {

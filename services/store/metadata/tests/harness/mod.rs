@@ -3,7 +3,7 @@
 pub mod membership;
 
 use membership::FakeMembership;
-use metadata::{Clock, Error};
+use metadata::{Clock, ClockReading, Error};
 use protocol::Channel;
 use protocol::block::{
     BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks, Usage,
@@ -86,8 +86,13 @@ impl Home {
         let service = {
             let (directory, ahead_ms) = (directory.to_owned(), ahead_ms.clone());
             std::thread::spawn(move || {
-                let clock: Clock =
-                    Rc::new(move || 1_800_000_000_000 + ahead_ms.load(Ordering::SeqCst));
+                let clock: Clock = Rc::new(move || {
+                    let since_boot_ms = ahead_ms.load(Ordering::SeqCst);
+                    ClockReading {
+                        unix_ms: 1_800_000_000_000 + since_boot_ms,
+                        since_boot_ms,
+                    }
+                });
                 let ended =
                     metadata::run_in(runtime::Given::over(start).unwrap(), &directory, clock);
                 if let Err(error) = &ended {

@@ -1,0 +1,41 @@
+//! The time of a node's store, and how it relates to the node's clock.
+
+use serde::{Deserialize, Serialize};
+
+/// Two times that differ by at most this many milliseconds agree.
+pub const CLOCK_TOLERANCE_MS: u64 = 5 * 60 * 1_000;
+
+/// The clock of one node. All times are milliseconds since 1970.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockReport {
+    /// The time that the clock shows.
+    pub clock_ms: u64,
+    /// The last accepted time, plus the time for which the node has run since.
+    pub expected_ms: u64,
+    /// Whether the other nodes confirm `expected_ms`.
+    pub is_confirmed: bool,
+    /// Whether a long downtime can explain that the clock is ahead.
+    pub may_be_downtime: bool,
+    /// When the clock was last seen to be wrong.
+    pub wrong_until_ms: Option<u64>,
+    /// The periods whose timestamps may be too early.
+    pub gaps: Vec<ClockGap>,
+}
+
+impl ClockReport {
+    /// Whether the clock shows the expected time.
+    pub fn is_steady(&self) -> bool {
+        self.clock_ms.abs_diff(self.expected_ms) <= CLOCK_TOLERANCE_MS
+    }
+}
+
+/// A forward jump of the time that does not count for the age of objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClockGap {
+    /// The last timestamp that may be too early.
+    pub last_ms: u64,
+    /// The first such timestamp.
+    pub first_ms: u64,
+    /// The length of the jump in milliseconds.
+    pub length_ms: u64,
+}

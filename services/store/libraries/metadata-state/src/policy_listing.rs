@@ -1,0 +1,70 @@
+//! Lists the policies of all buckets, and then those of all access keys.
+
+use super::changes::each;
+use super::store::Rows;
+use super::{registry, rows};
+use crate::Error;
+use protocol::metadata::{Bucket, PAGE_MAX, PolicyHolder, Reply};
+use protocol::settings::SettingKind;
+use std::ops::ControlFlow;
+
+/// A page ends once its names and documents exceed this many bytes.
+const PAGE_BYTES: usize = 64 * 1024;
+
+#[derive(Default)]
+struct Page {
+    policies: Vec<(PolicyHolder, String)>,
+    next: Option<PolicyHolder>,
+    rows: u32,
+    bytes: usize,
+}
+
+impl Page {
+    fn add(&mut self, holder: PolicyHolder, document: Option<&[u8]>) -> ControlFlow<()> {
+        if let Some(document) = document {
+            let (PolicyHolder::Bucket(name) | PolicyHolder::Key(name)) = &holder;
+            self.bytes += name.len() + document.len();
+            let text = String::from_utf8_lossy(document).into_owned();
+            self.policies.push((holder.clone(), text));
+        }
+        self.rows += 1;
+        if self.rows < PAGE_MAX && self.bytes <= PAGE_BYTES {
+            return ControlFlow::Continue(());
+        }
+        self.next = Some(holder);
+        ControlFlow::Break(())
+    }
+}
+
+/// See [`protocol::metadata::Operation::ListPolicies`].
+pub fn policies<R: Rows>(rows: &R, after: Option<&PolicyHolder>) -> Result<Reply, Error> {
+    let (buckets, keys) = (rows::bucket_name(""), rows::key_policy(""));
+    let (buckets_end, keys_end) = (rows::behind(buckets.clone()), rows::behind(keys.clone()));
+    let (buckets_from, keys_from) = match after {
+        None => (Some(buckets), keys.clone()),
+        Some(PolicyHolder::Bucket(name)) => {
+            (Some(rows::next(rows::bucket_name(name))), keys.clone())
+        }
+        Some(PolicyHolder::Key(id)) => (None, rows::next(rows::key_policy(id))),
+    };
+    let mut page = Page::default();
+    if let Some(from) = buckets_from {
+        each(rows, &from, &buckets_end, |_, value| {
+            let bucket: Bucket = rows::decode(value, "bucket")?;
+            let document = rows.get(&rows::setting(bucket.id, SettingKind::Policy))?;
+            let document = document.as_ref().map(AsRef::as_ref);
+            Ok(page.add(PolicyHolder::Bucket(bucket.name), document))
+        })?;
+    }
+    if page.next.is_none() {
+        each(rows, &keys_from, &keys_end, |key, document| {
+            let id = String::from_utf8_lossy(key.get(keys.len()..).unwrap_or_default());
+            Ok(page.add(PolicyHolder::Key(id.into_owned()), Some(document)))
+        })?;
+    }
+    Ok(Reply::Policies {
+        revision: registry::revision(rows)?,
+        policies: page.policies,
+        next: page.next,
+    })
+}

@@ -1,0 +1,273 @@
+//! Decides which times of the clock are accepted. Pure: every reading is an argument.
+//!
+//! The *expected time* is the last accepted time plus the time for which the node has run since. A
+//! clock that shows it is *steady*. Otherwise one of the two is wrong, and the node cannot know
+//! which. It then stamps writes with the later one and lets things expire by the earlier one, until
+//! the clock returns, the other nodes decide, or the operator accepts the clock.
+
+use super::ClockReading;
+use metadata_state::ExpiryTime;
+use protocol::metadata::{CLOCK_TOLERANCE_MS, ClockGap, ClockReport};
+use serde::{Deserialize, Serialize};
+
+/// 2025-01-01, before the first release. A clock that shows an earlier time is wrong.
+const EARLIEST_MS: u64 = 1_735_689_600_000;
+/// The longest downtime that is accepted without confirmation, in milliseconds.
+const DOWNTIME_MS_MAX: u64 = 24 * 3_600_000;
+/// For this long after a start, a step of the clock can be its first synchronisation.
+const STARTING_MS: u64 = 15 * 60_000;
+/// The interval at which the expected time is stored, in milliseconds.
+pub(super) const SAVE_EVERY_MS: u64 = 5 * 60_000;
+/// Timestamps can be this much later than the expected time after a restart.
+const MARGIN_MS: u64 = SAVE_EVERY_MS + CLOCK_TOLERANCE_MS;
+/// The most gaps. The shortest ones are forgotten first.
+const GAPS_MAX: usize = 64;
+
+/// The part of the timeline that survives a restart. Times are milliseconds since 1970.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    expected_ms: u64,
+    /// The time of the first start, until another node has confirmed the time.
+    unconfirmed_since_ms: Option<u64>,
+    /// The start of the run in which the clock has jumped or was behind, until it is steady again.
+    wrong_since_ms: Option<u64>,
+    /// See [`ClockReport::wrong_until_ms`].
+    wrong_until_ms: Option<u64>,
+    /// Sorted.
+    gaps: Vec<ClockGap>,
+}
+
+impl Record {
+    fn first(now_ms: u64) -> Self {
+        let expected_ms = now_ms.max(EARLIEST_MS);
+        Self {
+            expected_ms,
+            unconfirmed_since_ms: Some(expected_ms),
+            wrong_since_ms: None,
+            wrong_until_ms: None,
+            gaps: Vec::new(),
+        }
+    }
+
+    /// Replaces a record that cannot be read. No clock is steady with it.
+    pub(super) fn unknown() -> Self {
+        Self {
+            wrong_since_ms: Some(EARLIEST_MS),
+            ..Self::first(EARLIEST_MS)
+        }
+    }
+
+    /// Whether the records differ only in that less than `ms` have passed.
+    pub(super) fn is_close_to(&self, other: &Self, ms: u64) -> bool {
+        self.expected_ms.abs_diff(other.expected_ms) < ms
+            && self.unconfirmed_since_ms == other.unconfirmed_since_ms
+            && self.wrong_since_ms == other.wrong_since_ms
+            && self.gaps == other.gaps
+    }
+}
+
+/// The time of one node.
+#[derive(Debug)]
+pub(super) struct Timeline {
+    record: Record,
+    reading: ClockReading,
+    /// The stored time and the time since boot at the start of this process.
+    start: ClockReading,
+    /// Whether a downtime before the start can still explain the clock.
+    is_starting: bool,
+    /// Whether most steady nodes, among them another one, have the expected time.
+    is_confirmed: bool,
+    /// How far the earliest steady node is behind while the nodes disagree, in milliseconds.
+    dissent_ms: u64,
+    last_stamp_ms: u64,
+}
+
+fn agree(one_ms: u64, other_ms: u64) -> bool {
+    one_ms.abs_diff(other_ms) <= CLOCK_TOLERANCE_MS
+}
+
+impl Timeline {
+    /// Continues from `record`. Without one, the clock is accepted unless it is impossible.
+    pub(super) fn new(record: Option<Record>, reading: ClockReading) -> Self {
+        let record = record.unwrap_or_else(|| Record::first(reading.unix_ms));
+        let mut timeline = Self {
+            start: ClockReading {
+                unix_ms: record.expected_ms,
+                ..reading
+            },
+            last_stamp_ms: record.expected_ms,
+            record,
+            reading,
+            is_starting: true,
+            is_confirmed: false,
+            dissent_ms: 0,
+        };
+        timeline.observe(reading);
+        timeline
+    }
+
+    pub(super) fn record(&self) -> &Record {
+        &self.record
+    }
+
+    pub(super) fn is_steady(&self) -> bool {
+        agree(self.reading.unix_ms, self.record.expected_ms)
+    }
+
+    /// Advances to a new reading.
+    pub(super) fn observe(&mut self, now: ClockReading) {
+        let since = |then: ClockReading| now.since_boot_ms.saturating_sub(then.since_boot_ms);
+        let (elapsed_ms, uptime_ms) = (since(self.reading), since(self.start));
+        let has_jumped = !agree(now.unix_ms, self.reading.unix_ms.saturating_add(elapsed_ms));
+        self.is_starting &= uptime_ms < STARTING_MS || !self.is_steady();
+        self.reading = now;
+        self.record.expected_ms = self.record.expected_ms.saturating_add(elapsed_ms);
+
+        let without_downtime_ms = self.start.unix_ms.saturating_add(uptime_ms);
+        let after_downtime = without_downtime_ms.saturating_sub(CLOCK_TOLERANCE_MS)
+            ..=without_downtime_ms.saturating_add(DOWNTIME_MS_MAX);
+        let is_plausible =
+            self.is_steady() || (self.is_starting && after_downtime.contains(&now.unix_ms));
+        if has_jumped || (!is_plausible && now.unix_ms < self.record.expected_ms) {
+            self.record.wrong_since_ms.get_or_insert(self.start.unix_ms);
+        }
+        if is_plausible {
+            let wrong_since_ms = self.record.wrong_since_ms.take();
+            self.move_to(now.unix_ms, wrong_since_ms);
+        }
+        if has_jumped || !is_plausible {
+            self.record.wrong_until_ms = Some(self.record.expected_ms);
+        }
+    }
+
+    /// Sets the expected time. The timestamps from `early_since_ms` on may be too early by as much
+    /// as it moves forward.
+    fn move_to(&mut self, to_ms: u64, early_since_ms: Option<u64>) {
+        let from_ms = std::mem::replace(&mut self.record.expected_ms, to_ms);
+        if agree(from_ms, to_ms) {
+            return;
+        }
+        if to_ms < from_ms {
+            // Nothing was written later than now.
+            for gap in &mut self.record.gaps {
+                let room_ms = to_ms.saturating_add(MARGIN_MS).saturating_sub(gap.last_ms);
+                gap.length_ms = gap.length_ms.min(room_ms);
+            }
+            self.record.gaps.retain(|gap| gap.length_ms > 0);
+        } else if let Some(since_ms) = early_since_ms {
+            self.add_gap(ClockGap {
+                first_ms: since_ms.saturating_sub(CLOCK_TOLERANCE_MS),
+                last_ms: from_ms.saturating_add(MARGIN_MS),
+                length_ms: to_ms - from_ms,
+            });
+        }
+    }
+
+    fn add_gap(&mut self, gap: ClockGap) {
+        let gaps = &mut self.record.gaps;
+        if gaps.contains(&gap) {
+            return;
+        }
+        gaps.push(gap);
+        gaps.sort_by_key(|gap| std::cmp::Reverse(gap.length_ms));
+        gaps.truncate(GAPS_MAX);
+        gaps.sort_unstable();
+    }
+
+    /// Accepts the clock for the operator. `Err` is the reason for a refusal.
+    pub(super) fn accept(&mut self, is_downtime: bool) -> Result<(), &'static str> {
+        if self.reading.unix_ms < EARLIEST_MS {
+            return Err("the clock shows a time before 2025: set it first");
+        }
+        if self.is_confirmed && !self.is_steady() {
+            return Err("the other nodes agree on another time: set the clock of this node");
+        }
+        let wrong_since_ms = self.record.wrong_since_ms.take();
+        let early_since_ms = if is_downtime { wrong_since_ms } else { Some(0) };
+        self.move_to(self.reading.unix_ms, early_since_ms);
+        self.record.wrong_until_ms = None;
+        self.is_starting = false;
+        Ok(())
+    }
+
+    /// Takes the time that more than half of the nodes with a steady clock have, and learns the gaps
+    /// of the other nodes.
+    pub(super) fn compare(&mut self, peers: &[&ClockReport]) {
+        let steady = peers.iter().filter(|peer| peer.is_steady());
+        let others: Vec<u64> = steady.map(|peer| peer.expected_ms).collect();
+        let own = self.is_steady().then_some(self.record.expected_ms);
+        let votes: Vec<u64> = others.iter().copied().chain(own).collect();
+        let support = |ms: u64| votes.iter().filter(|vote| agree(**vote, ms)).count();
+        let mut candidates = others.iter().copied();
+        let majority = candidates.find(|ms| 2 * support(*ms) > votes.len());
+        let earliest_ms = others.iter().copied().min();
+        self.is_confirmed = majority.is_some();
+        self.dissent_ms = match (majority, earliest_ms) {
+            (None, Some(ms)) => self.record.expected_ms.saturating_sub(ms),
+            _ => 0,
+        };
+        if let Some(majority_ms) = majority {
+            self.follow(majority_ms);
+        }
+        let latest_ms = self.record.expected_ms.saturating_add(2 * MARGIN_MS);
+        for gap in peers
+            .iter()
+            .flat_map(|peer| peer.gaps.iter().take(GAPS_MAX))
+        {
+            if gap.last_ms.saturating_add(gap.length_ms) <= latest_ms {
+                self.add_gap(*gap);
+            }
+        }
+    }
+
+    fn follow(&mut self, majority_ms: u64) {
+        let unconfirmed_since_ms = self.record.unconfirmed_since_ms.take();
+        if agree(majority_ms, self.record.expected_ms) {
+            return;
+        }
+        // The timestamps of this run came from the clock or from the expected time. They are right
+        // only if the clock is, and has not jumped.
+        let wrong_clock = (!agree(majority_ms, self.reading.unix_ms)).then_some(self.start.unix_ms);
+        let wrong_since_ms = self.record.wrong_since_ms.take().or(wrong_clock);
+        if wrong_since_ms.is_none() {
+            self.record.wrong_until_ms = None;
+        }
+        self.move_to(majority_ms, unconfirmed_since_ms.or(wrong_since_ms));
+        self.is_starting = false;
+    }
+
+    /// The timestamp of a write: the latest time that it can be now. It goes back only after a jump.
+    pub(super) fn stamp_ms(&mut self) -> u64 {
+        let now_ms = match self.is_confirmed {
+            true => self.record.expected_ms,
+            false => self.record.expected_ms.max(self.reading.unix_ms),
+        };
+        if now_ms > self.last_stamp_ms || !agree(now_ms, self.last_stamp_ms) {
+            self.last_stamp_ms = now_ms;
+        }
+        self.last_stamp_ms
+    }
+
+    /// The earliest time that it can be now, with the gaps.
+    pub(super) fn expiry_time(&self) -> ExpiryTime {
+        let expected_ms = self.record.expected_ms.saturating_sub(self.dissent_ms);
+        ExpiryTime {
+            now_ms: match self.is_confirmed {
+                true => expected_ms,
+                false => expected_ms.min(self.reading.unix_ms),
+            },
+            gaps: self.record.gaps.clone(),
+        }
+    }
+
+    pub(super) fn report(&self) -> ClockReport {
+        ClockReport {
+            clock_ms: self.reading.unix_ms,
+            expected_ms: self.record.expected_ms,
+            is_confirmed: self.is_confirmed,
+            may_be_downtime: self.record.wrong_since_ms.is_none(),
+            wrong_until_ms: self.record.wrong_until_ms,
+            gaps: self.record.gaps.clone(),
+        }
+    }
+}

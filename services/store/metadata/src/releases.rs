@@ -1,0 +1,40 @@
+//! Remembers the release of each member across restarts. Gossip says nothing about a node that is
+//! down, and the features of a release must not stop while one is.
+
+use crate::state_file::StateFile;
+use metadata_raft::PeerLinks;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The last known release of the other members, by their numbers.
+pub(crate) struct Releases {
+    file: StateFile,
+    stored: RefCell<BTreeMap<u64, u32>>,
+}
+
+impl Releases {
+    pub(crate) fn open(home: &Path) -> Self {
+        let file = StateFile::new(home, "releases");
+        // Without the file, a member counts as old until gossip reports it.
+        let stored = RefCell::new(file.read().ok().flatten().unwrap_or_default());
+        Self { file, stored }
+    }
+
+    /// The release of a member: what gossip reports, or else what it reported last.
+    pub(crate) fn of(&self, peer_links: &PeerLinks, member: u64) -> Option<u32> {
+        let stored = || self.stored.borrow().get(&member).copied();
+        peer_links.heard_release(member).or_else(stored)
+    }
+
+    /// Stores the releases of `members`, if they have changed.
+    pub(crate) async fn save(&self, peer_links: &PeerLinks, members: &[u64]) {
+        let known = |member: &u64| Some((*member, self.of(peer_links, *member)?));
+        let known: BTreeMap<u64, u32> = members.iter().filter_map(known).collect();
+        let has_changed = *self.stored.borrow() != known;
+        // After a failed write, the next call tries again.
+        if has_changed && self.file.write(&known).await.is_ok() {
+            self.stored.replace(known);
+        }
+    }
+}

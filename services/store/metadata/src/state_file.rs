@@ -1,0 +1,64 @@
+//! Small JSON files in the data directory, with facts that belong to this node alone.
+
+use rustix::fs::{CWD, Mode, OFlags, openat, renameat};
+use rustix::io::Errno;
+use serde::{Serialize, de::DeserializeOwned};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use tokio::sync::Mutex;
+
+/// The most bytes that are read.
+const BYTES_MAX: u64 = 64 * 1024;
+
+/// One such file.
+pub(crate) struct StateFile {
+    home: PathBuf,
+    name: &'static str,
+    writing: Mutex<()>,
+}
+
+impl StateFile {
+    pub(crate) fn new(home: &Path, name: &'static str) -> Self {
+        Self {
+            home: home.to_owned(),
+            name,
+            writing: Mutex::new(()),
+        }
+    }
+
+    /// The content; `None` if the file does not exist.
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let file = match openat(CWD, self.home.join(self.name), flags, Mode::empty()) {
+            Ok(file) => File::from(file),
+            Err(Errno::NOENT) => return Ok(None),
+            Err(errno) => return Err(errno.into()),
+        };
+        let mut bytes = Vec::new();
+        file.take(BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(Some(serde_json::from_slice(&bytes)?))
+    }
+
+    /// Replaces the content, on another thread. A power cut leaves the previous content or the new
+    /// one. Writes take effect in the order of their calls.
+    pub(crate) async fn write(&self, content: &impl Serialize) -> io::Result<()> {
+        let bytes = serde_json::to_vec(content)?;
+        let _one = self.writing.lock().await;
+        let (home, name) = (self.home.clone(), self.name);
+        tokio::task::spawn_blocking(move || replace(&home, name, &bytes)).await?
+    }
+}
+
+fn replace(home: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let directory = openat(CWD, home, flags, Mode::empty())?;
+    let unfinished = format!("{name}.new");
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
+    let mode = Mode::RUSR | Mode::WUSR;
+    let mut file = File::from(openat(&directory, &unfinished, flags, mode)?);
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    renameat(&directory, &unfinished, &directory, name)?;
+    Ok(rustix::fs::fsync(&directory)?)
+}
