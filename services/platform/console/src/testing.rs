@@ -432,6 +432,16 @@ impl MockNode {
                 entries: Vec::new(),
                 next: None,
             }),
+            Operation::Clocks => Ok(Reply::Clocks(Vec::new())),
+            Operation::GetUploadUsage { .. } => Ok(Reply::UploadUsage {
+                uploads: 0,
+                bytes: 0,
+            }),
+            Operation::ListPolicies { .. } => Ok(Reply::Policies {
+                revision: 1,
+                policies: Vec::new(),
+                next: None,
+            }),
             Operation::BackupTimes => Ok(Reply::BackupTimes(None)),
             Operation::Sweep { .. } => Ok(Reply::SweepDone {
                 seen: 7,

@@ -242,7 +242,15 @@ async fn info(console: &Console, name: &str) -> Answer {
     let mut facts = facts(&bucket, &usage);
     let website = website::shown(console, &bucket, kinds).await?;
     let is_public = public::is_public(console, &bucket, kinds).await?;
+    // Unknown while nodes of an earlier release are members.
+    let operation = Operation::GetUploadUsage { bucket: bucket.id };
+    let (uploads, upload_bytes) = match console.read(operation).await {
+        Ok(Reply::UploadUsage { uploads, bytes }) => (Some(uploads), Some(bytes)),
+        _ => (None, None),
+    };
     if let Some(facts) = facts.as_object_mut() {
+        facts.insert("unfinished_uploads".into(), uploads.into());
+        facts.insert("unfinished_upload_bytes".into(), upload_bytes.into());
         facts.insert("versioned".into(), bucket.versioned.into());
         facts.insert("website".into(), website);
         facts.insert(

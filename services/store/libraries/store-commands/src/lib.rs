@@ -12,6 +12,7 @@ mod backup_times;
 mod buckets;
 mod certificate_status;
 mod certificates;
+mod clock;
 mod disk;
 mod explain;
 mod history;
@@ -19,6 +20,7 @@ mod key_policy;
 mod kms;
 mod layout;
 mod leaving;
+mod policy_status;
 mod progress;
 mod prometheus;
 mod publish;
@@ -111,6 +113,8 @@ fn answer<'a>(console: &'a Console, words: &'a [&'a str], input: Option<&'a str>
             ["cluster", "recover", words @ ..] => recovery::recover(console, words).await,
             ["shards"] => upkeep::shards(console).await,
             ["lifecycle"] => upkeep::lifecycle(console).await,
+            ["clock", "accept"] => clock::accept(console, false).await,
+            ["clock", "accept", "--downtime"] => clock::accept(console, true).await,
             ["sweep"] => upkeep::sweep(console).await,
             ["first-key"] => access_keys::first_key(console).await,
             ["key", "policy", words @ ..] => key_policy::key_policy(console, words, input).await,

@@ -77,7 +77,9 @@ async fn membership(console: &Console, status: &mut NodeOwnStatus) -> Membership
 
 /// Facts and findings about backups, certificates, the router and the tests from outside.
 async fn surroundings(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
-    let (backups, survey, ports, tests) = tokio::join!(
+    let (clocks, policies, backups, survey, ports, tests) = tokio::join!(
+        crate::clock::findings(console),
+        crate::policy_status::findings(console),
         backup_times::read(console),
         Survey::recent(console),
         router::ports(console),
@@ -102,6 +104,8 @@ async fn surroundings(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Fin
             survey.findings,
             router::findings(&ports),
             reach::findings(&tests),
+            clocks,
+            policies,
         ]
         .concat(),
     )

@@ -1,0 +1,167 @@
+"""Rules that must not fail silently: quotas with unfinished uploads, policies with mistakes,
+options with two values, and expiry after a jump of the clock. (The simulations of the crate
+metadata move the clock itself.)"""
+
+import json
+import subprocess
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from botocore.exceptions import ClientError
+
+from home import Home, program, wait_until
+from samples import MIB, keys_of, refused
+from stored import RELEASED
+from test_two_releases import Mixture
+
+DAY_MS = 24 * 3_600_000
+TODAY = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
+EVERYTHING = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
+
+
+@pytest.fixture(scope="module")
+def release_0_2():
+    return subprocess.run([RELEASED / "build", "ad8588a"], capture_output=True, text=True, check=True).stdout.strip()
+
+
+def upload_of(s3, bucket, key="parts"):
+    return {"Bucket": bucket, "Key": key, "UploadId": s3.create_multipart_upload(Bucket=bucket, Key=key)["UploadId"]}
+
+
+def unfinished(home, bucket):
+    info = home.ask("bucket", "info", bucket)
+    return info["unfinished_uploads"], info["unfinished_upload_bytes"]
+
+
+def findings(home, word):
+    return [one for one in home.ask("status").get("findings", []) if word in one["what"]]
+
+
+def key_policy(path, resource):
+    path.write_text(json.dumps({"Statement": [EVERYTHING, EVERYTHING | {"Effect": "Deny", "Resource": resource}]}))
+    return path
+
+
+def with_two_statements(bucket):
+    statement = {"Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    deny, allow = (json.dumps(statement | {"Effect": effect}) for effect in ("Deny", "Allow"))
+    return f'{{"Statement": {deny},\n"Statement": {allow}}}'
+
+
+def upgrade(home):
+    assert home.stop() == 0
+    home.program = program()
+    home.run()
+
+
+def test_unfinished_uploads_count_towards_the_quota(home, s3, bucket):
+    home.ask("bucket", "quota", bucket, "--max-size", "3MiB")
+    s3.put_object(Bucket=bucket, Key="source", Body=bytes(MIB))
+    upload, source = upload_of(s3, bucket), {"Bucket": bucket, "Key": "source"}
+    for _ in range(3):
+        s3.upload_part(**upload, PartNumber=1, Body=bytes(MIB))
+    s3.upload_part_copy(**upload, PartNumber=2, CopySource=source)
+    with refused("QuotaExceeded", 403):
+        s3.upload_part(**upload, PartNumber=3, Body=b"x")
+    with refused("QuotaExceeded"):
+        s3.upload_part_copy(**upload, PartNumber=3, CopySource=source)
+    with refused("QuotaExceeded", 403):
+        s3.put_object(Bucket=bucket, Key="small", Body=b"x")
+    assert unfinished(home, bucket) == (1, 2 * MIB)
+    s3.abort_multipart_upload(**upload)
+    assert unfinished(home, bucket) == (0, 0)
+    s3.put_object(Bucket=bucket, Key="large", Body=bytes(2 * MIB))
+
+
+def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
+    with Mixture([program(), release_0_2]) as cluster:
+        new, old = cluster.add("z0"), cluster.add("z1")
+        cluster.apply_layout(2)
+        new.s3.create_bucket(Bucket="home")
+        new.ask("bucket", "quota", "home", "--max-size", "1KiB")
+        upload = upload_of(new.s3, "home")
+        for number, home in enumerate(cluster, 1):
+            home.s3.upload_part(**upload, PartNumber=number, Body=bytes(1024))
+        assert unfinished(new, "home") == (None, None)
+        upgrade(old)
+
+        def is_counted(home):
+            try:
+                home.s3.upload_part(**upload, PartNumber=1, Body=bytes(1024))
+                home.s3.upload_part(**upload, PartNumber=3, Body=b"x")
+            except ClientError as error:
+                return error.response["Error"]["Code"] == "QuotaExceeded"
+            home.s3.upload_part(**upload, PartNumber=3, Body=b"")
+            return False
+
+        for home in cluster:
+            wait_until(lambda: is_counted(home), 60, "the parts count")
+            wait_until(lambda: unfinished(home, "home") == (1, 2048), 60, "`bucket info` shows them")
+
+
+def test_new_policy_with_a_mistake_is_refused(home, s3, bucket, tmp_path):
+    with pytest.raises(ClientError, match=r'MalformedPolicy.*Duplicate member "Statement" at line 2'):
+        s3.put_bucket_policy(Bucket=bucket, Policy=with_two_statements(bucket))
+    home.ask("bucket", "alias", "add", bucket, "nickname")
+    key = home.ask("key", "create", "limited")["access_key"]
+    for resource in ("arn:aws:s3::x/*", "arn:aws:s3:::My_Photos/*", "arn:aws:s3:::nickname/*"):
+        done = home.trousseau("key", "policy", key, "--file", key_policy(tmp_path / "policy", resource))
+        assert done.returncode == 1 and "Statement 2" in done.stderr, resource
+
+
+def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_path):
+    with Home.start(built=release_0_2) as home:
+        home.put("k", b"data")
+        key = home.ask("key", "create", "limited")
+        file = key_policy(tmp_path / "policy", "arn:aws:s3::home/*")
+        home.ask("key", "policy", key["access_key"], "--file", file)
+        home.s3.put_bucket_policy(Bucket="home", Policy=with_two_statements("home"))
+        upgrade(home)
+        home.ask("backup", tmp_path / "backup")
+        with Home.start() as restored:
+            restored.ask("restore", tmp_path / "backup")
+            for node in (home, restored):
+                assert node.client(key).get_object(Bucket="home", Key="k")["Body"].read() == b"data"
+                of_bucket, of_key = wait_until(lambda: findings(node, "policy"), 30, "the policies are reported")
+                assert "Duplicate member" in of_bucket["what"] and "put-bucket-policy --bucket home" in of_bucket["do"]
+                assert "arn:aws:s3::home/*" in of_key["what"] and f"key policy {key['access_key']}" in of_key["do"]
+        home.ask("key", "policy", key["access_key"], "--file", key_policy(file, "arn:aws:s3:::home/*"))
+        home.s3.delete_bucket_policy(Bucket="home")
+        wait_until(lambda: not findings(home, "policy"), 30, "the findings end")
+
+
+@pytest.mark.parametrize("words", [
+    ["--data", "/nonexistent", "status"],
+    ["logs", "--lines", "1", "--lines=2"],
+    ["bucket", "quota", "none", "--max-size", "1G", "--max-size", "2G"],
+    ["restore", "/nonexistent", "--backup", "2026", "--backup", "2027"],
+])
+def test_option_with_two_values_is_a_usage_error(home, words):
+    done = home.trousseau(*words)
+    assert done.returncode == 2 and "is given twice" in done.stderr, done.stderr
+
+
+def test_clock_far_from_the_stored_time_is_reported_and_deletes_nothing():
+    def restart_after(days):
+        assert home.stop() == 0
+        stored = json.loads(file.read_text())
+        file.write_text(json.dumps(stored | {"expected_ms": stored["expected_ms"] - days * DAY_MS}))
+        home.run()
+        return wait_until(lambda: findings(home, "clock"), 30, "the clock is reported")[0]
+
+    with Home.start() as home:
+        file = home.data / "metadata/clock"
+        home.put("k")
+        rule = {"Filter": {}, "Status": "Enabled", "Expiration": {"Date": TODAY - timedelta(days=1)}}
+        home.s3.put_bucket_lifecycle_configuration(Bucket="home", LifecycleConfiguration={"Rules": [rule]})
+        wait_until(file.exists, 30, "the time is stored")
+        finding = restart_after(30)
+        assert "30 d ahead" in finding["what"] and "`trousseau clock accept --downtime`" in finding["do"]
+        assert home.ask("lifecycle")["removed"] == 0 and keys_of(home.s3.list_objects_v2(Bucket="home")) == ["k"]
+        assert home.ask("clock", "accept", "--downtime")["changed"] and not findings(home, "clock")
+        assert home.ask("lifecycle")["removed"] == 1
+
+        assert "behind" in restart_after(-30)["what"]
+        wait_until(lambda: "behind the expected time" in home.log(), 30, "the log reports it")
+        home.put("later")
+        assert home.s3.head_object(Bucket="home", Key="later")["LastModified"] > TODAY + timedelta(days=29)

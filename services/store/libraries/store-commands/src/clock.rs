@@ -1,0 +1,163 @@
+//! `clock accept`, and the findings about clocks that have jumped.
+
+use crate::safety::{Finding, Level};
+use console::report::{Answer, Report, format_date, format_duration};
+use console::{Console, unexpected_answer};
+use protocol::metadata::{CLOCK_TOLERANCE_MS, ClockReport, Operation, Reply};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// A clock that is right again is reported for this many milliseconds.
+const REPORTED_MS: u64 = 24 * 3_600_000;
+
+/// `clock accept [--downtime]`.
+pub(crate) async fn accept(console: &Console, is_downtime: bool) -> Answer {
+    let operation = Operation::AcceptClock { is_downtime };
+    let Reply::Clocks(clocks) = console.change(operation).await? else {
+        return Err(unexpected_answer("metadata"));
+    };
+    let (_, own) = clocks
+        .first()
+        .ok_or_else(|| unexpected_answer("metadata"))?;
+    let (now, jump) = (format_date(own.clock_ms), difference(own));
+    let sentence = match (own.is_steady(), own.clock_ms > own.expected_ms, is_downtime) {
+        (true, _, _) => format!("the clock shows the expected time, {now}; nothing has changed"),
+        (_, false, _) => format!("the time has gone back by {jump}, to {now}"),
+        (_, true, true) => format!("the time is {now}; objects have aged by {jump}"),
+        (_, true, false) => {
+            format!("the time is {now}; the jump of {jump} does not count for the age of objects")
+        }
+    };
+    let facts = json!({"time_ms": own.clock_ms, "expected_ms": own.expected_ms, "changed": !own.is_steady()});
+    Ok(Report::Done(sentence, facts))
+}
+
+/// The findings about the clocks of all nodes. Empty if metadata cannot tell now.
+pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
+    match timeout(ANSWER_WITHIN, console.read(Operation::Clocks)).await {
+        Ok(Ok(Reply::Clocks(clocks))) => assess(&clocks),
+        _ => Vec::new(),
+    }
+}
+
+fn difference(clock: &ClockReport) -> String {
+    format_duration(clock.clock_ms.abs_diff(clock.expected_ms))
+}
+
+/// `clocks` begins with this node.
+fn assess(clocks: &[(String, ClockReport)]) -> Vec<Finding> {
+    let Some((own_name, own)) = clocks.first() else {
+        return Vec::new();
+    };
+    let finding = |(name, clock): &(String, ClockReport)| {
+        let apart_ms = clock.clock_ms.abs_diff(own.clock_ms);
+        let (what, todo) = if !clock.is_steady() {
+            jump(name, clock)
+        } else if own.is_steady() && apart_ms > CLOCK_TOLERANCE_MS {
+            let apart = format_duration(apart_ms);
+            (
+                format!(
+                    "The clocks of {own_name} and {name} differ by {apart}. Nothing expires by the later one."
+                ),
+                "Set the clock that is wrong.".into(),
+            )
+        } else {
+            return past_jump(name, clock);
+        };
+        Some(Finding {
+            level: Level::Note,
+            subject: format!("clock of {name}"),
+            what,
+            todo,
+        })
+    };
+    clocks.iter().filter_map(finding).collect()
+}
+
+/// The problem and the advice for a clock that does not show the expected time.
+fn jump(name: &str, clock: &ClockReport) -> (String, String) {
+    let (shown, by) = (format_date(clock.clock_ms), difference(clock));
+    let is_ahead = clock.clock_ms > clock.expected_ms;
+    let direction = if is_ahead { "ahead of" } else { "behind" };
+    let fact = format!("The clock of {name} shows {shown}, {by} {direction} the expected time.");
+    if clock.is_confirmed {
+        let what = format!("{fact} The store uses the time of the other nodes.");
+        return (what, format!("Set the clock of {name}."));
+    }
+    let what = format!("{fact} Objects, snapshots and retentions expire by the earlier time.");
+    let todo = match is_ahead && clock.may_be_downtime {
+        true => format!(
+            "If the clock is wrong, set it. If {name} was switched off for {by}, run `trousseau clock accept --downtime` there: lifecycle rules then delete what has expired meanwhile. If the clock was wrong before, run `trousseau clock accept`."
+        ),
+        false => format!(
+            "If the clock is wrong, set it. If it is right, run `trousseau clock accept` on {name}."
+        ),
+    };
+    (what, todo)
+}
+
+fn past_jump(name: &str, clock: &ClockReport) -> Option<Finding> {
+    let is_recent = |until_ms: &u64| clock.expected_ms.abs_diff(*until_ms) < REPORTED_MS;
+    let until = format_date(clock.wrong_until_ms.filter(is_recent)?);
+    Some(Finding {
+        level: Level::Note,
+        subject: String::new(),
+        what: format!(
+            "The clock of {name} was wrong until {until}. Objects that were written meanwhile may show a wrong time."
+        ),
+        todo: String::new(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000_000;
+    const DAY: u64 = 24 * 3_600_000;
+
+    fn clock(clock_ms: u64, expected_ms: u64) -> ClockReport {
+        ClockReport {
+            clock_ms,
+            expected_ms,
+            is_confirmed: false,
+            may_be_downtime: false,
+            wrong_until_ms: None,
+            gaps: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn each_wrong_clock_is_reported_with_its_remedy() {
+        let check = |other: ClockReport, expected: &[&str]| {
+            let found = assess(&[("n1".into(), clock(NOW, NOW)), ("n2".into(), other)]);
+            let text: String = found
+                .iter()
+                .map(|one| one.what.clone() + &one.todo)
+                .collect();
+            assert_eq!(found.is_empty(), expected.is_empty(), "{text}");
+            assert!(expected.iter().all(|part| text.contains(part)), "{text}");
+        };
+        check(clock(NOW + 1_000, NOW), &[]);
+        check(
+            clock(NOW - 9 * DAY, NOW),
+            &["9 d behind", "clock accept` on n2"],
+        );
+        check(
+            clock(NOW + 3 * DAY, NOW + 3 * DAY),
+            &["n1 and n2 differ by 3 d"],
+        );
+        let mut off = clock(NOW, NOW - 30 * DAY);
+        off.may_be_downtime = true;
+        check(off.clone(), &["30 d ahead", "clock accept --downtime"]);
+        off.is_confirmed = true;
+        check(off, &["time of the other nodes"]);
+        let mut returned = clock(NOW, NOW);
+        returned.wrong_until_ms = Some(NOW - 1_000);
+        check(returned.clone(), &["n2 was wrong until"]);
+        returned.wrong_until_ms = Some(NOW - 2 * DAY);
+        check(returned, &[]);
+    }
+}
