@@ -34,6 +34,15 @@ pub struct ClockReading {
     pub since_boot_ms: u64,
 }
 
+#[cfg(test)]
+impl ClockReading {
+    /// For tests in which no time passes.
+    pub(crate) const STOPPED: Self = Self {
+        unix_ms: 1_800_000_000_000,
+        since_boot_ms: 0,
+    };
+}
+
 /// Reads the clocks. An argument, so that a test can set them.
 pub type Clock = Rc<dyn Fn() -> ClockReading>;
 

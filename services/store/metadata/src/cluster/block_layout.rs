@@ -500,9 +500,11 @@ mod tests {
             let counted = commands.clone();
             let clock = Rc::new(move || {
                 counted.set(counted.get() + 1);
-                1_000
+                crate::ClockReading::STOPPED
             });
-            let proposer = Rc::new(Proposer::new(Rc::new(store), clock, peer_links));
+            let proposer = Proposer::new(Rc::new(store), directory.path(), clock, peer_links);
+            let proposer = Rc::new(proposer);
+            commands.set(0);
             let (bus, _other) = Channel::pair().unwrap();
             let bus = Bus::new(bus).unwrap();
             let key = NodeKey([1; 32]);

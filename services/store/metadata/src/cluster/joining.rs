@@ -145,7 +145,8 @@ mod tests {
         let me = Me::alone("node-1");
         let peer_links = me.peer_links.clone();
         let store = Store::open(directory, 1, me).await.unwrap();
-        let proposer = Proposer::new(Rc::new(store), Rc::new(|| 1_000), peer_links);
+        let clock = Rc::new(|| crate::ClockReading::STOPPED);
+        let proposer = Proposer::new(Rc::new(store), directory, clock, peer_links);
         let (bus, _) = Channel::pair().unwrap();
         let membership = Link::new(Bus::new(bus).unwrap(), "membership");
         let key = node(1).key;
