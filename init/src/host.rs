@@ -70,11 +70,23 @@ pub(crate) fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups,
             Err(errno) => missing.push(format!("{what}: {path}: {errno}")),
         }
     }
+    if has_unlimited_swap(&given) {
+        missing.push("the limit of swap: the kernel does not count it (swapaccount=1)".into());
+    }
     // A service with a limit of bandwidth reports if this one is missing.
     if !is_v2 && let Ok(directory) = directory("/sys/fs/cgroup/blkio", name, false) {
         given.push(("cgroup:blkio".into(), directory));
     }
     (Cgroups::new(given, disk), missing)
+}
+
+/// Whether the host has swap, and none of these cgroups can limit it.
+fn has_unlimited_swap(cgroups: &[(String, OwnedFd)]) -> bool {
+    let limits = |(_, cgroup): &(String, OwnedFd)| {
+        let exists = |file| rustix::fs::statat(cgroup, file, rustix::fs::AtFlags::empty()).is_ok();
+        supervision::SWAP_LIMITS.into_iter().any(exists)
+    };
+    rustix::system::sysinfo().totalswap > 0 && !cgroups.iter().any(limits)
 }
 
 /// `MAJOR:MINOR` of the whole disk on which a directory is.

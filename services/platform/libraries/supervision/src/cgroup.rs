@@ -6,6 +6,12 @@ use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+const SWAP_V2: &str = "memory.swap.max";
+/// It limits the sum of memory and swap.
+const SWAP_V1: &str = "memory.memsw.limit_in_bytes";
+/// The files that limit swap. A cgroup has one of them if the kernel counts swap.
+pub const SWAP_LIMITS: [&str; 2] = [SWAP_V2, SWAP_V1];
+
 /// The node's cgroup directories by grant name: `cgroup` is v2; `cgroup:memory`, `cgroup:pids`,
 /// `cgroup:cpu` and `cgroup:blkio` are v1.
 pub struct Cgroups {
@@ -117,8 +123,11 @@ impl Cgroup {
     ) -> Result<(), Errno> {
         let directory = directory(parent, name)?;
         for (file, value) in settings(kind, limits) {
-            if let Err(errno) = write(&directory, file, &value) {
-                self.missing.push(format!("{file} of {name}: {errno}"));
+            match write(&directory, file, &value) {
+                Ok(()) => {}
+                // The kernel does not count swap. Init reports that if the host has any.
+                Err(Errno::NOENT) if SWAP_LIMITS.contains(&file) => {}
+                Err(errno) => self.missing.push(format!("{file} of {name}: {errno}")),
             }
         }
         let kills = match kind {
@@ -178,10 +187,16 @@ fn settings(kind: &str, limits: &Limits) -> Vec<(&'static str, String)> {
             // below it: without swap, a process with too much anonymous memory would only be
             // throttled there, until its supervisor kills it as hung.
             ("memory.max", memory.to_string()),
+            (SWAP_V2, "0".into()),
             ("pids.max", processes),
             ("cpu.weight", limits.cpu_weight.to_string()),
         ],
-        "cgroup:memory" => vec![("memory.limit_in_bytes", memory.to_string())],
+        "cgroup:memory" => vec![
+            // The sum must never be below the memory limit, and an earlier start may have set it.
+            (SWAP_V1, "-1".into()),
+            ("memory.limit_in_bytes", memory.to_string()),
+            (SWAP_V1, memory.to_string()),
+        ],
         "cgroup:pids" => vec![("pids.max", processes)],
         // 1,024 shares in v1 are a weight of 100 in v2.
         "cgroup:cpu" => vec![(

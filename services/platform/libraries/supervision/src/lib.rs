@@ -24,7 +24,7 @@ mod spawner;
 mod start_schedule;
 mod trace;
 
-pub use cgroup::Cgroups;
+pub use cgroup::{Cgroups, SWAP_LIMITS};
 pub use inspection::answer;
 pub use process::{STOP_WITHIN, SupervisedProcess};
 pub use reason::Reason;
