@@ -11,6 +11,7 @@ use rustix::mount::{
 use rustix::net::{AddressFamily, SocketType, socket};
 use rustix::thread::UnshareFlags;
 use std::ffi::CStr;
+use std::io::IoSlice;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// The directories of a server's tree on which something is mounted: its data, its processes, and
@@ -79,14 +80,63 @@ fn new_mount(kind: &CStr, option: &CStr, value: &CStr) -> Result<OwnedFd, Errno>
     fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, flags)
 }
 
-/// Enters a new network in which anybody may use any port. The caller has just made its user
-/// namespace, so it may configure this network and no other. `own_proc`: its entry in the host's
-/// /proc.
+/// Enters a new network in which anybody may use any port and any address, so that the server's
+/// init can connect to the program from the address of a client. No packet leaves it.
+///
+/// The caller has just made its user namespace, so it may configure this network and no other.
+/// `own_proc`: its entry in the host's /proc.
 pub(crate) fn enter_network(own_proc: BorrowedFd<'_>) -> Result<(), Errno> {
+    let set = |path: &CStr, value: &[u8]| {
+        let file = openat(own_proc, path, OFlags::WRONLY, Mode::empty())?;
+        rustix::io::write(file, value).map(drop)
+    };
     sys::namespaces::unshare(UnshareFlags::NEWNET)?;
     sys::namespaces::enable_loopback(
         socket(AddressFamily::INET, SocketType::DGRAM, None)?.as_fd(),
     )?;
-    let path = c"../sys/net/ipv4/ip_unprivileged_port_start";
-    rustix::io::write(openat(own_proc, path, OFlags::WRONLY, Mode::empty())?, b"0").map(drop)
+    set(c"../sys/net/ipv4/ip_unprivileged_port_start", b"0")?;
+    add_local_default_route(libc::AF_INET as u8)?;
+    // Last, because a host may have no IPv6. The init then uses IPv4 for all clients.
+    let _ = set(c"../sys/net/ipv6/ip_nonlocal_bind", b"1")
+        .and_then(|()| add_local_default_route(libc::AF_INET6 as u8));
+    Ok(())
+}
+
+/// As `ip route add local default dev lo`. Written by hand, because the netlink crates allocate.
+///
+/// Source: netlink(7), rtnetlink(7).
+fn add_local_default_route(family: u8) -> Result<(), Errno> {
+    const REQUEST_BYTES: u32 = 36;
+    const LOOPBACK_INDEX: u32 = 1;
+    let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE) as u16;
+    let request: [&[u8]; 10] = [
+        // nlmsghdr, without sequence number and port.
+        &REQUEST_BYTES.to_ne_bytes(),
+        &libc::RTM_NEWROUTE.to_ne_bytes(),
+        &flags.to_ne_bytes(),
+        &[0; 8],
+        // rtmsg, with a prefix of length 0 and without flags.
+        &[family, 0, 0, 0],
+        &[
+            libc::RT_TABLE_LOCAL,
+            libc::RTPROT_BOOT,
+            libc::RT_SCOPE_HOST,
+            libc::RTN_LOCAL,
+        ],
+        &[0; 4],
+        // rtattr of 8 bytes.
+        &8_u16.to_ne_bytes(),
+        &libc::RTA_OIF.to_ne_bytes(),
+        &LOOPBACK_INDEX.to_ne_bytes(),
+    ];
+    let routes = socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
+    rustix::io::writev(&routes, &request.map(IoSlice::new))?;
+    // nlmsghdr, and the negative error number of nlmsgerr.
+    let mut answer = [0; 20];
+    rustix::io::read(&routes, &mut answer)?;
+    let [.., a, b, c, d] = answer;
+    match i32::from_ne_bytes([a, b, c, d]) {
+        0 => Ok(()),
+        error => Err(Errno::from_raw_os_error(-error)),
+    }
 }
