@@ -3,58 +3,59 @@
 //!
 //! Sources: deb(5); the image layout, configuration and layers of the OCI image specification.
 
+mod digest;
+mod image;
+mod tar_limit;
+
 use crate::installed::paths_in;
+use digest::{Digest, Verifier};
 use file_trees::remove;
+use image::Image;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
-use std::io::{self, BufRead, BufReader, Error, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Error, ErrorKind, Read, Seek};
 use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use tar::EntryType;
+use tar_limit::HeaderLimit;
 
-const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
-/// An index can lead to another one.
-const INDEXES_MAX: usize = 4;
+const PACKAGE_MAGIC: [u8; 8] = *b"!<arch>\n";
+/// The memory for decompressing xz. `xz -9` needs 65 MiB.
+const XZ_KIB_MAX: u32 = 256 << 10;
+/// The sum of all paths of one layer, which stay in memory.
+const PATHS_BYTES_MAX: usize = 128 << 20;
 
 /// Unpacks one file. Returns the configuration, if it is an image.
 pub(crate) fn unpack(file: &File) -> io::Result<Option<Value>> {
     let mut magic = [0; 8];
     file.read_exact_at(&mut magic, 0)?;
-    if magic == *b"!<arch>\n" {
+    if magic == PACKAGE_MAGIC {
         return package(file).map(|()| None);
     }
-    let Some((config, layers)) = image(file)? else {
+    let Some(Image { config, layers }) = Image::read(file)? else {
         return packages_or_layer(file).map(|()| None);
     };
-    let mut config = document(file, &config)?;
-    if config
-        .get("architecture")
-        .is_some_and(|name| name != "amd64")
-    {
-        return Err(Error::other(
-            "the image is for another processor than amd64",
-        ));
+    for (name, digest) in layers {
+        layer(image::member(file, &name)?, digest)?;
     }
-    layers
-        .iter()
-        .try_for_each(|name| layer(member(file, name)?))?;
-    Ok(config.get_mut("config").map(Value::take))
+    Ok(Some(config))
 }
 
 /// A tar archive with nothing but packages stands for them.
 fn packages_or_layer(mut file: &File) -> io::Result<()> {
     let is_package = |path: &Path| path.extension().is_some_and(|end| end == "deb");
+    let limit = HeaderLimit::default();
     file.rewind()?;
-    let has_packages = tar::Archive::new(file)
-        .entries_with_seek()?
+    let has_packages = limit
+        .apply(limit.archive(file).entries_with_seek()?)
         .all(|entry| entry.is_ok_and(|entry| entry.path().is_ok_and(|path| is_package(&path))));
     file.rewind()?;
     match has_packages {
-        true => tar::Archive::new(file)
-            .entries()?
+        true => limit
+            .apply(limit.archive(file).entries_with_seek()?)
             .try_for_each(|entry| package(entry?)),
-        false => layer(file),
+        false => layer(file, None),
     }
 }
 
@@ -66,107 +67,69 @@ fn package(file: impl Read) -> io::Result<()> {
             symlink(format!("usr/{name}"), name)?;
         }
     }
-    let mut archive = ar::Archive::new(file);
-    while let Some(entry) = archive.next_entry() {
-        let entry = entry?;
-        if entry.header().identifier().starts_with(b"data.tar") {
-            return layer(entry);
+    layer(data_of_package(file)?, None)
+}
+
+/// The member `data.tar` of an ar archive. deb(5) allows no tables of long names, so nothing is
+/// allocated; the crate `ar` would allocate whatever size such a table claims.
+fn data_of_package<R: Read>(mut file: R) -> io::Result<io::Take<R>> {
+    let damaged = || Error::other("the package is damaged, or has no data.tar");
+    let (mut magic, mut header) = ([0; 8], [0; 60]);
+    file.read_exact(&mut magic)?;
+    while magic == PACKAGE_MAGIC && file.read_exact(&mut header).is_ok() {
+        let size = header
+            .get(48..58)
+            .and_then(|size| str::from_utf8(size).ok());
+        let size = size.and_then(|size| size.trim().parse::<u64>().ok());
+        let size = size.ok_or_else(damaged)?;
+        if header.starts_with(b"data.tar") {
+            return Ok(file.take(size));
         }
+        let mut skipped = file.by_ref().take(size.next_multiple_of(2));
+        io::copy(&mut skipped, &mut io::sink())?;
     }
-    Err(Error::other("the package has no data.tar"))
-}
-
-/// The members with the configuration and the layers; `None` if the file is no image.
-fn image(file: &File) -> io::Result<Option<(String, Vec<String>)>> {
-    let list = |of: &Value, path| {
-        of.pointer(path)
-            .and_then(Value::as_array)
-            .cloned()
-            .unwrap_or_default()
-    };
-    let text = |of: &Value, path| {
-        of.pointer(path)
-            .and_then(Value::as_str)
-            .unwrap_or_default()
-            .to_owned()
-    };
-    // As `docker save` writes it.
-    if let Ok(saved @ Value::Array(_)) = document(file, "manifest.json") {
-        let layers = list(&saved, "/0/Layers")
-            .iter()
-            .map(|name| text(name, ""))
-            .collect();
-        return Ok(Some((text(&saved, "/0/Config"), layers)));
-    }
-    if member(file, "oci-layout").is_err() {
-        return Ok(None);
-    }
-    let blob = |of: &Value, path| format!("blobs/{}", text(of, path).replace(':', "/"));
-    let mut found = document(file, "index.json")?;
-    for _ in 0..INDEXES_MAX {
-        let fits = |one: &Value| matches!(&*text(one, "/platform/architecture"), "" | "amd64");
-        let Some(next) = list(&found, "/manifests").into_iter().find(fits) else {
-            break;
-        };
-        found = document(file, &blob(&next, "/digest"))?;
-    }
-    let layers: Vec<_> = list(&found, "/layers")
-        .iter()
-        .map(|one| blob(one, "/digest"))
-        .collect();
-    match layers.is_empty() {
-        true => Err(Error::other("it has no image for amd64")),
-        false => Ok(Some((blob(&found, "/config/digest"), layers))),
-    }
-}
-
-fn document(file: &File, name: &str) -> io::Result<Value> {
-    Ok(serde_json::from_reader(BufReader::new(
-        member(file, name)?.take(DOCUMENT_BYTES_MAX),
-    ))?)
-}
-
-/// The content of one regular file in an archive that is not compressed.
-fn member<'a>(mut file: &'a File, name: &str) -> io::Result<io::Take<&'a File>> {
-    file.rewind()?;
-    for entry in tar::Archive::new(file).entries_with_seek()? {
-        let entry = entry?;
-        if absolute(&entry.path()?) == absolute(name.as_ref())
-            && entry.header().entry_type().is_file()
-        {
-            file.seek(SeekFrom::Start(entry.raw_file_position()))?;
-            return Ok(file.take(entry.size()));
-        }
-    }
-    Err(Error::other(format!("the image lacks {name:?}")))
+    Err(damaged())
 }
 
 fn absolute(path: &Path) -> PathBuf {
     Path::new("/").join(path).components().collect()
 }
 
-/// Unpacks a tar archive, which may be compressed.
-fn layer(input: impl Read) -> io::Result<()> {
+/// Unpacks a tar archive, which may be compressed. `digest` is that of the decompressed archive.
+fn layer(input: impl Read, digest: Option<Digest>) -> io::Result<()> {
     let mut input = BufReader::new(input);
     let input: Box<dyn Read> = match input.fill_buf()? {
         [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
-        [0xfd, b'7', b'z', ..] => Box::new(lzma_rust2::XzReader::new(input, true)),
+        [0xfd, b'7', b'z', ..] => {
+            Box::new(lzma_rust2::XzReader::new_mem_limit(input, true, XZ_KIB_MAX))
+        }
         [0x28, 0xb5, 0x2f, 0xfd, ..] => {
             Box::new(ruzstd::decoding::StreamingDecoder::new(input).map_err(Error::other)?)
         }
         _ => Box::new(input),
     };
-    let (mut archive, mut written) = (tar::Archive::new(input), BTreeSet::new());
-    for entry in archive.entries()? {
-        let mut entry =
-            entry.map_err(|_| Error::other("damaged, or no package, image or tar archive"))?;
+    let (mut input, limit) = (Verifier::new(input, digest), HeaderLimit::default());
+    let (mut written, mut paths_bytes) = (BTreeSet::new(), 0);
+    for entry in limit.apply(limit.archive(&mut input).entries()?) {
+        let mut entry = entry.map_err(|error| match error.kind() {
+            ErrorKind::FileTooLarge | ErrorKind::OutOfMemory => error,
+            _ => Error::other("damaged, or no package, image or tar archive"),
+        })?;
         let path = absolute(&entry.path()?);
         let added = add(&mut entry, &path, &written);
         added.map_err(|error| Error::other(format!("{path:?}: {}", cause(&error))))?;
-        written.extend(path.ancestors().map(Path::to_owned));
+        for path in path.ancestors() {
+            if written.insert(path.to_owned()) {
+                paths_bytes += path.as_os_str().len();
+            }
+        }
+        if paths_bytes > PATHS_BYTES_MAX {
+            let why = format!("its paths have more than {PATHS_BYTES_MAX} bytes together");
+            return Err(Error::other(why));
+        }
     }
-    // The checksum of the compression comes last.
-    io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop)
+    // This also reads the checksum of the compression, which comes last.
+    input.finish()
 }
 
 /// The innermost error, because the crate `tar` hides that of the system behind its own.
@@ -217,5 +180,37 @@ fn hide(path: &Path, written: &BTreeSet<PathBuf>) -> io::Result<()> {
         true if path.is_symlink() => Ok(()),
         true => paths_in(path).try_for_each(|path| hide(&path, written)),
         false => remove(path),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn package_with(members: &[(&str, &str, &str)]) -> Vec<u8> {
+        let member = |(name, size, content): &(_, _, _)| format!("{name:48}{size:10}`\n{content}");
+        format!("!<arch>\n{}", String::from_iter(members.iter().map(member))).into()
+    }
+
+    #[test]
+    fn data_of_a_package_follows_padded_members() {
+        let package = package_with(&[
+            ("control.tar", "3", "odd\n"),
+            ("data.tar.xz/", "4", "data!"),
+        ]);
+        let data = data_of_package(package.as_slice()).unwrap();
+        assert_eq!(io::read_to_string(data).unwrap(), "data");
+    }
+
+    proptest! {
+        #[test]
+        fn no_header_of_a_package_is_trusted(
+            name in "//|/[0-9]{1,9}|#1/[0-9]{1,10}|[ -c]{0,16}",
+            size in "[0-9]{1,10}|[ -~]{0,10}",
+        ) {
+            let package = package_with(&[(&name, &size, "short")]);
+            prop_assert!(data_of_package(package.as_slice()).is_err());
+        }
     }
 }

@@ -1,0 +1,121 @@
+//! Finds the configuration and the layers of an image, in the OCI layout or as `docker save` writes
+//! it.
+
+use super::absolute;
+use super::digest::{Digest, Verifier};
+use super::tar_limit::HeaderLimit;
+use serde_json::Value;
+use std::fs::File;
+use std::io::{self, BufReader, Error, Read, Seek, SeekFrom};
+
+const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
+/// An index can lead to another one.
+const INDEXES_MAX: usize = 4;
+
+/// An image for this processor.
+pub(super) struct Image {
+    /// How its program is run.
+    pub(super) config: Value,
+    /// The name of each [`member`], and the digest of its decompressed content.
+    pub(super) layers: Vec<(String, Option<Digest>)>,
+}
+
+impl Image {
+    /// `None` if the file is no image.
+    pub(super) fn read(file: &File) -> io::Result<Option<Self>> {
+        let Some((config, layers)) = member_names(file)? else {
+            return Ok(None);
+        };
+        let config = document(file, &config)?;
+        if !matches!(text(&config, "/architecture"), "" | "amd64") {
+            return Err(Error::other(
+                "the image is for another processor than amd64",
+            ));
+        }
+        let digests = list(&config, "/rootfs/diff_ids");
+        if !digests.is_empty() && digests.len() != layers.len() {
+            return Err(Error::other(format!(
+                "the image has {} layers, and its configuration the digests of {}",
+                layers.len(),
+                digests.len()
+            )));
+        }
+        let mut digests = digests.iter().map(|one| Digest::parse(text(one, "")));
+        let layers = layers
+            .into_iter()
+            .map(|name| Ok((name, digests.next().transpose()?)));
+        Ok(Some(Self {
+            layers: layers.collect::<io::Result<_>>()?,
+            config: config.get("config").cloned().unwrap_or_default(),
+        }))
+    }
+}
+
+/// The content of one regular file in an archive that is not compressed. If its name has a digest,
+/// the content is verified before anything parses it.
+pub(super) fn member<'a>(mut file: &'a File, name: &str) -> io::Result<io::Take<&'a File>> {
+    let limit = HeaderLimit::default();
+    file.rewind()?;
+    for entry in limit.apply(limit.archive(file).entries_with_seek()?) {
+        let entry = entry?;
+        if absolute(&entry.path()?) != absolute(name.as_ref())
+            || !entry.header().entry_type().is_file()
+        {
+            continue;
+        }
+        let mut content = || {
+            let start = file.seek(SeekFrom::Start(entry.raw_file_position()));
+            start.map(|_| file.take(entry.size()))
+        };
+        if let Some(digest) = Digest::in_name(name)? {
+            Verifier::new(content()?, Some(digest)).finish()?;
+        }
+        return content();
+    }
+    Err(Error::other(format!("the image lacks {name:?}")))
+}
+
+/// The members with the configuration and the layers; `None` if the file is no image.
+fn member_names(file: &File) -> io::Result<Option<(String, Vec<String>)>> {
+    if let Ok(saved @ Value::Array(_)) = document(file, "manifest.json") {
+        let layers = list(&saved, "/0/Layers").iter();
+        let layers = layers.map(|name| text(name, "").into()).collect();
+        return Ok(Some((text(&saved, "/0/Config").into(), layers)));
+    }
+    if member(file, "oci-layout").is_err() {
+        return Ok(None);
+    }
+    let blob = |of: &Value, path| format!("blobs/{}", text(of, path).replace(':', "/"));
+    let mut found = document(file, "index.json")?;
+    for _ in 0..INDEXES_MAX {
+        let fits = |one: &&Value| matches!(text(one, "/platform/architecture"), "" | "amd64");
+        let Some(next) = list(&found, "/manifests").iter().find(fits) else {
+            break;
+        };
+        found = document(file, &blob(next, "/digest"))?;
+    }
+    let layers = list(&found, "/layers").iter();
+    let layers: Vec<_> = layers.map(|one| blob(one, "/digest")).collect();
+    match layers.is_empty() {
+        true => Err(Error::other("it has no image for amd64")),
+        false => Ok(Some((blob(&found, "/config/digest"), layers))),
+    }
+}
+
+fn document(file: &File, name: &str) -> io::Result<Value> {
+    let content = member(file, name)?;
+    if content.limit() > DOCUMENT_BYTES_MAX {
+        let why = format!("{name:?} has more than {DOCUMENT_BYTES_MAX} bytes");
+        return Err(Error::other(why));
+    }
+    Ok(serde_json::from_reader(BufReader::new(content))?)
+}
+
+fn list<'a>(of: &'a Value, path: &str) -> &'a [Value] {
+    let found = of.pointer(path).and_then(Value::as_array);
+    found.map_or(&[], Vec::as_slice)
+}
+
+fn text<'a>(of: &'a Value, path: &str) -> &'a str {
+    of.pointer(path).and_then(Value::as_str).unwrap_or_default()
+}
