@@ -118,9 +118,15 @@ impl Change<'_> {
     ) -> Result<File, String> {
         let (directory, path) = (self.tree(server).join(ORDERS), self.tree(server).join(name));
         let write = |new: &Path| {
+            // In a tree of release 0.2, an image can have put links at these paths. The host would
+            // follow them out of the tree.
+            if directory.is_symlink() {
+                fs::remove_file(&directory)?;
+            }
             fs::create_dir_all(&directory)?;
+            file_trees::remove(new)?;
             fs::set_permissions(&directory, Permissions::from_mode(0o755))?;
-            let file = File::create(new)?;
+            let file = File::create_new(new)?;
             prepare(&file)?;
             file.set_permissions(Permissions::from_mode(0o644))
                 .map(|()| file)
@@ -219,6 +225,21 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn orders_follow_no_link_of_the_tree() {
+        for (link, target) in [(ORDERS, ""), (".orders/rights.new", "file")] {
+            let (data, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            let (change, server) = (Installed(data.path()).change().unwrap(), Server::default());
+            let link = change.tree(&server).join(link);
+            fs::create_dir_all(link.parent().unwrap()).unwrap();
+            std::os::unix::fs::symlink(outside.path().join(target), link).unwrap();
+            change.announce(&server).unwrap();
+            assert_eq!(paths_in(outside.path()).count(), 0);
+            let rights = fs::read(change.tree(&server).join(RIGHTS_FILE));
+            assert_eq!(rights.unwrap(), b"[]");
+        }
+    }
 
     #[test]
     fn interrupted_change_leaves_the_committed_version() {
