@@ -44,7 +44,7 @@ pub struct Console {
     /// One for each scope that the operator needs.
     metadata: [(&'static str, Link<Metadata>); scope::OPERATOR.len()],
     /// The manifests of this node.
-    pub(crate) policy: Policy,
+    pub policy: Policy,
     /// Where processes may be connected to outside of the cluster.
     pub(crate) addresses: Destinations,
     pub(crate) audit: AuditLog,

@@ -33,7 +33,7 @@ pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
 }
 
 /// The members of the cluster, this node first; empty if membership does not answer.
-pub(crate) async fn members(console: &Console) -> Vec<Member> {
+pub async fn members(console: &Console) -> Vec<Member> {
     let call = MembershipCall::Members;
     match timeout(MEMBERSHIP_WITHIN, console.membership.repeat(&call)).await {
         Ok(Ok((MembershipAnswer::Members(members), _))) => members,

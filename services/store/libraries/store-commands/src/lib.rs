@@ -31,6 +31,8 @@ mod requests;
 mod roles;
 mod router;
 mod safety;
+pub mod server_backups;
+mod servers;
 mod signed;
 mod snapshots;
 mod status;
@@ -69,6 +71,7 @@ pub fn run(mut given: Given) -> Result<(), console::Error> {
     history::open(given.descriptor("history").ok());
     console::run(given, answer, async |console: &Rc<Console>| {
         tokio::task::spawn_local(history::record(console.clone()));
+        tokio::task::spawn_local(servers::inventory::publish(console.clone()));
         if has_https {
             tokio::task::spawn_local(certificate_status::Survey::repeat(console.clone()));
         }

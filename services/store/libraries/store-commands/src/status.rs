@@ -6,6 +6,7 @@ use crate::disk;
 use crate::reach;
 use crate::router;
 use crate::safety::{self, Assessment, Finding, Level};
+use crate::servers::Servers;
 use console::report::{Answer, CommandError, Report, format_bytes, format_duration, format_past};
 use console::status::NodeStatus as NodeOwnStatus;
 use console::{Console, exclusion, unexpected_answer};
@@ -113,10 +114,11 @@ async fn surroundings(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Fin
 
 /// `status`.
 pub(crate) async fn status(console: &Console) -> Answer {
-    let (status, disk, (facts, notes)) = tokio::join!(
+    let (status, disk, (facts, notes), servers) = tokio::join!(
         console::status::of_node(console),
         disk::read(console),
-        surroundings(console)
+        surroundings(console),
+        Servers::read(console)
     );
     let mut status = status?;
     for (name, value) in facts {
@@ -131,7 +133,7 @@ pub(crate) async fn status(console: &Console) -> Answer {
             if damage.blocks > 0 {
                 status.add("damaged_objects", damaged_objects(&damage));
             }
-            let assessment = assessment.with_notes(notes);
+            let assessment = servers.amend(assessment).with_notes(notes);
             if assessment.findings.is_empty() {
                 return Ok(status.report());
             }
@@ -142,7 +144,7 @@ pub(crate) async fn status(console: &Console) -> Answer {
         Membership::Cluster(facts) => cluster(
             &facts,
             &status.members,
-            safety::assess(&facts).with_notes(notes),
+            servers.amend(safety::assess(&facts)).with_notes(notes),
         ),
         Membership::Unknown(reason) => {
             let line = format!("The state of the cluster is not known: {reason}");
@@ -179,6 +181,7 @@ pub(crate) async fn findings(console: &Console) -> Answer {
             todo: "See `trousseau services` on this node.".into(),
         }),
     };
+    let assessment = Servers::read(console).await.amend(assessment);
     let assessment = assessment.with_notes(surroundings(console).await.1);
     let told = assessment.findings.iter();
     let told = told.filter(|finding| !finding.subject.is_empty());

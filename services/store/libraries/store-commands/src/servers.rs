@@ -1,0 +1,220 @@
+//! The findings of `status` about installed servers, whose data is on one node each.
+
+pub(crate) mod inventory;
+
+use crate::safety::{Assessment, Finding, Level};
+use crate::server_backups::{self, BUCKET, LastBackup};
+use console::Console;
+use console::report::format_duration;
+use inventory::Installed;
+use protocol::membership::MemberState;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The time for reading the backups of all servers.
+const BACKUPS_WITHIN: Duration = Duration::from_secs(2);
+
+/// The installed servers of this node, and of all other members of release 0.3 or later.
+pub(crate) struct Servers {
+    all: Vec<Server>,
+    /// There is no other node, so the bucket with the backups is on the same disk.
+    is_alone: bool,
+    now_ms: u64,
+}
+
+struct Server {
+    installed: Installed,
+    node: String,
+    zone: String,
+    backup: LastBackup,
+}
+
+impl Servers {
+    /// Collects the facts within a bounded time.
+    pub(crate) async fn read(console: &Console) -> Self {
+        let (mut members, _) = tokio::join!(
+            console::status::members(console),
+            inventory::refresh(console)
+        );
+        members.retain(|member| member.state != MemberState::Left);
+        let (mut all, until) = (Vec::new(), Instant::now() + BACKUPS_WITHIN);
+        for (position, member) in members.iter().enumerate() {
+            let key = member.key.to_string();
+            let servers = match position {
+                0 => inventory::own(console),
+                _ => inventory::of_node(&key),
+            };
+            for installed in servers {
+                let read = timeout_at(until, server_backups::last(console, &installed.name, &key));
+                all.push(Server {
+                    backup: read.await.ok().flatten().unwrap_or(LastBackup::Unknown),
+                    installed,
+                    node: member.name.clone(),
+                    zone: member.zone.clone(),
+                });
+            }
+        }
+        Self {
+            all,
+            is_alone: members.len() == 1,
+            now_ms: runtime::unix_ms(),
+        }
+    }
+
+    /// Adds the servers to an assessment of the store. A server without any backup puts it at risk.
+    pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
+        let Some(first) = self.all.first() else {
+            return assessment;
+        };
+        for server in &self.all {
+            let data = self.data_finding(server);
+            assessment.level = assessment.level.max(data.level);
+            assessment.data.zones.insert(server.zone.clone());
+            assessment.findings.push(data);
+            assessment.findings.extend(isolation_findings(server));
+        }
+        let findings = &mut assessment.findings;
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        let servers = match self.all.len() {
+            1 => format!("The server {} has its data", first.installed.name),
+            count => format!("Each of {count} installed servers has its data"),
+        };
+        // What the store promises holds for its objects only.
+        let store = (assessment.summary)
+            .replace("no data", "no object")
+            .replace("loss loses data", "loss loses objects");
+        assessment.summary = format!("{servers} on one node only. {store}");
+        assessment
+    }
+
+    fn data_finding(&self, server: &Server) -> Finding {
+        let (name, node) = (&server.installed.name, &server.node);
+        let age = |at_ms| format_duration(self.now_ms.saturating_sub(at_ms));
+        let (level, backup) = match server.backup {
+            LastBackup::None => (Level::AtRisk, "It has no backup.".into()),
+            LastBackup::At(at_ms) => (
+                Level::Note,
+                format!(
+                    "Its last backup was made {} ago; later changes would be lost with this node.",
+                    age(at_ms)
+                ),
+            ),
+            LastBackup::Unrecorded(at_ms) => (
+                Level::AtRisk,
+                format!(
+                    "No backup from this node is recorded; release 0.2 did not record them. The first backup of {name} on any node began {} ago.",
+                    age(at_ms)
+                ),
+            ),
+            LastBackup::Unknown => (
+                Level::Unknown,
+                "The time of its last backup cannot be read now.".into(),
+            ),
+        };
+        let mut todo = format!("Run this regularly on {node}: `trousseau backup --server {name}`.");
+        if self.is_alone {
+            todo += &format!(
+                " It writes to the bucket {BUCKET} on the same node, so run `trousseau backup TARGET` after it."
+            );
+        }
+        Finding {
+            level,
+            subject: match level {
+                Level::Note => String::new(),
+                _ => format!("backup of server {name} on {node}"),
+            },
+            what: format!("The data of the server {name} is on {node} only. {backup}"),
+            todo,
+        }
+    }
+}
+
+/// Rights that release 0.2 gave without a warning.
+fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
+    let (name, node) = (&server.installed.name, &server.node);
+    let loopback = server.installed.loopback_clients.then(|| Finding {
+        level: Level::Note,
+        subject: format!("clients of server {name} on {node}"),
+        what: format!(
+            "The server {name} on {node} sees all its clients as 127.0.0.1. Many programs let this address in without a password."
+        ),
+        todo: format!(
+            "Make sure that the program admits its clients from other addresses, then run on {node}: `trousseau withdraw {name} --loopback-clients`."
+        ),
+    });
+    let folder = server.installed.refused_folder.as_ref().map(|why| Finding {
+        level: Level::Note,
+        subject: format!("folder of server {name} on {node}"),
+        what: format!("The server {name} on {node} runs without its folder {why}."),
+        todo: format!(
+            "If it has run with this folder, it may have read these secrets. Install it with another `--folder`, or run on {node}: `trousseau withdraw {name} --folder`."
+        ),
+    });
+    loopback.into_iter().chain(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::safety::assess;
+    use crate::safety::tests::cluster;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn amended(zones: &[&str], backup: LastBackup) -> Assessment {
+        let server = Server {
+            installed: Installed {
+                name: "db".into(),
+                ..Installed::default()
+            },
+            node: "n1".into(),
+            zone: "a".into(),
+            backup,
+        };
+        let servers = Servers {
+            all: vec![server],
+            is_alone: false,
+            now_ms: 5 * HOUR_MS,
+        };
+        servers.amend(assess(&cluster(zones)))
+    }
+
+    #[test]
+    fn summary_never_promises_the_data_of_a_server() {
+        for zones in [&["a", "b", "c"][..], &["a", "b"]] {
+            let Assessment { summary, data, .. } = amended(zones, LastBackup::At(0));
+            let store = summary.strip_prefix("The server db has its data on one node only. ");
+            assert!(
+                store.is_some_and(|store| !store.contains("data")),
+                "{summary}"
+            );
+            assert_eq!(Vec::from_iter(data.zones), ["a"]);
+        }
+    }
+
+    #[test]
+    fn server_is_at_risk_until_its_node_has_made_a_backup() {
+        let three_hours = format!("made {} ago", format_duration(3 * HOUR_MS));
+        for (backup, level, text) in [
+            (LastBackup::None, Level::AtRisk, "It has no backup."),
+            (
+                LastBackup::Unrecorded(0),
+                Level::AtRisk,
+                "No backup from this node",
+            ),
+            (LastBackup::Unknown, Level::Unknown, "cannot be read"),
+            (
+                LastBackup::At(2 * HOUR_MS),
+                Level::Note,
+                three_hours.as_str(),
+            ),
+        ] {
+            let assessment = amended(&["a", "b", "c"], backup);
+            let finding = assessment.findings.first().unwrap();
+            assert_eq!((assessment.level, finding.level), (level, level));
+            assert!(finding.what.contains(text), "{finding:?}");
+            assert!(finding.todo.contains("`trousseau backup --server db`"));
+            assert_eq!(finding.subject.is_empty(), level == Level::Note, "alerts");
+        }
+    }
+}

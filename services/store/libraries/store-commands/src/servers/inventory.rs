@@ -1,0 +1,95 @@
+//! The installed servers of all nodes. Each node keeps the list of its own in the vault, so that
+//! the others know them also while it is away.
+
+use crate::vault;
+use console::Console;
+use protocol::metadata::{Change, VaultEntry, VaultSecret};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Followed by the key of a node. The value is a list of [`Installed`] in JSON.
+const PREFIX: &str = "servers/";
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const RETRY_AFTER_MIN: Duration = Duration::from_millis(250);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+
+thread_local! {
+    /// The entries as they were last read. They count while the vault cannot be read.
+    static ENTRIES: RefCell<Vec<VaultEntry>> = RefCell::default();
+}
+
+/// What `status` needs to know of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Installed {
+    pub(super) name: String,
+    /// All its clients come from 127.0.0.1.
+    pub(super) loopback_clients: bool,
+    /// The folder that it does not get, and why.
+    pub(super) refused_folder: Option<String>,
+}
+
+/// Those of this node. They change only with a restart of the node.
+pub(super) fn own(console: &Console) -> Vec<Installed> {
+    let manifests = console.policy.all().into_iter();
+    let servers = manifests.filter(|manifest| manifest.tree.is_some());
+    let installed = servers.map(|manifest| {
+        let setting = |name: &str| manifest.settings.get(name);
+        Installed {
+            name: manifest.name.clone(),
+            loopback_clients: setting("loopback_clients").is_some_and(|which| which == "all"),
+            refused_folder: setting("refused_folder").cloned(),
+        }
+    });
+    installed.collect()
+}
+
+/// Reads the lists of all nodes again. Returns whether that has succeeded.
+pub(super) async fn refresh(console: &Console) -> bool {
+    let Ok(Ok(entries)) = timeout(ANSWER_WITHIN, vault::list(console, PREFIX)).await else {
+        return false;
+    };
+    ENTRIES.set(entries);
+    true
+}
+
+/// Those of the node with this key, as of the last [`refresh`].
+pub(super) fn of_node(node_key: &str) -> Vec<Installed> {
+    let parsed = entry(node_key).and_then(|entry| serde_json::from_slice(&entry.value).ok());
+    parsed.unwrap_or_default()
+}
+
+fn entry(node_key: &str) -> Option<VaultEntry> {
+    let is_wanted = |entry: &&VaultEntry| entry.name.strip_prefix(PREFIX) == Some(node_key);
+    ENTRIES.with_borrow(|entries| entries.iter().find(is_wanted).cloned())
+}
+
+/// Updates the list of this node, and tries until that succeeds. A node that has never had a server
+/// writes nothing.
+pub(crate) async fn publish(console: Rc<Console>) {
+    let mut pause = RETRY_AFTER_MIN;
+    while try_publish(&console).await.is_none() {
+        sleep(pause).await;
+        pause = RETRY_AFTER_MAX.min(pause * 2);
+    }
+}
+
+async fn try_publish(console: &Console) -> Option<()> {
+    let members = console::status::members(console).await;
+    let (node_key, servers) = (members.first()?.key.to_string(), own(console));
+    refresh(console).await.then_some(())?;
+    if of_node(&node_key) == servers {
+        return Some(());
+    }
+    let change = Change::PutVaultEntry(VaultEntry {
+        name: format!("{PREFIX}{node_key}"),
+        revision: entry(&node_key).map_or(0, |entry| entry.revision),
+        value: serde_json::to_vec(&servers).ok()?,
+        due_ms: None,
+        secret: VaultSecret::Plain(Vec::new()),
+    });
+    console.change(change).await.ok().map(drop)
+}
