@@ -6,14 +6,18 @@
 #![forbid(unsafe_code)]
 
 mod archives;
+mod folder;
 mod installed;
 mod manifest;
 mod options;
+mod retention;
 mod server;
 mod tree;
 
+pub use folder::Secrets;
 pub use installed::{Change, Installed, replace};
 pub use manifest::manifests;
 pub use options::{HELP, Options};
+pub use retention::{Origin, Retention, nodes_without_backup};
 pub use server::{Server, State};
 pub use tree::{adopt, unpack};

@@ -2,7 +2,7 @@
 //! both sides of a connection must name it.
 
 use crate::installed::{data_of, tree_of};
-use crate::{Server, State};
+use crate::{Secrets, Server, State};
 use manifests::Outside;
 use protocol::Conversation;
 use protocol::port::Port;
@@ -16,14 +16,14 @@ const PROCESSES: u32 = 512;
 const OPEN_FILES_MAX: u32 = 8_192;
 const WHY: &str = "Granted by `trousseau install`.";
 
-/// The name and the manifest of each server that runs.
+/// The name and the manifest of each server that runs. A server gets no folder with `secrets`.
 ///
 /// # Errors
 /// Two servers use each other, or need the same port in one network.
-pub fn manifests(all: &[Server]) -> Result<Vec<(String, String)>, String> {
+pub fn manifests(all: &[Server], secrets: &Secrets) -> Result<Vec<(String, String)>, String> {
     let running = all.iter().filter(|server| server.state != State::Stopped);
     let texts = running.map(|server| {
-        let text = toml::to_string(&without_nulls(manifest(server, all)?));
+        let text = toml::to_string(&without_nulls(manifest(server, all, secrets)?));
         Ok((
             server.name.clone(),
             text.map_err(|error| error.to_string())?,
@@ -68,7 +68,7 @@ fn rank(server: &Server, all: &[Server]) -> Result<usize, String> {
     ))
 }
 
-fn manifest(server: &Server, all: &[Server]) -> Result<Value, String> {
+fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value, String> {
     let rank = rank(server, all)?;
     let used = all.iter().filter(|other| calls(server, other));
     let clients: Vec<_> = all
@@ -106,10 +106,14 @@ fn manifest(server: &Server, all: &[Server]) -> Result<Value, String> {
     let calls: Value = used
         .map(|other| json!({"service": other.name, "conversation": Port::NAME, "why": WHY}))
         .collect();
+    let (folder, refused_folder) = match server.folder.as_ref().map(|path| secrets.check(path)) {
+        Some(Err(why)) => (None, Some(why)),
+        checked => (checked.and_then(Result::ok), None),
+    };
     Ok(json!({
         "name": server.name, "about": "An installed server.", "profile": "server",
         "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
-        "folder": server.folder, "site": server.site,
+        "folder": folder, "site": server.site,
         "limits": {
             "memory_mb": server.memory_mb, "processes": server.processes.unwrap_or(PROCESSES),
             "open_files": OPEN_FILES_MAX, "cpu_weight": server.cpu_weight,
@@ -119,6 +123,8 @@ fn manifest(server: &Server, all: &[Server]) -> Result<Value, String> {
             "port": json!(server.port).to_string(), "uses": json!(ports).to_string(),
             "disk_mb": server.disk_mb.to_string(), "internet": server.internet.to_string(),
             "trial": (server.state == State::OnTrial).to_string(),
+            "loopback_clients": server.clients_from_loopback().as_str(),
+            "refused_folder": refused_folder,
         },
         "grant": grants, "serves": serves, "calls": calls, "dials": dials,
     }))

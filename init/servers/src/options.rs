@@ -10,9 +10,9 @@ use std::time::Duration;
 pub const HELP: &str = "  install FILE... --name NAME [--port N] [--listen ADDRESS:PORT] [--site NAME] [--use SERVER]... [--bucket B]...
       [--internet] [--folder DIRECTORY] [--keep DIRECTORY]... [--env NAME=VALUE]... [--activate] [--notify]
       [--memory MIB] [--disk MIB] [--disk-rate MIB] [--cpu WEIGHT] [--processes N] [--stop SIGNAL]
-      [--wait SECONDS] [--yes] [-- COMMAND...]
+      [--loopback-clients] [--wait SECONDS] [--yes] [-- COMMAND...]
                                       run or update an unmodified server from OCI images, Debian's packages or tar archives
-  withdraw NAME --listen | --site | --use SERVER | --bucket B | --internet | --folder
+  withdraw NAME --listen | --site | --use SERVER | --bucket B | --internet | --folder | --loopback-clients
                                       take a right back from a server
   uninstall NAME                      end a server and remove its files and rights; its data stays
 ";
@@ -72,6 +72,7 @@ impl Options {
         {
             true => Server {
                 port: saved.port,
+                has_no_image: saved.has_no_image,
                 start: saved.start,
                 ..next
             },
@@ -107,6 +108,7 @@ impl Options {
             match *word {
                 "--yes" => options.is_confirmed = true,
                 "--internet" => options.server.internet = true,
+                "--loopback-clients" => options.server.loopback_clients = true,
                 "--activate" => options.server.start.activate = true,
                 "--notify" => options.server.start.notify = true,
                 option if option.starts_with("--") => {
@@ -155,6 +157,7 @@ fn next_version(name: &str, installed: &[Server]) -> Result<Server, String> {
         .unwrap_or(new);
     if server.state == State::Stopped {
         (server.memory_mb, server.disk_mb) = (MEMORY_MB, DISK_MB);
+        server.loopback_clients = false;
     }
     Ok(server.next())
 }

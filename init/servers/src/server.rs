@@ -1,7 +1,7 @@
 //! One installed server: everything that the operator has chosen for it.
 
 use serde::{Deserialize, Serialize};
-use server_init::{Right, S3_HOST, S3_PORT, Start};
+use server_init::{LoopbackClients, Right, S3_HOST, S3_PORT, Start};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -32,6 +32,13 @@ pub struct Server {
     pub key: Option<(String, String)>,
     /// Whether it may connect to the internet.
     pub internet: bool,
+    /// Whether all its clients come from 127.0.0.1. Release 0.2 had no other mode, and its records
+    /// lack this field.
+    #[serde(default = "yes")]
+    pub loopback_clients: bool,
+    /// Whether none of its files was an image. Release 0.2 did not record it.
+    #[serde(default)]
+    pub(crate) has_no_image: bool,
     pub(crate) memory_mb: u32,
     pub(crate) disk_mb: u32,
     pub(crate) disk_mb_per_s: Option<u32>,
@@ -75,6 +82,10 @@ impl Server {
             self.site
                 .as_ref()
                 .map(|site| format!("answer all visitors of the web site {site}")),
+            self.loopback_clients.then(|| {
+                "see all its clients as 127.0.0.1, which many programs trust without a password"
+                    .into()
+            }),
             self.folder
                 .as_ref()
                 .map(|path| format!("read everything in {path}")),
@@ -105,6 +116,15 @@ impl Server {
             .collect()
     }
 
+    /// The clients that it sees at a loopback address.
+    pub(crate) fn clients_from_loopback(&self) -> LoopbackClients {
+        match (self.loopback_clients, self.has_no_image) {
+            (true, _) => LoopbackClients::All,
+            (false, true) => LoopbackClients::Host,
+            (false, false) => LoopbackClients::None,
+        }
+    }
+
     /// Takes away the right that these options of `install` give. Returns whether it had it.
     pub fn withdraw(&mut self, right: &[&str]) -> bool {
         match right {
@@ -112,6 +132,7 @@ impl Server {
             ["--site"] => self.site.take().is_some(),
             ["--folder"] => self.folder.take().is_some(),
             ["--internet"] => std::mem::take(&mut self.internet),
+            ["--loopback-clients"] => std::mem::take(&mut self.loopback_clients),
             ["--use", other] => self.uses.remove(*other),
             ["--bucket", bucket] => self.buckets.remove(*bucket),
             _ => false,
@@ -159,6 +180,39 @@ impl Server {
             user: self.user,
             state: State::Stopped,
             ..Self::default()
+        }
+    }
+}
+
+fn yes() -> bool {
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+
+    const OF_RELEASE_0_2: &str = r#"{"name":"count","version":1,"state":"Serves","user":1000,
+        "port":8000,"listen":"127.0.0.1:3976","site":null,"folder":null,"uses":[],"buckets":[],
+        "key":null,"internet":false,"memory_mb":512,"disk_mb":10240,"disk_mb_per_s":null,
+        "cpu_weight":null,"processes":null,"start":{"command":["/count"],"environment":{},
+        "directory":null,"kept":[],"stop":null,"activate":false,"notify":false}}"#;
+
+    #[test]
+    fn server_of_0_2_keeps_loopback_clients_until_withdrawn() {
+        let installed_over = |record: &str| {
+            let former = [serde_json::from_str(record).unwrap()];
+            let options = Options::parse(&["file", "--name", "count"], &former);
+            options.unwrap().server
+        };
+        let mut updated = installed_over(OF_RELEASE_0_2);
+        assert_eq!(updated.clients_from_loopback(), LoopbackClients::All);
+        assert!(updated.withdraw(&["--loopback-clients"]));
+        let uninstalled = OF_RELEASE_0_2.replace("Serves", "Stopped");
+        for record in [serde_json::to_string(&updated).unwrap(), uninstalled] {
+            let clients = installed_over(&record).clients_from_loopback();
+            assert_eq!(clients, LoopbackClients::None);
         }
     }
 }

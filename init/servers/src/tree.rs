@@ -17,6 +17,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const ACCOUNTS_BYTES_MAX: u64 = 4 << 20;
 
 /// Unpacks `files` into the new directory `tree`. Returns the server with its port.
 ///
@@ -30,11 +31,13 @@ pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Serv
         .iter()
         .map(|path| File::open(path).map_err(at(path)))
         .collect();
-    let (opened, mut image) = (opened?, Value::Null);
+    let (opened, mut image) = (opened?, None);
     enter(tree).map_err(at(tree))?;
     for (file, path) in opened.iter().zip(files) {
-        image = archives::unpack(file).map_err(at(path))?.unwrap_or(image);
+        image = archives::unpack(file).map_err(at(path))?.or(image);
     }
+    server.has_no_image = image.is_none();
+    let image = image.unwrap_or_default();
     let ports = texts(&image, "ExposedPorts");
     let port = ports
         .iter()
@@ -136,10 +139,10 @@ fn start_of(server: &Server, image: &Value) -> Start {
 fn complete(name: &str, start: &Start) -> io::Result<()> {
     fs::create_dir_all("/etc")?;
     // The first line with a number counts, and the server's user and group have the number 1.
-    let before = |file, line: String| (file, line + &fs::read_to_string(file).unwrap_or_default());
+    let before = |file, line: String| accounts(file).map(|text| (file, line + &text));
     for (file, text) in [
-        before("/etc/passwd", format!("{name}:x:1:1::/data:/bin/sh\n")),
-        before("/etc/group", format!("{name}:x:1:\n")),
+        before("/etc/passwd", format!("{name}:x:1:1::/data:/bin/sh\n"))?,
+        before("/etc/group", format!("{name}:x:1:\n"))?,
         ("/etc/hosts", format!("127.0.0.1 localhost {name}\n")),
         (
             "/etc/resolv.conf",
@@ -157,6 +160,12 @@ fn complete(name: &str, start: &Start) -> io::Result<()> {
         set_aside(kept)?;
         symlink(Path::new("/data").join(kept), kept)?;
     }
+    // Checked by the result, because a link of the image can give this path another name.
+    if Path::new(ORDERS).symlink_metadata().is_ok() {
+        return Err(io::Error::other(format!(
+            "/{ORDERS} is reserved: no volume or kept directory can be there"
+        )));
+    }
     if Path::new("/var/run").symlink_metadata().is_err() && !Path::new("/var").is_symlink() {
         fs::create_dir_all("/var")?;
         symlink("/run", "/var/run")?;
@@ -172,6 +181,15 @@ fn complete(name: &str, start: &Start) -> io::Result<()> {
     SERVER_DEVICES
         .iter()
         .try_for_each(|device| fs::write(path(device), ""))
+}
+
+/// The content of `/etc/passwd` or `/etc/group`; empty if the tree has none.
+fn accounts(file: &str) -> io::Result<String> {
+    if fs::metadata(file).is_ok_and(|found| found.len() > ACCOUNTS_BYTES_MAX) {
+        let why = format!("{file} has more than {ACCOUNTS_BYTES_MAX} bytes");
+        return Err(io::Error::other(why));
+    }
+    Ok(fs::read_to_string(file).unwrap_or_default())
 }
 
 /// Moves a directory below [`INITIAL`].

@@ -307,6 +307,7 @@ impl CommandLine {
         };
         let size = cluster_size(self.nodes, self.zones, &node).map_err(Mistake::Usage)?;
         let options = up::Options {
+            config: self.config,
             data: self.data,
             json: self.json,
             services: self.services,

@@ -54,14 +54,20 @@ pub(crate) fn of_files(paths: &[PathBuf]) -> Result<Vec<Service>, String> {
 }
 
 /// The services of installed servers.
-pub(crate) fn of_servers(all: &[servers::Server]) -> Result<Vec<Service>, String> {
+pub(crate) fn of_servers(
+    all: &[servers::Server],
+    secrets: &servers::Secrets,
+) -> Result<Vec<Service>, String> {
     let service = |(name, manifest)| Service {
         file: format!("server {name}"),
         name,
         manifest,
         program: None,
     };
-    Ok(servers::manifests(all)?.into_iter().map(service).collect())
+    Ok(servers::manifests(all, secrets)?
+        .into_iter()
+        .map(service)
+        .collect())
 }
 
 /// The policy of the built-in manifests and these together.

@@ -8,7 +8,7 @@ use crate::own_services::runs;
 use crate::running_node::{self, READY_WITHIN, Rows, ask, await_ready, field};
 use crate::{extra_services, listeners, output, up};
 use serde_json::json;
-use servers::{Change, HELP, Installed, Options, Server, State};
+use servers::{Change, HELP, Installed, Options, Secrets, Server, State};
 use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -73,9 +73,12 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
             node.withdraw(name, right)
         }
         (Ok(node), ["uninstall", name]) => node.uninstall(name),
-        (Ok(node), ["backup", "--server", name]) => node.back_up(name, None),
+        (Ok(node), ["backup", "--server", name]) => node.back_up(name, None, false),
         (Ok(node), ["backup", "--server", name, "--keep", count]) => {
-            node.back_up(name, Some(count))
+            node.back_up(name, Some(count), false)
+        }
+        (Ok(node), ["backup", "--server", name, "--keep", count, "--all-nodes"]) => {
+            node.back_up(name, Some(count), true)
         }
         (Ok(node), ["restore", name, "--at", time, words @ ..]) => node.restore(name, time, words),
         (_, ["backup" | "restore", ..]) => {
@@ -177,6 +180,10 @@ impl Node<'_> {
             ask(self.data, &["bucket", "info", bucket])
                 .map_err(|why| format!("--bucket {bucket}: {why}"))?;
         }
+        if let Some(folder) = &server.folder {
+            let checked = Secrets::of(self.data, &[]).check(folder);
+            checked.map_err(|why| format!("--folder {why}. Name another directory"))?;
+        }
         if let Some(site) = &server.site {
             s3_wire::names::check_bucket_name(site).map_err(|_| format!("--site {site}: expected a name as for a bucket, such as wiki or wiki.example.org"))?;
         }
@@ -200,8 +207,8 @@ impl Node<'_> {
             .servers
             .iter()
             .filter(|other| other.name != server.name);
-        let mut services =
-            extra_services::of_servers(&others.chain([server]).cloned().collect::<Vec<_>>())?;
+        let all: Vec<_> = others.chain([server]).cloned().collect();
+        let mut services = extra_services::of_servers(&all, &Secrets::of(self.data, &[]))?;
         services.extend(KeptServices::of(self.data).read_own().0);
         extra_services::check_sizes(&services)?;
         extra_services::together(&services)
@@ -236,8 +243,9 @@ impl Node<'_> {
             )?;
         }
         self.commit(&server)?;
-        // A mount, and a call of `web`, end only with their processes.
-        if matches!(right, ["--folder" | "--site"]) || self.change.announce(&server).is_err() {
+        // A mount, a call of `web` and a setting end only with their processes.
+        let needs_restart = matches!(right, ["--folder" | "--site" | "--loopback-clients"]);
+        if needs_restart || self.change.announce(&server).is_err() {
             self.restart()?;
         }
         Ok((server.rights(), json!({"name": name, "withdrawn": right})))
@@ -283,11 +291,12 @@ impl Node<'_> {
             uses,
             buckets,
             internet,
+            loopback_clients,
             ..
         } = server;
         let rights = json!({
             "listen": listen, "site": site, "folder": folder, "uses": uses, "buckets": buckets,
-            "internet": internet,
+            "internet": internet, "loopback_clients": loopback_clients,
         });
         ask(
             self.data,

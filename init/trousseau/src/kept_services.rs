@@ -6,7 +6,7 @@
 
 use crate::extra_services::{self, Service};
 use manifests::{ManifestError, Policy};
-use servers::replace;
+use servers::{Secrets, replace};
 use std::fs::{self, File, Permissions};
 use std::io::{ErrorKind, Result as IoResult};
 use std::os::unix::fs::PermissionsExt;
@@ -19,6 +19,8 @@ const MANIFEST: &str = "toml";
 pub(crate) struct KeptServices {
     directory: PathBuf,
     data: PathBuf,
+    /// Files of the node outside of its data directory that no server may read.
+    secret_files: Vec<PathBuf>,
 }
 
 impl KeptServices {
@@ -27,6 +29,15 @@ impl KeptServices {
         Self {
             directory: data.join(DIRECTORY),
             data: data.into(),
+            secret_files: Vec::new(),
+        }
+    }
+
+    /// The same for a node that has secrets in these files, too.
+    pub(crate) fn with_secret_files(self, secret_files: Vec<PathBuf>) -> Self {
+        Self {
+            secret_files,
+            ..self
         }
     }
 
@@ -55,9 +66,10 @@ impl KeptServices {
     /// The same with the installed servers.
     pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = self.read_own();
+        let secrets = Secrets::of(&self.data, &self.secret_files);
         match servers::Installed(&self.data)
             .all()
-            .and_then(|all| extra_services::of_servers(&all))
+            .and_then(|all| extra_services::of_servers(&all, &secrets))
         {
             Ok(servers) => services.extend(servers),
             Err(why) => warnings.push(format!("the installed servers do not run: {why}")),

@@ -32,6 +32,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 pub(crate) struct Options {
     pub(crate) data: PathBuf,
     pub(crate) json: bool,
+    /// The file of `--config`.
+    pub(crate) config: Option<PathBuf>,
     /// The manifests of `--service`.
     pub(crate) services: Vec<PathBuf>,
     /// The arguments of this process start exactly this node, so that it can be started anew with
@@ -127,7 +129,13 @@ fn start(options: &Options, kept: Option<&Kept>, open: Vec<OwnedFd>) -> Result<N
         return Err(static_program::BUILD_IT_STATICALLY.into());
     }
     let (mut services, mut policy) = extra_services::read(&options.services)?;
-    let warnings = KeptServices::of(&options.data).join(&mut services, &mut policy);
+    let secret_files = options
+        .config
+        .iter()
+        .chain(&options.node.https.certificates);
+    let warnings = KeptServices::of(&options.data)
+        .with_secret_files(secret_files.cloned().collect())
+        .join(&mut services, &mut policy);
     let (manifests, programs) = seal(services)?;
     let data = DataDir::open(&options.data).map_err(|error| match error {
         init::OpenError::InUse => format!(

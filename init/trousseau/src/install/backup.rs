@@ -7,44 +7,100 @@ use crate::own_s3::OwnS3;
 use crate::running_node::{READY_WITHIN, ask, field};
 use backups::DirectoryBackups;
 use s3_wire::dates::{iso8601, parse_iso8601};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
-use servers::Options;
+use servers::{Options, Origin, Retention, Server};
 use std::num::NonZeroUsize;
+use store_commands::server_backups::{BUCKET, marker};
 
-/// Below `NAME/` it has the backups of that server.
-const BUCKET: &str = "trousseau-servers";
+/// The note of a backup, in JSON.
+#[derive(Serialize, Deserialize)]
+struct Note {
+    #[serde(flatten)]
+    server: Server,
+    origin: Option<Origin>,
+}
 
 impl Node<'_> {
     /// The server stops only for the copy on its own disk.
-    pub(super) fn back_up(&self, name: &str, keep: Option<&str>) -> Result<Done, String> {
-        let keep = keep
+    pub(super) fn back_up(
+        &self,
+        name: &str,
+        keep: Option<&str>,
+        all_nodes: bool,
+    ) -> Result<Done, String> {
+        let count = keep
             .map_or(Ok(NonZeroUsize::MAX), str::parse)
             .or(Err("--keep: expected a number from 1"))?;
+        let retention = Retention {
+            keep: count,
+            all_nodes,
+        };
         let server = self.find(name)?;
         let _ = ask(self.data, &["bucket", "create", BUCKET]); // it usually exists
         let (copy, s3) = (server.next(), OwnS3::open(self.data)?);
         let backups = self.backups(&s3, name, true)?;
+        let existing = origins(&backups);
+        let origin = self.origin_after(&existing)?;
+        let expired = retention.expired(&existing, &origin.node_key);
         self.change.discard(&copy)?; // of a command that was interrupted
         drop(self.snapshot(&server)?);
         let time = iso8601(runtime::unix_ms());
+        let note = Note {
+            server: copy.clone(),
+            origin: Some(origin.clone()),
+        };
         let added = backups.add(
             &time,
-            json!(copy).to_string(),
+            json!(note).to_string(),
             &[self.change.tree(&server), self.change.data(&copy)],
-            keep.get(),
+            &expired,
         );
         let bytes = self
             .change
             .discard(&copy)
             .and(added.map_err(String::from))?;
-        let text = format!(
+        let bucket = s3.bucket(BUCKET)?;
+        bucket.put(&marker(name, &origin.node_key), time.as_bytes())?;
+        for node_key in servers::nodes_without_backup(&existing, &expired) {
+            if node_key != origin.node_key {
+                bucket.delete(&marker(name, node_key))?;
+            }
+        }
+        let mut text = format!(
             "backup {time} of {name} is in the bucket {BUCKET}; {} MiB were new\n",
             bytes.div_ceil(1 << 20)
         );
+        let is_foreign = |(_, other): &&(_, Option<Origin>)| {
+            other
+                .as_ref()
+                .is_none_or(|other| other.node_key != origin.node_key)
+        };
+        let foreign = existing.iter().filter(is_foreign).count();
+        if foreign > 0 && keep.is_some() && !all_nodes {
+            text += &format!(
+                "{foreign} backups of other nodes or of release 0.2 stay; `--keep {count} --all-nodes` counts them, too.\n"
+            );
+        }
         Ok((
             text,
-            json!({"name": name, "backup": time, "written_bytes": bytes}),
+            json!({"name": name, "backup": time, "written_bytes": bytes, "removed": expired}),
         ))
+    }
+
+    /// The origin of a backup that this node adds to these.
+    fn origin_after(&self, existing: &[(String, Option<Origin>)]) -> Result<Origin, String> {
+        let members = ask(self.data, &["members"])?;
+        let own = members
+            .get(0)
+            .ok_or("this node does not know its key yet")?;
+        let origins = existing.iter().filter_map(|(_, origin)| origin.as_ref());
+        let last = origins.map(|origin| origin.sequence).max();
+        Ok(Origin {
+            node_key: field(own, "key").into(),
+            node: field(own, "name").into(),
+            sequence: last.unwrap_or(0).saturating_add(1),
+        })
     }
 
     /// The present data of the server stays on the disk.
@@ -55,9 +111,9 @@ impl Node<'_> {
         let s3 = OwnS3::open(self.data)?;
         let mut backups = self.backups(&s3, name, false)?;
         let (time, backup) = backups.at(&until)?;
-        let saved = serde_json::from_str(&backup.note)
+        let note: Note = serde_json::from_str(&backup.note)
             .map_err(|error| format!("backup {time}: {error}"))?;
-        let options = Options::restoring(name, saved, words, &self.servers)?;
+        let options = Options::restoring(name, note.server, words, &self.servers)?;
         self.check_policy(&options.server)?;
         let (mut text, _) = self.replace(&options, READY_WITHIN, |server| {
             backups.restore(
@@ -67,6 +123,9 @@ impl Node<'_> {
             servers::adopt(&self.change.tree(server), server).map(|()| None)
         })?;
         text += &format!("It has its files and data of {time}.\n");
+        if let Some(Origin { node, .. }) = note.origin {
+            text += &format!("The node {} made this backup.\n", node.escape_debug());
+        }
         let former = self.former(name);
         if let Some(former) = former {
             self.change.remove_tree(former)?;
@@ -99,6 +158,15 @@ impl Node<'_> {
             may_be_new,
         )?)
     }
+}
+
+/// The time and the origin of each backup.
+fn origins(backups: &DirectoryBackups) -> Vec<(String, Option<Origin>)> {
+    let origin = |note: String| serde_json::from_str::<Note>(&note).ok()?.origin;
+    let notes = backups.notes().into_iter();
+    notes
+        .map(|(time, note)| (time, note.and_then(origin)))
+        .collect()
 }
 
 /// The start of a time in ISO 8601, with at least its day; empty for `now`.

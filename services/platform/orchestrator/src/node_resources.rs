@@ -3,7 +3,7 @@
 
 use crate::Error;
 use manifests::Manifest;
-use rustix::fs::{Mode, OFlags, openat};
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat, openat2};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use supervision::Spawner;
@@ -50,7 +50,14 @@ impl NodeResources {
             return Ok(None);
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        match openat(&self.data, name, flags, Mode::empty()) {
+        // The path of a folder was checked at the start of the node. A link that has appeared in it
+        // since then could point to the node's secrets.
+        let resolve = ResolveFlags::NO_SYMLINKS;
+        let opened = match name.starts_with('/') {
+            true => openat2(&self.data, name, flags, Mode::empty(), resolve),
+            false => openat(&self.data, name, flags, Mode::empty()),
+        };
+        match opened {
             Ok(directory) => Ok(Some(directory)),
             Err(errno) => Err(format!("directory {name}: {errno}")),
         }

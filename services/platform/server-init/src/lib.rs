@@ -7,16 +7,18 @@
 //! server has a file system and a network of its own.
 //!
 //! How to read it: [`program`] starts and ends the program, [`network`] finds the other end of each
-//! connection, [`hosts`] gives addresses to names, [`splice`] moves the bytes, and [`orders`] reads
-//! the operator's later decisions.
+//! connection, [`hosts`] gives addresses to names and [`clients`] to clients, [`splice`] moves the
+//! bytes, and [`orders`] reads the operator's later decisions.
 #![forbid(unsafe_code)]
 
+mod clients;
 mod hosts;
 mod network;
 mod orders;
 mod program;
 mod splice;
 
+pub use clients::LoopbackClients;
 pub use network::{S3_HOST, S3_PORT};
 pub use orders::{ORDERS, PAUSE_FILE, RIGHTS_FILE, Right};
 pub use program::{ACTIVATE, INITIAL, START_FILE, Start};
@@ -51,19 +53,34 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let (port, disk_mb): (u16, u64) = (given.parsed("port")?, given.parsed("disk_mb")?);
     let uses = serde_json::from_str(&given.setting("uses")?)?;
     let (has_internet, is_on_trial) = (given.parsed("internet")?, given.parsed("trial")?);
+    let loopback_clients = given.parsed("loopback_clients")?;
+    if let Ok(why) = given.setting("refused_folder") {
+        if is_on_trial {
+            return Err(format!("--folder {why}").into());
+        }
+        runtime::warn!("runs without its folder {why}");
+    }
+    let has_ipv6_clients = loopback_clients != LoopbackClients::All
+        && (clients.as_ref()).is_some_and(|one| one.local_addr().is_ok_and(|at| at.is_ipv6()));
     let supervisor = given.finish()?;
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
     runtime::run(bus, async |bus| {
-        let network = Rc::new(Network::new(bus, port, uses, has_internet));
+        let network = Rc::new(Network::new(
+            bus,
+            port,
+            uses,
+            has_internet,
+            loopback_clients,
+        ));
         network.open_exits().await?;
         tokio::select! {
             () = orders::end_of_pause() => {}
             stopped = runtime::supervise(&supervisor, || true) => return Ok(stopped?),
         }
-        let program = Program::start(port, disk_mb << 20)?;
+        let program = Program::start(port, has_ipv6_clients, disk_mb << 20)?;
         let serve = async {
             program.started().await?;
-            while network.connect_to_program().await.is_err() {
+            while !network.is_program_listening().await {
                 tokio::time::sleep(TICK).await;
             }
             supervisor.ready(format!("at its port {port}"))?;

@@ -1,21 +1,23 @@
 //! The connections into and out of a server's network.
 
+use crate::clients::{Client, LoopbackClients};
 use crate::hosts::Hosts;
 use crate::orders::{Orders, Right};
 use crate::{Error, TICK, splice};
 use manifests::{OWN_S3, Outside, WEB_PORTS};
+use nix::sys::socket::{setsockopt, sockopt};
 use protocol::Conversation;
 use protocol::bus::Accept;
 use protocol::port::Port;
-use runtime::{Bus, Client, Serve};
+use runtime::{Bus, Serve};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 
@@ -24,6 +26,8 @@ pub const S3_HOST: &str = "s3";
 /// Its port.
 pub const S3_PORT: u16 = 3900;
 const DNS_PORT: u16 = 53;
+/// The interface of every address in this network. A link-local address needs one.
+const LOOPBACK_INDEX: u32 = 1;
 /// The most connections of one listener; each takes six descriptors. Further ones wait.
 const CONNECTIONS_MAX: usize = 256;
 
@@ -34,6 +38,7 @@ pub(crate) struct Network {
     /// Other servers and [`S3_HOST`], with their ports.
     uses: BTreeMap<String, u16>,
     has_internet: bool,
+    loopback_clients: LoopbackClients,
     hosts: RefCell<Hosts>,
     pub(crate) orders: Orders,
 }
@@ -44,28 +49,69 @@ impl Network {
         port: u16,
         uses: BTreeMap<String, u16>,
         has_internet: bool,
+        loopback_clients: LoopbackClients,
     ) -> Self {
         Self {
             bus,
             port,
             uses,
             has_internet,
+            loopback_clients,
             hosts: RefCell::default(),
             orders: Orders::follow(),
         }
     }
 
-    pub(crate) async fn connect_to_program(&self) -> io::Result<TcpStream> {
-        TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await
+    /// Whether the program accepts connections.
+    pub(crate) async fn is_program_listening(&self) -> bool {
+        self.connect_from(Ipv4Addr::LOCALHOST.into()).await.is_ok()
     }
 
-    /// Joins each client to the program, until this right is withdrawn.
+    async fn connect_to_program(&self, client: Client) -> io::Result<TcpStream> {
+        let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
+        for source in self.loopback_clients.sources(client) {
+            connected = self.connect_from(source).await;
+            if connected.is_ok() {
+                break;
+            }
+        }
+        connected
+    }
+
+    /// Every address is local in this network, so any can be the source.
+    async fn connect_from(&self, source: IpAddr) -> io::Result<TcpStream> {
+        let (socket, source, program): (_, SocketAddr, IpAddr) = match source {
+            IpAddr::V4(source) => (
+                TcpSocket::new_v4()?,
+                (source, 0).into(),
+                Ipv4Addr::LOCALHOST.into(),
+            ),
+            IpAddr::V6(source) => (
+                TcpSocket::new_v6()?,
+                SocketAddrV6::new(source, 0, 0, LOOPBACK_INDEX).into(),
+                Ipv6Addr::LOCALHOST.into(),
+            ),
+        };
+        // Unlike bind(2), connect(2) reuses the ports of connections that have just ended.
+        setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
+        socket.bind(source)?;
+        socket.connect((program, self.port).into()).await
+    }
+
+    /// Joins each client to the program, until this right is withdrawn. Clients wait while the
+    /// orders cannot be read.
     pub(crate) async fn serve_clients(self: &Rc<Self>, listener: TcpListener) {
-        let served = self.accept(&listener, async |network, client| {
-            splice::join(client, network.connect_to_program().await?).await;
-            Ok(())
-        });
-        self.orders.while_allowed(&Right::Listen, served).await;
+        while self.orders.allow_when_readable(&Right::Listen).await {
+            let served = self.accept(&listener, async |network, stream| {
+                // A client that has left already is not worth a line in the log.
+                if let Ok(peer) = stream.peer_addr() {
+                    let program = network.connect_to_program(Client::At(peer.ip())).await?;
+                    splice::join(stream, program).await;
+                }
+                Ok(())
+            });
+            self.orders.while_allowed(&Right::Listen, served).await;
+        }
         // The bus holds a duplicate.
         let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
     }
@@ -146,7 +192,7 @@ impl Network {
         if name == S3_HOST {
             Ok(self.bus.dial(Outside::S3.as_str(), OWN_S3).await?)
         } else if self.uses.contains_key(name) {
-            let server = Client::<Port>::over(self.bus.open(name, Port::NAME).await?);
+            let server = runtime::Client::<Port>::over(self.bus.open(name, Port::NAME).await?);
             Ok(server
                 .call(&(), &[])
                 .await?
@@ -182,13 +228,18 @@ impl Network {
 }
 
 impl Serve<Port> for Network {
-    type Session = ();
+    type Session = Client;
 
-    fn connected(&self, _: Accept) {}
+    fn connected(&self, accept: Accept) -> Client {
+        match accept.client.as_str() {
+            "web" => Client::Web,
+            _ => Client::Server,
+        }
+    }
 
-    async fn answer(&self, _: &(), (): (), _: Vec<OwnedFd>) -> ((), Vec<OwnedFd>) {
+    async fn answer(&self, client: &Client, (): (), _: Vec<OwnedFd>) -> ((), Vec<OwnedFd>) {
         let socket = self
-            .connect_to_program()
+            .connect_to_program(*client)
             .await
             .and_then(TcpStream::into_std);
         ((), socket.into_iter().map(OwnedFd::from).collect())

@@ -5,6 +5,7 @@ use crate::TICK;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use tokio::sync::watch;
 
 /// The directory of these files, below the root of the tree.
@@ -25,19 +26,53 @@ pub enum Right {
     Internet,
 }
 
-/// The content of [`RIGHTS_FILE`]. Without that file, the manifest alone decides.
-pub(crate) struct Orders(watch::Sender<Option<BTreeSet<Right>>>);
+/// Follows [`RIGHTS_FILE`].
+pub(crate) struct Orders(watch::Sender<Rights>);
+
+/// The result of the last read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Rights {
+    /// The file has not appeared yet, so the manifest alone decides.
+    OfManifest,
+    Listed(BTreeSet<Right>),
+    /// Nothing is allowed, because any right may have been withdrawn.
+    Unreadable,
+}
+
+impl Rights {
+    fn after(&self, read: io::Result<Vec<u8>>) -> Self {
+        match read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Ok(listed) => Self::Listed(listed),
+            Err(error) if error.kind() == ErrorKind::NotFound && *self == Self::OfManifest => {
+                Self::OfManifest
+            }
+            Err(error) => {
+                if *self != Self::Unreadable {
+                    runtime::warn!("no connections until {RIGHTS_FILE} can be read: {error}");
+                }
+                Self::Unreadable
+            }
+        }
+    }
+
+    fn include(&self, right: &Right) -> bool {
+        match self {
+            Self::OfManifest => true,
+            Self::Listed(listed) => listed.contains(right),
+            Self::Unreadable => false,
+        }
+    }
+}
 
 impl Orders {
     pub(crate) fn follow() -> Self {
-        let read = || serde_json::from_slice(&fs::read(RIGHTS_FILE).ok()?).ok();
-        let sender = watch::Sender::new(read());
+        let sender = watch::Sender::new(Rights::OfManifest.after(fs::read(RIGHTS_FILE)));
         let orders = Self(sender.clone());
         tokio::task::spawn_local(async move {
             loop {
                 tokio::time::sleep(TICK).await;
-                let now = read();
-                if now.is_some() && now != *sender.borrow() {
+                let now = sender.borrow().after(fs::read(RIGHTS_FILE));
+                if now != *sender.borrow() {
                     sender.send_replace(now);
                 }
             }
@@ -46,7 +81,14 @@ impl Orders {
     }
 
     pub(crate) fn allow(&self, right: &Right) -> bool {
-        allows(self.0.borrow().as_ref(), right)
+        self.0.borrow().include(right)
+    }
+
+    /// As [`Orders::allow`], but waits while the file cannot be read.
+    pub(crate) async fn allow_when_readable(&self, right: &Right) -> bool {
+        let mut rights = self.0.subscribe();
+        let readable = rights.wait_for(|all| *all != Rights::Unreadable).await;
+        readable.is_ok_and(|all| all.include(right))
     }
 
     /// Does `work`, and ends it when the right is withdrawn.
@@ -58,18 +100,15 @@ impl Orders {
         let mut rights = self.0.subscribe();
         tokio::select! {
             biased;
-            _ = rights.wait_for(|all| !allows(all.as_ref(), right)) => None,
+            _ = rights.wait_for(|all| !all.include(right)) => None,
             done = work => Some(done),
         }
     }
 
     pub(crate) async fn committed(&self) {
-        let _ = self.0.subscribe().wait_for(Option::is_some).await;
+        let is_listed = |rights: &Rights| matches!(rights, Rights::Listed(_));
+        let _ = self.0.subscribe().wait_for(is_listed).await;
     }
-}
-
-fn allows(all: Option<&BTreeSet<Right>>, right: &Right) -> bool {
-    all.is_none_or(|all| all.contains(right))
 }
 
 pub(crate) async fn end_of_pause() {

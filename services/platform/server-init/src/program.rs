@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, PipeReader, Read};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
@@ -55,7 +55,11 @@ pub(crate) struct Program {
 
 impl Program {
     /// No file can grow beyond `file_bytes_max`.
-    pub(crate) fn start(port: u16, file_bytes_max: u64) -> Result<Self, Error> {
+    pub(crate) fn start(
+        port: u16,
+        has_ipv6_clients: bool,
+        file_bytes_max: u64,
+    ) -> Result<Self, Error> {
         let start: Start = serde_json::from_slice(&fs::read(START_FILE)?)?;
         copy(&Path::new(INITIAL).join("run"), Path::new("/run"))?;
         for kept in &start.kept {
@@ -79,7 +83,11 @@ impl Program {
             program
         });
         if start.activate {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+            let listener = match has_ipv6_clients {
+                // In a new network, this accepts IPv4, too.
+                true => TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))?,
+                false => TcpListener::bind((Ipv4Addr::LOCALHOST, port))?,
+            };
             command
                 .arg0(ACTIVATE)
                 .arg(program)

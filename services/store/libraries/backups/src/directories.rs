@@ -34,19 +34,26 @@ impl DirectoryBackups {
         }
     }
 
-    /// Adds a backup named by its `time`, and keeps the newest ones. Returns the bytes that were
-    /// new.
+    /// The time and the note of each backup. One that cannot be read has no note.
+    pub fn notes(&self) -> Vec<(String, Option<String>)> {
+        let with_note = |name: String| {
+            let note = read(&self.0, &name).ok().map(|backup| backup.note);
+            (name, note)
+        };
+        self.0.backups().into_iter().map(with_note).collect()
+    }
+
+    /// Adds a backup named by its `time`, and then removes the `expired` ones. Returns the bytes
+    /// that were new.
     pub fn add(
         mut self,
         time: &str,
         note: String,
         directories: &[PathBuf],
-        keep: usize,
+        expired: &[String],
     ) -> Result<u64> {
         self.write(time, note, directories)?;
-        let mut names = self.0.backups();
-        names.truncate(names.len().saturating_sub(keep));
-        upkeep::remove_with(&mut self.0, &names, |repository, name, needed| {
+        upkeep::remove_with(&mut self.0, expired, |repository, name, needed| {
             let entries = read(repository, name)?.directories.into_iter().flatten();
             needed.extend(entries.flat_map(|(_, pieces)| pieces));
             Ok(())

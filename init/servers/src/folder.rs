@@ -1,0 +1,97 @@
+//! Keeps the secrets of a node out of the folders of its servers.
+
+use crate::installed::paths_in;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The configuration of the Debian package, and the kernel's views of all processes.
+const OF_HOST: [&str; 3] = ["/etc/trousseau", "/proc", "/sys"];
+/// A directory with these files is the data directory of some node.
+const OF_ANY_NODE: [&str; 2] = ["seed", "node"];
+
+/// The files and directories that no server may read, without links in their paths.
+pub struct Secrets(Vec<PathBuf>);
+
+impl Secrets {
+    /// Those of the node with this data directory and these further files.
+    pub fn of(data: &Path, files: &[PathBuf]) -> Self {
+        // An entry of the data directory can be a link to another disk.
+        let all = std::iter::once(data.to_owned())
+            .chain(paths_in(data))
+            .chain(files.iter().cloned())
+            .chain(OF_HOST.map(PathBuf::from));
+        Self(all.filter_map(|path| path.canonicalize().ok()).collect())
+    }
+
+    /// The path of a folder without links. A folder that is absent now keeps its path.
+    ///
+    /// # Errors
+    /// It contains a secret, or lies in one. The text begins with the folder.
+    pub fn check(&self, folder: &str) -> Result<String, String> {
+        let path = Path::new(folder).canonicalize().unwrap_or(folder.into());
+        let is_data = |path: &&Path| OF_ANY_NODE.iter().all(|name| path.join(name).is_file());
+        let secrets = || self.0.iter().map(PathBuf::as_path);
+        let outer = secrets().find(|secret| lies_in(&path, secret));
+        if let Some(outer) = outer.or_else(|| path.ancestors().find(is_data)) {
+            return Err(format!(
+                "{folder:?}: it is part of {outer:?}, which holds secrets of a node"
+            ));
+        }
+        if let Some(inner) = secrets().find(|secret| lies_in(secret, &path)) {
+            return Err(format!(
+                "{folder:?}: it contains {inner:?}, which holds secrets of the node"
+            ));
+        }
+        let text = path.into_os_string().into_string();
+        text.map_err(|_| format!("{folder:?}: its path is not UTF-8"))
+    }
+}
+
+/// Compares inodes, because a bind mount gives a directory a second path.
+fn lies_in(inner: &Path, outer: &Path) -> bool {
+    let inode = |path: &Path| path.metadata().ok().map(|one| (one.dev(), one.ino()));
+    inode(outer).is_some_and(|outer| inner.ancestors().any(|path| inode(path) == Some(outer)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn folder_with_secrets_is_refused_also_through_links() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().canonicalize().unwrap().join(path);
+        for path in ["a/data/metadata", "a/data2", "disk/blocks", "etc", "n2/x"] {
+            fs::create_dir_all(at(path)).unwrap();
+        }
+        for path in ["etc/node.toml", "n2/seed", "n2/node"] {
+            fs::write(at(path), "").unwrap();
+        }
+        for (link, target) in [
+            ("a/data/blocks", "disk/blocks"),
+            ("to-data", "a/data"),
+            ("to-music", "a/data2"),
+        ] {
+            symlink(at(target), at(link)).unwrap();
+        }
+        let secrets = Secrets::of(&at("to-data"), &[at("etc/node.toml")]);
+        let check = |path| secrets.check(at(path).to_str().unwrap()).map(PathBuf::from);
+        for path in ["a", "", "/", "disk", "etc"] {
+            assert!(check(path).unwrap_err().contains("it contains"), "{path}");
+        }
+        for path in [
+            "a/data",
+            "a/data/absent",
+            "to-data/metadata",
+            "disk/blocks",
+            "n2/x",
+            "/proc/1",
+        ] {
+            assert!(check(path).unwrap_err().contains("is part of"), "{path}");
+        }
+        assert_eq!(check("to-music"), Ok(at("a/data2")));
+        assert_eq!(check("unmounted/music"), Ok(at("unmounted/music")));
+    }
+}

@@ -1,0 +1,135 @@
+//! The addresses from which a program sees its clients. No I/O.
+//!
+//! Programs trust loopback addresses, and many trust private networks. So a client that cannot keep
+//! its own address gets a substitute from 240.0.0.0/7, which is reserved (RFC 1112, 4).
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::{IpAddr, Ipv4Addr};
+use std::str::FromStr;
+
+/// A client on the host's loopback interface.
+const HOST: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
+/// The service `web`, which names the visitor in `X-Forwarded-For`.
+const WEB: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 2);
+/// Another installed server.
+const SERVER: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 3);
+/// The first byte of the substitutes that are derived from a client's address.
+const DERIVED: u8 = 241;
+
+/// Which clients a program sees at a loopback address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoopbackClients {
+    /// None, as in a container.
+    None,
+    /// Those on the host's loopback interface, as if it ran on the host.
+    Host,
+    /// All, as in release 0.2.
+    All,
+}
+
+/// The origin of a connection to the program.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Client {
+    /// `--listen`.
+    At(IpAddr),
+    /// `--site`.
+    Web,
+    /// `--use`.
+    Server,
+}
+
+impl LoopbackClients {
+    /// Its value in the settings of a manifest.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Host => "host",
+            Self::All => "all",
+        }
+    }
+
+    /// The source addresses for a client, to be tried in this order. The last one is of IPv4,
+    /// because many programs listen only there.
+    pub(crate) fn sources(self, client: Client) -> Vec<IpAddr> {
+        let address = match client {
+            _ if self == Self::All => return vec![Ipv4Addr::LOCALHOST.into()],
+            Client::Web => return vec![WEB.into()],
+            Client::Server => return vec![SERVER.into()],
+            Client::At(address) => address.to_canonical(),
+        };
+        match address {
+            _ if address.is_loopback() && self == Self::None => vec![HOST.into()],
+            IpAddr::V4(own) if is_usable(own) => vec![address],
+            IpAddr::V6(own) if own.is_loopback() => vec![address, Ipv4Addr::LOCALHOST.into()],
+            IpAddr::V6(own) if !own.is_unspecified() && !own.is_multicast() => {
+                vec![address, derived(address)]
+            }
+            _ => vec![derived(address)],
+        }
+    }
+}
+
+impl FromStr for LoopbackClients {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let mut all = [Self::None, Self::Host, Self::All].into_iter();
+        all.find(|one| one.as_str() == text).ok_or(())
+    }
+}
+
+/// The kernel would replace an unspecified, multicast or broadcast source by 127.0.0.1, and no
+/// client may pose as one of the substitutes.
+fn is_usable(address: Ipv4Addr) -> bool {
+    matches!(address.octets(), [1..224, ..])
+}
+
+fn derived(address: IpAddr) -> IpAddr {
+    let mut hasher = DefaultHasher::new();
+    address.hash(&mut hasher);
+    let [a, b, c, ..] = hasher.finish().to_le_bytes();
+    Ipv4Addr::new(DERIVED, a, b, c).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn only_the_chosen_clients_come_from_loopback() {
+        let at = |text: &str| Client::At(text.parse().unwrap());
+        for (client, none, host) in [
+            (at("192.0.2.7"), "192.0.2.7", "192.0.2.7"),
+            (at("::ffff:192.0.2.7"), "192.0.2.7", "192.0.2.7"),
+            (at("2001:db8::7"), "2001:db8::7", "2001:db8::7"),
+            (at("127.0.0.9"), "240.0.0.1", "127.0.0.9"),
+            (at("::ffff:127.0.0.1"), "240.0.0.1", "127.0.0.1"),
+            (at("::1"), "240.0.0.1", "::1"),
+            (Client::Web, "240.0.0.2", "240.0.0.2"),
+            (Client::Server, "240.0.0.3", "240.0.0.3"),
+        ] {
+            for (setting, expected) in [("none", none), ("host", host), ("all", "127.0.0.1")] {
+                let sources = setting.parse::<LoopbackClients>().unwrap().sources(client);
+                assert_eq!(sources[0].to_string(), expected, "{client:?} {setting}");
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn remote_client_never_gets_a_trusted_address(address in prop_oneof![
+            any::<IpAddr>(),
+            Just(WEB.into()),
+            Just(Ipv4Addr::UNSPECIFIED.into()),
+        ]) {
+            prop_assume!(!address.to_canonical().is_loopback());
+            let sources = LoopbackClients::Host.sources(Client::At(address));
+            prop_assert!(sources.last().unwrap().is_ipv4());
+            for source in sources {
+                prop_assert!(!source.is_loopback() && !source.is_unspecified());
+                prop_assert!(![HOST, WEB, SERVER].map(IpAddr::V4).contains(&source));
+            }
+        }
+    }
+}
