@@ -1,0 +1,54 @@
+"""The data of an installed server is on one node: what `status` says of it, and which of its
+backups a node may remove."""
+
+import pytest
+
+from cluster import Cluster
+from guests import HTTPD, get, image, install
+from home import free_port, wait_until
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    file = image(tmp_path_factory.mktemp("db") / "db.tar", f"echo -n x >>/srv/starts; {HTTPD}")
+    with Cluster.of(2) as cluster:
+        install(cluster[0], "db", file)
+        yield cluster
+
+
+def status_with(node, text):
+    """The state of the cluster as soon as it has a finding with this text, and that finding."""
+
+    def found():
+        cluster = node.ask("status")["cluster"]
+        return next(((cluster, one) for one in cluster.get("findings", []) if text in one["what"]), None)
+
+    return wait_until(found, 60, lambda: node.trousseau("status").stdout)
+
+
+def test_status_of_every_node_counts_the_server(nodes):
+    for node in nodes:
+        cluster, finding = status_with(node, "server db is on n0 only. It has no backup.")
+        assert not cluster["safe"] and "z0" in cluster["losses"]["data"]
+        assert cluster["summary"].startswith("The server db has its data on one node only.")
+        assert "on n0: `trousseau backup --server db`" in finding["do"]
+    nodes[0].ask("backup", "--server", "db")
+    cluster, finding = status_with(nodes[1], "server db is on n0 only. Its last backup was made")
+    assert finding["level"] == "note" and "one node only" in cluster["summary"]
+
+
+def test_returning_node_keeps_the_backups_of_its_replacement(nodes):
+    (returning, replacement), address = nodes, f"127.0.0.1:{free_port()}"
+    old = returning.ask("backup", "--server", "db", "--keep", 1)["backup"]
+    replacement.ask("restore", "db", "--at", "now", "--listen", address, "--yes")
+    starts = get(address, "starts")
+    new = replacement.ask("backup", "--server", "db")["backup"]
+    done = returning.trousseau("backup", "--server", "db", "--keep", 1)
+    assert "no backup until" in replacement.trousseau("restore", "db", "--at", old).stderr
+    replacement.ask("restore", "db", "--at", new, "--yes")
+    assert get(address, "starts") == starts + "x" and "--all-nodes" in done.stdout
+    removed = replacement.ask("backup", "--server", "db", "--keep", 1, "--all-nodes")["removed"]
+    assert len(removed) == 2 and new in removed
+    status_with(replacement, "server db is on n0 only. No backup from this node")
+    returning.ask("uninstall", "db")
+    wait_until(lambda: "on n0 only" not in replacement.trousseau("status").stdout, 60, "n0 has no server")
