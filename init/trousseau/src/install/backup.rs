@@ -79,7 +79,7 @@ impl Node<'_> {
         let foreign = existing.iter().filter(is_foreign).count();
         if foreign > 0 && keep.is_some() && !all_nodes {
             text += &format!(
-                "{foreign} backups of other nodes or of release 0.2 stay; `--keep {count} --all-nodes` counts them, too.\n"
+                "The backups of other nodes and of release 0.2 stay ({foreign}); `--keep {count} --all-nodes` counts them, too.\n"
             );
         }
         Ok((
