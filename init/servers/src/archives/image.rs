@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Error, Read, Seek, SeekFrom};
 
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
-/// An index can lead to another one.
+/// An index can refer to another one.
 const INDEXES_MAX: usize = 4;
 
 /// An image for this processor.

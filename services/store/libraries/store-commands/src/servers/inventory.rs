@@ -1,5 +1,5 @@
 //! The installed servers of all nodes. Each node keeps the list of its own in the vault, so that
-//! the others know them also while it is away.
+//! the others know them also while it is offline.
 
 use crate::vault;
 use console::Console;
