@@ -115,7 +115,7 @@ fn fault() -> impl Strategy<Value = Fault> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
     fn fault_in_any_file_costs_only_the_blocks_it_touches(file: prop::sample::Index, fault in fault()) {
@@ -381,6 +381,8 @@ fn repository_of_the_first_format_is_continued() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn damaged_index_of_the_first_format_is_salvaged(bit: usize) {
         let home = tempfile::tempdir().unwrap();

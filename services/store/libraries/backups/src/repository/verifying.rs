@@ -60,7 +60,10 @@ impl Repository {
             return Ok(0);
         };
         let bytes = self.files.read_part(&pack.file(), 0, pack.bytes)?;
-        if bytes.is_some_and(|bytes| name_of(&bytes) == pack.name) {
+        // The length, too: that of a salvaged index can be wrong.
+        if bytes
+            .is_some_and(|bytes| bytes.len() as u64 == pack.bytes && name_of(&bytes) == pack.name)
+        {
             return Ok(pack.bytes);
         }
         self.files.note_damage(&pack.file(), "is damaged");

@@ -160,7 +160,8 @@ impl Restore<'_> {
                     write: present.write || former.write,
                     owner: present.owner || former.owner,
                 };
-                if rights == present {
+                // A root key has all rights anyway.
+                if rights == present || key.root && !self.with_keys {
                     continue;
                 }
                 let words = [
