@@ -348,7 +348,8 @@ mod tests {
         ) {
             let document = json!({"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": pattern}});
             let parsed = Policy::parse_new(document.to_string().as_bytes(), PolicyOwner::Key);
-            prop_assert!(parsed.is_ok() || !matches(&pattern, &format!("{ARN}{object}")));
+            let arn = format!("{ARN}{object}");
+            prop_assert!(parsed.is_ok() || !matches(&pattern, &arn));
         }
 
         #[test]
