@@ -16,8 +16,7 @@ from pathlib import Path
 from home import REPOSITORY, TARGET
 
 POSTGRES = (
-    "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; test -d /data/db || { initdb -U postgres /data/db && "
-    'echo "host all all 240.0.0.3/32 trust" >>/data/db/pg_hba.conf; }; '
+    "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; test -d /data/db || initdb -U postgres /data/db; "
     "exec postgres -D /data/db -k /tmp"
 )
 HTTPD = "exec httpd -f -p 8080 -h /srv"

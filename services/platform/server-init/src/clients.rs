@@ -21,7 +21,8 @@ const DERIVED: u8 = 241;
 pub enum LoopbackClients {
     /// None, as in a container.
     None,
-    /// Those on the host's loopback interface, as if it ran on the host.
+    /// Those on the host's loopback interface and the servers that use it, as if all ran on the
+    /// host.
     Host,
     /// All, as in release 0.2.
     All,
@@ -54,7 +55,8 @@ impl LoopbackClients {
         let address = match client {
             _ if self == Self::All => return vec![Ipv4Addr::LOCALHOST.into()],
             Client::Web => return vec![WEB.into()],
-            Client::Server => return vec![SERVER.into()],
+            Client::Server if self == Self::None => return vec![SERVER.into()],
+            Client::Server => Ipv4Addr::LOCALHOST.into(),
             Client::At(address) => address.to_canonical(),
         };
         match address {
@@ -107,7 +109,7 @@ mod tests {
             (at("::ffff:127.0.0.1"), "240.0.0.1", "127.0.0.1"),
             (at("::1"), "240.0.0.1", "::1"),
             (Client::Web, "240.0.0.2", "240.0.0.2"),
-            (Client::Server, "240.0.0.3", "240.0.0.3"),
+            (Client::Server, "240.0.0.3", "127.0.0.1"),
         ] {
             for (setting, expected) in [("none", none), ("host", host), ("all", "127.0.0.1")] {
                 let sources = setting.parse::<LoopbackClients>().unwrap().sources(client);
