@@ -1,4 +1,5 @@
-//! Reads the records of backups: which one to restore, what it lacks, and which ones have expired.
+//! Reads the records of backups: which one to restore, what it leaves out, and which ones have
+//! expired.
 
 use crate::records::Backup;
 use crate::repository::Repository;

@@ -106,7 +106,8 @@ impl Files {
         }
     }
 
-    /// Lets the limit of files grow with the repository: release 0.2 writes one index for all packs.
+    /// Lets the limit of files grow with the repository: release 0.2 writes one index for all
+    /// packs.
     pub(crate) fn scale_limit(&mut self, pack_bytes: u64) {
         self.bytes_max = FILE_BYTES_MAX.max(pack_bytes / 100);
     }
@@ -211,8 +212,8 @@ impl Files {
         Ok(intact)
     }
 
-    /// Reads a part of any file. `None` if this file is missing or unreadable; an error if the whole
-    /// storage is.
+    /// Reads a part of any file. `None` if this file is missing or unreadable; an error if the
+    /// whole storage is.
     pub(crate) fn read_part(
         &self,
         name: &str,

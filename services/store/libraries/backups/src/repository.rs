@@ -1,5 +1,5 @@
-//! Keeps pieces of data by name, compressed and encrypted. Pieces lie in packs of some megabytes, so
-//! that a million small objects need few files. `docs/internals/backups.md` lists the files.
+//! Keeps pieces of data by name, compressed and encrypted. Pieces lie in packs of some megabytes,
+//! so that a million small objects need few files. `docs/internals/backups.md` lists the files.
 //!
 //! No single file is essential: header, index and records exist twice ([`crate::files`]), a piece
 //! can be kept in two packs, and each pack lists its own pieces.

@@ -1,8 +1,9 @@
-//! `trousseau restore`: brings back what a node lacks. It replaces no object, and changes no setting
-//! of a bucket or key that it has not created.
+//! `trousseau restore`: brings back what a node lacks. It replaces no object, and changes no
+//! setting of a bucket or key that it has not created.
 //!
 //! The order: keys, buckets with their settings, rights, objects, and last the lifecycle rules and
-//! quotas, which must not act on half of the objects. [`progress`] lets a repeated command continue.
+//! quotas, which must not act on half of the objects. [`progress`] lets a repeated command
+//! continue.
 
 mod buckets;
 mod keys;

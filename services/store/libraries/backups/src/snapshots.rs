@@ -1,5 +1,5 @@
-//! The snapshots of a running backup. The command removes them at its end and on a signal; after a
-//! crash the next backup does.
+//! The snapshots of a running backup. The command removes them when it exits and on a signal; after
+//! a crash the next backup does.
 
 use crate::node::{Node, unexpected};
 use crate::{Result, fails, process};

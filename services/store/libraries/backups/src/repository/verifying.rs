@@ -9,7 +9,8 @@ use crate::storage::Storage;
 
 /// Each backup verifies this number of bytes in a bucket, where downloads cost money.
 const SAMPLE_BYTES_OF_BUCKET: u64 = 256 << 20;
-/// In a directory it verifies this number of bytes, or one part in [`SAMPLE_PARTS`] if that is more.
+/// In a directory it verifies this number of bytes, or one part in [`SAMPLE_PARTS`] if that is
+/// more.
 const SAMPLE_BYTES_OF_DIRECTORY: u64 = 1 << 30;
 const SAMPLE_PARTS: u64 = 30;
 

@@ -1,4 +1,4 @@
-//! Creates the buckets that a node lacks, and gives them their settings.
+//! Creates the buckets that are missing on the node, and gives them their settings.
 
 use super::keys::RightsByKey;
 use super::progress::{Progress, Stage};

@@ -36,7 +36,8 @@ pub(super) fn chosen<'a>(backup: &'a Backup, buckets: &[String]) -> Vec<&'a KeyC
 }
 
 impl Restore<'_> {
-    /// Adds the KMS keys and versions that the node lacks. They grant nothing, and objects need them.
+    /// Adds the KMS keys and versions that are missing on the node. They grant nothing, and objects
+    /// need them.
     pub(super) async fn kms_keys(&mut self, copies: &[KmsKey]) -> Result<()> {
         let Reply::KmsKeys(known) = self.node.get(Operation::KmsKeys).await? else {
             return Err(unexpected());
@@ -55,7 +56,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Adds the certificates and roles that the node lacks.
+    /// Adds the certificates and roles that are missing on the node.
     pub(super) async fn vault(&mut self, copies: &[VaultEntry]) -> Result<()> {
         for copy in copies {
             if copy.name.starts_with(OWN_ENTRIES)
@@ -80,8 +81,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Creates the access keys that the node lacks, with their policies. If another key has the name
-    /// of one, it gets a longer name. Returns the keys that the node has afterwards.
+    /// Creates the access keys that are missing on the node, with their policies. If another key
+    /// has the name of one, it gets a longer name. Returns the keys that the node has afterwards.
     pub(super) async fn access_keys(
         &mut self,
         copies: &[&KeyCopy],
