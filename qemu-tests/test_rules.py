@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from botocore.exceptions import ClientError
 
-from home import Home, program, wait_until
+from home import DidNotStart, Home, program, wait_until
 from samples import MIB, keys_of, refused
 from stored import RELEASED
 from test_two_releases import Mixture
@@ -97,6 +97,25 @@ def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
         for home in cluster:
             wait_until(lambda: is_counted(home), 60, "the parts count")
             wait_until(lambda: unfinished(home, "home") == (1, 2048), 60, "`bucket info` shows them")
+
+
+def test_release_0_2_opens_the_data_until_uploads_are_counted(release_0_2):
+    def switch(home, built):
+        assert home.stop() == 0
+        home.program = built
+        home.run()
+
+    with Home.start() as home:
+        home.put("large", bytes(MIB))
+        switch(home, release_0_2)
+        assert home.get("large") == bytes(MIB)
+        switch(home, program())
+        home.ask("bucket", "quota", "home", "--max-size", "5MiB")
+        home.s3.upload_part(**upload_of(home.s3, "home"), PartNumber=1, Body=b"part")
+        with pytest.raises(DidNotStart, match="is of form 8"):
+            switch(home, release_0_2)
+        home.program = program()
+        assert home.run().get("large") == bytes(MIB)
 
 
 def test_new_policy_with_a_mistake_is_refused(home, s3, bucket, tmp_path):

@@ -287,6 +287,13 @@ impl Disk {
         }
     }
 
+    /// Raises the format of the directory, so that a release that does not know it refuses the
+    /// directory instead of taking it for damaged. Durable on return.
+    pub(crate) fn raise_format(&self, format: u32) -> Result<(), Error> {
+        self.memory
+            .change(|known| known.format = known.format.max(format))
+    }
+
     /// Handles an error of a read, and returns it. If it is damage, records it for the next start,
     /// which handles it, and ends the process.
     pub(crate) fn met(&self, error: Error) -> Error {

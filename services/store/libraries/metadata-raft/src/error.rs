@@ -60,8 +60,8 @@ impl fmt::Display for Error {
             Self::Lost(what) => f.write_str(what),
             Self::Format { found } => write!(
                 f,
-                "the data directory is of form {found}, this program writes form {}",
-                metadata_state::FORMAT
+                "the data directory has format {found}, and this program knows formats up to {}",
+                metadata_state::FORMAT_MAX
             ),
             Self::Shards { set, found } => write!(
                 f,

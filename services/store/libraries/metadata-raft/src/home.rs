@@ -223,7 +223,7 @@ impl Home {
 
 /// Checks that a directory matches the configuration.
 pub(super) fn check(format: u32, shards: u32, node: u64, wanted: &Wanted) -> Result<(), Error> {
-    if format != metadata_state::FORMAT {
+    if !(metadata_state::FORMAT..=metadata_state::FORMAT_MAX).contains(&format) {
         return Err(Error::Format { found: format });
     }
     if shards != wanted.shards {

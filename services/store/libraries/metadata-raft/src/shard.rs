@@ -16,10 +16,11 @@ use super::encoding::{decode, encode, encode_to_vec, read};
 use super::group::LOG_KEPT;
 use super::queue::{Record, When, Write};
 use super::tables::fact_key;
-use super::types::{Entry, LogId, StoredMembership, Vote};
+use super::types::{Entry, LogId, Proposal, StoredMembership, Vote};
 use crate::Error;
 use fjall::Slice;
 use metadata_state::Rows;
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use serde::{Serialize, de::DeserializeOwned};
 use std::cell::{Cell, Ref, RefCell};
@@ -173,6 +174,11 @@ impl Shard {
         let mut records = Vec::new();
         let mut facts = self.facts.borrow_mut();
         for entry in entries {
+            if let EntryPayload::Normal(Proposal(command)) = &entry.payload
+                && command.change.format() > metadata_state::FORMAT
+            {
+                self.disk.raise_format(command.change.format())?;
+            }
             let (index, encoded) = (entry.index(), encode_to_vec(&entry)?);
             facts.last = Some(entry.log_id());
             facts.tail.push_back((entry, encoded.len()));

@@ -83,6 +83,10 @@ use snapshots::Past;
 /// rows contain. A new enum variant behind the existing ones does not need a new version.
 pub const FORMAT: u32 = 7;
 
+/// The highest format that this program opens. A directory gets it with the first command that
+/// needs it ([`AnyChange::format`]). Until then, release 0.2 can take over after a failed upgrade.
+pub const FORMAT_MAX: u32 = 8;
+
 /// The result of a command: a reply, or the reason for the refusal.
 pub type Outcome = Result<Reply, MetadataError>;
 
@@ -177,6 +181,16 @@ pub enum AnyChange {
     /// As [`AnyChange::Brought`], but the parts of uploads in progress count towards the bucket's
     /// quota. The witness may be empty. Since release 0.3.
     Counted { change: Change, witness: Vec<Epoch> },
+}
+
+impl AnyChange {
+    /// The lowest format of a directory whose log can contain this change.
+    pub fn format(&self) -> u32 {
+        match self {
+            Self::CountUploads { .. } | Self::Counted { .. } => FORMAT_MAX,
+            _ => FORMAT,
+        }
+    }
 }
 
 impl From<Change> for AnyChange {
