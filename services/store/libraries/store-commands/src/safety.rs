@@ -187,8 +187,13 @@ pub(crate) fn assess_one(name: &str, usage: Usage, is_capped: bool, damage: Dama
     }
 }
 
-/// Assesses the state of a cluster.
+/// Assesses the state of a cluster whose only data is in the store.
 pub(crate) fn assess(safety: &Safety) -> Assessment {
+    assess_as(safety, "data")
+}
+
+/// Assesses the store. `noun` is what the summary calls its content.
+pub(crate) fn assess_as(safety: &Safety, noun: &str) -> Assessment {
     let health = &safety.health;
     let mut assessor = Assessor {
         health,
@@ -212,7 +217,7 @@ pub(crate) fn assess(safety: &Safety) -> Assessment {
     let summary = match (level, assessor.is_a_node_away()) {
         (Level::OutOfReach, true) if health.unreadable == 0 => "Some data cannot be reached now. Everything that was acknowledged is on the disks that are away.".into(),
         (Level::OutOfReach, _) => "Some data cannot be reached now: see below.".into(),
-        _ => summary(&data, &lag, &service, &uploads),
+        _ => summary(noun, &data, &lag, &service, &uploads),
     };
     service.zones.extend(uploads.zones);
     assessor
@@ -469,16 +474,22 @@ fn listed(names: impl Iterator<Item = String>) -> String {
 }
 
 /// What the next loss would cost. `lag`: a sentence for each zone of `data` that has normal lag.
-fn summary(data: &Losses, lag: &[String], service: &Losses, uploads: &Uploads) -> String {
+fn summary(
+    noun: &str,
+    data: &Losses,
+    lag: &[String],
+    service: &Losses,
+    uploads: &Uploads,
+) -> String {
     let named = |zones: &BTreeSet<String>| zones.iter().cloned().collect::<Vec<_>>().join(" or ");
     if data.zones.len() > lag.len() {
-        return format!("One more loss in {} loses data.", named(&data.zones));
+        return format!("One more loss in {} loses {noun}.", named(&data.zones));
     }
     if !lag.is_empty() {
         return format!("{} The other copies are being made.", lag.join(" "));
     }
     if data.unknown || service.unknown {
-        return "Whether a further loss would lose data is not known yet: see below.".into();
+        return format!("Whether a further loss would lose {noun} is not known yet: see below.");
     }
     let mut effects = Vec::new();
     if !service.zones.is_empty() {
@@ -497,10 +508,9 @@ fn summary(data: &Losses, lag: &[String], service: &Losses, uploads: &Uploads) -
         ));
     }
     match effects.is_empty() {
-        true => {
-            "Any one zone may be lost: no data would be lost, and the store would keep working."
-                .into()
-        }
-        false => format!("No single loss loses data. {}", effects.join(" ")),
+        true => format!(
+            "Any one zone may be lost: no {noun} would be lost, and the store would keep working."
+        ),
+        false => format!("No single loss loses {noun}. {}", effects.join(" ")),
     }
 }

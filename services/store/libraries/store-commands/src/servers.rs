@@ -2,11 +2,12 @@
 
 pub(crate) mod inventory;
 
-use crate::safety::{Assessment, Finding, Level};
+use crate::safety::{self, Assessment, Finding, Level};
 use crate::server_backups::{self, BUCKET, LastBackup};
 use console::Console;
 use console::report::format_duration;
 use inventory::Installed;
+use protocol::health::Safety;
 use protocol::membership::MemberState;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -61,6 +62,14 @@ impl Servers {
         }
     }
 
+    /// Assesses a cluster with these servers. The store's guarantees hold for its objects only.
+    pub(crate) fn assess(&self, facts: &Safety) -> Assessment {
+        match self.all.is_empty() {
+            true => safety::assess(facts),
+            false => self.amend(safety::assess_as(facts, "objects")),
+        }
+    }
+
     /// Adds the servers to an assessment of the store. A server without any backup puts it at risk.
     pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
         let Some(first) = self.all.first() else {
@@ -79,11 +88,7 @@ impl Servers {
             1 => format!("The server {} has its data", first.installed.name),
             count => format!("Each of {count} installed servers has its data"),
         };
-        // What the store promises holds for its objects only.
-        let store = (assessment.summary)
-            .replace("no data", "no object")
-            .replace("loss loses data", "loss loses objects");
-        assessment.summary = format!("{servers} on one node only. {store}");
+        assessment.summary = format!("{servers} on one node only. {}", assessment.summary);
         assessment
     }
 
@@ -156,7 +161,6 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::safety::assess;
     use crate::safety::tests::cluster;
 
     const HOUR_MS: u64 = 3_600_000;
@@ -176,7 +180,7 @@ mod tests {
             is_alone: false,
             now_ms: 5 * HOUR_MS,
         };
-        servers.amend(assess(&cluster(zones)))
+        servers.assess(&cluster(zones).into())
     }
 
     #[test]

@@ -144,7 +144,7 @@ pub(crate) async fn status(console: &Console) -> Answer {
         Membership::Cluster(facts) => cluster(
             &facts,
             &status.members,
-            servers.amend(safety::assess(&facts)).with_notes(notes),
+            servers.assess(&facts).with_notes(notes),
         ),
         Membership::Unknown(reason) => {
             let line = format!("The state of the cluster is not known: {reason}");
@@ -157,31 +157,30 @@ pub(crate) async fn status(console: &Console) -> Answer {
 /// `findings`: what alerts tell of.
 pub(crate) async fn findings(console: &Console) -> Answer {
     let mut status = console::status::of_node(console).await?;
+    let servers = Servers::read(console).await;
     let assessment = match membership(console, &mut status).await {
         Membership::Alone => {
-            alone(console, status.name(), disk::usage(console).await.ok())
-                .await
-                .0
+            let usage = disk::usage(console).await.ok();
+            servers.amend(alone(console, status.name(), usage).await.0)
         }
-        Membership::Cluster(facts) => safety::assess(&facts),
+        Membership::Cluster(facts) => servers.assess(&facts),
         Membership::Excluded => {
             let excluded = status.exclusion.as_ref();
             let (what, todo) = excluded.map_or(("", ""), |one| (one.what, one.todo));
-            Assessment::of(Finding {
+            servers.amend(Assessment::of(Finding {
                 level: Level::OutOfReach,
                 subject: "excluded".into(),
                 what: what.into(),
                 todo: todo.into(),
-            })
+            }))
         }
-        Membership::Unknown(reason) => Assessment::of(Finding {
+        Membership::Unknown(reason) => servers.amend(Assessment::of(Finding {
             level: Level::Degraded,
             subject: "unknown".into(),
             what: format!("The state of the cluster is not known: {reason}."),
             todo: "See `trousseau services` on this node.".into(),
-        }),
+        })),
     };
-    let assessment = Servers::read(console).await.amend(assessment);
     let assessment = assessment.with_notes(surroundings(console).await.1);
     let told = assessment.findings.iter();
     let told = told.filter(|finding| !finding.subject.is_empty());
