@@ -338,11 +338,12 @@ def test_interrupted_restore_continues_and_holds_off_pruning(node, store, bucket
     target, chosen = f"s3://{bucket}", ["--bucket", "limited"]
     fill(node, "limited", 3)
     node.ask("bucket", "quota", "limited", "--max-objects", "100")
-    store.run(node, "backup", target, *chosen)
+    first = store.run(node, "backup", target, *chosen)["backup"]
     words = ["restore", target, *chosen, "--as", "resumed"]
     with store.stalled("GET", node, *words):
         node.put("meanwhile", b"x", bucket="resumed")
         assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 0
-    assert store.run(node, *words)["versions"] == 3
+    resumed = store.run(node, *words)
+    assert (resumed["backup"], resumed["versions"]) == (first, 3), "it must not switch to the newer backup"
     assert node.ask("bucket", "info", "resumed")["max_objects"] == 100
     assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 2

@@ -153,14 +153,18 @@ fn tidy(
 fn bring_back(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Report> {
     let socket = connect(data).map_err(Failure)?;
     let mut repository = open_for_reading(arguments)?;
-    let (name, backup) =
-        catalog::find(&repository, arguments.backup.as_deref(), &arguments.buckets)?;
-    let absent = match arguments.buckets.is_empty() {
-        true => catalog::absent_buckets(&repository, &backup)?,
-        false => Default::default(),
-    };
-    let done = Node::run(socket, async |node| {
-        restore::restore(node, &mut repository, &backup, arguments).await
+    let (name, absent, done) = Node::run(socket, async |node| {
+        let start = match &arguments.backup {
+            None => restore::interrupted(node, &repository, arguments).await?,
+            chosen => chosen.clone(),
+        };
+        let (name, backup) = catalog::find(&repository, start.as_deref(), &arguments.buckets)?;
+        let absent = match arguments.buckets.is_empty() {
+            true => catalog::absent_buckets(&repository, &backup)?,
+            false => Default::default(),
+        };
+        let done = restore::restore(node, &mut repository, &name, &backup, arguments).await?;
+        Ok((name, absent, done))
     })?;
     let damage = repository.files.damage();
 

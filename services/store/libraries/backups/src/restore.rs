@@ -19,6 +19,8 @@ use progress::{Progress, Stage};
 use protocol::metadata::{Bucket, Operation};
 use std::collections::HashMap;
 
+pub(crate) use progress::interrupted;
+
 /// What a restore has done, or would do.
 #[derive(Debug, Default)]
 pub(crate) struct Done {
@@ -57,6 +59,7 @@ struct Destination<'a> {
 pub(crate) async fn restore(
     node: &Node,
     repository: &mut Repository,
+    name: &str,
     backup: &Backup,
     arguments: &Arguments,
 ) -> Result<Done> {
@@ -66,7 +69,7 @@ pub(crate) async fn restore(
     let is_new_node = existing.is_empty() && keys::are_unused(node, backup).await?;
     let is_whole = arguments.buckets.is_empty();
     let with_keys = arguments.with_keys || is_whole && is_new_node;
-    let mut progress = Progress::begin(node, repository, arguments, with_keys).await?;
+    let mut progress = Progress::begin(node, repository, arguments, name, with_keys).await?;
     let mut restore = Restore {
         node,
         is_dry_run: arguments.is_dry_run,

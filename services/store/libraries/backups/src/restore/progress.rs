@@ -23,11 +23,50 @@ pub(super) enum Stage {
     Finished,
 }
 
+/// The value of the entry.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    stage: Stage,
+    began_ms: u64,
+    backup: String,
+}
+
+/// The name of the entry: one for each repository and choice of buckets.
+fn entry_name(repository: &Repository, arguments: &Arguments) -> Result<String> {
+    let id = repository.id_of(&encode(&(&arguments.buckets, &arguments.name))?);
+    Ok(format!("{OWN_ENTRIES}restore/{}", hex::encode(id)))
+}
+
+/// The state and the seed of an unfinished restore.
+async fn unfinished(node: &Node, name: &str) -> Result<Option<(Stored, Id)>> {
+    if let Some(entry) = node.vault_entry(name).await?
+        && let stored = decode::<Stored>(&entry.value)?
+        && stored.stage != Stage::Finished
+        && let VaultSecret::Plain(seed) = entry.secret
+        && let Ok(seed) = seed.try_into()
+    {
+        return Ok(Some((stored, seed)));
+    }
+    Ok(None)
+}
+
+/// The backup from which the same command was restoring when it was interrupted. A newer one can be
+/// a scheduled backup of the half-restored node.
+pub(crate) async fn interrupted(
+    node: &Node,
+    repository: &Repository,
+    arguments: &Arguments,
+) -> Result<Option<String>> {
+    let found = unfinished(node, &entry_name(repository, arguments)?).await?;
+    let backup = found.map(|(stored, _)| stored.backup);
+    Ok(backup.filter(|name| repository.backups().contains(name)))
+}
+
 pub(super) struct Progress<'a> {
     /// `None` in a dry run.
     node: Option<&'a Node>,
-    /// One entry for each repository and choice of buckets.
     name: String,
+    backup: String,
     seed: Id,
     pub(super) stage: Stage,
     /// When the first attempt began, in milliseconds since 1970.
@@ -40,23 +79,20 @@ impl<'a> Progress<'a> {
         node: &'a Node,
         repository: &Repository,
         arguments: &Arguments,
+        backup: &str,
         with_keys: bool,
     ) -> Result<Self> {
-        let id = repository.id_of(&encode(&(&arguments.buckets, &arguments.name))?);
         let mut progress = Self {
             node: Some(node).filter(|_| !arguments.is_dry_run),
-            name: format!("{OWN_ENTRIES}restore/{}", hex::encode(id)),
+            name: entry_name(repository, arguments)?,
+            backup: backup.into(),
             seed: random()?,
             stage: Stage::Settings,
             began_ms: runtime::unix_ms(),
         };
-        if let Some(entry) = node.vault_entry(&progress.name).await?
-            && let (stage, began_ms) = decode(&entry.value)?
-            && stage != Stage::Finished
-            && let VaultSecret::Plain(seed) = entry.secret
-            && let Ok(seed) = seed.try_into()
-        {
-            (progress.stage, progress.began_ms, progress.seed) = (stage, began_ms, seed);
+        if let Some((stored, seed)) = unfinished(node, &progress.name).await? {
+            (progress.stage, progress.began_ms, progress.seed) =
+                (stored.stage, stored.began_ms, seed);
         }
         let stage = match progress.stage {
             Stage::Settings if with_keys => Stage::KeysAndSettings,
@@ -75,7 +111,11 @@ impl<'a> Progress<'a> {
         let entry = VaultEntry {
             name: self.name.clone(),
             revision: known.map_or(0, |entry| entry.revision),
-            value: encode(&(stage, self.began_ms))?,
+            value: encode(&Stored {
+                stage,
+                began_ms: self.began_ms,
+                backup: self.backup.clone(),
+            })?,
             due_ms: None,
             secret: VaultSecret::Plain(self.seed.into()),
         };
