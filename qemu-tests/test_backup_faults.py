@@ -81,6 +81,8 @@ def test_fault_in_any_file_costs_only_named_objects(node, tmp_path):
             # A restore does not read all of a pack: not its own list, nor a second copy.
             if lost or name.parts[0] != "packs" or fault != "flip":
                 assert status == 1 and answer["damage"][0].startswith(str(name)), (name, fault, answer)
+            if lost and fault == "flip":
+                assert (target / "damaged" / name.name).exists(), "the next backup must verify this pack"
             status, checked = run(node, "backup", "check", target)
             assert status == 1 and {loss["key"] for loss in checked["lost"]} == lost, (name, fault)
 

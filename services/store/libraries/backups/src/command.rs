@@ -87,7 +87,7 @@ fn make(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Report> 
     let mut repository = Repository::for_writing(storage, arguments.passphrase.as_deref())?;
     let mut warnings = target.remember();
     let snapshots = interruption.snapshots(&repository.id_of(target.address.as_bytes()));
-    let done = Node::run(socket, async |node| {
+    let mut done = Node::run(socket, async |node| {
         backup::backup(node, &mut repository, &snapshots, &arguments.buckets).await
     })?;
     let (name, written) = (&done.name, repository.written);
@@ -106,7 +106,17 @@ fn make(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Report> 
         warnings.push(format!("{damage}. This backup does not depend on it."));
     }
     if !repository.files.damage().is_empty() {
-        warnings.push("Older backups can lack objects: run `trousseau backup check`.".into());
+        warnings.push("Older backups can be incomplete: run `trousseau backup check`.".into());
+        // The cleanup can find damage in data that this backup shares with older ones.
+        for loss in upkeep::losses(&mut repository, &done.backup)? {
+            if !done
+                .unsaved
+                .iter()
+                .any(|known| known.is_of_same_version(&loss))
+            {
+                done.unsaved.push(loss);
+            }
+        }
     }
 
     let (versions, bytes) = (done.backup.versions(), done.backup.bytes());
@@ -121,8 +131,7 @@ fn make(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Report> 
             size(freed)
         );
     }
-    let heading =
-        "The backup is incomplete. The node cannot read these objects; all others are saved:";
+    let heading = "The backup is incomplete. These objects cannot be read; all others are saved:";
     let mut lines = [vec![summary], section(heading, &done.unsaved)].concat();
     lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
     Ok(Report {
@@ -166,6 +175,9 @@ fn bring_back(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Re
         let done = restore::restore(node, &mut repository, &name, &backup, arguments).await?;
         Ok((name, absent, done))
     })?;
+    if !arguments.is_dry_run {
+        repository.mark_damaged_packs();
+    }
     let damage = repository.files.damage();
 
     let buckets = match done.buckets.as_slice() {

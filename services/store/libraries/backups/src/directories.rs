@@ -108,9 +108,10 @@ impl DirectoryBackups {
             let mut writer = Writer::new(root);
             for (entry, ids) in entries {
                 let pieces = ids.iter().map(|id| self.0.get(id).map_err(Error::other));
-                writer
-                    .add(entry, |file| file_trees::fill(file, pieces))
-                    .map_err(fails(root.display()))?;
+                if let Err(error) = writer.add(entry, |file| file_trees::fill(file, pieces)) {
+                    self.0.mark_damaged_packs();
+                    return Err(fails(root.display())(error));
+                }
             }
         }
         Ok(())

@@ -171,6 +171,10 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
+    pub(crate) fn is_of_same_version(&self, other: &Self) -> bool {
+        (&self.bucket, &self.key, &self.version) == (&other.bucket, &other.key, &other.version)
+    }
+
     pub(crate) fn of_version(bucket: &str, version: &StoredVersion, reason: &str) -> Self {
         Self {
             key: Some(version.key.clone()),

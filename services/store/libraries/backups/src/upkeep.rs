@@ -40,7 +40,8 @@ pub(crate) fn check(repository: &mut Repository) -> Result<Checked> {
     })
 }
 
-fn losses(repository: &mut Repository, backup: &Backup) -> Result<Vec<Loss>> {
+/// The versions that cannot be restored from a backup, as far as damage is known.
+pub(crate) fn losses(repository: &mut Repository, backup: &Backup) -> Result<Vec<Loss>> {
     let mut lost = Vec::new();
     for copy in &backup.buckets {
         let (bucket, mut last_key) = (&copy.bucket.name, None);
