@@ -101,6 +101,35 @@ def test_next_backup_replaces_a_lost_pack(node, tmp_path, fault):
     assert node.ask("backup", "check", tmp_path)["wrong"] == []
 
 
+def test_quota_costs_a_restore_only_the_objects_that_do_not_fit(node, tmp_path):
+    wanted = fill(node, "roomy", 2)
+    upload = {"Bucket": "roomy", "Key": "a-large"}
+    upload["UploadId"] = node.s3.create_multipart_upload(**upload)["UploadId"]
+    part = {"PartNumber": 1, "ETag": node.s3.upload_part(**upload, PartNumber=1, Body=bytes_of(200_000))["ETag"]}
+    node.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    node.ask("backup", tmp_path, "--bucket", "roomy")
+    node.ask("bucket", "create", "tight")
+    node.ask("bucket", "quota", "tight", "--max-size", "100KB")
+    status, answer = run(node, "restore", tmp_path, "--bucket", "roomy", "--as", "tight")
+    assert (status, [loss["key"] for loss in answer["lost"]]) == (1, ["a-large"])
+    assert objects(node, "tight") == wanted
+    assert "Uploads" not in node.s3.list_multipart_uploads(Bucket="tight")
+
+
+def test_delete_markers_reach_a_standby_but_do_not_return_to_their_source(node, tmp_path):
+    node.s3.create_bucket(Bucket="source", ObjectLockEnabledForBucket=True)
+    wanted = fill(node, "source", 1)
+    for is_deleted in (False, True):
+        if is_deleted:
+            marker = node.s3.delete_object(Bucket="source", Key="k0")["VersionId"]
+        node.ask("backup", tmp_path, "--bucket", "source")
+        node.ask("restore", tmp_path, "--bucket", "source", "--as", "standby")
+        assert objects(node, "standby") == ({} if is_deleted else wanted)
+    node.s3.delete_object(Bucket="source", Key="k0", VersionId=marker)
+    assert "delete markers" in node.ask("restore", tmp_path, "--bucket", "source")["notes"][0]
+    assert objects(node, "source") == wanted
+
+
 def test_backup_is_compressed(node, tmp_path):
     node.put("log", b"GET /index.html 200\n" * 100_000, bucket="text")
     assert node.ask("backup", tmp_path, "--bucket", "text")["written_bytes"] < 20_000

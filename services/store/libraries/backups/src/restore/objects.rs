@@ -26,6 +26,15 @@ enum Outcome {
     Lost(Loss),
 }
 
+/// Why the data of a version was not written.
+enum Obstacle {
+    /// The backup has no intact copy of a block.
+    Damage,
+    Node(MetadataError),
+}
+
+type Written = std::result::Result<(), Obstacle>;
+
 /// The positions of the versions in a bucket, by key.
 type Inventory = HashMap<String, Vec<u64>>;
 
@@ -43,7 +52,9 @@ impl Restore<'_> {
                 is_versioned(self.node, bucket).await?,
             ),
         };
-        let (mut last_key, mut superseded) = (None, 0);
+        // Only the bucket from which the backup was made has had all of its delete markers.
+        let is_source = bucket.hash_key == copy.bucket.hash_key;
+        let (mut last_key, mut superseded, mut removed_markers) = (None, 0, 0);
         for chunk in &copy.chunks {
             let Some(versions) = VersionCopy::of_chunk(repository, chunk)? else {
                 self.done
@@ -62,13 +73,19 @@ impl Restore<'_> {
                     superseded += 1;
                 } else if known.is_some_and(|known| !is_versioned || known.contains(order)) {
                     self.done.kept += 1;
-                } else if object.is_none() && known.is_some() && !destination.is_own {
-                    // Somebody has removed this delete marker. It would hide the object again.
+                } else if object.is_none() && known.is_some() && is_source {
+                    removed_markers += 1;
                 } else {
                     lacking.push(copy);
                 }
             }
             self.versions(repository, bucket, lacking).await?;
+        }
+        if removed_markers > 0 {
+            self.done.notes.push(format!(
+                "{removed_markers} delete markers were removed from the bucket {} after the backup. They are left out, because they would hide objects.",
+                bucket.name
+            ));
         }
         if superseded > 0 {
             self.done.notes.push(format!(
@@ -134,11 +151,11 @@ impl Writer<'_> {
     async fn version(&self, VersionCopy { mut version, parts }: VersionCopy) -> Result<Outcome> {
         let (bucket, name, key) = (self.bucket.id, &self.bucket.name, version.key.clone());
         let (mut pinned, mut started) = (Vec::new(), None);
-        let mut is_readable = true;
+        let mut written = Ok(());
         if let Some(object) = &mut version.object {
             match &mut object.content {
                 Content::Inline(_) => {}
-                Content::Blocks(blocks) => is_readable = self.blocks(blocks, &mut pinned).await?,
+                Content::Blocks(blocks) => written = self.blocks(blocks, &mut pinned).await?,
                 Content::Parts { upload, .. } => {
                     *upload = hex::encode(random::<16>()?);
                     started = Some(upload.clone());
@@ -151,13 +168,14 @@ impl Writer<'_> {
                         encryption: object.encryption.clone(),
                         initiated_ms: 0,
                     };
-                    is_readable = self.parts(begin, parts).await?;
+                    written = self.parts(begin, parts).await?;
                 }
             }
         }
-        let outcome = match is_readable {
-            true => self.commit(&version).await?,
-            false => Outcome::Lost(Loss::of_data(name, &version)),
+        let outcome = match written {
+            Ok(()) => self.commit(&version).await?,
+            Err(Obstacle::Damage) => Outcome::Lost(Loss::of_data(name, &version)),
+            Err(Obstacle::Node(error)) => self.refused(&version, &error)?,
         };
         if let Some(upload) = started.filter(|_| !matches!(outcome, Outcome::Restored)) {
             // It is gone if an attempt without an answer has succeeded.
@@ -175,7 +193,6 @@ impl Writer<'_> {
     }
 
     async fn commit(&self, version: &StoredVersion) -> Result<Outcome> {
-        let name = &self.bucket.name;
         let change = Change::RestoreVersion {
             bucket: self.bucket.id,
             version: version.clone(),
@@ -184,37 +201,42 @@ impl Writer<'_> {
             Ok(_) => Ok(Outcome::Restored),
             // It was written meanwhile, or the answer to the first attempt was lost.
             Err(MetadataError::PreconditionFailed) => Ok(Outcome::Kept),
+            Err(error) => self.refused(version, &error),
+        }
+    }
+
+    /// A refusal that concerns only this version is a loss. Any other one ends the restore.
+    fn refused(&self, version: &StoredVersion, error: &MetadataError) -> Result<Outcome> {
+        let name = &self.bucket.name;
+        match error {
             // The bucket's settings refuse it, or somebody has aborted its upload.
-            Err(
-                error @ (MetadataError::QuotaExceeded(_)
-                | MetadataError::NoObjectLock
-                | MetadataError::NoSuchUpload),
-            ) => Ok(Outcome::Lost(Loss::of_version(
+            MetadataError::QuotaExceeded(_)
+            | MetadataError::NoObjectLock
+            | MetadataError::NoSuchUpload => Ok(Outcome::Lost(Loss::of_version(
                 name,
                 version,
                 &error.to_string(),
             ))),
-            Err(error) => Err(fails(format!("bucket {name}, key {:?}", version.key))(
+            _ => Err(fails(format!("bucket {name}, key {:?}", version.key))(
                 error,
             )),
         }
     }
 
-    /// Writes blocks of the backup, and replaces their names by those in this bucket. Returns
-    /// whether all were intact.
-    async fn blocks(&self, blocks: &mut [BlockRef], pinned: &mut Vec<BlockRef>) -> Result<bool> {
+    /// Writes blocks of the backup, and replaces their names by those in this bucket.
+    async fn blocks(&self, blocks: &mut [BlockRef], pinned: &mut Vec<BlockRef>) -> Result<Written> {
         for block in blocks {
             let Some(bytes) = self.repository.borrow_mut().find(&block.id.0)? else {
-                return Ok(false);
+                return Ok(Err(Obstacle::Damage));
             };
             *block = self.node.write_block(self.bucket.hash_key, bytes).await?;
             pinned.push(*block);
         }
-        Ok(true)
+        Ok(Ok(()))
     }
 
-    /// Writes the parts of an object as an upload. Returns whether all were intact.
-    async fn parts(&self, upload: Upload, parts: Vec<(u16, Part)>) -> Result<bool> {
+    /// Writes the parts of an object as an upload.
+    async fn parts(&self, upload: Upload, parts: Vec<(u16, Part)>) -> Result<Written> {
         let bucket = self.bucket.id;
         let (key, name) = (upload.key.clone(), upload.upload.clone());
         self.node
@@ -222,8 +244,8 @@ impl Writer<'_> {
             .await?;
         for (number, mut part) in parts {
             let mut pinned = Vec::new();
-            let is_intact = self.blocks(&mut part.blocks, &mut pinned).await?;
-            if is_intact {
+            let mut written = self.blocks(&mut part.blocks, &mut pinned).await?;
+            if written.is_ok() {
                 let put = Change::PutPart {
                     bucket,
                     key: key.clone(),
@@ -232,15 +254,14 @@ impl Writer<'_> {
                     part,
                     copied: false,
                 };
-                let done = self.node.get(put).await;
-                done.map_err(fails(format!("bucket {}, key {key:?}", self.bucket.name)))?;
+                written = self.node.ask(put).await?.map(drop).map_err(Obstacle::Node);
             }
             self.node.unpin(&pinned).await?;
-            if !is_intact {
-                return Ok(false);
+            if written.is_err() {
+                return Ok(written);
             }
         }
-        Ok(true)
+        Ok(Ok(()))
     }
 }
 
