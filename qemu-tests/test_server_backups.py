@@ -43,12 +43,10 @@ def test_returning_node_keeps_the_backups_of_its_replacement(nodes):
     replacement.ask("restore", "db", "--at", "now", "--listen", address, "--yes")
     starts = get(address, "starts")
     new = replacement.ask("backup", "--server", "db")["backup"]
-    done = returning.trousseau("backup", "--server", "db", "--keep", 1)
+    returning.ask("backup", "--server", "db", "--keep", 1)
+    assert new not in returning.ask("backup", "--server", "db", "--keep", 1, "--former-nodes")["removed"]
     assert "no backup until" in replacement.trousseau("restore", "db", "--at", old).stderr
     replacement.ask("restore", "db", "--at", new, "--yes")
-    assert get(address, "starts") == starts + "x" and "--all-nodes" in done.stdout
-    removed = replacement.ask("backup", "--server", "db", "--keep", 1, "--all-nodes")["removed"]
-    assert len(removed) == 2 and new in removed
-    status_with(replacement, "server db is on n0 only. No backup from this node")
+    assert get(address, "starts") == starts + "x"
     returning.ask("uninstall", "db")
     wait_until(lambda: "on n0 only" not in replacement.trousseau("status").stdout, 60, "n0 has no server")

@@ -18,6 +18,6 @@ pub use folder::Secrets;
 pub use installed::{Change, Installed, replace};
 pub use manifest::manifests;
 pub use options::{HELP, Options};
-pub use retention::{Origin, Retention, nodes_without_backup};
+pub use retention::{Origin, Retention};
 pub use server::{Server, State};
 pub use tree::{adopt, unpack};

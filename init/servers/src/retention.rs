@@ -5,7 +5,6 @@
 //! by a sequence number.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 /// Where a backup was made. Backups of release 0.2 have none.
@@ -19,43 +18,38 @@ pub struct Origin {
     pub sequence: u64,
 }
 
-/// `--keep N [--all-nodes]`.
+/// `--keep N [--former-nodes]`.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
     /// The number of backups that stay, with the new one.
     pub keep: NonZeroUsize,
-    /// The backups of other nodes and of release 0.2 count, too.
-    pub all_nodes: bool,
+    /// The backups of former members and of release 0.2 count, too.
+    pub former_nodes: bool,
 }
 
 impl Retention {
-    /// The names of the `existing` backups that expire when this node adds one.
-    pub fn expired(self, existing: &[(String, Option<Origin>)], node_key: &str) -> Vec<String> {
-        let is_own = |origin: &Origin| origin.node_key == node_key;
+    /// The names of the `existing` backups that expire when this node adds one. Those of the
+    /// `other_members` never do.
+    pub fn expired(
+        self,
+        existing: &[(String, Option<Origin>)],
+        node_key: &str,
+        other_members: &[&str],
+    ) -> Vec<String> {
+        let counts = |origin: Option<&Origin>| match origin.map(|origin| origin.node_key.as_str()) {
+            Some(key) if key == node_key => true,
+            Some(key) if other_members.contains(&key) => false,
+            _ => self.former_nodes,
+        };
         let mut counted: Vec<_> = existing
             .iter()
-            .filter(|(_, origin)| self.all_nodes || origin.as_ref().is_some_and(is_own))
+            .filter(|(_, origin)| counts(origin.as_ref()))
             .map(|(name, origin)| (origin.as_ref().map(|origin| origin.sequence), name))
             .collect();
         counted.sort();
         let expired = counted.into_iter().rev().skip(self.keep.get() - 1);
         expired.map(|(_, name)| name.clone()).collect()
     }
-}
-
-/// The keys of the nodes that have no backup left without the `expired` ones.
-pub fn nodes_without_backup<'a>(
-    existing: &'a [(String, Option<Origin>)],
-    expired: &[String],
-) -> BTreeSet<&'a str> {
-    let nodes = |is_expired: bool| -> BTreeSet<&str> {
-        let chosen = existing
-            .iter()
-            .filter(|(name, _)| expired.contains(name) == is_expired);
-        let origins = chosen.filter_map(|(_, origin)| origin.as_ref());
-        origins.map(|origin| origin.node_key.as_str()).collect()
-    };
-    &nodes(true) - &nodes(false)
 }
 
 #[cfg(test)]
@@ -78,19 +72,16 @@ mod tests {
             made("2027", "old", 2),
             made("2099", "old", 1),
         ];
-        let check = |node, keep, all_nodes, expected: &[&str]| {
+        let check = |node, keep, former_nodes, members: &[&str], expected: &[&str]| {
             let keep = NonZeroUsize::new(keep).unwrap();
-            assert_eq!(
-                Retention { keep, all_nodes }.expired(&existing, node),
-                expected
-            );
+            let retention = Retention { keep, former_nodes };
+            assert_eq!(retention.expired(&existing, node, members), expected);
         };
-        check("old", 1, false, &["2027", "2099"]);
-        check("old", 2, false, &["2099"]);
-        check("old", 3, false, &[]);
-        check("third", 1, false, &[]);
-        check("new", 2, true, &["2027", "2099", "2026"]);
-        let emptied = nodes_without_backup(&existing, &["2010".into(), "2099".into()]);
-        assert_eq!(emptied, BTreeSet::from(["new"]));
+        check("old", 1, false, &["new"], &["2027", "2099"]);
+        check("old", 2, false, &["new"], &["2099"]);
+        check("old", 3, false, &["new"], &[]);
+        check("old", 1, true, &["new"], &["2027", "2099", "2026"]);
+        check("third", 1, false, &[], &[]);
+        check("new", 2, true, &[], &["2027", "2099", "2026"]);
     }
 }

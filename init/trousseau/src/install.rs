@@ -77,9 +77,17 @@ pub(crate) fn command(data: &Path, words: &[&str], json: bool) -> (u8, String) {
         (Ok(node), ["backup", "--server", name, "--keep", count]) => {
             node.back_up(name, Some(count), false)
         }
-        (Ok(node), ["backup", "--server", name, "--keep", count, "--all-nodes"]) => {
-            node.back_up(name, Some(count), true)
-        }
+        (
+            Ok(node),
+            [
+                "backup",
+                "--server",
+                name,
+                "--keep",
+                count,
+                "--former-nodes",
+            ],
+        ) => node.back_up(name, Some(count), true),
         (Ok(node), ["restore", name, "--at", time, words @ ..]) => node.restore(name, time, words),
         (_, ["backup" | "restore", ..]) => {
             return (2, format!("trousseau: usage:\n{}", backups::HELP));

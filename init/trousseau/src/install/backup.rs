@@ -8,7 +8,7 @@ use crate::running_node::{READY_WITHIN, ask, field};
 use backups::DirectoryBackups;
 use s3_wire::dates::{iso8601, parse_iso8601};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use servers::{Options, Origin, Retention, Server};
 use std::num::NonZeroUsize;
 use store_commands::server_backups::{BUCKET, marker};
@@ -27,22 +27,28 @@ impl Node<'_> {
         &self,
         name: &str,
         keep: Option<&str>,
-        all_nodes: bool,
+        former_nodes: bool,
     ) -> Result<Done, String> {
         let count = keep
             .map_or(Ok(NonZeroUsize::MAX), str::parse)
             .or(Err("--keep: expected a number from 1"))?;
         let retention = Retention {
             keep: count,
-            all_nodes,
+            former_nodes,
         };
         let server = self.find(name)?;
         let _ = ask(self.data, &["bucket", "create", BUCKET]); // it usually exists
         let (copy, s3) = (server.next(), OwnS3::open(self.data)?);
         let backups = self.backups(&s3, name, true)?;
         let existing = origins(&backups);
-        let origin = self.origin_after(&existing)?;
-        let expired = retention.expired(&existing, &origin.node_key);
+        let members = ask(self.data, &["members"])?;
+        let Some([own, others @ ..]) = members.as_array().map(Vec::as_slice) else {
+            return Err("this node does not know its key yet".into());
+        };
+        let others = others.iter().filter(|one| field(one, "state") != "left");
+        let others: Vec<&str> = others.map(|one| field(one, "key")).collect();
+        let origin = origin_after(own, &existing);
+        let expired = retention.expired(&existing, &origin.node_key, &others);
         self.change.discard(&copy)?; // of a command that was interrupted
         drop(self.snapshot(&server)?);
         let time = iso8601(runtime::unix_ms());
@@ -56,51 +62,34 @@ impl Node<'_> {
             &[self.change.tree(&server), self.change.data(&copy)],
             &expired,
         );
-        let bytes = self
+        let (bytes, removed) = self
             .change
             .discard(&copy)
             .and(added.map_err(String::from))?;
         let bucket = s3.bucket(BUCKET)?;
         bucket.put(&marker(name, &origin.node_key), time.as_bytes())?;
-        for node_key in servers::nodes_without_backup(&existing, &expired) {
-            if node_key != origin.node_key {
-                bucket.delete(&marker(name, node_key))?;
-            }
-        }
         let mut text = format!(
             "backup {time} of {name} is in the bucket {BUCKET}; {} MiB were new\n",
             bytes.div_ceil(1 << 20)
         );
-        let is_foreign = |(_, other): &&(_, Option<Origin>)| {
-            other
-                .as_ref()
-                .is_none_or(|other| other.node_key != origin.node_key)
-        };
-        let foreign = existing.iter().filter(is_foreign).count();
-        if foreign > 0 && keep.is_some() && !all_nodes {
+        let is_member =
+            |one: &Origin| one.node_key == origin.node_key || others.contains(&&*one.node_key);
+        let former = existing
+            .iter()
+            .filter(|(_, one)| !one.as_ref().is_some_and(is_member))
+            .count();
+        if former > 0 && keep.is_some() && !former_nodes {
             text += &format!(
-                "The backups of other nodes and of release 0.2 stay ({foreign}); `--keep {count} --all-nodes` counts them, too.\n"
+                "The backups of former members and of release 0.2 stay ({former}); `--keep {count} --former-nodes` counts them, too.\n"
             );
+        }
+        if removed.len() < expired.len() {
+            text += "No old backup was removed, because a restore is reading them.\n";
         }
         Ok((
             text,
-            json!({"name": name, "backup": time, "written_bytes": bytes, "removed": expired}),
+            json!({"name": name, "backup": time, "written_bytes": bytes, "removed": removed}),
         ))
-    }
-
-    /// The origin of a backup that this node adds to these.
-    fn origin_after(&self, existing: &[(String, Option<Origin>)]) -> Result<Origin, String> {
-        let members = ask(self.data, &["members"])?;
-        let own = members
-            .get(0)
-            .ok_or("this node does not know its key yet")?;
-        let origins = existing.iter().filter_map(|(_, origin)| origin.as_ref());
-        let last = origins.map(|origin| origin.sequence).max();
-        Ok(Origin {
-            node_key: field(own, "key").into(),
-            node: field(own, "name").into(),
-            sequence: last.unwrap_or(0).saturating_add(1),
-        })
     }
 
     /// The present data of the server stays on the disk.
@@ -157,6 +146,17 @@ impl Node<'_> {
             s3.bucket(&format!("{BUCKET}/{name}"))?,
             may_be_new,
         )?)
+    }
+}
+
+/// The origin of a backup that the member `own` adds to the `existing` ones.
+fn origin_after(own: &Value, existing: &[(String, Option<Origin>)]) -> Origin {
+    let origins = existing.iter().filter_map(|(_, origin)| origin.as_ref());
+    let last = origins.map(|origin| origin.sequence).max();
+    Origin {
+        node_key: field(own, "key").into(),
+        node: field(own, "name").into(),
+        sequence: last.unwrap_or(0).saturating_add(1),
     }
 }
 

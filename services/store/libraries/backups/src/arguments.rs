@@ -14,9 +14,9 @@ pub const HELP: &str = "  backup TARGET [--bucket B]... [--keep N] [--new]
                                       bring back what the node lacks, from the newest backup or that of
                                       a time (2027-01-15); --as: a bucket under another name;
                                       --with-keys: also keys and rights, on a node that is in use
-  backup --server NAME [--keep N [--all-nodes]]
+  backup --server NAME [--keep N [--former-nodes]]
                                       copy an installed server with its data into the store; keep N backups of
-                                      this node, or of all nodes
+                                      this node, or of this node and of former members
   restore NAME --at TIME|now [--yes]  run it on this node as it was at that time (UTC); also takes rights as `install`
   TARGET is a directory or s3://BUCKET/PREFIX. --passphrase-file FILE encrypts the backup with the
   first line of FILE.

@@ -44,21 +44,21 @@ impl DirectoryBackups {
     }
 
     /// Adds a backup named by its `time`, and then removes the `expired` ones. Returns the bytes
-    /// that were new.
-    pub fn add(
+    /// that were new, and the removed backups: none while another command reads the repository.
+    pub fn add<'a>(
         mut self,
         time: &str,
         note: String,
         directories: &[PathBuf],
-        expired: &[String],
-    ) -> Result<u64> {
+        expired: &'a [String],
+    ) -> Result<(u64, &'a [String])> {
         self.write(time, note, directories)?;
-        upkeep::remove_with(&mut self.0, expired, |repository, name, needed| {
+        let freed = upkeep::remove_with(&mut self.0, expired, |repository, name, needed| {
             let entries = read(repository, name)?.directories.into_iter().flatten();
             needed.extend(entries.flat_map(|(_, pieces)| pieces));
             Ok(())
         })?;
-        Ok(self.0.written)
+        Ok((self.0.written, freed.map_or(&[], |_| expired)))
     }
 
     fn write(&mut self, time: &str, note: String, roots: &[PathBuf]) -> Result<()> {
