@@ -14,6 +14,8 @@ pub struct ClockReport {
     pub expected_ms: u64,
     /// Whether the other nodes confirm `expected_ms`.
     pub is_confirmed: bool,
+    /// The time of the node's first start, until another node has confirmed its time.
+    pub unconfirmed_since_ms: Option<u64>,
     /// Whether a long downtime can explain that the clock is ahead.
     pub may_be_downtime: bool,
     /// When the clock was last seen to be wrong.

@@ -123,6 +123,7 @@ mod tests {
             clock_ms,
             expected_ms,
             is_confirmed: false,
+            unconfirmed_since_ms: None,
             may_be_downtime: false,
             wrong_until_ms: None,
             gaps: Vec::new(),

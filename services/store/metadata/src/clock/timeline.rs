@@ -193,14 +193,18 @@ impl Timeline {
     /// Takes the time that more than half of the nodes with a steady clock have, and learns the gaps
     /// of the other nodes.
     pub(super) fn compare(&mut self, peers: &[&ClockReport]) {
-        let steady = peers.iter().filter(|peer| peer.is_steady());
-        let others: Vec<u64> = steady.map(|peer| peer.expected_ms).collect();
+        let voters = peers.iter().filter(|peer| self.has_vote(peer));
+        let others: Vec<u64> = voters.map(|peer| peer.expected_ms).collect();
         let own = self.is_steady().then_some(self.record.expected_ms);
         let votes: Vec<u64> = others.iter().copied().chain(own).collect();
         let support = |ms: u64| votes.iter().filter(|vote| agree(**vote, ms)).count();
         let mut candidates = others.iter().copied();
         let majority = candidates.find(|ms| 2 * support(*ms) > votes.len());
-        let earliest_ms = others.iter().copied().min();
+        // A time that nobody has confirmed yields to the expected time of any node.
+        let earliest_ms = match self.record.unconfirmed_since_ms {
+            Some(_) => peers.iter().map(|peer| peer.expected_ms).min(),
+            None => others.iter().copied().min(),
+        };
         self.is_confirmed = majority.is_some();
         self.dissent_ms = match (majority, earliest_ms) {
             (None, Some(ms)) => self.record.expected_ms.saturating_sub(ms),
@@ -218,6 +222,14 @@ impl Timeline {
                 self.add_gap(*gap);
             }
         }
+    }
+
+    /// A new node accepts any clock, so its word alone must not move an established time forward.
+    fn has_vote(&self, peer: &ClockReport) -> bool {
+        let has_no_time = self.record.unconfirmed_since_ms == Some(EARLIEST_MS);
+        let limit_ms = self.record.expected_ms.saturating_add(CLOCK_TOLERANCE_MS);
+        let is_new_and_ahead = peer.unconfirmed_since_ms.is_some_and(|ms| ms > limit_ms);
+        peer.is_steady() && (has_no_time || !is_new_and_ahead)
     }
 
     fn follow(&mut self, majority_ms: u64) {
@@ -265,9 +277,35 @@ impl Timeline {
             clock_ms: self.reading.unix_ms,
             expected_ms: self.record.expected_ms,
             is_confirmed: self.is_confirmed,
+            unconfirmed_since_ms: self.record.unconfirmed_since_ms,
             may_be_downtime: self.record.wrong_since_ms.is_none(),
             wrong_until_ms: self.record.wrong_until_ms,
             gaps: self.record.gaps.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_node_with_a_wrong_clock_moves_no_time_forward() {
+        let at = |days: u64| ClockReading {
+            unix_ms: EARLIEST_MS + days * DOWNTIME_MS_MAX,
+            since_boot_ms: 0,
+        };
+        let stored = Record {
+            unconfirmed_since_ms: None,
+            ..Record::first(at(100).unix_ms)
+        };
+        let mut returning = Timeline::new(Some(stored), at(130));
+        let mut new = Timeline::new(None, at(4_000));
+        returning.compare(&[&new.report()]);
+        new.compare(&[&returning.report()]);
+        for node in [&returning, &new] {
+            assert_eq!(node.expiry_time().now_ms, at(100).unix_ms);
+        }
+        assert_eq!(returning.accept(true), Ok(()));
     }
 }
