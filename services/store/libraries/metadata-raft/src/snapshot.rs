@@ -126,6 +126,13 @@ impl Staged {
     /// the database.
     pub async fn push(&mut self, chunk: &[u8]) -> Result<(), Error> {
         let chunk: Chunk = encoding::decode(chunk, "chunk of a snapshot")?;
+        let formats = chunk
+            .rows
+            .iter()
+            .map(|(key, _)| metadata_state::format_of_row(key));
+        self.shard
+            .disk
+            .raise_format(formats.max().unwrap_or_default())?;
         let prefix = prefix(self.shard.number, self.generation);
         let writes = chunk.rows.into_iter().map(|(own, value)| {
             let key = [&prefix, own.as_slice()].concat();

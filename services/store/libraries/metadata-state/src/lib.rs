@@ -78,6 +78,8 @@ use protocol::metadata::{BucketId, Change, Content, MetadataError, Operation, Re
 use serde::{Deserialize, Serialize};
 use snapshots::Past;
 
+pub use rows::format_of_row;
+
 /// The format version of commands and rows on disk. Raise it with each change that makes existing
 /// data decode to something else, here or in the types of `protocol::metadata` that commands and
 /// rows contain. A new enum variant behind the existing ones does not need a new version.

@@ -502,6 +502,15 @@ pub(crate) fn upload_bytes(bucket: BucketId) -> Vec<u8> {
     key(b'y', Some(bucket), &[])
 }
 
+/// The lowest format of a directory that can contain this row. Release 0.2 would let the size of
+/// uploads go stale.
+pub fn format_of_row(key: &[u8]) -> u32 {
+    match key.first() {
+        Some(b'y') => crate::FORMAT_MAX,
+        _ => crate::FORMAT,
+    }
+}
+
 pub(crate) fn dead_upload(bucket: BucketId, upload: &str) -> Vec<u8> {
     key(b'x', Some(bucket), &[upload.as_bytes()])
 }
