@@ -103,12 +103,16 @@ impl Statement {
         None
     }
 
-    /// Whether `arn` is a resource of another service of AWS, for which the statement has an action.
+    /// Whether `arn` is a resource of another service of AWS, for which the statement has an action,
+    /// or a resource in an account that the statement only allows, such as an access point.
     fn is_foreign_resource(&self, arn: &str) -> bool {
         let fields: Vec<&str> = arn.splitn(6, ':').collect();
         let ["arn", _, service, region, account, resource] = fields.as_slice() else {
             return false;
         };
+        if !self.resources_restrict() && !account.is_empty() && !resource.is_empty() {
+            return true;
+        }
         let mut actions = self.actions.patterns.iter();
         // `arn:aws:s4:::bucket` is a misspelled bucket. Other services name an account or a region.
         let has_any_action = self.actions.negated || actions.clone().any(|action| action == "*");
@@ -259,6 +263,17 @@ mod tests {
             ),
         ] {
             check_second(&format!(r#""Effect":"Deny",{fields}"#), expected);
+        }
+    }
+
+    #[test]
+    fn allow_may_name_resources_in_an_account() {
+        for fields in [
+            r#""Action":"sts:AssumeRole","Resource":"arn:aws:iam::123456789012:role/x""#,
+            r#""Action":"s3:GetObject","Resource":"arn:aws:s3:eu:123456789012:accesspoint/a/*""#,
+        ] {
+            check_second(&format!(r#""Effect":"Allow",{fields}"#), None);
+            check_second(&format!(r#""Effect":"Deny",{fields}"#), Some("not the ARN"));
         }
     }
 
