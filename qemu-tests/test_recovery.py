@@ -1,6 +1,8 @@
 """Disaster recovery: the survivors continue after a majority is lost for good, and nodes find each
 other after all addresses have changed."""
 
+import itertools
+
 from cluster import SHARDS, Cluster
 from home import wait_until
 from samples import bytes_of, keys_of
@@ -110,6 +112,10 @@ def test_survivors_continue_without_shards_and_partitions_that_only_the_lost_nod
     with Cluster.of(3, copies=1) as cluster:
         lost, *survivors = cluster
         fill(lost, buckets)
+        # A third of them belong to the lost partitions.
+        scattered = [f"scattered-{number}" for number in range(24)]
+        for bucket, key in itertools.product(buckets, scattered):
+            lost.put(key, bytes_of(70_000, key), bucket)
         lost.kill_tree()
         # The survivors have shard 0 only.
         plan = wait_for_plan(survivors[0], "n0")
@@ -122,6 +128,12 @@ def test_survivors_continue_without_shards_and_partitions_that_only_the_lost_nod
         for bucket in set(buckets) - {kept}:
             assert f"All objects of {bucket}," in plan
             assert keys_of(survivors[0].s3.list_objects_v2(Bucket=bucket)) == []
+
+        def damaged():
+            return {(one["bucket"], one["key"]) for one in survivors[0].ask("status")["cluster"]["damaged_objects"]}
+
+        wait_until(lambda: damaged() & {(kept, key) for key in scattered}, WITHIN, "unread objects are named")
+        survivors[0].s3.delete_objects(Bucket=kept, Delete={"Objects": [{"Key": key} for key in scattered]})
         # Some of these 16 blocks belong to the lost partitions.
         fill(survivors[0], buckets)
         check_objects(survivors[1], buckets)

@@ -69,6 +69,10 @@ impl<D: Disk> Replication<D> {
             }
             tokio::task::yield_now().await;
         }
+        let elsewhere = self
+            .found_elsewhere(missing.iter().map(|block| block.id).collect())
+            .await;
+        missing.retain(|block| !elsewhere.contains(&block.id));
         Ok(missing)
     }
 
@@ -81,12 +85,20 @@ impl<D: Disk> Replication<D> {
             }
         }
         let asked: BTreeSet<BlockId> = self.unreadable.borrow().0.keys().map(|key| key.0).collect();
+        let (here, absent): (BTreeSet<_>, _) =
+            asked.into_iter().partition(|id| self.has(id) == Ok(true));
+        let elsewhere = self.found_elsewhere(absent).await;
+        let Unreadable(blocks) = &mut *self.unreadable.borrow_mut();
+        blocks.retain(|(id, _), _| !here.contains(id) && !elsewhere.contains(id));
+        let block = |(&(id, place), &length)| BlockRef { id, length, place };
+        blocks.iter().map(block).collect()
+    }
+
+    /// Those of at most [`LIST_MAX`] blocks that another reachable replica has.
+    async fn found_elsewhere(&self, ids: BTreeSet<BlockId>) -> BTreeSet<BlockId> {
         let mut of_nodes: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
-        let mut found: BTreeSet<BlockId> = BTreeSet::new();
-        for id in asked {
-            if self.has(&id) == Ok(true) {
-                found.insert(id);
-            } else if let Some(replicas) = self.replicas(&id) {
+        for id in ids {
+            if let Some(replicas) = self.replicas(&id) {
                 for node in replicas.others() {
                     let blocks = of_nodes.entry(replicas.name(node).to_owned());
                     blocks.or_default().push(id);
@@ -104,10 +116,6 @@ impl<D: Disk> Replication<D> {
                 _ => BTreeSet::new(),
             }
         });
-        found.extend(join_all(asking).await.into_iter().flatten());
-        let Unreadable(blocks) = &mut *self.unreadable.borrow_mut();
-        blocks.retain(|(id, _), _| !found.contains(id));
-        let block = |(&(id, place), &length)| BlockRef { id, length, place };
-        blocks.iter().map(block).collect()
+        join_all(asking).await.into_iter().flatten().collect()
     }
 }

@@ -30,7 +30,8 @@ const PAUSE_FACTOR: u32 = 10;
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(10);
 /// … the interval between two checks …
 const CHECK_EVERY: Duration = Duration::from_secs(24 * 3_600);
-/// … and the interval while a check fails or finds more blocks than the store can list.
+/// … and the interval while a check fails or finds more blocks than the store can list. A long
+/// search for the same blocks is repeated at this interval, too.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// The damage that this node knows.
@@ -40,6 +41,7 @@ pub(crate) struct DamageSearch {
     sweep: Rc<Sweep>,
     found: watch::Sender<Damage>,
     requested: Notify,
+    recovered: Notify,
 }
 
 impl DamageSearch {
@@ -50,6 +52,7 @@ impl DamageSearch {
             sweep,
             found: watch::Sender::default(),
             requested: Notify::new(),
+            recovered: Notify::new(),
         }
     }
 
@@ -78,24 +81,40 @@ impl DamageSearch {
         damage
     }
 
+    /// Starts a check for missing blocks, because a recovery has given up nodes.
+    pub(crate) fn check_after_recovery(&self) {
+        self.recovered.notify_one();
+    }
+
     /// Runs until the service ends.
     pub(crate) async fn run(&self) {
         tokio::join!(self.run_searches(), self.run_checks());
     }
 
     async fn run_searches(&self) {
+        let mut last_long_search: Option<(Vec<BlockRef>, Instant)> = None;
         loop {
             let _ = timeout(ASK_EVERY, self.requested.notified()).await;
             let Some(blocks) = self.unreadable().await else {
                 continue;
             };
+            if let Some((searched, at)) = &last_long_search
+                && *searched == blocks
+                && at.elapsed() < CHECK_AGAIN_AFTER
+            {
+                continue;
+            }
             let began = Instant::now();
             match self.search(&blocks).await {
                 Ok(damage) => self.publish(damage),
                 // A shard has no leader, which `status` reports.
-                Err(_) => sleep(ASK_EVERY).await,
+                Err(_) => {
+                    sleep(ASK_EVERY).await;
+                    continue;
+                }
             }
             if began.elapsed() > SEARCH_WITHIN {
+                last_long_search = Some((blocks, Instant::now()));
                 sleep(began.elapsed() * PAUSE_FACTOR).await;
             }
         }
@@ -185,16 +204,23 @@ impl DamageSearch {
     }
 
     /// A single node looks for every referenced block on its disk, because its scrub reads only the
-    /// blocks that exist. In a cluster, the comparison with other nodes finds missing blocks.
+    /// blocks that exist. In a cluster, the comparison with other nodes finds missing blocks, except
+    /// those that only the nodes had which a recovery has given up.
     async fn run_checks(&self) {
         sleep(FIRST_CHECK_AFTER).await;
+        let mut is_due = false;
         loop {
-            let is_complete = !self.proposer.is_alone() || self.check_references().await.is_some();
-            sleep(match is_complete {
-                true => CHECK_EVERY,
-                false => CHECK_AGAIN_AFTER,
-            })
-            .await;
+            is_due |= self.proposer.is_alone();
+            is_due = is_due && self.check_references().await.is_none();
+            let pause = if is_due {
+                CHECK_AGAIN_AFTER
+            } else {
+                CHECK_EVERY
+            };
+            if timeout(pause, self.recovered.notified()).await.is_ok() {
+                is_due = true;
+                sleep(FIRST_CHECK_AFTER).await;
+            }
         }
     }
 
@@ -212,7 +238,7 @@ impl DamageSearch {
                 let Some(last) = blocks.last() else { break };
                 after = Some(*last);
                 found += self.report_missing(blocks).await?;
-                if found >= LIST_MAX || !self.proposer.is_alone() {
+                if found >= LIST_MAX {
                     return None;
                 }
                 sleep(began.elapsed() * PAUSE_FACTOR).await;

@@ -103,6 +103,9 @@ impl Assessor<'_> {
         };
         for mut quorum in self.quorums(layout) {
             quorum.retain(|key| self.is_member(key));
+            if quorum.is_empty() && layout.placed.moving_since_ms.is_some() {
+                continue; // Writes wait only for the nodes of the new layout.
+            }
             let majority = quorum.len() / 2 + 1;
             quorum.retain(|key| self.accepts_blocks(key));
             uploads.fail_now |= quorum.len() < majority;

@@ -77,6 +77,7 @@ async fn exclude(service: &Service, lost: Vec<NodeKey>) -> Outcome {
     let numbers: Vec<u64> = lost.iter().map(number_of).collect();
     service.cluster.exclude(lost).await?;
     service.exclusions.0.borrow_mut().extend(numbers);
+    service.health.damage.check_after_recovery();
     Ok(StepResult::Done)
 }
 
