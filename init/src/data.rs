@@ -3,6 +3,8 @@
 
 mod ownership;
 
+pub use ownership::ACCEPT_LOSS_PREFIX;
+
 use crate::{Error, files};
 use manifests::{Manifest, Policy};
 use node_config::{Capacity, Name, NodeConfig};

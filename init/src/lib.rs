@@ -24,7 +24,7 @@ mod settings;
 mod sockets;
 mod ssh;
 
-pub use data::{DataDir, Identity, OpenError};
+pub use data::{ACCEPT_LOSS_PREFIX, DataDir, Identity, OpenError};
 pub use own_machine::Devices;
 pub use renewal::{Installed, Renewal};
 

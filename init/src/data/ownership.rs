@@ -52,6 +52,9 @@ struct Contents {
     is_used: bool,
 }
 
+/// The start of the values of `accept_loss` that the option `--accept-loss` generates.
+pub const ACCEPT_LOSS_PREFIX: &str = "up-";
+
 /// What is known about earlier starts.
 struct History {
     /// The node's services have run.
@@ -86,7 +89,11 @@ pub(super) fn check(
     let history = History {
         has_run: has_content(IDENTITY) && (is_used || has_content(ROSTER)),
         is_unlabelled: has_content(IDENTITY) && confirmed.is_none(),
-        accepts_loss: confirmation.is_some() && confirmation != confirmed.as_deref(),
+        accepts_loss: confirmation.is_some_and(|value| match &confirmed {
+            Some(last) => value != last,
+            // A value in node.toml may be left over from a release without labels.
+            None => value.starts_with(ACCEPT_LOSS_PREFIX.as_bytes()),
+        }),
     };
     let mut warnings = Vec::new();
     for (part, contents) in &found {
@@ -285,6 +292,14 @@ mod tests {
         assert_eq!(node.start(None), Ok(Vec::new()));
         fs::remove_dir_all(node.path("blocks")).unwrap();
         node.assert_refused(Some("today"), "--accept-loss");
+    }
+
+    #[test]
+    fn old_confirmation_accepts_nothing_after_an_upgrade() {
+        let node = Node::used(1, false);
+        fs::remove_dir_all(node.path("blocks")).unwrap();
+        node.assert_refused(Some("last-year"), "--accept-loss");
+        assert_eq!(node.start(Some("up-1")).unwrap().len(), 1);
     }
 
     #[test]

@@ -192,7 +192,8 @@ impl CommandLine {
                 "--accept-loss" => {
                     // A new value for each start: a restart within this run does not accept another
                     // loss.
-                    let name = Name::try_from(format!("up-{}", runtime::unix_ms()))?;
+                    let value = format!("{}{}", init::ACCEPT_LOSS_PREFIX, runtime::unix_ms());
+                    let name = Name::try_from(value)?;
                     line.flags.accept_loss = Some(name);
                     line.of_up.push(argument);
                 }
