@@ -2,7 +2,6 @@
 
 import random
 import secrets
-import subprocess
 import time
 
 import pytest
@@ -11,7 +10,7 @@ from clients import big, run, tree  # noqa: F401 - fixtures
 from cluster import Cluster
 from home import USERS, Home
 from machine import Machine
-from stored import RELEASED
+from stored import RELEASED, released_program
 from wire import Key
 
 COMMITS = sorted(path.stem for path in RELEASED.glob("*.json") if not path.stem.endswith("-cluster"))
@@ -67,9 +66,7 @@ def pytest_runtest_makereport(item, call):
 @pytest.fixture(scope="module", params=COMMITS)
 def former(request):
     """The path of a released program."""
-    done = subprocess.run([RELEASED / "build", request.param], capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    return released_program(request.param)
 
 
 @pytest.fixture

@@ -13,12 +13,13 @@ import tarfile
 import urllib.request
 from pathlib import Path
 
-from home import REPOSITORY, TARGET
+from home import REPOSITORY, TARGET, free_port
 
 POSTGRES = (
     "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; test -d /data/db || initdb -U postgres /data/db; "
     "exec postgres -D /data/db -k /tmp"
 )
+EXAMPLES = REPOSITORY / "services/platform/libraries/runtime/examples"
 HTTPD = "exec httpd -f -p 8080 -h /srv"
 DEBIANS_PYTHON = "/usr/bin/python3"  # the tests may run in another build
 CACHE = TARGET / "qemu-tests/servers"
@@ -148,3 +149,16 @@ def compiled(source, directory):
 def probe_in(directory):
     """A function that does what the query of a request says."""
     return compiled(REPOSITORY / "benches/src/probe.c", directory)
+
+
+def at_free_port(manifest):
+    port = free_port()
+    manifest.write_text(re.sub(r"127.0.0.1:\d+", f"127.0.0.1:{port}", manifest.read_text()))
+    return port
+
+
+def counter_in(directory):
+    """Builds the example in C. Returns its manifest and its port."""
+    compiled(EXAMPLES / "counter.c", directory)
+    shutil.copy(EXAMPLES / "counter.toml", directory)
+    return directory / "counter.toml", at_free_port(directory / "counter.toml")

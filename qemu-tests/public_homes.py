@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 
 from authority import Authority
 from cluster import Cluster
-from home import Home
+from home import Home, wait_until
 from internet import KEY, SERVERS, Internet
 from outside import DOMAIN, Outside
 from router import Router
@@ -64,3 +64,13 @@ class PublicHomes(Cluster):
 def public_homes(built=None):
     with ExitStack() as stack, PublicHomes(stack, built) as homes:
         yield homes
+
+
+def home_behind_carrier_nat(homes):
+    """Returns the home, and the address of its site."""
+    home = homes.add_home("a", RFC_2136, public="100.64.3.4")
+    homes.add_home()
+    wait_until(lambda: homes.internet.records("photos.a") == ["9.9.0.3"], 90, home.log)
+    published = homes.publish(home)
+    assert published["reached_from_outside"]
+    return home, published["url"]

@@ -217,6 +217,13 @@ def released(name):
         yield home, description(name)
 
 
+def released_program(commit):
+    """The path of the program of a released commit, which is built once."""
+    done = subprocess.run([RELEASED / "build", commit], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
 def commit_of(former):
     """The commit of a released program, from its path."""
     return former.rpartition("-")[2]

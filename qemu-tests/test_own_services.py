@@ -10,10 +10,9 @@ import urllib.request
 
 import pytest
 
-from guests import DEBIANS_PYTHON, archive, compiled, get, install, python
+from guests import DEBIANS_PYTHON, EXAMPLES, archive, at_free_port, counter_in, get, install, python
 from home import REPOSITORY, TARGET, Home, free_port, program, wait_until
 
-EXAMPLES = REPOSITORY / "services/platform/libraries/runtime/examples"
 OF_FETCH = """[settings]
 object = "home/greeting"
 [[grant]]
@@ -29,19 +28,6 @@ why = "Reads an object."
 def visit(port):
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/path", timeout=30) as answer:
         return answer.read().decode()
-
-
-def at_free_port(manifest):
-    port = free_port()
-    manifest.write_text(re.sub(r"127.0.0.1:\d+", f"127.0.0.1:{port}", manifest.read_text()))
-    return port
-
-
-def counter_in(directory):
-    """Builds the example in C. Returns its manifest and its port."""
-    compiled(EXAMPLES / "counter.c", directory)
-    shutil.copy(EXAMPLES / "counter.toml", directory)
-    return directory / "counter.toml", at_free_port(directory / "counter.toml")
 
 
 def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):

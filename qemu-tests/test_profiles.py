@@ -23,15 +23,13 @@ from browser import browse
 from cable import DhcpCable
 from console import console_options, fetch, scrape
 from crash_load import Load
-from guests import probe_in
+from guests import counter_in, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
 from machine import Image, Machine, node_toml
 from outside import DOMAIN, Outside
-from public_homes import public_homes
+from public_homes import home_behind_carrier_nat, public_homes
 from samples import KIB, MIB, PART_MIN, bytes_of
 from ssh import Keys, SshHome
-from test_own_services import counter_in
-from test_publish import home_behind_carrier_nat
 from time_server import TimeServer
 from webhook import Receiver, notification_to
 

@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, urlsplit
 from home import wait_until
 from internet import SECRET, SERVERS
 from outside import DOMAIN, WebServer
-from public_homes import PAGE, RFC_2136, public_homes
+from public_homes import PAGE, RFC_2136, home_behind_carrier_nat, public_homes
 from samples import MIB, bytes_of
 
 
@@ -115,16 +115,6 @@ def read_with_clients(homes, url):
     assert PAGE in client(
         "chromium", "--headless", "--no-sandbox", "--disable-background-networking", "--dump-dom", url
     )
-
-
-def home_behind_carrier_nat(homes):
-    """Returns the home, and the address of its site."""
-    home = homes.add_home("a", RFC_2136, public="100.64.3.4")
-    homes.add_home()
-    wait_until(lambda: homes.internet.records("photos.a") == ["9.9.0.3"], 90, home.log)
-    published = homes.publish(home)
-    assert published["reached_from_outside"]
-    return home, published["url"]
 
 
 def test_home_behind_carrier_nat_is_reached_through_another(tmp_path):

@@ -3,16 +3,15 @@ options with two values, and expiry after a jump of the clock. (The simulations 
 metadata move the clock itself.)"""
 
 import json
-import subprocess
 from datetime import UTC, datetime, timedelta
 
 import pytest
 from botocore.exceptions import ClientError
 
 from home import DidNotStart, Home, program, wait_until
+from mixture import Mixture
 from samples import MIB, keys_of, refused
-from stored import RELEASED
-from test_two_releases import Mixture
+from stored import released_program
 
 DAY_MS = 24 * 3_600_000
 TODAY = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
@@ -21,7 +20,7 @@ EVERYTHING = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
 
 @pytest.fixture(scope="module")
 def release_0_2():
-    return subprocess.run([RELEASED / "build", "ad8588a"], capture_output=True, text=True, check=True).stdout.strip()
+    return released_program("ad8588a")
 
 
 def upload_of(s3, bucket, key="parts"):

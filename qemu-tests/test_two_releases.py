@@ -12,11 +12,11 @@ The first run builds the released program (released/build) from the history in t
 import random
 import threading
 import time
-from contextlib import contextmanager
 
-from cluster import Cluster, Writers
+from cluster import Writers
 from history import FAILED
-from home import Home, program, wait_until
+from home import program, wait_until
+from mixture import AGAIN_WITHIN, Mixture
 from samples import INLINE_MAX, KIB, MIB, PACKED_MAX, bytes_of, refused
 from stored import commit_of
 
@@ -24,53 +24,8 @@ CLIENTS = 4
 SIZES = [100, INLINE_MAX, 30 * KIB, PACKED_MAX, 200 * KIB, 5 * MIB]
 WEIGHTS = [6, 3, 6, 3, 3, 1]
 PAUSE_S = 0.25
-AGAIN_WITHIN = 180
 ELSEWHERE = 6
 """A client with several addresses makes this number of attempts before it gives up."""
-
-
-class Mixture(Cluster):
-    """A cluster whose nodes run the programs `builds`, in this order."""
-
-    def __init__(self, builds):
-        super().__init__()
-        self.builds = builds
-        self.away = set()
-
-    def new_home(self):
-        return Home(built=self.builds[len(self.homes)])
-
-    @contextmanager
-    def without(self, home):
-        """During the block, clients avoid this node, which is about to restart."""
-        self.away.add(home)
-        try:
-            yield
-        finally:
-            self.away.discard(home)
-
-    def wait_until_each_reports(self, **wanted):
-        """Waits until the `status` of every node shows the values `wanted` for all nodes."""
-        def shown(home):
-            return [{name: node[name] for name in wanted} for node in home.ask("status")["cluster"]["nodes"]]
-
-        for home in self:
-            wait_until(
-                lambda: shown(home) == [wanted] * len(self),
-                AGAIN_WITHIN,
-                lambda: f"{home.name} reports {wanted} of all nodes, and not {shown(home)}",
-            )
-
-    def wait_until_caught_up(self):
-        """Waits until all nodes are alive, and the replicas that are missing now have been made.
-
-        The number `behind` cannot show this while clients delete. Release 0.1 removes garbage at
-        other moments than its neighbours, and counts the difference as missing blocks.
-        """
-        self.wait_until_each_reports(state="alive")
-        for home in self:
-            missing = home.pending_copies()
-            wait_until(lambda: not missing & home.pending_copies(), AGAIN_WITHIN, f"{home.name} has sent its replicas")
 
 
 class Kept:
