@@ -1,5 +1,5 @@
 //! Zones as network namespaces, and the slow network between them. The emulator of the tests makes
-//! both: `qemu-tests/wires.py`.
+//! both: `qemu-tests/harness/wires.py`.
 
 use crate::error::Error;
 use nix::sched::{CloneFlags, setns};
@@ -15,7 +15,7 @@ pub(crate) const DELAY_MS: u64 = 50;
 /// The maximum deviation from the delay, uniformly distributed per packet. Packets between the same
 /// two zones keep their order.
 pub(crate) const JITTER_MS: u64 = 10;
-const EMULATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../qemu-tests/wires.py");
+const EMULATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../qemu-tests/harness/wires.py");
 
 /// The zones. They disappear with the emulator's process.
 pub(crate) struct Zones {

@@ -11,7 +11,7 @@ from home import REPOSITORY, DidNotStart, Home
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
-RESTRICTED = [sys.executable, str(REPOSITORY / "qemu-tests/apparmor.py")]
+RESTRICTED = [sys.executable, str(REPOSITORY / "qemu-tests/harness/apparmor.py")]
 WITH_SYSCTL = [
     "unshare", "--mount", "sh", "-ec",
     'mount -t tmpfs none /proc/sys/kernel; echo 1 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns; exec "$@"',

@@ -29,7 +29,7 @@ from typing import ClassVar
 import boto3
 from botocore.config import Config
 
-REPOSITORY = Path(__file__).resolve().parent.parent
+REPOSITORY = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))
 TRIPLE = "x86_64-unknown-linux-gnu"
 

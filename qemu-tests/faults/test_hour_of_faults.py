@@ -1,8 +1,8 @@
 """Random faults of three nodes: no acknowledged write is lost, no impossible result is seen, and
 `status` never says "safe" wrongly.
 
-    pytest qemu-tests/test_hour_of_faults.py
-    SECONDS=3600 SEED=7 FAULTS=kill,stop,blocks pytest -s qemu-tests/test_hour_of_faults.py
+    pytest qemu-tests/faults/test_hour_of_faults.py
+    SECONDS=3600 SEED=7 FAULTS=kill,stop,blocks pytest -s qemu-tests/faults/test_hour_of_faults.py
 
 The first command is a short run with a fixed seed; the second one runs for an hour with these kinds
 of faults (default: all).

@@ -1,7 +1,7 @@
 """One example of each kind of data that a store keeps: `fill` stores them, and `check` verifies
 them, also with another release.
 
-    python3 qemu-tests/stored.py NAME
+    python3 qemu-tests/harness/stored.py NAME
 
 This command stores the data of the built program (or TROUSSEAU) in released/, for one node and for
 three. Files there never change: each later release has to open them.
@@ -15,12 +15,11 @@ import subprocess
 import sys
 import urllib.request
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
-from home import Home, program, s3_client, wait_until
+from home import REPOSITORY, Home, program, s3_client, wait_until
 from samples import MIB, PART_MIN, bytes_of, refused
 
-RELEASED = Path(__file__).with_name("released")
+RELEASED = REPOSITORY / "qemu-tests/released"
 CLUSTER_PORT = 3990
 """Nodes on one machine know each other by ports that follow this one."""
 PORT_FREE_WITHIN = 300

@@ -194,7 +194,7 @@ def app(tmp_path_factory):
     """Python with PostgreSQL, a bucket and the internet, in a home behind a router. The tests
     from here on run in its network."""
     source = tmp_path_factory.mktemp("app") / "app.tar"
-    source.write_bytes(archive({"app.py": (REPOSITORY / "qemu-tests/script_server.py").read_bytes()}))
+    source.write_bytes(archive({"app.py": (REPOSITORY / "qemu-tests/harness/script_server.py").read_bytes()}))
     database, python = needed("postgresql", "dash"), needed("python3-psycopg2", "python3-botocore")
     with (
         Internet() as internet,

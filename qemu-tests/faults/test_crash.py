@@ -1,7 +1,9 @@
 """SIGKILL for any process at any moment, under load: no acknowledged write is lost, no partial
 object is visible, and the node serves again.
 
-A longer run without pytest:  python qemu-tests/test_crash.py --kills 200 --seed 1
+A longer run without pytest:
+
+    PYTHONPATH=qemu-tests/harness python qemu-tests/faults/test_crash.py --kills 200 --seed 1
 """
 
 import argparse

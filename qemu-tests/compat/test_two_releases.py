@@ -4,7 +4,7 @@ while clients continue, and nodes of either release join nodes of the other.
 Run this after every change to the messages between nodes or to the data on their disks:
 
     TROUSSEAU=target/x86_64-unknown-linux-gnu/debug/trousseau \
-        pytest qemu-tests/test_two_releases.py
+        pytest qemu-tests/compat/test_two_releases.py
 
 The first run builds the released program (released/build) from the history in the clone.
 """
