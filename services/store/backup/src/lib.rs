@@ -1,9 +1,10 @@
 //! backup: connects `trousseau backup` and `trousseau restore` with metadata and the block-store.
 //!
 //! Given: `backup`, a listening socket that only the node's owner can reach, and `bus`. Serves: the
-//! owner. It passes two connections on to each client, reads no message of theirs, and ends them
-//! when the client has gone. A process of its own, so that no other one that operators or the
-//! network can reach has a way to all objects. Absent: any data, any file, any address.
+//! owner. It passes two connections on to each client, reads none of their messages, and shuts them
+//! down when the client disconnects. It is a separate process, so that no other process that
+//! operators or the network can reach has access to all objects. Absent: any data, any file, any
+//! address.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 use tokio::sync::Semaphore;
 
-/// The most clients at a time. The next one waits in the queue of the socket.
+/// The maximum number of clients at a time. The next one waits in the queue of the socket.
 const CLIENTS_MAX: usize = 16;
 
 /// Why the service ends.
@@ -87,7 +88,7 @@ async fn accept(listener: &AsyncChannel, bus: &Bus) -> io::Error {
     }
 }
 
-/// Gives a client its connections, and ends them after it has gone.
+/// Gives a client its connections, and shuts them down after it disconnects.
 async fn serve(client: &AsyncChannel, bus: &Bus) {
     let (answer, connections) = match connect(bus).await {
         Ok(connections) => (Ok(()), connections),

@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use tokio::sync::Semaphore;
 
 /// Bytes that are read and hashed at a time. Hashing a piece takes well below a millisecond, also
-/// on a slow processor.
+/// on a slow CPU.
 pub(crate) const PIECE_BYTES: usize = 128 * 1024;
 
 /// The result of a check.

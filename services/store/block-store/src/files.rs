@@ -189,7 +189,7 @@ impl<D: Disk> Files<D> {
             .await;
         written.map_err(system("writing a footer"))?;
         let _turn = self.syncs.acquire().await;
-        // Fatal in every case: after a failed sync nobody knows which writes were lost.
+        // Fatal in every case: after a failed sync it is unknown which writes were lost.
         let synced = file.sync(Sync::Data).await;
         synced.map_err(|errno| shared.fail("fdatasync of a block", errno))?;
         Ok(number)
@@ -272,7 +272,8 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Forgets that a block was damaged, and removes the damaged file: nobody needs the block.
+    /// Forgets that a block was damaged, and removes the damaged file: the block is no longer
+    /// needed.
     pub(crate) fn forget_damage(&self, id: &BlockId) {
         if self.shared.damaged.borrow_mut().remove(&LocalId::File(*id)) {
             self.shared.layout.remove_quarantined(id);

@@ -49,7 +49,7 @@ impl Footer {
 
 const CHECK_BYTES: usize = 16;
 
-/// Detects decay, and a file under another block's name. It does not detect forgery, which needs
+/// Detects bit rot, and a file under another block's name. It does not detect forgery, which needs
 /// write access to the data directory.
 pub(crate) fn checksum(body: &[u8], id: &BlockId) -> [u8; CHECK_BYTES] {
     let mut hasher = blake3::Hasher::new();

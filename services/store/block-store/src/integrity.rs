@@ -11,18 +11,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The most ids in one generation of [`CheckedFiles`]. Two generations are kept.
+/// The maximum number of ids in one generation of [`CheckedFiles`]. Two generations are kept.
 const CHECKED_MAX: usize = 1 << 15;
-/// How long a check stays valid. A decaying disk reports no error, and bytes that the page cache
-/// has dropped are read from it again. So this bounds how long damaged bytes can be served, at the
-/// cost of one check per hour for a file in constant use.
+/// How long a check stays valid. A disk with bit rot reports no error, and bytes that the page
+/// cache has dropped are read from it again. So this bounds how long damaged bytes can be served,
+/// at the cost of one check per hour for a file in constant use.
 const TRUSTED_FOR: Duration = Duration::from_secs(3_600);
-/// The most damaged blocks that are recorded one by one.
+/// The maximum number of damaged blocks that are recorded one by one.
 const DAMAGED_MAX: usize = 4_096;
 
 /// A file's inode, length and times in 64 bits, as they were when its contents were read for a
-/// check. A write to the file changes the stamp, and so does its replacement. Decay of the disk
-/// does not.
+/// check. A write to the file changes the stamp, and so does its replacement. Bit rot does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileStamp(u64);
 
@@ -90,7 +89,7 @@ fn shorten(id: &BlockId) -> u64 {
 pub(crate) struct DamagedBlocks {
     blocks: HashSet<LocalId>,
     /// Damaged records whose blocks are intact in files by now. Metadata still refers to the
-    /// records, so reads meet them again.
+    /// records, so reads keep encountering them.
     replaced: HashSet<LocalId>,
     /// Number found since the start, repaired ones included.
     found: u64,
@@ -111,7 +110,7 @@ impl DamagedBlocks {
         }
         self.found += 1;
         if self.blocks.len() >= DAMAGED_MAX {
-            // No news: it would be found again and again.
+            // Already known: it would otherwise be found repeatedly.
             return true;
         }
         self.news.notify_one();

@@ -284,7 +284,7 @@ impl Layout {
     pub(crate) fn remove_block(&self, id: &BlockId) -> Result<bool, Errno> {
         let bytes = self.occupied_by_block(id);
         let existed = match self.remove(&block_name(id)) {
-            // The directory is not from this store, so its contents are kept.
+            // This store did not create the directory, so its contents are kept.
             Err(Errno::ISDIR) => self.quarantine(&block_name(id), &format!("{id:?}.directory")),
             other => other,
         }?;
@@ -363,7 +363,7 @@ impl Layout {
         Ok(ids)
     }
 
-    /// Marks a block that lacks copies on other nodes. The caller syncs the directory.
+    /// Marks a block whose copies on other nodes are incomplete. The caller syncs the directory.
     pub(crate) fn mark_pending(&self, id: &BlockId) -> Result<(), Errno> {
         let access = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
         match self.open_file(&format!("{OWED}/{id:?}"), access) {

@@ -15,9 +15,9 @@
 use protocol::block::{BlockId, BlockLocation, BlockRef, Epoch};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-/// The most blocks that one connection can pin.
+/// The maximum number of blocks that one connection can pin.
 pub(crate) const PINS_MAX: usize = 1 << 17;
-/// The most marks. The oldest are dropped first.
+/// The maximum number of marks. The oldest are dropped first.
 pub(crate) const MARKS_MAX: usize = 1 << 13;
 
 /// Identifies a block on this node. References to the same file are the same block, whatever length
@@ -171,8 +171,8 @@ impl Pins {
         self.confirmed.get(&local_id).map(Vec::as_slice)
     }
 
-    /// Removes the mark of a block, because another node was told that the block is here, or
-    /// because the block was removed.
+    /// Removes the mark of a block, because it was reported to another node as present, or because
+    /// it was removed.
     pub(crate) fn unmark(&mut self, local_id: LocalId) {
         self.marks.remove(&local_id);
     }
@@ -271,7 +271,7 @@ mod tests {
         assert!(pins.mark(sweep, file(1)));
         pins.end(sweep);
         assert!(!pins.is_condemned(sweep, file(1)));
-        pins.pin(writer, file(1)); // the connection has ended already
+        pins.pin(writer, file(1)); // the connection has already closed
         let sweep = pins.begin();
         assert!(pins.mark(sweep, file(1)));
     }

@@ -250,7 +250,7 @@ impl<D: Disk> Replication<D> {
         self.pending.count()
     }
 
-    /// See the field.
+    /// The last placement version for which an audit found all copies complete.
     pub(crate) fn settled(&self) -> u64 {
         self.settled.get()
     }

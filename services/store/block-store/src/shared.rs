@@ -25,17 +25,18 @@ const RESERVE_PART: u64 = 8;
 /// Metadata keeps the same reserve, and accepts only deletions once it has reached it. Deletions
 /// need space for their journal, for a few memtables of 8 MiB, and for merges, which start only if
 /// they fit into the free space. Half of the reserve is two to three times the amount that was
-/// measured as insufficient (services/store/metadata/src/space.rs). On disks of 2 GiB and more, the
-/// other half holds 32 transient blocks of 4 MiB.
+/// measured as insufficient (services/store/metadata/src/garbage/space.rs). On disks of 2 GiB and
+/// more, the other half holds 32 transient blocks of 4 MiB.
 const METADATA_PART: u64 = 2;
 /// Inodes that blocks leave free, because a deletion makes metadata write new tables, each of which
-/// is a file. It is twice metadata's own reserve (services/store/metadata/src/space.rs), so that
-/// writes of blocks stop first.
+/// is a file. It is twice metadata's own reserve (services/store/metadata/src/garbage/space.rs), so
+/// that writes of blocks stop first.
 const RESERVE_INODES_MAX: u64 = 2_048;
 /// On a small file system the reserve is one in this many inodes.
 const RESERVE_INODES_PART: u64 = 8;
 
-/// The most changed files that wait for a check. Others are checked when they are read.
+/// The maximum number of changed files that wait for a check. Others are checked when they are
+/// read.
 const SUSPECTS_MAX: usize = 4_096;
 
 /// The shared state of one store.

@@ -10,7 +10,8 @@ use protocol::placement::PARTITIONS;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// The most records in memory, about 40 bytes each. With more, no tallies are reported.
+/// The maximum number of records in memory, about 40 bytes each. With more, no tallies are
+/// reported.
 const RECORDS_MAX: usize = 500_000;
 
 /// The tallies of one store.

@@ -1,6 +1,7 @@
-//! Orders certificates from an authority (ACME, RFC 8555).
+//! Orders certificates from a certificate authority (ACME, RFC 8555).
 //!
-//! The account is the cluster's: its key is in the vault, and the first node that orders makes it.
+//! The whole cluster shares one account: its key is in the vault, and the first node to place an
+//! order creates it.
 
 use crate::http_client::Client;
 use crate::vault::Vault;
@@ -22,30 +23,31 @@ use std::time::Duration;
 use stored_certificates::{Source, StoredCertificate};
 use tokio::sync::OnceCell;
 
-/// The prefix of the vault's entry with the account; the address of the authority follows. Its
-/// value is the thumbprint of the account's key.
+/// The prefix of the vault entry for the account; the URL of the CA follows. The entry's value is
+/// the thumbprint of the account key.
 const ACCOUNT: &str = "acme/";
 /// The prefix of the entries with the certificates of [`Challenge::Tls`].
 const CHALLENGE: &str = "challenge/";
-/// The authority asks from several places of the world.
+/// Allows time for the CA to validate from several locations around the world.
 const PATIENCE: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(300))
     .timeout(Duration::from_secs(90));
 /// The status of an order for a certificate that was replaced already (RFC 9773, 5).
 const CONFLICT: u16 = 409;
-/// The time in which a proof reaches the secondary name servers. It grows with each failed order.
+/// How long to wait for a challenge record to reach the secondary name servers. It grows with each
+/// failed order.
 const SPREADS_WITHIN: Duration = Duration::from_secs(5);
-/// The only profile of Let's Encrypt that certifies addresses.
+/// The only Let's Encrypt profile that issues certificates for IP addresses.
 const SHORT_LIVED: &str = "shortlived";
 
-/// How the authority recognises this cluster.
+/// How the CA validates that this cluster controls a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Challenge {
-    /// By a text on port 80 (RFC 8555, 8.3).
+    /// HTTP-01: a token served on port 80 (RFC 8555, 8.3).
     Http,
-    /// By a certificate on port 443 (RFC 8737).
+    /// TLS-ALPN-01: a certificate served on port 443 (RFC 8737).
     Tls,
-    /// By a record of the domain (RFC 8555, 8.4), after this wait. The only way for a wildcard.
+    /// DNS-01: a DNS record (RFC 8555, 8.4), validated after this delay. Wildcards require it.
     Dns(Duration),
 }
 
@@ -58,7 +60,7 @@ impl Challenge {
         }
     }
 
-    /// A sentence about a failure, with the authority's own words.
+    /// Describes a failed validation, including the CA's own message.
     fn not_found(self, detail: Option<String>) -> String {
         let proof = match self {
             Self::Http => "this cluster on port 80",
@@ -69,7 +71,7 @@ impl Challenge {
         format!("the authority did not find {proof}{detail}")
     }
 
-    /// An error during the challenge as a sentence.
+    /// Describes an error during the challenge.
     fn told(self, error: Error) -> String {
         match error {
             Error::Api(problem) if problem.detail.is_some() => self.not_found(problem.detail),
@@ -86,7 +88,7 @@ impl Challenge {
     }
 }
 
-/// The certificate by which this cluster is recognised for a host.
+/// The challenge certificate that proves control of a host.
 pub(crate) async fn challenge_certificate(
     vault: &Vault,
     host: &str,
@@ -104,16 +106,16 @@ pub(crate) async fn challenge_certificate(
     }
 }
 
-/// The authority that the operator has configured.
+/// The CA that the operator has configured.
 pub(crate) struct Authority {
-    /// The address of its directory.
+    /// The URL of its ACME directory.
     directory: String,
     challenges: Vec<Challenge>,
     outside: (Bus, Tls),
     vault: Rc<Vault>,
     account: OnceCell<Account>,
     names: Link<Records>,
-    /// Set when the authority refuses a request until a time.
+    /// Set when the CA refuses requests until a given time.
     pub(crate) not_before_ms: Rc<Cell<u64>>,
 }
 
@@ -165,7 +167,7 @@ impl Authority {
         if self.vault.get(&name).await?.is_none() {
             let new = NewAccount {
                 contact: &[],
-                // The operator has accepted them by configuring the authority
+                // The operator has accepted the terms by configuring the CA
                 // (docs/operations/https.md).
                 terms_of_service_agreed: true,
                 only_return_existing: false,
@@ -183,7 +185,7 @@ impl Authority {
             if self.vault.put(entry).await? {
                 return Ok(account);
             }
-            // Another node was faster; its account counts.
+            // Another node created an account first, so use that one.
         }
         let secret = self.vault.get(&name).await?.map(|entry| entry.secret);
         let Some(VaultSecret::Plain(credentials)) = secret else {
@@ -199,7 +201,7 @@ impl Authority {
     /// another of the configured challenges. `former`: the certificate that it replaces.
     ///
     /// # Errors
-    /// A sentence for the operator.
+    /// A message for the operator.
     pub(crate) async fn order(
         &self,
         host: &str,
@@ -214,7 +216,7 @@ impl Authority {
         let challenge = challenge.ok_or("the authority has no way to recognise this cluster")?;
         let mut order = self.begin(host, former).await?;
         let done = self.prove(host, &mut order, challenge).await;
-        // A proof that stays is replaced by the next order.
+        // If the cleanup fails, the next order replaces the leftover challenge.
         match challenge {
             Challenge::Http => {}
             Challenge::Tls => self.forget_challenge(host).await,
@@ -257,8 +259,8 @@ impl Authority {
             let renewal = new().replaces(former);
             match account.new_order(&renewal).await {
                 Ok(order) => return Ok(order),
-                // It was replaced already, or the authority does not know renewals. A new order
-                // works in both cases.
+                // The certificate was already replaced, or the CA does not support renewals. A new
+                // order works in both cases.
                 Err(Error::Api(problem)) if problem.status != Some(CONFLICT) => {
                     return Err(told(Error::Api(problem)));
                 }
@@ -269,7 +271,7 @@ impl Authority {
         order.map_err(told)
     }
 
-    /// Proves to the authority that the host leads here.
+    /// Proves control of the host to the CA.
     async fn prove(
         &self,
         host: &str,
@@ -305,7 +307,7 @@ impl Authority {
         }
     }
 
-    /// Why the authority has not recognised this cluster.
+    /// Why the CA's validation failed.
     async fn reason(&self, order: &mut Order, challenge: Challenge) -> String {
         let mut authorizations = order.authorizations();
         while let Some(Ok(mut authorization)) = authorizations.next().await {
@@ -320,7 +322,7 @@ impl Authority {
         challenge.not_found(None)
     }
 
-    /// Every node of the cluster shows this certificate to the authority.
+    /// Every node of the cluster presents this certificate to the CA.
     async fn publish_challenge(
         &self,
         host: &str,
@@ -364,8 +366,8 @@ impl Authority {
         }
     }
 
-    /// When a certificate should be replaced, in milliseconds since 1970: as the authority suggests
-    /// it (RFC 9773), otherwise after two thirds of its validity.
+    /// When a certificate should be replaced, in milliseconds since 1970: as the CA suggests (RFC
+    /// 9773), otherwise after two thirds of its lifetime.
     pub(crate) async fn renew_at_ms(&self, certificate: &StoredCertificate) -> u64 {
         let valid_ms = certificate.until_ms.saturating_sub(certificate.from_ms);
         let usual = certificate.from_ms + valid_ms / 3 * 2;
@@ -394,8 +396,8 @@ impl Authority {
     }
 }
 
-/// The entry of [`Challenge::Tls`], by the name that the authority sends: for an address, its
-/// reverse name (RFC 8738, 6).
+/// The entry of [`Challenge::Tls`], by the name that the CA sends: for an address, its reverse name
+/// (RFC 8738, 6).
 fn challenge_entry(host: &str) -> String {
     let (labels, ending): (String, _) = match host.parse() {
         Ok(IpAddr::V4(v4)) => (
@@ -419,7 +421,7 @@ fn challenge_entry(host: &str) -> String {
     format!("{CHALLENGE}{labels}{ending}")
 }
 
-/// An error of the library as a sentence.
+/// Describes an error from the ACME library.
 fn told(error: Error) -> String {
     match error {
         Error::Api(problem) => {

@@ -6,7 +6,7 @@ use runtime::Link;
 use s3_wire::hosts::{HostService, KnownHosts};
 use s3_wire::names::check_bucket_name;
 
-/// Which hosts lead to something in this cluster.
+/// The hosts that this cluster serves.
 pub(crate) struct Hosts {
     known: KnownHosts,
     /// The sites that are installed servers of this node, as `SITE=SERVER`.
@@ -23,8 +23,8 @@ impl Hosts {
         }
     }
 
-    /// Whether somebody answers requests for this host. So nobody can make the cluster order
-    /// certificates for any name.
+    /// Whether a service answers requests for this host. This keeps clients from making the cluster
+    /// order certificates for arbitrary names.
     pub(crate) async fn exist(&self, host: &str) -> Result<bool, String> {
         let (bucket, is_site) = match self.known.service_of(host) {
             HostService::S3(None) => return Ok(true),

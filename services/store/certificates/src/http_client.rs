@@ -1,7 +1,7 @@
-//! HTTP to the authority, over one connection of the bus.
+//! An HTTP client for the CA, over one connection from the bus.
 //!
-//! The library that speaks ACME wants a client that can move between threads. The connections of
-//! this process cannot, so a task of their own makes the requests.
+//! The ACME library needs a client that can move between threads. The connections of this process
+//! cannot, so a dedicated task makes the requests.
 
 use bytes::Bytes;
 use http::header::{HOST, RETRY_AFTER};
@@ -25,7 +25,7 @@ const KIND: &str = "authority";
 const NAME: &str = "acme";
 /// The time limit for one request.
 const WITHIN: Duration = Duration::from_secs(30);
-/// The longest wait that an authority can ask for; its limits count for a week.
+/// The longest wait that a CA can request; its rate limits span a week.
 const WAIT_S_MAX: u64 = 7 * 24 * 3_600;
 /// The longest body of a response: a chain of certificates needs 10 KiB.
 const BODY_BYTES_MAX: usize = 256 * 1024;
@@ -45,11 +45,11 @@ struct Server {
 }
 
 impl Client {
-    /// A client for the server of the address `directory`. It sets `not_before_ms` when the server
-    /// refuses a request until a time (RFC 8555, 6.6).
+    /// A client for the server at the URL `directory`. It sets `not_before_ms` when the server
+    /// refuses requests until a given time (RFC 8555, 6.6).
     ///
     /// # Errors
-    /// A sentence if it is not the address of a server.
+    /// A message if `directory` is not a server URL.
     pub(crate) fn new(
         directory: &str,
         bus: Bus,

@@ -1,14 +1,14 @@
-//! certificates: finds the certificate of a host in the vault, orders it from an authority (ACME),
-//! or signs it by the cluster's own local authority.
+//! certificates: finds the certificate of a host in the vault, orders it from a certificate
+//! authority (CA) over ACME, or signs it with the cluster's local CA.
 //!
 //! Given: `door` (`https` asks it), `bus` (restricted to the vault, to the names of buckets, and to
-//! the authority's server). Serves: `protocol::certificates`. It has the account's key and the
-//! private keys of certificates, so it is a process of its own, which no client can reach. Absent:
-//! any socket of a client, any object.
+//! the CA's server). Serves: `protocol::certificates`. It has the account's key and the private
+//! keys of certificates, so it is a separate process, which no client can reach. Absent: any socket
+//! of a client, any object.
 //!
 //! How to read it: [`service`] answers `https`, [`orders`] decides which node orders what and when,
 //! [`acme`] carries out one order over [`http_client`], [`local_authority`] signs certificates for
-//! names that no authority knows, [`vault`] reads and writes what all nodes share.
+//! names that no public CA certifies, [`vault`] reads and writes what all nodes share.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -38,12 +38,12 @@ use vault::Vault;
 /// The pause before another attempt to reach the vault.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Why the process ends.
+/// Why the process exits.
 #[derive(Debug)]
 pub enum Error {
     /// It did not get the grants of its manifest, or its supervisor or the bus has ended.
     Runtime(runtime::Error),
-    /// TLS or a key cannot be made.
+    /// TLS setup or key generation failed.
     Crypto(String),
 }
 
@@ -116,7 +116,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         });
         supervisor.ready("")?;
         let maker = service.clone();
-        // So that its root can be installed before the first client comes.
+        // Create the root now, so that it can be installed before the first client connects.
         tokio::task::spawn_local(async move {
             while let Err(why) = maker.local.root().await {
                 runtime::warn!("{why}");

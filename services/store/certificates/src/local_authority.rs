@@ -1,6 +1,6 @@
-//! The cluster's own authority, for addresses and local names. Its root can be installed on the
-//! devices of a home. It can vouch for local names and private addresses only, so an installed root
-//! is no danger to other sites.
+//! The cluster's local CA, for IP addresses and local names. Its root certificate can be installed
+//! on the devices in a home. It is valid only for local names and private addresses, so installing
+//! it does not endanger other sites.
 
 use crate::vault::Vault;
 use protocol::certificates::CertifiedKey;
@@ -22,14 +22,14 @@ use time::{Duration, OffsetDateTime};
 const ROOT_FOR: Duration = Duration::days(3_650);
 /// Apple's devices accept at most 825 days.
 const LEAF_FOR: Duration = Duration::days(90);
-/// A certificate is made anew after this time.
+/// A certificate is reissued after this time.
 const KEPT_FOR: Duration = Duration::days(30);
-/// Clocks of clients may be late.
+/// Client clocks may be behind.
 const EARLIER: Duration = Duration::days(1);
-/// The most certificates that are kept.
+/// The maximum number of certificates that are kept.
 const KEPT_MAX: usize = 1_000;
 
-/// The networks for which the root can vouch, beside [`LOCAL_NAMES`].
+/// The networks for which the root is valid, in addition to [`LOCAL_NAMES`].
 const LOCAL_NETWORKS: [(IpAddr, u8); 9] = [
     (IpAddr::V4(Ipv4Addr::new(10, 0, 0, 0)), 8),
     (IpAddr::V4(Ipv4Addr::new(100, 64, 0, 0)), 10),
@@ -42,7 +42,7 @@ const LOCAL_NETWORKS: [(IpAddr, u8); 9] = [
     (IpAddr::V6(Ipv6Addr::LOCALHOST), 128),
 ];
 
-/// The authority, as this process uses it.
+/// This process's handle to the local CA.
 pub(crate) struct LocalAuthority {
     vault: Rc<Vault>,
     root: RefCell<Option<Rc<Issuer<'static, KeyPair>>>>,
@@ -92,14 +92,14 @@ impl LocalAuthority {
         Ok(certified)
     }
 
-    /// The root of the cluster. The first node that needs it makes it.
+    /// The cluster's root certificate. The first node that needs it creates it.
     pub(crate) async fn root(&self) -> Result<Rc<Issuer<'static, KeyPair>>, String> {
         if let Some(root) = &*self.root.borrow() {
             return Ok(root.clone());
         }
         if self.vault.get(ENTRY).await?.is_none() {
             let made = make_root().map_err(|error| format!("the local authority: {error}"))?;
-            // Another node may be faster; its root counts.
+            // If another node creates a root first, that one is used.
             self.vault.put(made).await?;
         }
         let entry = self.vault.get(ENTRY).await?;

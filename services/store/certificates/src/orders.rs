@@ -1,7 +1,7 @@
 //! Decides which certificates are ordered, when, and by which node.
 //!
 //! Each host has one entry in the vault. A node that wants to order claims the entry first, by a
-//! write that succeeds on one node only. If that node ends, the claim does so after [`CLAIM_MS`].
+//! write that succeeds on one node only. If that node stops, the claim expires after [`CLAIM_MS`].
 
 use crate::acme::Authority;
 use crate::hosts::Hosts;
@@ -19,23 +19,23 @@ use stored_certificates::{
 use tokio::time::{Instant, sleep};
 
 const MINUTE_MS: u64 = 60_000;
-/// An order takes less time.
+/// How long a claim lasts: longer than an order takes.
 const CLAIM_MS: u64 = 10 * MINUTE_MS;
-/// The time before the second attempt. It doubles with each failure, so that the limits of
-/// authorities (Let's Encrypt: 5 failures of a host in an hour) are kept.
+/// The delay before the second attempt. It doubles with each failure, to stay within the CA's rate
+/// limits (Let's Encrypt: 5 failures per host per hour).
 const RETRY_MS: u64 = 15 * MINUTE_MS;
 /// The longest time between two attempts.
 const RETRY_MS_MAX: u64 = 12 * 60 * MINUTE_MS;
-/// A certificate is looked at this often, because an authority may want it replaced early.
+/// How often a certificate is checked, because the CA may ask for an early renewal.
 const LOOK_MS: u64 = 24 * 60 * MINUTE_MS;
-/// The time before the next look at a name that leads elsewhere. The authority is not asked.
+/// The delay before rechecking a name that points elsewhere. The CA is not contacted.
 const ELSEWHERE_MS: u64 = 5 * MINUTE_MS;
 /// The shortest time between two searches for entries that are due.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
 /// The time between two checks for requests of the operator.
 const REQUESTS_EVERY: Duration = Duration::from_secs(1);
-/// After a search, the pause takes this many times as long, because with many thousand entries a
-/// search costs much.
+/// The pause after a search, as a multiple of its duration. Searching thousands of entries is
+/// expensive.
 const PAUSE_PER_SEARCH: u32 = 200;
 /// How long the first client of a host waits for the certificate.
 const FIRST_WITHIN: Duration = Duration::from_secs(25);
@@ -47,7 +47,7 @@ pub(crate) struct Orders {
     vault: Rc<Vault>,
     hosts: Rc<Hosts>,
     reach: Link<Reach>,
-    /// The hosts and wildcards that are ordered before a client comes.
+    /// The hosts and wildcards whose certificates are ordered before any client connects.
     standing: Vec<String>,
 }
 
@@ -73,7 +73,7 @@ impl Orders {
     pub(crate) async fn first(self: &Rc<Self>, host: &str) -> Result<Option<CertifiedKey>, String> {
         let until = Instant::now() + FIRST_WITHIN;
         let name = entry_name(host);
-        // Goes on if the client leaves.
+        // Continues if the client disconnects.
         let (orders, wanted) = (self.clone(), host.to_owned());
         tokio::task::spawn_local(async move { orders.order(&wanted).await });
         while Instant::now() < until {
@@ -94,11 +94,11 @@ impl Orders {
         Ok(None)
     }
 
-    /// Orders what the operator wants now.
+    /// Places the orders that the operator has requested.
     pub(crate) async fn follow_requests(self: Rc<Self>) {
         loop {
             sleep(REQUESTS_EVERY).await;
-            // `renew` logs a vault that does not answer, and finds these hosts, too.
+            // If the vault does not respond, `renew` logs that, and it also picks up these hosts.
             for request in self.vault.due(WANTED, u64::MAX).await.unwrap_or_default() {
                 let host = request.name.trim_start_matches(WANTED).to_owned();
                 let is_old = request
@@ -113,7 +113,7 @@ impl Orders {
         }
     }
 
-    /// Orders the standing certificates, and replaces all certificates in time.
+    /// Orders the certificates for `standing`, and renews all certificates before they expire.
     pub(crate) async fn renew(self: Rc<Self>) {
         loop {
             let searched_for = match self.due().await {
@@ -185,7 +185,8 @@ impl Orders {
         let write = |stored: &StoredCertificate, revision, due_ms, key| {
             stored.to_entry(entry_name(host), revision, due_ms, key)
         };
-        // Another node has the domain, or the site is gone. Then nobody has claimed it for long.
+        // Another node serves the domain, or the site is gone. In the latter case the entry stays
+        // unclaimed for a long time.
         if !self.is_ours(host).await? {
             let is_left = |entry: &VaultEntry| {
                 entry
@@ -304,7 +305,7 @@ impl Orders {
     async fn leads_here(&self, host: &str) -> Result<(), String> {
         match self.reach.repeat(&ReachCall::Leads(host.into())).await {
             Ok((ReachAnswer::Leads(answer), _)) => answer,
-            // The authority finds out, too.
+            // Without a result, leave the check to the CA.
             _ => Ok(()),
         }
     }

@@ -19,7 +19,7 @@ pub(crate) struct Service {
     pub(crate) vault: Rc<Vault>,
     pub(crate) hosts: Rc<Hosts>,
     pub(crate) local: LocalAuthority,
-    /// `None`: the operator has configured no authority.
+    /// `None` if no CA is configured.
     pub(crate) orders: Option<Rc<Orders>>,
 }
 

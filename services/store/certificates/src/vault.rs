@@ -1,10 +1,10 @@
-//! The vault of the cluster: certificates with their keys, and the account at the authority.
+//! The cluster's vault: certificates with their keys, and the ACME account.
 
 use protocol::metadata::scope::VAULT;
 use protocol::metadata::{Call, Change, Metadata, MetadataError, Operation, Reply, VaultEntry};
 use runtime::{Bus, Link};
 
-/// The connection to metadata. Errors are sentences for the log.
+/// The connection to metadata. Errors are messages for the log.
 pub(crate) struct Vault(Link<Metadata>);
 
 impl Vault {

@@ -1,5 +1,5 @@
-//! Finds grants and functions. It remembers a function for [`FRESH_WITHIN`] only, so an idle one
-//! takes no memory, and no node has to be told of a change.
+//! Looks up grants and functions. A function is cached for [`FRESH_WITHIN`] only, so an idle one
+//! uses no memory, and no node has to be notified of a change.
 
 use crate::Result;
 use crate::store::{Store, found};
@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::Instant;
 use stored_functions::{BUCKET_PREFIX, FRESH_WITHIN, Grant, Manifest, PROGRAMS};
 
-/// The most answers that are remembered. Visitors choose the names.
+/// The maximum number of cached lookups. It is bounded because visitors choose the names.
 const KNOWN_MAX: usize = 1_024;
 /// Buckets in one call; the last page has others, too.
 const PAGE: u32 = 20;
@@ -77,7 +77,7 @@ impl Catalog {
         let key = format!("{PROGRAMS}{name}");
         let head =
             async |grant: &Grant| store.object(grant, Method::HEAD, &key, Bytes::new()).await;
-        // A grant rarely changes, so both questions are asked at once.
+        // A grant rarely changes, so both lookups run concurrently.
         let early = async { Some(head(last_grant.as_ref()?).await) };
         let (early, grant) = tokio::join!(early, self.grant(&wanted.bucket));
         let Some(grant) = grant? else {

@@ -1,8 +1,8 @@
 //! The functions that are in use, each with its listener and its open requests.
 //!
 //! A request is connected at once, and waits in the listener's queue until the program accepts it.
-//! An instance ends only without open requests, so neither a new version nor a lack of room loses
-//! one.
+//! An instance ends only without open requests, so neither a new version nor a lack of capacity
+//! loses one.
 
 use crate::Result;
 use crate::catalog::Function;
@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 /// One sandbox is the spare.
 const INSTANCES_MAX: usize = SANDBOXES_MAX - 1;
 const OF_BUCKET_MAX: usize = 8;
-/// The most open requests of one instance.
+/// The maximum number of open requests of one instance.
 const REQUESTS_MAX: usize = 128;
 /// A process stays for this time after its last request began.
 const STAYS_FOR: Duration = Duration::from_secs(5);
@@ -74,7 +74,7 @@ impl Instance {
         requests.len()
     }
 
-    /// It gets no further request.
+    /// Stops routing new requests to this instance.
     pub(crate) fn retire(&self) {
         self.is_retired.set(true);
         self.retired.notify_one();

@@ -1,4 +1,4 @@
-//! functions: starts the programs of buckets for requests, for events and by the clock.
+//! functions: starts the programs of buckets for requests, for events and on a schedule.
 //!
 //! Given: `door`, `bus`. Serves: `protocol::functions`. Calls: the orchestrator for sandboxes,
 //! metadata for the operator's grants and for events, and S3 with the keys of these grants. Absent:
@@ -28,7 +28,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;
 
-/// A sentence for a log.
+/// A log message.
 pub type Error = Box<dyn std::error::Error>;
 type Result<T> = std::result::Result<T, Error>;
 

@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 /// The length of the object.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 const LINE_BYTES_MAX: u64 = 2_048;
-/// The most functions with lines that are not written yet. Those of further ones are dropped.
+/// The maximum number of functions with unwritten lines. Lines from further functions are dropped.
 const WAITING_MAX: usize = 128;
 /// A pause follows after so many lines, so that a flood slows only its own function.
 const BURST: usize = 100;
@@ -35,7 +35,7 @@ impl Logs {
         }
     }
 
-    /// Reads the output of a process to its end.
+    /// Reads the output of a process until EOF.
     pub(crate) async fn read(&self, function: &Function, output: UnixStream) {
         let mut output = BufReader::new(output);
         loop {

@@ -14,7 +14,7 @@ use stored_functions::Access;
 use tokio::net::UnixStream;
 
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
-/// It names a bucket, so it would lead out of this one.
+/// This header names a bucket, so it could reach outside the function's own bucket.
 const COPY_SOURCE: &str = "x-amz-copy-source";
 
 /// Returns when the connection has ended.

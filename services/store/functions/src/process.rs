@@ -1,4 +1,4 @@
-//! The process of an instance, from its first request to its end.
+//! The process of an instance, from its first request until it exits.
 
 use crate::catalog::Function;
 use crate::instances::Instance;
@@ -106,7 +106,7 @@ async fn start(
         let serve_bucket = async {
             let (ours, _) = bucket?;
             own_bucket::serve(&service.store, &function, ours).await;
-            // Only another process gets another connection.
+            // Only a new process gets a new connection.
             instance.upgrade().map(|instance| instance.retire())
         };
         tokio::join!(

@@ -31,7 +31,7 @@ pub(crate) struct Program {
 
 pub(crate) struct Programs {
     room: Arc<Semaphore>,
-    /// The last used first.
+    /// Most recently used first.
     kept: RefCell<Vec<(Instant, Rc<Program>)>>,
 }
 

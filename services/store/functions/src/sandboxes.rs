@@ -25,7 +25,7 @@ pub(crate) struct Sandbox {
     memory_mb: u32,
 }
 
-/// The process ends with this value.
+/// Dropping this ends the process.
 pub(crate) struct Control {
     socket: UnixStream,
     _slot: OwnedSemaphorePermit,
@@ -112,7 +112,7 @@ impl Pool {
     }
 }
 
-/// Our end, and a blocking one for another process.
+/// A socket pair: one end for this process, and a blocking end for another.
 pub(crate) fn pair() -> Result<(UnixStream, OwnedFd)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;

@@ -21,7 +21,7 @@ use std::os::fd::AsFd;
 use stored_functions::{Grant, bucket_for};
 use tokio::net::UnixStream;
 
-/// The most connections that are kept for further requests.
+/// The maximum number of connections that are kept for further requests.
 const KEPT_MAX: usize = 8;
 /// The longest listing, log or event.
 const DOCUMENT_BYTES_MAX: usize = 2 << 20;

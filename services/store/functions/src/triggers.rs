@@ -1,4 +1,4 @@
-//! Calls functions for events and by the clock, on the one node of the cluster that has the duty.
+//! Calls functions for events and on a schedule, on the one node of the cluster that has the duty.
 //!
 //! All functions share one queue of metadata. Each event first moves from there to an object of its
 //! function, so one that fails delays no other. The object is deleted when the function has
@@ -25,10 +25,11 @@ use tokio::task::{JoinHandle, spawn_local};
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 const MINUTE_MS: u64 = 60_000;
-/// The most functions of one bucket that are called at a time; its other processes are for
-/// visitors.
+/// The maximum number of functions of one bucket that are called at a time; its other processes are
+/// for visitors.
 const OF_BUCKET_MAX: usize = 4;
-/// A function that has failed for so many events gets the others in the next minute.
+/// After a function has failed for this many events, its remaining events wait until the next
+/// minute.
 const FAILURES_MAX: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +45,7 @@ struct Triggers {
     service: Rc<Service>,
     duty: Duty,
     has_duty: Rc<Cell<bool>>,
-    /// As of `revision`, each with the places for calls.
+    /// The grants as of `revision`, each with a semaphore that limits concurrent calls.
     grants: BTreeMap<String, (Rc<Grant>, Arc<Semaphore>)>,
     revision: Option<u64>,
     minute: u64,
@@ -196,7 +197,7 @@ impl Triggers {
         Ok(true)
     }
 
-    /// A job that is due while it runs waits for its own end.
+    /// A job that becomes due while it is running waits until that run has finished.
     fn start_jobs(&mut self) {
         self.running.retain(|_, task| !task.is_finished());
         let ready: Vec<_> = self

@@ -19,11 +19,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The most hosts in each of the two generations; about 4 KiB each.
+/// The maximum number of hosts in each of the two generations; about 4 KiB each.
 const HOSTS_MAX: usize = 2_000;
-/// After this time the certificate is asked for again, so that a new one is used.
+/// After this time the certificate is fetched again, to pick up a renewed one.
 const FRESH_FOR: Duration = Duration::from_secs(60);
-/// The same for a host that leads nowhere, or whose certificate is still to come.
+/// The same for an unknown host, or one whose certificate is still pending.
 const PROVISIONAL_FOR: Duration = Duration::from_secs(2);
 
 /// Why a client connects.
@@ -31,7 +31,7 @@ const PROVISIONAL_FOR: Duration = Duration::from_secs(2);
 pub(crate) enum Purpose {
     /// To use a service.
     Service,
-    /// An authority asks whether an order comes from here.
+    /// A CA is validating a challenge.
     Challenge,
 }
 
@@ -40,17 +40,16 @@ pub(crate) struct Configs {
     certificates: Rc<Link<Certificates>>,
     provider: Arc<CryptoProvider>,
     /// Lets clients resume their sessions, with any certificate. `None` if the kernel gives no
-    /// random numbers; clients then make whole handshakes.
+    /// random numbers; clients then do full handshakes.
     tickets: Option<Arc<dyn ProducesTickets>>,
     recent: RefCell<Generations>,
 }
 
-/// `None`: the host leads nowhere.
+/// `None` for a host that is not served.
 type Found = Option<Arc<ServerConfig>>;
 
-/// The hosts of the last time, and those before. A host that is used moves to the first. When that
-/// is full, it takes the place of the second. So the memory is bounded, and a host that is in use
-/// stays.
+/// A cache with two generations of hosts. A host moves to the current generation when it is used.
+/// When that is full, it replaces the previous one. This bounds memory and keeps the hosts in use.
 #[derive(Default)]
 struct Generations {
     young: HashMap<String, (Instant, Found)>,
@@ -79,8 +78,8 @@ impl Generations {
 impl Configs {
     pub(crate) fn new(certificates: Rc<Link<Certificates>>) -> Self {
         let provider = CryptoProvider {
-            // AES with 128 bits first: every client has it, processors have instructions for it,
-            // and the kernel can do it.
+            // AES-128 first: every client supports it, CPUs have instructions for it, and the
+            // kernel supports it.
             cipher_suites: vec![
                 cipher_suite::TLS13_AES_128_GCM_SHA256,
                 cipher_suite::TLS13_AES_256_GCM_SHA384,
@@ -102,7 +101,7 @@ impl Configs {
         }
     }
 
-    /// The configuration for a host. The error says why that is not known at present.
+    /// The configuration for a host. The error says why it is currently unavailable.
     pub(crate) async fn find(&self, host: &str, purpose: Purpose) -> Result<Found, String> {
         if purpose == Purpose::Challenge {
             let call = CertificatesCall::FindChallenge { host: host.into() };
@@ -128,7 +127,7 @@ impl Configs {
         Ok(found)
     }
 
-    /// The answer of `certificates`, and how long it counts.
+    /// The reply from `certificates`, and how long it is valid.
     async fn ask(
         &self,
         call: CertificatesCall,

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use tokio::net::TcpStream;
 
-/// The most attempts to reach a service that restarts.
+/// The maximum number of attempts to reach a service that restarts.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// The listener to which a client has connected.
@@ -18,9 +18,9 @@ const ATTEMPTS_MAX: u32 = 3;
 pub(crate) enum Port {
     /// S3 and web sites.
     Store,
-    /// The console, whose origin must serve no bucket.
+    /// The web console, whose origin must not serve any bucket.
     Console,
-    /// That of another node, for S3 and web sites. The socket is one of a pair.
+    /// Another node's listener for S3 and web sites. The socket is one end of a socket pair.
     OfAnotherNode,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct HandOver {
     s3: Link<Clients>,
     web: Link<Clients>,
     pages: Link<Clients>,
-    /// Whether the kernel does the records of TLS; `None`: not tried yet.
+    /// Whether the kernel handles TLS records (kTLS); `None` if not tried yet.
     has_kernel_tls: Cell<Option<bool>>,
 }
 

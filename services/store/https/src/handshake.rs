@@ -21,13 +21,13 @@ const WITHIN: Duration = Duration::from_secs(10);
 const HEADER_BYTES: usize = 5;
 /// The longest body of a record (RFC 5246, 6.2.3).
 const BODY_BYTES_MAX: usize = (1 << 14) + 2_048;
-/// The most records in which a client can send its part. Two to four are usual.
+/// The maximum number of records in which a client can send its part. Two to four are usual.
 const RECORDS_MAX: usize = 32;
 /// change_cipher_spec, alert, handshake and application_data.
 const KINDS: std::ops::RangeInclusive<u8> = 20..=23;
 /// The alert `unrecognized_name` (RFC 6066, 3), fatal, in a record of its own.
 const NO_SUCH_HOST: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
-/// The protocol by which an authority asks (RFC 8737, 6.2).
+/// The ALPN protocol that a CA uses for validation (RFC 8737, 6.2).
 const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 /// For clients that speak HTTP without TLS.
 const PLAIN_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nThis port speaks https: use https://\r\n";
@@ -42,7 +42,7 @@ pub(crate) struct Done {
 /// The first message of a client, which is not encrypted.
 pub(crate) struct Hello {
     accepted: Accepted,
-    /// As it has arrived.
+    /// The raw bytes as received.
     pub(crate) bytes: Vec<u8>,
 }
 
@@ -84,8 +84,8 @@ pub(crate) async fn read_hello(tcp: &mut TcpStream) -> io::Result<Hello> {
     timeout(WITHIN, hello).await?
 }
 
-/// Answers a client that wants `host`. `None` if it is an authority, which has seen its
-/// certificate. Fails with `NotFound` if the host leads nowhere.
+/// Completes the handshake with a client that requests `host`. Returns `None` for a CA that only
+/// came for the challenge certificate. Fails with `NotFound` if the host is not served.
 pub(crate) async fn answer(
     tcp: &mut TcpStream,
     Hello { accepted, .. }: Hello,

@@ -1,15 +1,15 @@
-//! https: makes the TLS handshake with clients, and hands their connections over to `s3-frontend`
-//! and `web`.
+//! https: performs the TLS handshake with clients, and hands their connections over to
+//! `s3-frontend` and `web`.
 //!
 //! Given: `https`, `http`, `console` (listening sockets), `bus` (restricted to the services below).
-//! Serves: the handshake; on port 80 redirects, and answers for authorities. Calls: `certificates`,
+//! Serves: the handshake; redirects and ACME challenges on port 80. Calls: `certificates`,
 //! `s3-frontend`, `web`, `pages`. Afterwards the other service has the connection and its keys, so
-//! this process reads no request and no object. Absent: S3 keys, the account at the authority, any
-//! way to metadata.
+//! this process reads no request and no object. Absent: S3 keys, the ACME account, any access to
+//! metadata.
 //!
 //! How to read it: [`handshake`] talks with a client, [`configs`] keeps what it needs for a host,
 //! [`hand_over`] passes the connection on, [`redirect`] answers port 80. [`routes`] knows the
-//! domains of other nodes, and [`passage`] carries their clients.
+//! domains of other nodes, and [`passage`] forwards their clients.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -38,7 +38,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// The most handshakes at a time. Further clients wait in the listener's queue.
+/// The maximum number of handshakes at a time. Further clients wait in the listener's queue.
 const HANDSHAKES_MAX: usize = 1_000;
 /// The pause after an error of accept(2), which usually means that there are no descriptors left.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -114,7 +114,7 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     })
 }
 
-/// Accepts connections for ever, and runs `serve` for each in a task of its own.
+/// Accepts connections forever, and runs `serve` for each in a separate task.
 async fn accept<F: Future<Output = ()> + 'static>(
     listener: Option<StdTcpListener>,
     serve: impl Fn(TcpStream, SocketAddr) -> F,

@@ -1,6 +1,6 @@
-//! Clients that arrive at one node for the domain of another. The first node ([`Passages`]) reads
-//! the name in their first message and copies bytes; the second one ([`Arrivals`]) makes the
-//! handshake.
+//! Forwards clients that arrive at one node for the domain of another. The first node
+//! ([`Passages`]) reads the name in their first message and copies bytes; the second one
+//! ([`Arrivals`]) performs the handshake.
 //!
 //! Clients share the connections between the nodes, so a new one needs no round trip of its own.
 
@@ -20,15 +20,15 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The most clients that this node passes on at a time. Each can hold two pieces.
+/// The maximum number of clients that this node forwards at a time. Each can buffer two pieces.
 const PASSED_MAX: usize = 500;
-/// A side that takes no piece within this time has left.
+/// A side that accepts no piece within this time counts as disconnected.
 const TAKEN_WITHIN: Duration = Duration::from_secs(60);
 
-/// The clients that this node passes on.
+/// The clients that this node forwards.
 pub(crate) struct Passages {
     bus: Bus,
-    /// With the name of the node. Each client holds a reference to its link.
+    /// The links, by node name. Each client holds a reference to its link.
     links: RefCell<Vec<(String, Rc<Link<Passage>>)>>,
     last_number: Cell<u64>,
 }
@@ -42,7 +42,7 @@ impl Passages {
         }
     }
 
-    /// Carries a client in a task of its own, or closes its connection if there are too many.
+    /// Forwards a client in a separate task, or closes its connection if there are too many.
     pub(crate) fn pass(&self, node: &str, tcp: TcpStream, client: IpAddr, hello: Vec<u8>) {
         if let Some(link) = self.link_to(node) {
             self.last_number.update(|last| last + 1);
@@ -88,7 +88,7 @@ async fn carry(
     };
     let to_node = async {
         while let Some(piece) = read(&tcp).await {
-            // If the service reads no more, its last answer is still on the way.
+            // If the service has stopped reading, its last response is still in transit.
             call(PassageCall::Send(piece)).await;
         }
     };
@@ -99,7 +99,7 @@ async fn carry(
     call(PassageCall::Close).await.map(drop)
 }
 
-/// Answers the nodes that pass clients on to this one.
+/// Serves the nodes that forward clients to this one.
 pub(crate) struct Arrivals(pub(crate) Rc<Shared>);
 
 /// One end of a socket pair for each client, by its number. The services have the other ends.

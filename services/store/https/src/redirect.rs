@@ -1,4 +1,4 @@
-//! Port 80: leads browsers to https, and answers the questions of an authority.
+//! Port 80: redirects browsers to https, and responds to ACME HTTP challenges.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, HeaderValue, LOCATION};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Before the token in the path of an authority's question (RFC 8555, 8.3).
+/// The path prefix before the token in an HTTP challenge (RFC 8555, 8.3).
 const CHALLENGE: &str = "/.well-known/acme-challenge/";
 /// The time limit of a connection. Each carries one request.
 const WITHIN: Duration = Duration::from_secs(10);
@@ -77,10 +77,10 @@ async fn answer(
     }
 }
 
-/// The same address with https. `None` if the request names no host.
+/// The same URL with https. `None` if the request names no host.
 ///
-/// A client that names another port than ours has come through a router or a container, which leads
-/// the usual port of https here, too.
+/// A client that names a port other than ours has come through a router or a container, which
+/// forwards the default https port here, too.
 fn location<B>(request: &Request<B>, ports: Listeners) -> Option<HeaderValue> {
     let host = request.headers().get(HOST)?.to_str().ok()?;
     let host: Authority = host.parse().ok()?;

@@ -1,4 +1,4 @@
-//! What `reach` knows of the homes. A handshake never waits for it.
+//! The routes to the nodes, as `reach` reports them. A handshake never waits for them.
 
 use protocol::addresses::is_public_address;
 use protocol::reach::{ROUTES, Reach, ReachAnswer, ReachCall, Routes};
@@ -39,7 +39,8 @@ impl KnownRoutes {
             .clone()
     }
 
-    /// The address that a client has typed, if it has arrived at `here`: a router replaces it.
+    /// The address that a client dialed if it arrived at `here`, which a router may have rewritten
+    /// (NAT).
     pub(crate) fn address_for(&self, client: IpAddr, here: IpAddr) -> IpAddr {
         let here = here.to_canonical();
         let public = self

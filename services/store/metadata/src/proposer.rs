@@ -119,8 +119,8 @@ impl Proposer {
         self.clock.stamp_ms()
     }
 
-    /// The time with which `change` is proposed now. A change that can end a retention or a
-    /// snapshot gets the earliest time that it can be.
+    /// The timestamp with which `change` is proposed. A change that can end a retention or a
+    /// snapshot gets the lower bound of the current time.
     pub(crate) fn time_of(&self, group: &Group, change: &AnyChange) -> Result<u64, Failure> {
         let time = || self.clock.expiry_time();
         let expiry_ms = metadata_state::expiry_time_of(group.rows(), change, time)?;
@@ -151,7 +151,7 @@ impl Proposer {
     }
 
     /// Whether every member knows the messages and commands of `release`. A member that is down
-    /// counts with the release that it had last.
+    /// counts with its last known release.
     pub(crate) fn all_know(&self, release: u32) -> bool {
         let knows_members = self.roster().borrow().is_some() || self.is_alone();
         knows_members && self.others_with(release).len() == self.others().len()
@@ -404,7 +404,7 @@ async fn replaced(group: &Group, asked: &str) -> String {
     }
 }
 
-/// The end of a search for a leader that begins now.
+/// The deadline for a leader search that starts now.
 pub(crate) fn search_until() -> Instant {
     Instant::now() + SEARCH_MAX
 }

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
-/// The most bytes that are read.
+/// The maximum number of bytes that are read.
 const BYTES_MAX: u64 = 64 * 1024;
 
 /// One such file.

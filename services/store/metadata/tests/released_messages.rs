@@ -1,9 +1,10 @@
-//! Compatibility between nodes of all releases: today's program reads every message that a released
-//! program can send to another node or write into Raft's log, and encodes it to the same bytes.
+//! Compatibility between nodes of all releases: the current program reads every message that a
+//! released program can send to another node or write into Raft's log, and encodes it to the same
+//! bytes.
 //!
 //! `released/*.txt` has messages of each release, enough for every variant of every type in them.
 //! Each line has the kind, the bytes and the meaning. A failure means that a field was added or
-//! removed, or that a variant was not added behind the others. Nodes would then misunderstand each
+//! removed, or that a variant was not added after the others. Nodes would then misunderstand each
 //! other during an upgrade. If only a name has changed, change it in the file, too.
 //!
 //! `RECORD=FILE cargo test -p metadata --test released_messages` writes such a file for a new

@@ -17,7 +17,7 @@ pub(crate) struct Finding {
     todo: String,
 }
 
-/// The answer of the console to [`protocol::inspect::FINDINGS`].
+/// The reply of the `console` service to [`protocol::inspect::FINDINGS`].
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Findings {
     node: String,

@@ -1,9 +1,9 @@
-//! Alerts: sends new findings of `status` with their remedies, and findings that have ended, to a
-//! webhook or a mail address. Each finding is sent once.
+//! Alerts: sends new findings of `status` with their remedies, and resolved findings, to a webhook
+//! or a mail address. Each finding is sent once.
 //!
 //! Only the notifier that holds the webhook's duty sends alerts; metadata assigns the duty. The
-//! duty carries the findings that were sent, so its next holder repeats none and can report their
-//! end. If metadata cannot assign the duty, each notifier sends its own alerts.
+//! duty carries the findings that were sent, so its next holder repeats none and can report when
+//! they are resolved. If metadata cannot assign the duty, each notifier sends its own alerts.
 
 use crate::alert_message::{Findings, Message, Told, message, told_of};
 use crate::client::ReceiverClient;
@@ -26,14 +26,14 @@ const DUTY: &str = "alerts ";
 /// The intervals of alerts.
 #[derive(Clone, Copy)]
 pub(crate) struct Pace {
-    /// Between two looks at the findings.
+    /// The polling interval for findings.
     pub(crate) look: Duration,
-    /// The findings must stay the same for this long before a message, so that the changes of a
-    /// few seconds that every restart brings are not told.
+    /// The findings must be stable for this long before an alert is sent, so that the brief changes
+    /// during a restart are not reported.
     pub(crate) settle: Duration,
     /// A message waits no longer than this, even if the findings keep changing.
     pub(crate) longest: Duration,
-    /// Without anybody who gives the duty for this long, the notifier speaks for itself.
+    /// If metadata has not assigned the duty for this long, the notifier sends its own alerts.
     pub(crate) alone: Duration,
 }
 
@@ -55,15 +55,15 @@ pub(crate) struct Alerts {
     console: Link<Operator>,
     duty: Duty,
     pace: Pace,
-    /// This process speaks, and `told` is up to date.
+    /// This process sends the alerts, and `told` is up to date.
     speaks: bool,
     told: Told,
-    /// Subjects and levels at the last look, and since when they are the same.
+    /// The subjects and levels at the last poll, and since when they have been unchanged.
     last: BTreeMap<String, String>,
     same_since: Instant,
-    /// Since when there is something to tell.
+    /// Since when an alert has been pending.
     due_since: Option<Instant>,
-    /// Since when nobody gives the duty.
+    /// Since when requests for the duty have gone unanswered.
     unanswered_since: Option<Instant>,
     failure: LoggedFailure,
 }
@@ -105,7 +105,7 @@ impl Alerts {
         if !self.may_speak().await {
             return;
         }
-        // Without an answer nothing is known, also not that something is over.
+        // Without a reply, the state is unknown, so no finding counts as resolved.
         let Some(findings) = self.findings().await else {
             return;
         };
@@ -127,7 +127,8 @@ impl Alerts {
         }
     }
 
-    /// Whether this process is to speak. If it begins to, it takes over what was told.
+    /// Whether this process should send alerts. When it takes over, it inherits the findings that
+    /// were already reported.
     async fn may_speak(&mut self) -> bool {
         let note = serde_json::to_string(&self.told).unwrap_or_default();
         let note = if self.speaks { note } else { String::new() };
@@ -135,14 +136,14 @@ impl Alerts {
             Ok(Some(note)) => {
                 self.unanswered_since = None;
                 if !self.speaks {
-                    // Without a note, nobody has been told anything.
+                    // Without a note, no finding has been reported yet.
                     self.told = serde_json::from_str(&note).unwrap_or_default();
                     self.speaks = true;
                 }
                 true
             }
-            // Another process speaks. But what this one has told while nobody gave the duty, only
-            // this one can end.
+            // Another process sends the alerts. But only this one can resolve the findings that it
+            // reported while the duty was unassigned.
             Ok(None) => {
                 let is_owed = self.unanswered_since.is_some() && !self.told.is_empty();
                 if !is_owed {

@@ -1,14 +1,14 @@
 //! notifier: delivers object events and alerts to webhooks, one request for each, in order,
 //! repeated until the webhook accepts it, and alerts by mail.
 //!
-//! Given: `bus` (restricted to metadata, the console and the configured webhooks). Serves: nobody.
-//! Calls: metadata, which grants it only the pending events, and the console, which grants it only
-//! the findings of `status`. Stores nothing: an event stays in metadata until its webhook has
-//! answered 2xx, so a restarted notifier repeats the deliveries that were not yet confirmed.
-//! Absent: any socket of its own, any address.
+//! Given: `bus` (restricted to metadata, the `console` service and the configured webhooks).
+//! Serves: nobody. Calls: metadata, which grants it only the pending events, and the `console`
+//! service, which grants it only the findings of `status`. Stores nothing: an event stays in
+//! metadata until its webhook has answered 2xx, so a restarted notifier repeats the deliveries that
+//! were not yet confirmed. Absent: any socket of its own, any address.
 //!
 //! How to read it: [`receivers`] parses the configuration, [`delivery`] is the loop that serves one
-//! webhook, [`alerts`] tells a receiver what is unsafe, [`alert_message`] writes the text for it,
+//! webhook, [`alerts`] reports problems to a receiver, [`alert_message`] writes the text for it,
 //! [`client`] sends a request and [`mail`] a mail over a connection from the bus.
 
 #![forbid(unsafe_code)]

@@ -10,7 +10,7 @@ use lettre::{Address, Message};
 use outside::{OutsideStream, Tls};
 use runtime::Bus;
 
-/// The ways to log in that lettre knows and relays offer behind TLS.
+/// The authentication mechanisms that lettre supports and relays offer over TLS.
 const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
 
 /// Sends one mail; returns once the relay has accepted it for every recipient.

@@ -24,7 +24,7 @@ pub(crate) enum Receiver {
 pub(crate) struct Webhook {
     /// The webhook's name in the node's configuration.
     pub(crate) name: String,
-    /// The name that its certificate must prove; `None` for HTTP without TLS.
+    /// The name that its certificate must match; `None` for HTTP without TLS.
     pub(crate) tls: Option<ServerName<'static>>,
     /// The `Host` header.
     pub(crate) host: HeaderValue,
@@ -39,7 +39,7 @@ pub(crate) struct Webhook {
 pub(crate) struct MailRelay {
     /// Its name in the node's configuration.
     pub(crate) name: String,
-    /// The name that its certificate must prove.
+    /// The name that its certificate must match.
     pub(crate) server: ServerName<'static>,
     pub(crate) from: Address,
     pub(crate) to: Vec<Address>,

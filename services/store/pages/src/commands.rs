@@ -1,4 +1,4 @@
-//! Passes signed commands to the console ([`protocol::signed`]).
+//! Passes signed commands to the `console` service ([`protocol::signed`]).
 
 use crate::{TEXT, with};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -20,10 +20,11 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 const BODY_WITHIN: Duration = Duration::from_secs(10);
-/// The commands that run at a time: few, so that the console keeps room for ssh.
+/// The maximum number of concurrent commands: few, so that the `console` service has capacity left
+/// for ssh.
 static RUNNING: Semaphore = Semaphore::const_new(6);
 
-/// The sender of a request. The errors of its methods say why the console has no answer.
+/// The sender of a request. The errors of its methods say why the `console` service did not reply.
 pub(crate) struct Visitor<'a> {
     pub(crate) bus: &'a Bus,
     pub(crate) address: IpAddr,
@@ -103,7 +104,8 @@ impl Visitor<'_> {
             role: Role::Inspect,
         };
         let (permit, bus) = (RUNNING.acquire().await, self.bus.clone());
-        // The console goes on if the visitor leaves, so the command keeps its permit.
+        // The `console` service continues if the visitor disconnects, so the command keeps its
+        // permit.
         let running = tokio::task::spawn_local(async move {
             let (_permit, mut status, mut text) = (permit, 0, String::new());
             let add = async |piece: Outcome| {

@@ -1,4 +1,4 @@
-//! The files of the console, and the headers that confine them in the browser.
+//! The files of the web console, and the headers that confine them in the browser.
 
 use crate::{TEXT, with};
 use http::header::HOST;
@@ -52,7 +52,7 @@ pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) ->
 }
 
 /// Lets a page use its own files and S3, and nothing else. Trusted Types without a policy forbid
-/// every way to turn a text into markup.
+/// every way to turn text into markup.
 pub(crate) fn protect(answer: &mut Answer, s3: &str) {
     let policy = format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {s3}; \

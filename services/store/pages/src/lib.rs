@@ -1,8 +1,8 @@
-//! pages: serves the console to browsers, and the metrics to Prometheus.
+//! pages: serves the web console to browsers, and the metrics to Prometheus.
 //!
 //! Given: `console` (a listening socket, unless `https` has it), `door`, `bus`. Serves: HTTP.
-//! Calls: the console, with commands that a visitor has signed. Absent: stored keys, sessions,
-//! objects. The browser sends its S3 requests to the frontend itself.
+//! Calls: the `console` service, with commands that a visitor has signed. Absent: stored keys,
+//! sessions, objects. The browser sends its S3 requests to the frontend itself.
 //!
 //! How to read it: [`files`] serves the folder `site`, which begins at `site/app.js`; [`commands`]
 //! answers `/command` and `/metrics`.
@@ -84,7 +84,7 @@ impl Handler for Pages {
     }
 }
 
-/// An answer with this body.
+/// A response with this body.
 fn with(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Answer {
     let mut answer = Answer::new(AnswerBody::of(Chunk::Bytes(body.into())));
     *answer.status_mut() = status;

@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 const DELIVER_AFTER: Duration = Duration::from_secs(300);
 /// A log of this size is delivered at once, in bytes.
 const OBJECT_BYTES: usize = 1 << 20;
-/// The most waiting bytes of all logs. Further lines are lost, and counted.
+/// The maximum number of buffered bytes across all logs. Further lines are lost, and counted.
 const WAITING_BYTES_MAX: usize = 8 << 20;
 
 /// The waiting lines.

@@ -1,12 +1,12 @@
-//! CORS for the pages of this node's console. They may send every request to every bucket, whatever
-//! its own rules are. That gives no right: a request still needs its signature.
+//! CORS for this node's web console. Its pages may send any request to any bucket, regardless of
+//! the bucket's own rules. That grants no access: a request still needs its signature.
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::request::Parts;
 use http::uri::{Authority, Uri};
 use std::net::{IpAddr, SocketAddr};
 
-/// The headers for the answer, if the request comes from a page of the console at `console`.
+/// The response headers, if the request comes from a page of the web console at `console`.
 pub(crate) fn headers(head: &Parts, console: SocketAddr) -> Option<HeaderMap> {
     let origin = head.headers.get(header::ORIGIN)?;
     let page = Uri::try_from(origin.as_bytes()).ok()?;
@@ -30,7 +30,7 @@ pub(crate) fn headers(head: &Parts, console: SocketAddr) -> Option<HeaderMap> {
     Some(headers)
 }
 
-/// Whether a page has the console's port, and a host that is this node.
+/// Whether a page has the web console's port, and a host that is this node.
 fn is_console(page: &Uri, own_host: &str, console: SocketAddr) -> bool {
     let usual = if page.scheme_str() == Some("https") {
         443

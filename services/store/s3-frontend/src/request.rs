@@ -121,7 +121,7 @@ pub(crate) struct S3 {
     pub(crate) webhooks: &'static [String],
     /// Who owns the objects of new buckets; `None`: their owner.
     pub(crate) ownership: Option<Ownership>,
-    /// The address of the console in the browser.
+    /// The address of the web console.
     pub(crate) console: Option<std::net::SocketAddr>,
     /// The access logs of all buckets.
     pub(crate) access_log: &'static AccessLog,
@@ -158,9 +158,9 @@ async fn answer(
     let (head, body) = request.into_parts();
     let mut body = Frames::new(body);
     let expects = head.headers.contains_key(EXPECT);
-    // A client that waits for "100 Continue" before an empty body receives the final answer
-    // instead. botocore then reuses the status of that answer for the next request on the
-    // connection and waits for ever, so the connection must close.
+    // A client that waits for "100 Continue" before an empty body receives the final response
+    // instead. botocore then reuses the status of that response for the next request on the
+    // connection and waits forever, so the connection must close.
     let never_asked = body.has_ended() && expects;
     let is_head = head.method == Method::HEAD;
     let of_console = s3

@@ -1,6 +1,7 @@
-//! Measures the processor time that the front end needs per operation, with fake services. Run it
-//! by hand in a release build: `cargo test --release -p s3-frontend --test measure -- --ignored
-//! --nocapture`; `ONLY="get 4 KiB"` selects operations.
+//! Measures the CPU time that the front end needs per operation, with fake services. Run it by hand
+//! in a release build:
+//! `cargo test --release -p s3-frontend --test measure -- --ignored --nocapture`;
+//! `ONLY="get 4 KiB"` selects operations.
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
@@ -16,7 +17,7 @@ use std::time::Instant;
 
 const CLIENTS: usize = 2;
 
-/// The processor time of all threads of the front end so far, in nanoseconds.
+/// The CPU time of all threads of the front end so far, in nanoseconds.
 fn own_cpu_ns() -> u64 {
     let mut sum = 0;
     for task in fs::read_dir("/proc/self/task").unwrap() {

@@ -1,4 +1,4 @@
-//! Passes one request on to a program, and its answer back.
+//! Proxies one request to a program, and its response back.
 //!
 //! The program gets a connection of its own, not the visitor's: that one may be encrypted, and its
 //! next request may be for another site.
@@ -21,7 +21,7 @@ use std::time::Instant;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 
-/// Headers about one connection (RFC 9110, 7.6.1).
+/// Hop-by-hop headers (RFC 9110, 7.6.1).
 const HOP_BY_HOP: [&str; 7] = [
     "connection",
     "keep-alive",
@@ -46,7 +46,7 @@ impl Drop for Connection {
     }
 }
 
-/// The head of a request as the program gets it. A visitor cannot choose the added headers.
+/// The request head as the program receives it. A visitor cannot control the added headers.
 pub(crate) fn head(received: &Parts, uri: &Uri, host: &str, client: Client) -> Parts {
     let mut head = received.clone();
     head.version = Version::HTTP_11;
@@ -101,7 +101,7 @@ impl Connection {
         })
     }
 
-    /// Returns with the head of the answer. Its body follows while the visitor reads it.
+    /// Returns once the response head has arrived. The body is streamed as the visitor reads it.
     pub(crate) async fn exchange(mut self, request: Request<Incoming>) -> Answer {
         let limit = self.limit;
         let is_late = move || limit.is_some_and(|limit| limit < Instant::now());

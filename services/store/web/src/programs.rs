@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A server that restarts has this long. Meanwhile its visitors hold places that others need.
+/// How long to wait for a restarting server. Meanwhile its visitors occupy slots that others need.
 const SERVER_WITHIN: Duration = Duration::from_secs(10);
 
 thread_local! {
@@ -45,7 +45,7 @@ pub(crate) async fn settings(worker: &Worker, bucket: &str, fresh: bool) -> Opti
         .then_some(known.kinds)
 }
 
-/// `None` if there is no such function. The error is a sentence.
+/// `None` if there is no such function. The error is a readable message.
 pub(crate) async fn function(
     worker: &Worker,
     bucket: &str,
@@ -77,7 +77,7 @@ pub(crate) async fn function(
     opened.await.ok()?
 }
 
-/// The error is a sentence.
+/// The error is a readable message.
 pub(crate) async fn server(worker: &Worker, name: &'static str) -> Result<Connection, String> {
     let link = SERVERS.with_borrow_mut(|all| {
         all.entry(name)

@@ -59,7 +59,7 @@ impl Handler for Web {
         };
         worker.traffic.add(served, request_id, began, &mut answer);
         begun.over(0, 0);
-        // Only programs need a body, so the connection closes instead of reading one to its end.
+        // Only programs need a body, so the connection closes instead of draining it.
         if body.is_some_and(|body| !body.is_end_stream()) {
             answer
                 .headers_mut()
@@ -136,8 +136,8 @@ impl<'a> WebRequest<'a> {
         }
     }
 
-    /// A program comes before an object. The cache may not know yet that the bucket has functions,
-    /// so metadata is asked before a request fails.
+    /// A program takes precedence over an object. The cache may not know yet that the bucket has
+    /// functions, so metadata is asked before a request fails.
     async fn answer(&self, web: Web, body: &mut Option<Incoming>) -> Answer {
         if let Some((_, server)) = web.servers.iter().find(|(site, _)| *site == self.bucket)
             && let Some(body) = body.take()

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// The most files in one group.
+/// The maximum number of files in one group.
 const GROUP_FILES_MAX: usize = 256;
 
 /// Files that wait for their final names. There are at most as many as calls in progress.

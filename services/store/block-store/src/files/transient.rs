@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a read waits for other readers to free space. Longer than the frontends keep a block
-/// open that was read twice in short order, and shorter than the timeouts of clients.
+/// open that was read twice in quick succession, and shorter than the timeouts of clients.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 /// Interval between two checks for free space.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ impl Default for TransientSpace {
 }
 
 impl TransientSpace {
-    /// Whether a present reader may free space soon.
+    /// Whether a current reader may free space soon.
     fn may_free_space(&self) -> bool {
         let is_recent = |last: Instant| last.elapsed() < WAIT_MAX;
         self.reserved.get() > 0 || self.last.get().is_some_and(is_recent)
@@ -63,8 +63,8 @@ impl Drop for SpaceReservation<'_> {
 /// A block in `writing/`, for the reads that wait for it. Dropping this removes the file name; the
 /// space is free once the last reader has closed its descriptor.
 ///
-/// It does not count as a block of this store: no tally includes it, no node is told that it is
-/// here, and it is not synced. The next start removes what a crash leaves.
+/// It does not count as a block of this store: no tally includes it, it is not reported to other
+/// nodes, and it is not synced. The next start removes what a crash leaves.
 pub(crate) struct TransientBlock {
     shared: Rc<Shared>,
     number: u64,

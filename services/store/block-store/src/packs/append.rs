@@ -174,7 +174,7 @@ impl<D: Disk> Packs<D> {
             group.bytes.extend_from_slice(&next.bytes);
             group.end = group.page + pages;
             group.bytes.resize(pages as usize * PAGE_BYTES, 0);
-            // Pinned before it is written, so that no sweep takes the new record for garbage.
+            // Pinned before it is written, so that no sweep mistakes the new record for garbage.
             if let Some(session) = next.session {
                 let mut pins = self.shared.pins.borrow_mut();
                 pins.pin(session, LocalId::Record { pack, page });

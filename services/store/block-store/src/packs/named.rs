@@ -72,8 +72,8 @@ impl<D: Disk + Clone> Packs<D> {
 }
 
 impl<D: Disk> Packs<D> {
-    /// Enters the records after `indexed_to`. Flushes on the way, so that an interrupted start does
-    /// not begin again from the front.
+    /// Enters the records after `indexed_to`. Flushes periodically, so that an interrupted start
+    /// does not start over.
     async fn index_since(self: &Rc<Self>, indexed_to: PackPosition) -> Result<(), BlockError> {
         let mut walk = RecordWalk::from(indexed_to);
         while let Some((pack, page, header)) = self.next_record(&mut walk).await? {

@@ -137,7 +137,7 @@ impl<D: Disk> Packs<D> {
             let bytes = offset(*to) - offset(*from);
             match pack.file.fallocate(mode, offset(*from), bytes).await {
                 // Without holes the gap takes space until the pack is removed. Its contents are
-                // never taken for an acknowledged record.
+                // never mistaken for an acknowledged record.
                 Ok(()) | Err(Errno::OPNOTSUPP) => {}
                 Err(errno) => return Err(self.shared.system("clearing a gap", errno)),
             }

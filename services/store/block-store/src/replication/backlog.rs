@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What is known about a block with pending copies. It is small, because a node that is away for
+/// What is known about a block with pending copies. It is small, because a node that is offline for
 /// days leaves millions of them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PendingBlock {

@@ -67,8 +67,8 @@ impl<D: Disk> Replication<D> {
         if epoch.store == now.store { now } else { epoch }
     }
 
-    /// Asks the replicas until enough of them have each block. A node that lacks a block gets it
-    /// from here.
+    /// Asks the replicas until enough of them have each block. A node that is missing a block gets
+    /// it from here.
     ///
     /// Uses one placement throughout, even if it is replaced meanwhile, because node numbers are
     /// valid within one placement only.
@@ -191,8 +191,8 @@ impl<D: Disk> Replication<D> {
         })
     }
 
-    /// Asks a node which of these blocks it has, and sends it those that it lacks and this node
-    /// has. Returns the ids, and the epoch of the answer.
+    /// Asks a node which of these blocks it has, and sends it those that it is missing and this
+    /// node has. Returns the ids, and the epoch of the answer.
     async fn ask_node(
         &self,
         node: &str,

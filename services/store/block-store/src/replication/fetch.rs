@@ -45,11 +45,11 @@ pub(crate) enum Fetched {
 
 impl<D: Disk> Replication<D> {
     /// Fetches a block that is missing or damaged here, and keeps it if there is space. For reads
-    /// only: no other node may be told that a transient block is here.
+    /// only: a transient block must never be reported to another node as present.
     ///
-    /// Fails with [`BlockError::NoSuchBlock`] only if every node has answered that it lacks the
-    /// block, and with [`BlockError::Damaged`] if some nodes have only damaged copies. If a node
-    /// cannot be asked, the error contains the reason.
+    /// Fails with [`BlockError::NoSuchBlock`] only if every node has answered that it does not have
+    /// the block, and with [`BlockError::Damaged`] if some nodes have only damaged copies. If a
+    /// node cannot be asked, the error contains the reason.
     pub(crate) async fn fetch(&self, block: &BlockRef) -> Result<Fetched, BlockError> {
         let Some(replicas) = self.replicas(&block.id) else {
             return Err(BlockError::NoSuchBlock);

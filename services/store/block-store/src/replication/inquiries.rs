@@ -1,9 +1,9 @@
 //! Inquiries to metadata before a repair: does any shard still refer to the blocks that another
-//! node lacks?
+//! node is missing?
 //!
-//! After an absence, a node still has blocks that were deleted meanwhile. The other nodes lack
-//! these, as they lack blocks that their disks have lost. Only metadata can tell the two cases
-//! apart.
+//! After being offline, a node still has blocks that were deleted meanwhile. On the other nodes
+//! these are missing, just like blocks that their disks have lost. Only metadata can tell the two
+//! cases apart.
 //!
 //! The block-store calls no service on its own node, so metadata fetches the inquiries. If metadata
 //! does not answer, all blocks are copied: a superfluous block is swept again, but a missing one
@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 /// How long a repair waits for the answer. Metadata itself may have to wait for a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 /// After an unanswered inquiry, no new one is made for this time. Otherwise each part of a long
-/// repair would wait in vain.
+/// repair would wait for the timeout.
 const RETRY_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// Inquiries that metadata has not fetched yet, and those that it has not answered. Bounded,
@@ -182,7 +182,7 @@ mod tests {
         let (unreferenced, ()) = tokio::join!(asked, answered);
         assert_eq!(unreferenced, BTreeSet::from([block(1).id]));
         assert_eq!(begin.elapsed(), Duration::ZERO);
-        // After an inquiry that nobody answered, a new metadata is asked at once.
+        // After an unanswered inquiry, a restarted metadata service is asked at once.
         let asked = inquiries.unreferenced(vec![block(1)], Vec::new());
         assert_eq!(asked.await, BTreeSet::new());
         let next = pins.begin();

@@ -113,7 +113,7 @@ impl<D: Disk> Replication<D> {
         Some(view)
     }
 
-    /// Those of the lacking blocks that no shard refers to. Pinned blocks are excluded, because a
+    /// Those of the missing blocks that no shard refers to. Pinned blocks are excluded, because a
     /// write is about to refer to them.
     async fn unreferenced_of(&self, views: &[PeerView<'_>]) -> BTreeSet<BlockId> {
         let is_elsewhere = |id: &BlockId| {
@@ -139,7 +139,7 @@ impl<D: Disk> Replication<D> {
         unreferenced
     }
 
-    /// Sends a node the referenced blocks that it lacks. Returns those that could not be sent.
+    /// Sends a node the referenced blocks that it is missing. Returns those that could not be sent.
     async fn send_lacking(
         &self,
         view: PeerView<'_>,

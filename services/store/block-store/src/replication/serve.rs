@@ -76,8 +76,8 @@ impl<D: Disk> Replication<D> {
                 let mut lacking = Vec::new();
                 for id in blocks {
                     match self.has(&id)? {
-                        // The other node relies on this answer, so no present sweep may remove the
-                        // block.
+                        // The other node relies on this answer, so no sweep in progress may remove
+                        // the block.
                         true => self.shared.pins.borrow_mut().unmark(LocalId::File(id)),
                         false => lacking.push(id),
                     }

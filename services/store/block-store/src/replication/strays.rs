@@ -6,8 +6,8 @@
 //!
 //! 1. The strays are condemned.
 //! 2. From then on the shards refuse writes that rely on an earlier confirmation by this node.
-//! 3. All replicas are asked whether they have the blocks. Their answers remove the marks of
-//!    present sweeps there.
+//! 3. All replicas are asked whether they have the blocks. Their answers remove the marks of sweeps
+//!    in progress there.
 //! 4. The strays that all replicas have are removed.
 //!
 //! So a stray is removed only after every replica has it, and only when no later write can rely on
@@ -21,7 +21,7 @@ use std::collections::{HashMap, VecDeque};
 
 /// Bytes of strays that are kept for further reads.
 const KEPT_BYTES_MAX: u64 = 256 << 20;
-/// The most strays in memory. The audit finds the others again.
+/// The maximum number of strays tracked in memory. The audit finds the others again.
 const REMEMBERED_MAX: usize = 1 << 16;
 
 /// Entries of removed strays that `order` may have, beyond the number of known strays.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// Longer than other nodes need to learn that a block is garbage, and to check twice.
 const EXPIRES_AFTER: Duration = Duration::from_secs(10 * 60);
-/// The most tombstones. Blocks beyond that may be sent back, and are swept again.
+/// The maximum number of tombstones. Blocks beyond that may be sent back, and are swept again.
 const BLOCKS_MAX: usize = 1 << 16;
 
 /// Each removed block with the time of its removal.

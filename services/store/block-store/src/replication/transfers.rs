@@ -13,10 +13,11 @@ use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
-/// The most data in flight to one node, in KiB: two large blocks, each of which takes its size
-/// twice in memory, or many small ones.
+/// The maximum amount of data in flight to one node, in KiB: two large blocks, each of which takes
+/// its size twice in memory, or many small ones.
 const IN_FLIGHT_KIB: u32 = 2 * (BLOCK_BYTES_MAX >> 10) as u32;
-/// The most blocks that wait for a transfer to one node. Further ones become pending copies.
+/// The maximum number of blocks that wait for a transfer to one node. Further ones become pending
+/// copies.
 const WAITING_MAX: usize = 1_024;
 /// The time for a block of 4 MiB at 0.5 Mbit/s.
 const SEND_WITHIN: Duration = Duration::from_secs(70);
@@ -51,7 +52,7 @@ impl Default for TransferQueue {
 }
 
 impl TransferQueue {
-    /// See the field.
+    /// The smoothed round trip time; `None` before the first measurement.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         self.round_trip.get()
     }
@@ -152,7 +153,7 @@ impl<D: Disk> Replication<D> {
         }
     }
 
-    /// Asks a node which of these blocks it lacks, and in which epoch it has the others.
+    /// Asks a node which of these blocks it is missing, and in which epoch it has the others.
     pub(super) async fn lacking_at(
         &self,
         node: &str,

@@ -4,8 +4,9 @@
 //! It starts at a random directory, and its position is not saved. So every block is scrubbed
 //! eventually, however often the store restarts.
 //!
-//! Damage seldom comes alone. Once a damaged block is found, by anybody, the whole disk is read at
-//! once and faster, so that the other damage is repaired while other nodes still have the blocks.
+//! Disk errors tend to be correlated. As soon as any read finds a damaged block, the whole disk is
+//! scrubbed at a higher rate, so that the other damage is repaired while other nodes still have the
+//! blocks.
 
 use crate::check::{Checks, PIECE_BYTES, Throttle};
 use crate::disk::{Disk, DiskFile};
@@ -103,7 +104,7 @@ pub(crate) async fn scrub<D: Disk>(store: Rc<Store<D>>) {
             // The disk has failed, and the store is about to end.
             Err(_) => return,
         }
-        // What was found during this round needs no further one.
+        // Damage that was found during this round does not trigger another round.
         let _ = news.notified().now_or_never();
     }
 }

@@ -105,7 +105,8 @@ proptest! {
                     }
                     Step::Reconnect => {
                         drop(client);
-                        // The store removes the old connection's pins when it notices its end.
+                        // The store removes the old connection's pins when it notices that it has
+                        // closed.
                         let is_pinned = |block: &BlockRef| {
                             let pins = node.store.shared.pins.borrow();
                             pins.is_pinned(LocalId::from(block))

@@ -28,7 +28,7 @@ const PASSPHRASE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Arguments {
     pub(crate) target: String,
-    /// In order, each once.
+    /// Sorted and deduplicated.
     pub(crate) buckets: Vec<String>,
     pub(crate) keep: Option<usize>,
     pub(crate) backup: Option<String>,

@@ -15,11 +15,11 @@ use protocol::settings::SettingKind;
 use s3_wire::dates;
 use std::time::{Duration, Instant};
 
-/// A chunk of records ends behind a key if it has at least this number of bytes and the hash of the
+/// A chunk of records ends after a key if it has at least this number of bytes and the hash of the
 /// key says so, or if it has [`CHUNK_BYTES_MAX`]. So an added object changes one chunk only.
 const CHUNK_BYTES_MIN: usize = 32 * 1024;
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
-/// Of so many keys, the hash of one ends a chunk.
+/// On average, one in this many keys ends a chunk, chosen by its hash.
 const KEYS_PER_END: u8 = 64;
 /// The time between two lines of progress.
 const TELL_EVERY: Duration = Duration::from_secs(10);

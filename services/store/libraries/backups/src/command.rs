@@ -1,4 +1,4 @@
-//! Runs `trousseau backup` and `trousseau restore`, and words their answers.
+//! Runs `trousseau backup` and `trousseau restore`, and formats their output.
 
 use crate::arguments::{Arguments, parse, usage};
 use crate::node::Node;
@@ -19,9 +19,9 @@ type Connect = fn(&Path) -> std::result::Result<Channel, String>;
 
 /// What a command has done.
 struct Report {
-    /// For people.
+    /// The human-readable output.
     lines: Vec<String>,
-    /// For programs.
+    /// The machine-readable output.
     facts: Value,
     is_success: bool,
 }

@@ -18,7 +18,7 @@ pub struct DirectoryBackups(Repository);
 /// The file of one backup.
 #[derive(Serialize, Deserialize)]
 pub struct DirectoryBackup {
-    /// Whatever its maker has added.
+    /// Extra data that the creator of the backup supplied.
     pub note: String,
     directories: Vec<Vec<(Entry, Vec<Id>)>>,
 }
@@ -86,8 +86,8 @@ impl DirectoryBackups {
         Ok(id)
     }
 
-    /// The last backup until the end of `time`, which is any start of a time in ISO 8601; and its
-    /// own time.
+    /// The last backup up to the end of `time`, which is any prefix of an ISO 8601 timestamp. Also
+    /// returns the backup's own time.
     pub fn at(&self, time: &str) -> Result<(String, DirectoryBackup)> {
         let names = self.0.backups();
         let found = names

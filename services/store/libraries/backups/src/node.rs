@@ -307,7 +307,7 @@ impl Node {
         })
     }
 
-    /// Lets go of blocks that metadata knows now.
+    /// Unpins blocks that metadata now references.
     pub(crate) async fn unpin(&self, blocks: &[BlockRef]) -> Result<()> {
         for blocks in blocks.chunks(LIST_MAX) {
             let blocks = blocks.to_vec();
@@ -320,7 +320,7 @@ impl Node {
     }
 }
 
-/// Reads a block's file to its end.
+/// Reads a block of `length` bytes from its file.
 fn read_exactly(file: File, length: usize) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(length);
     file.take(length as u64).read_to_end(&mut bytes)?;

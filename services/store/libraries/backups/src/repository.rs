@@ -259,8 +259,8 @@ impl Repository {
         if let Some(sealed) = self.windows.iter().find_map(cut) {
             return Ok(Some(sealed));
         }
-        // A bad sector must not cost the neighbours in its window. Another S3 store fails whole
-        // objects, and each attempt takes minutes.
+        // A bad sector must not cause the loss of the other pieces in its window. Another S3 store
+        // fails whole objects, and each attempt takes minutes.
         let is_local = matches!(self.files.storage, Storage::Directory(_));
         if is_local && self.files.is_damaged(file) {
             return self.files.read_part(file, location.offset, length);

@@ -1,4 +1,4 @@
-//! `trousseau restore`: brings back what a node lacks. It replaces no object, and changes no
+//! `trousseau restore`: restores what is missing on a node. It replaces no object, and changes no
 //! setting of a bucket or key that it has not created.
 //!
 //! The order: keys, buckets with their settings, rights, objects, and last the lifecycle rules and
@@ -40,7 +40,7 @@ pub(crate) struct Done {
 struct Restore<'a> {
     node: &'a Node,
     is_dry_run: bool,
-    /// Whether access keys, rights, roles and certificates return.
+    /// Whether access keys, rights, roles and certificates are restored.
     with_keys: bool,
     done: Done,
 }

@@ -1,4 +1,4 @@
-//! Where a repository lies: files by name, in a directory or in a bucket of another S3 store.
+//! The storage of a repository: files by name, in a directory or in a bucket of another S3 store.
 
 use crate::{Result, fails};
 use s3_client::Bucket;
@@ -9,11 +9,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Ends the name of a file while it is written.
+/// The suffix of a file's name while it is being written.
 pub(crate) const UNFINISHED: &str = ".unfinished";
 /// How long a request to an S3 store is repeated.
 const RETRY_FOR: Duration = Duration::from_secs(10 * 60);
-/// The most bytes that one request reads.
+/// The maximum number of bytes that one request reads.
 const REQUEST_BYTES_MAX: u64 = 64 << 20;
 
 /// A directory or a bucket.
@@ -38,7 +38,7 @@ impl Storage {
         Self::Bucket(bucket.retrying_for(RETRY_FOR).into())
     }
 
-    /// The name of a file for people, or of the place.
+    /// The display name of a file, or of the storage location.
     pub(crate) fn shown(&self, name: &str) -> String {
         match self {
             Self::Directory(directory) => directory.join(name).display().to_string(),

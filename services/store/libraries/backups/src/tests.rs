@@ -1,4 +1,4 @@
-//! The repository without a node. `qemu-tests/test_backup_*.py` have the rest.
+//! Tests of the repository without a node. `qemu-tests/operations/test_backup_*.py` cover the rest.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -94,8 +94,8 @@ pub(crate) fn remove_with(
     let read = kept
         .iter()
         .try_for_each(|name| add_needed(repository, name, &mut needed));
-    // If a kept backup is unreadable, all data stays. The records go, or else two such backups
-    // would prevent each other's removal.
+    // If a kept backup is unreadable, all data stays. The records are removed, or else two such
+    // backups would prevent each other's removal.
     let freed = repository.prune(names, read.is_ok().then_some(&needed))?;
     read.map(|()| freed).map_err(fails("no space was freed"))
 }

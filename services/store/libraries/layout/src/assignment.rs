@@ -51,7 +51,8 @@ pub struct Proposal {
     pub assignment: Assignment,
     /// How many bytes clients can store; the copies of an object count once.
     pub usable_bytes: u64,
-    /// The most copies of one partition in one zone: 1 unless there are fewer zones than copies.
+    /// The maximum number of copies of one partition in one zone: 1 unless there are fewer zones
+    /// than copies.
     pub copies_per_zone: usize,
     /// The copies to make. Empty without an earlier assignment, because then there is no data.
     pub moves: Vec<Move>,

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub(crate) struct PartitionCounts {
     /// The number for each node, in the order of the input. The sum is partitions · copies.
     pub(crate) per_node: Vec<usize>,
-    /// The most copies of one partition in one zone.
+    /// The maximum number of copies of one partition in one zone.
     pub(crate) copies_per_zone: usize,
     /// The largest possible size of a partition, in bytes.
     pub(crate) partition_bytes: u64,

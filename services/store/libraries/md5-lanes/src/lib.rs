@@ -2,8 +2,8 @@
 //! upload.
 //!
 //! Each step of MD5 waits for the one before, so one stream leaves a core half idle. Eight streams
-//! in the lanes of vector registers take about twice as long as one. They use AVX2 if the
-//! processor has it, and otherwise SSE2, which every x86-64 processor has. Absent: I/O.
+//! in the lanes of vector registers take about twice as long as one. They use AVX2 if the CPU has
+//! it, and otherwise SSE2, which every x86-64 CPU has. Absent: I/O.
 //!
 //! Source: RFC 1321.
 #![deny(unsafe_code)]

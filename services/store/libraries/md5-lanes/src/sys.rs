@@ -11,16 +11,16 @@ use std::array::from_fn;
 use std::ops::{BitAnd, BitOr, BitXor, Not};
 use wide::bytemuck::cast;
 
-/// As [`crate::rounds::with_sse2`]. `None` if the processor has no AVX2.
+/// As [`crate::rounds::with_sse2`]. `None` if the CPU has no AVX2.
 pub(crate) fn with_avx2(
     states: [State; LANES],
     blocks: [&[Block]; LANES],
 ) -> Option<[State; LANES]> {
-    // SAFETY: the processor has AVX2.
+    // SAFETY: the CPU has AVX2.
     is_x86_feature_detected!("avx2").then(|| unsafe { eight(states, blocks) })
 }
 
-/// A word of each stream. Only [`eight`] makes one, so the processor has AVX2.
+/// A word of each stream. Only [`eight`] makes one, so the CPU has AVX2.
 #[derive(Clone, Copy)]
 struct Words(__m256i);
 

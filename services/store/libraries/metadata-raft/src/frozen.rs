@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The limit of concurrent reads. More would only compete for processor time.
+/// The limit of concurrent reads. More would only compete for CPU time.
 const READS_MAX: usize = 3;
 /// The limit of concurrent commands. They do not wait for reads, because the writes of their shards
 /// wait for them.

@@ -39,7 +39,7 @@ pub(super) struct Merger {
 struct Flags {
     /// A [`Request::MergeAll`] is queued.
     merging: AtomicBool,
-    /// A [`Request::MergeNext`] is queued or under way.
+    /// A [`Request::MergeNext`] is queued or in progress.
     helping: AtomicBool,
     /// A [`Request::MergeNext`] has failed.
     failed: AtomicBool,

@@ -1,4 +1,4 @@
-//! Forces a new membership on a group that has lost its majority for good.
+//! Forces a new membership on a group that has permanently lost its majority.
 //!
 //! A recovery acts towards openraft as a leader whose term and number are those of its [`Ballot`].
 //! So its steps are ordinary appends: they are durable, a later ballot or leader overrides an

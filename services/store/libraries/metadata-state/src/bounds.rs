@@ -26,7 +26,7 @@ const KMS_NAME_BYTES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 255;
 /// The longest id of a notification rule, in bytes: 255 characters of UTF-8 (S3).
 const RULE_NAME_BYTES_MAX: usize = 255 * 4;
-/// The most event patterns of one rule. There are fewer different patterns.
+/// The maximum number of event patterns of one rule. There are fewer different patterns.
 const EVENT_PATTERNS_MAX: usize = 32;
 /// The longest ETag or checksum, in bytes.
 const DIGEST_BYTES_MAX: usize = 128;

@@ -16,15 +16,15 @@ use protocol::metadata::{
 use protocol::wire::MESSAGE_BYTES_MAX;
 use std::ops::ControlFlow::{self, Break, Continue};
 
-/// The most bytes that the entries of one page take in a message. The rest is for the header and
-/// for `next`, which contains a key.
+/// The maximum number of bytes that the entries of one page take in a message. The rest is for the
+/// header and for `next`, which contains a key.
 pub(super) const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 4 * 1024;
-/// The most bytes that the storage class of an entry takes.
+/// The maximum number of bytes that the storage class of an entry takes.
 const CLASS_BYTES_MAX: usize = 32;
-/// The most rights in the listing of one key.
+/// The maximum number of rights in the listing of one key.
 const RIGHTS_SHOWN_MAX: usize = 1_000;
-/// The most keys of a common prefix that a listing reads one by one. Then it seeks to the first key
-/// behind the prefix. A seek costs about as much as ten steps.
+/// The maximum number of keys of a common prefix that a listing reads one by one. Then it seeks to
+/// the first key behind the prefix. A seek costs about as much as ten steps.
 pub(super) const WALK_MAX: usize = 16;
 
 /// The remaining room in a page.

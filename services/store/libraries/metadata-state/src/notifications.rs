@@ -18,9 +18,9 @@ use protocol::metadata::{
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// The most webhooks with a queue in one shard. The frontend accepts only webhooks that the
-/// operator has registered, unless the bucket's owner disables this check. In that case, this bound
-/// limits the number of queues that owners can create.
+/// The maximum number of webhooks with a queue in one shard. The frontend accepts only webhooks
+/// that the operator has registered, unless the bucket's owner disables this check. In that case,
+/// this bound limits the number of queues that owners can create.
 pub(super) const QUEUES_MAX: usize = 64;
 
 /// The cause of a deletion.

@@ -19,7 +19,7 @@ use protocol::metadata::{
     Precondition, Reply, StoredVersion, VersionEntry, VersionId, Versioning,
 };
 
-/// The most versions or parts on one page, of which the message may have room for fewer.
+/// The maximum number of versions or parts on one page. The message may have room for fewer.
 const LISTED_MAX: u32 = 250;
 
 /// A page of whole versions.

@@ -19,7 +19,7 @@ use protocol::metadata::{MetadataError, Reply};
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
 
-/// The most invitations that exist at the same time.
+/// The maximum number of invitations that exist at the same time.
 const INVITATIONS_MAX: usize = 256;
 /// How long an expired invitation is kept, in milliseconds. During this time, a node that uses it
 /// receives the exact reason for the refusal.

@@ -319,7 +319,7 @@ pub(crate) fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
             return prefix;
         }
     }
-    // Only a prefix of 0xFF bytes leads to this line. All keys of this crate start with a letter.
+    // Only a prefix of 0xFF bytes reaches this line. All keys of this crate start with a letter.
     vec![u8::MAX]
 }
 

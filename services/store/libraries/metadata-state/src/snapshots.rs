@@ -17,7 +17,7 @@ use protocol::metadata::{BucketId, MetadataError, Reply, SNAPSHOTS_MAX, Snapshot
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
-/// The most rows that one step removes.
+/// The maximum number of rows that one step removes.
 const ROWS_PER_STEP_MAX: usize = 256;
 /// A step removes no further row once it has released more blocks than this.
 const BLOCKS_PER_STEP_MAX: usize = 2_048;

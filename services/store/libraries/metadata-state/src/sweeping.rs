@@ -12,7 +12,7 @@ use protocol::block::{BlockLocation, BlockRef, Epoch, OLDER_DISK};
 use protocol::metadata::{MetadataError, Reply};
 use std::ops::ControlFlow;
 
-/// The most parts that one step drops.
+/// The maximum number of parts that one step drops.
 const PARTS_PER_STEP_MAX: usize = 256;
 /// A step drops no further part once it has released more blocks than this.
 const BLOCKS_PER_STEP_MAX: usize = 2_048;

@@ -5,8 +5,8 @@
 //! key. The bucket's side allows by the bucket's policy or by access control lists, if the bucket
 //! has them ([`crate::access_lists`]). One of the two sides suffices. A policy that denies wins
 //! over both, also for the root key. The exception: a bucket's policy cannot deny the root key and
-//! the owners the right to read, replace and delete that policy, so nobody can lock a bucket for
-//! ever. A caller without a key has only what the bucket's policy allows. The model:
+//! the owners the right to read, replace and delete that policy, so nobody can lock a bucket
+//! permanently. A caller without a key has only what the bucket's policy allows. The model:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/how-s3-evaluates-access-control.html>
 
 use crate::credentials::Authorized;

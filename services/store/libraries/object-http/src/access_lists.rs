@@ -99,7 +99,7 @@ pub(crate) async fn allow(
     };
     let caller = authorized.key.as_ref().map(|key| key.access_key.as_str());
     let is_public = !authorized.ignore_public_lists;
-    // Whoever may write an object may give it a list.
+    // Anyone who may write an object may set its ACL.
     let writes = actions.contains(&"s3:PutObject");
     let mut object = None;
     for action in &actions {
@@ -116,7 +116,7 @@ pub(crate) async fn allow(
                         caller == Some(list.owner.as_str())
                             || list.allows(caller, permission, is_public)
                     }
-                    // Whoever may list the bucket may learn that the object does not exist.
+                    // Anyone who may list the bucket may learn that the object does not exist.
                     None => lists.list.allows(caller, Permission::Read, is_public),
                 }
             }

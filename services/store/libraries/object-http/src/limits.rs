@@ -70,8 +70,8 @@ const TLS_KIB: usize = 33;
 pub const FILES_PER_CONNECTION: usize = 3;
 /// Accepted sockets that wait until one thread takes them over.
 pub const HANDED_OVER_MAX: usize = 128;
-/// The most bytes in the two bodies of a *small* request. For up to this size, metadata and the
-/// block-store do much of the work.
+/// The maximum number of bytes in the two bodies of a *small* request. For up to this size,
+/// metadata and the block-store do much of the work.
 pub const SMALL_BYTES_MAX: u64 = protocol::block::PACKED_BYTES_MAX as u64;
 /// A thread lends a connection to its partner after this many small requests in a row …
 pub const LENT_AFTER_REQUESTS: u8 = 8;
@@ -113,7 +113,7 @@ pub const WRITE_BYTES: usize = 128 * 1024;
 pub const UPLOAD_KIB: u32 = 256;
 /// Memory of a piece of an upload that waits for its MD5. It may keep a whole buffer of hyper.
 pub const PIECE_KIB: u32 = (LARGE_BUFFER_BYTES / 1024) as u32;
-/// The most such pieces of one upload.
+/// The maximum number of such pieces of one upload.
 pub const BACKLOG_PIECES_MAX: usize = 16;
 /// Memory of one answer with packed blocks: one that is being sent and one that waits,
 /// [`protocol::block::PACKED_BYTES_MAX`] each.

@@ -153,7 +153,7 @@ impl ThreadPool {
                 .name(format!("serve-{number}"))
                 .spawn(move || thread.run(&up, handler))
                 .map_err(system("thread"))?;
-            // A thread that panics before it is ready drops its end.
+            // A thread that panics before it is ready drops its end of the channel.
             is_up
                 .recv()
                 .map_err(|_| Error::System("thread", io::ErrorKind::Other.into()))?

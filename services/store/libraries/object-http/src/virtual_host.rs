@@ -13,9 +13,10 @@ use s3_wire::names::check_bucket_name;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 
-/// The most hosts that a thread remembers. Clients choose their names.
+/// The maximum number of hosts that a thread remembers. Clients choose their names.
 const HOSTS_MAX: usize = 64;
-/// The most names of buckets that are looked up for one host: those of the shortest prefixes.
+/// The maximum number of names of buckets that are looked up for one host: those of the shortest
+/// prefixes.
 const CANDIDATES_MAX: usize = 4;
 
 /// Hosts that begin with no bucket's name, as of one revision of the buckets.

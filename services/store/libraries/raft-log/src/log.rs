@@ -337,7 +337,7 @@ impl<D: Directory> Log<D> {
     }
 
     /// Rewrites the remaining live entries of the oldest segment if they are few. Otherwise the
-    /// entries of an idle shard would keep the segment for ever.
+    /// entries of an idle shard would keep the segment forever.
     fn rewrite_oldest(&mut self) -> Result<(), Error> {
         let oldest = self.oldest_live();
         let mut live = Vec::new();

@@ -39,8 +39,8 @@ impl<F: File> SyncMarks<F> {
         })
     }
 
-    /// Reads the file from the disk. A missing file is created again, which loses nothing by
-    /// itself.
+    /// Reads the file from the disk. A missing file is created again, which in itself loses
+    /// nothing.
     pub(crate) fn open<D: Directory<File = F>>(directory: &D) -> io::Result<Self> {
         let file = match directory.open(NAME) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

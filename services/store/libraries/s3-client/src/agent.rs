@@ -1,4 +1,4 @@
-//! The HTTP client: trusted authorities, proxy and timeouts.
+//! The HTTP client: trusted CAs, proxy and timeouts.
 
 use crate::{Result, fails};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use ureq::{Agent, Error};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(20);
 
-/// A client that trusts Mozilla's authorities, or those of the file `bundle`. A request fails when
-/// no byte moves for `stall_max`.
+/// A client that trusts Mozilla's root CAs, or those in the file `bundle`. A request fails when no
+/// byte moves for `stall_max`.
 pub(crate) fn new(bundle: Option<String>, endpoint: &str, stall_max: Duration) -> Result<Agent> {
     let roots = match bundle {
         None => RootCerts::WebPki,

@@ -8,7 +8,7 @@ use crate::headers::{Headers, single};
 use crate::xml::pull_parser::{PullParser, malformed, once, too_many};
 use crate::xml::{Document, Owner};
 
-/// The most grants of a list (S3).
+/// The maximum number of grants of a list (S3).
 pub const GRANTS_MAX: usize = 100;
 /// The start of the names of groups.
 const GROUPS: &str = "http://acs.amazonaws.com/groups/";

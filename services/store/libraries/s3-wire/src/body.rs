@@ -1,4 +1,4 @@
-//! Computes all digests of an uploaded body while it passes through, and compares them at its end.
+//! Computes all digests of an uploaded body while it passes through, and compares them at the end.
 
 use crate::checksum::{Algorithm, Checksum, Expected, Hasher};
 use crate::error::{ErrorCode, S3Error};

@@ -3,8 +3,8 @@
 use crate::names::{is_below, split_host};
 use std::net::IpAddr;
 
-/// The endings of names that exist in a local network only (RFC 6761, 6762, 8375, and usual ones of
-/// routers). No authority certifies them.
+/// The suffixes of names that exist only in a local network (RFC 6761, 6762, 8375, and common
+/// router defaults). No public CA issues certificates for them.
 pub const LOCAL_NAMES: [&str; 6] = ["localhost", "local", "lan", "home", "internal", "home.arpa"];
 
 /// The service that answers a host, and the bucket that the host names.
@@ -53,7 +53,7 @@ impl KnownHosts {
     }
 }
 
-/// Whether a host is a name that an authority can certify.
+/// Whether a CA can issue a certificate for this host name.
 pub fn is_public(host: &str) -> bool {
     let is_local = |ending: &str| host == ending || is_below(host, ending);
     let is_address = host.parse::<IpAddr>().is_ok();

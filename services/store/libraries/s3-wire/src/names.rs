@@ -5,7 +5,7 @@
 use crate::error::{ErrorCode, S3Error};
 use crate::query::decode;
 
-/// The most bytes of an object key.
+/// The maximum size in bytes of an object key.
 pub const KEY_BYTES_MAX: usize = 1024;
 
 /// Checks a bucket name against AWS's rules for general purpose buckets.

@@ -3,8 +3,8 @@
 use crate::error::{ErrorCode, S3Error};
 use std::borrow::Cow;
 
-/// The most parameters of a request. The largest real one, a presigned GET with all overrides, has
-/// 15.
+/// The maximum number of parameters of a request. The largest real one, a presigned GET with all
+/// overrides, has 15.
 pub const PARAMETERS_MAX: usize = 64;
 
 /// The decoded query parameters in the order of arrival.

@@ -5,9 +5,9 @@
 use crate::error::{ErrorCode, S3Error};
 use crate::query::decode;
 
-/// The most tags of an object.
+/// The maximum number of tags of an object.
 pub const OBJECT_TAGS_MAX: usize = 10;
-/// The most tags of a bucket.
+/// The maximum number of tags of a bucket.
 pub const BUCKET_TAGS_MAX: usize = 50;
 /// The longest key of a tag, in characters.
 pub const NAME_CHARACTERS_MAX: usize = 128;

@@ -11,13 +11,13 @@ use tokio::sync::Mutex;
 /// The longest name of a key in bytes.
 const KEY_NAME_BYTES_MAX: usize = 100;
 
-/// The time between two attempts to make the first key.
+/// The delay between attempts to create the first key.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Held while rights are read, changed and written, so that of two changes at a time both count.
+/// Held while rights are read, changed and written, so that concurrent changes are not lost.
 static CHANGING_RIGHTS: Mutex<()> = Mutex::const_new(());
 
-/// `first-key`: the root key, made if there is none. `trousseau up` shows it to the owner.
+/// `first-key`: the root key, created if there is none. `trousseau up` shows it to the owner.
 pub(crate) async fn first_key(console: &Console) -> Answer {
     let new = new_key("root", true, true)?;
     let Reply::Key(key) = console.change(Change::FirstKey { key: new }).await? else {
@@ -29,7 +29,7 @@ pub(crate) async fn first_key(console: &Console) -> Answer {
     ))
 }
 
-/// Makes the root key of a new cluster, if there is none. Tries until metadata has answered.
+/// Creates the root key of a new cluster, if there is none. Retries until metadata responds.
 pub(crate) async fn make_first(console: &Console) {
     loop {
         let made = match node::node(console).await {
@@ -44,7 +44,7 @@ pub(crate) async fn make_first(console: &Console) {
     }
 }
 
-/// Makes the root key that is configured in `node.toml`, if it does not exist. Harmless to repeat.
+/// Creates the root key that is configured in `node.toml`, if it does not exist. Idempotent.
 pub(crate) async fn make_configured(
     console: &Console,
     access_key: &str,
@@ -194,8 +194,7 @@ pub(crate) async fn all_keys(
     }
 }
 
-/// The key that an operator means, with its rights: `word` is the access key, or the name that it
-/// got when it was made.
+/// Looks up a key and its rights. `word` is the access key or the key's name.
 pub(crate) async fn find(
     console: &Console,
     word: &str,
@@ -214,7 +213,8 @@ pub(crate) async fn find(
     }
 }
 
-/// `key allow` (`value`) adds rights, `key deny` removes them. Rights that are not named stay.
+/// `key allow` (`value`) adds rights, `key deny` removes them. Rights that are not specified are
+/// unchanged.
 async fn set_rights(console: &Console, key: &str, options: &[&str], value: bool) -> Answer {
     let (mut bucket, mut named) = (None, Rights::default());
     let mut options = options.iter();
@@ -262,9 +262,9 @@ async fn set_rights(console: &Console, key: &str, options: &[&str], value: bool)
     ))
 }
 
-/// A random key in the form of AWS: an access key of 20 capital letters and digits, and a secret
-/// key of 40 letters, digits, `-` and `_`. The secret begins with a capital letter or a digit,
-/// because many programs take `-` for the start of an option.
+/// A random key in the AWS format: an access key of 20 capital letters and digits, and a secret key
+/// of 40 letters, digits, `-` and `_`. The secret begins with a capital letter or a digit, because
+/// many programs treat `-` as the start of an option.
 pub(crate) fn new_key(
     name: &str,
     root: bool,

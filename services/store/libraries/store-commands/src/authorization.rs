@@ -5,9 +5,9 @@ use console::{Console, unexpected_answer};
 use protocol::metadata::{AccessKey, Operation, Reply, Rights};
 use protocol::settings::AccessDocuments;
 
-/// The facts by which S3 decides about a request.
+/// The facts that S3 uses to authorize a request.
 pub(crate) struct Authorization {
-    /// With its secret; `None` for a caller without a key.
+    /// The key with its secret; `None` for an anonymous caller.
     pub(crate) key: Option<AccessKey>,
     pub(crate) rights: Rights,
     pub(crate) documents: AccessDocuments,

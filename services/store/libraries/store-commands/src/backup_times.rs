@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// A backup may be late by this much, in milliseconds.
+/// The grace period for a late backup, in milliseconds.
 const GRACE_MS: u64 = 24 * 3_600_000;
 
-/// `None` if there was no backup, or if metadata cannot tell now.
+/// `None` if there was no backup, or if metadata is unavailable.
 pub(crate) async fn read(console: &Console) -> Option<BackupTimes> {
     let read = timeout(ANSWER_WITHIN, console.read(Operation::BackupTimes));
     match read.await {

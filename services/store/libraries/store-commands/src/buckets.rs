@@ -122,7 +122,7 @@ async fn switch_log(console: &Console, name: &str, on: bool) -> Answer {
     ))
 }
 
-/// The options of `bucket quota`. Limits that are not named stay.
+/// The options of `bucket quota`. Limits that are not specified are unchanged.
 #[derive(Default)]
 struct QuotaOptions {
     none: bool,

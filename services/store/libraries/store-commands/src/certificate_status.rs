@@ -1,4 +1,4 @@
-//! What `status` and the metrics have to tell of certificates.
+//! Certificate facts and findings for `status` and the metrics.
 
 use crate::certificates::{Listed, host_of, read};
 use crate::safety::{Finding, Level};
@@ -13,14 +13,14 @@ use stored_certificates::{PREFIX, Source};
 use tokio::time::{sleep, timeout};
 
 const DAY_MS: u64 = 24 * 3_600_000;
-/// From this time before its end on, `status` tells of a certificate that nobody has replaced.
+/// `status` warns this long before a certificate expires if it has not been replaced.
 const LATE_MS: u64 = 10 * DAY_MS;
-/// `status` waits for the certificates no longer than this.
+/// How long `status` waits for the certificates.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// With more certificates, `status` shows the last survey instead of making one.
 const FEW: usize = 1_000;
 const SURVEY_EVERY: Duration = Duration::from_secs(600);
-/// After the start, and after a survey that has failed.
+/// The delay before the first survey, and after a failed one.
 const SURVEY_AFTER: Duration = Duration::from_secs(5);
 const FINDINGS_MAX: usize = 20;
 
@@ -35,13 +35,13 @@ pub(crate) struct Survey {
     failing: usize,
     first_end_ms: Option<u64>,
     next_try_ms: Option<u64>,
-    /// With its time.
+    /// The last error, with its time.
     last_error: Option<(u64, String)>,
     pub(crate) findings: Vec<Finding>,
 }
 
 impl Survey {
-    /// A new one if that is cheap and metadata answers, otherwise the last one.
+    /// Returns a new survey if that is cheap and metadata responds, otherwise the last one.
     pub(crate) async fn recent(console: &Console) -> Self {
         if LAST.with_borrow(|last| last.count <= FEW) {
             let _ = timeout(ANSWER_WITHIN, Self::make(console)).await;
@@ -49,7 +49,7 @@ impl Survey {
         LAST.with_borrow(Clone::clone)
     }
 
-    /// Keeps the last one recent.
+    /// Refreshes the cached survey periodically.
     pub(crate) async fn repeat(console: Rc<Console>) {
         loop {
             sleep(SURVEY_AFTER).await;
@@ -109,7 +109,7 @@ impl Survey {
 
 fn finding((entry, stored): &Listed, now_ms: u64) -> Option<Finding> {
     let host = host_of(entry);
-    // A certificate of several hosts is told once.
+    // A certificate for several hosts is reported once.
     if stored.names.first().is_some_and(|first| first != host) {
         return None;
     }
@@ -151,7 +151,7 @@ fn finding((entry, stored): &Listed, now_ms: u64) -> Option<Finding> {
     })
 }
 
-/// What to do after a failed order, from the words of the authority.
+/// Advice after a failed order, derived from the CA's error message.
 pub(crate) fn advice(why: &str) -> &'static str {
     let why = why.to_ascii_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| why.contains(word));

@@ -1,4 +1,4 @@
-//! `certificate`: the certificates of hosts, and the root of the local authority.
+//! `certificate`: the certificates of hosts, and the root certificate of the local CA.
 
 use crate::vault;
 use console::Console;
@@ -14,9 +14,9 @@ use tokio::time::sleep;
 
 const USAGE: &str = "usage: certificate list [BEGINNING] | certificate show HOST | certificate add --file CHAIN.pem --file KEY.pem | certificate renew HOST | \
                      certificate remove HOST | certificate authority";
-/// The time between two looks at a certificate that is ordered.
+/// The polling interval while a certificate is being ordered.
 const POLL_EVERY: Duration = Duration::from_millis(300);
-/// The most rows of a list.
+/// The maximum number of rows in a list.
 const LISTED_MAX: usize = 5_000;
 
 /// All commands that begin with `certificate`. `input`: the files after `--file`.
@@ -47,17 +47,17 @@ pub(crate) async fn certificate(console: &Console, words: &[&str], input: Option
     }
 }
 
-/// What became of a request for a certificate.
+/// The outcome of a certificate request.
 pub(crate) enum Wanted {
-    /// An authority has made it just now, so it has reached this cluster from outside.
+    /// A CA has just issued it, which proves that this cluster is reachable from outside.
     Ordered,
-    /// It was there before, or is a wildcard.
+    /// The certificate already existed, or is a wildcard.
     Present,
-    /// The authority's reason.
+    /// The order failed, with the CA's reason.
     Failed(String),
 }
 
-/// Orders a certificate for a host, unless it has one, and waits for the result without a limit.
+/// Orders a certificate for a host, unless it has one, and waits for the result without a timeout.
 pub(crate) async fn wait_for(console: &Console, host: &str) -> Result<Wanted, CommandError> {
     let (begun_ms, mut has_waited) = (runtime::unix_ms(), false);
     loop {
@@ -94,7 +94,7 @@ pub(crate) fn read(entry: VaultEntry) -> Option<Listed> {
     StoredCertificate::of_entry(&entry).map(|stored| (entry, stored))
 }
 
-/// The certificate that clients of a host get; if none is valid, the one that is wanted.
+/// The certificate that is served for a host or, if none is valid, the one that was requested.
 async fn of_host(console: &Console, host: &str) -> Result<Option<Listed>, CommandError> {
     let mut found = Vec::new();
     for name in entry_names(host) {
@@ -176,7 +176,7 @@ async fn add(console: &Console, input: &str) -> Answer {
             let revision = known.as_ref().map_or(0, |entry| entry.revision);
             let new = stored.to_entry(entry_name(host), revision, None, key.clone());
             let new = new.map_err(CommandError::Failed)?;
-            // A repetition changes nothing.
+            // Repeating the command changes nothing.
             if known.is_none_or(|known| known.value != new.value) {
                 console.change(Change::PutVaultEntry(new)).await?;
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// A clock that is right again is reported for this many milliseconds.
+/// How long a clock is still reported after it was corrected, in milliseconds.
 const REPORTED_MS: u64 = 24 * 3_600_000;
 
 /// `clock accept [--downtime]`.
@@ -34,7 +34,7 @@ pub(crate) async fn accept(console: &Console, is_downtime: bool) -> Answer {
     Ok(Report::Done(sentence, facts))
 }
 
-/// The findings about the clocks of all nodes. Empty if metadata cannot tell now.
+/// The findings about the clocks of all nodes. Empty if metadata is unavailable.
 pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
     match timeout(ANSWER_WITHIN, console.read(Operation::Clocks)).await {
         Ok(Ok(Reply::Clocks(clocks))) => assess(&clocks),

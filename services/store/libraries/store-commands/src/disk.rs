@@ -28,7 +28,7 @@ async fn inodes(console: &Console) -> Result<Option<Inodes>, CommandError> {
     }
 }
 
-/// What the block-store says about the disk.
+/// The block-store's report on the disk.
 pub(crate) type Disk = Result<(Usage, Option<Inodes>), CommandError>;
 
 /// Asks the block-store.
@@ -36,7 +36,7 @@ pub(crate) async fn read(console: &Console) -> Disk {
     tokio::try_join!(usage(console), inodes(console))
 }
 
-/// The facts for `status`. If the block-store does not answer, the reason stands in their place, so
+/// The facts for `status`. If the block-store does not respond, the reason is shown instead, so
 /// that the operator still sees the rest.
 pub(crate) fn facts(disk: Disk) -> Value {
     match disk {
@@ -48,8 +48,8 @@ pub(crate) fn facts(disk: Disk) -> Value {
     }
 }
 
-/// `metrics`: those of the platform, then those of the disk. A block-store that does not answer has
-/// none; `status` and `services` show that.
+/// `metrics`: the platform's metrics, then the disk's. The latter are omitted if the block-store
+/// does not respond, which `status` and `services` report.
 pub(crate) async fn metrics(console: &Console) -> Answer {
     Ok(metrics::report(metric_rows(console).await?))
 }

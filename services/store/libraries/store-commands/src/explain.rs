@@ -1,7 +1,8 @@
 //! `explain`: who can read the current version of an object, and by which rule.
 //!
-//! It follows the decision of S3 (`object-http/src/access.rs`) without a request, so conditions
-//! such as the client's address stay open. `qemu-tests/test_explain.py` compares the two.
+//! It mirrors the S3 authorization logic (`object-http/src/access.rs`) without a request, so
+//! conditions such as the client's address remain undecided. `qemu-tests/s3/test_explain.py`
+//! compares the two.
 
 use crate::authorization::Authorization;
 use crate::{access_keys, buckets};
@@ -33,7 +34,7 @@ struct Rule {
     text: String,
 }
 
-/// `explain BUCKET/KEY`. The row `everybody` also stands for the keys that have none.
+/// `explain BUCKET/KEY`. The row `everybody` also covers the keys without a row of their own.
 pub(crate) async fn explain(console: &Console, path: &str) -> Answer {
     let path = path.strip_prefix("s3://").unwrap_or(path);
     let parts = path.split_once('/').filter(|(_, key)| !key.is_empty());
@@ -47,7 +48,8 @@ pub(crate) async fn explain(console: &Console, path: &str) -> Answer {
     for (key, _) in access_keys::all_keys(console).await? {
         let caller = Authorization::of(console, Some(&key.access_key), Some(&bucket.name)).await?;
         let own = rules(&caller, &object);
-        // A key with the rules of everybody says nothing new, and is no business of an owner.
+        // Omit a key with the same rules as everybody: it adds nothing, and a bucket owner need not
+        // see it.
         if !own
             .iter()
             .map(|rule| &rule.text)
@@ -167,7 +169,7 @@ fn of_policy(policy: &Policy, owner: &str, question: &Question<'_>) -> Vec<Rule>
 }
 
 fn row(who: &str, access_key: Option<&str>, rules: &[Rule]) -> Value {
-    // `None`: no rule has this effect; otherwise whether one is certain.
+    // `None` if no rule has this effect; otherwise whether one applies unconditionally.
     let strongest = |allows| {
         let rules = rules.iter().filter(|rule| rule.allows == allows);
         rules.map(|rule| rule.is_certain).max()
@@ -184,7 +186,7 @@ fn row(who: &str, access_key: Option<&str>, rules: &[Rule]) -> Value {
     json!({"who": who, "access_key": access_key, "can_read": can_read, "because": texts.join("; ")})
 }
 
-/// The values of conditions that need no request.
+/// The condition values that do not depend on a request.
 struct Known<'a> {
     principal: Option<Principal<'a>>,
     tags: &'a [Tag],

@@ -29,23 +29,23 @@ const PERIODS: [(&str, u64); 3] = [
 type History = Slots<128>;
 static HISTORY: OnceLock<History> = OnceLock::new();
 
-/// Requests, those with a status from 500, microseconds, received bytes, sent bytes.
+/// Requests, 5xx responses, microseconds, received bytes, sent bytes.
 type Sums = [u64; 5];
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Step {
-    /// Its begin, in milliseconds since 1970.
+    /// Its start time, in milliseconds since 1970.
     at_ms: u64,
     sums: Sums,
     used_bytes: Option<u64>,
 }
 
-/// Takes the file, once.
+/// Sets the history file. Only the first call has an effect.
 pub(crate) fn open(file: Option<OwnedFd>) {
     let _ = HISTORY.set(History::new(file));
 }
 
-/// Adds samples for ever.
+/// Records samples forever.
 pub(crate) async fn record(console: Rc<Console>) {
     let Some(history) = HISTORY.get() else { return };
     let began_ms = runtime::unix_ms();
@@ -56,7 +56,7 @@ pub(crate) async fn record(console: Rc<Console>) {
             let now = sums_of(&counts);
             let before = match last.insert(service, (counts.since_ms, now)) {
                 Some((since_ms, before)) if since_ms == counts.since_ms => before,
-                // The former console has counted these.
+                // The previous process of the `console` service has already counted these.
                 None if counts.since_ms < began_ms => now,
                 _ => Sums::default(),
             };

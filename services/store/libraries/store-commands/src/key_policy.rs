@@ -43,7 +43,7 @@ pub(crate) async fn key_policy(console: &Console, words: &[&str], input: Option<
     }
 }
 
-/// Why `text` is refused as a new policy of a key, if it is.
+/// The reason for rejecting `text` as a new key policy, if any.
 pub(crate) async fn mistake_in(
     console: &Console,
     text: &str,

@@ -88,7 +88,7 @@ fn facts(key: &KmsKey, region: &str) -> Value {
     })
 }
 
-/// A random UUID (RFC 9562, version 4), as AWS's keys have.
+/// A random UUID (RFC 9562, version 4), like the key IDs of AWS.
 fn new_id() -> Result<String, CommandError> {
     let mut bytes = [0; 16];
     random::fill(&mut bytes)?;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 const COLUMNS: &[&str] = &["node", "zone", "capacity", "share", "partitions"];
 
-/// `layout [show]`: the layout in force, the move under way, and the staged changes.
+/// `layout [show]`: the current layout, the move in progress, and the staged changes.
 pub(crate) async fn show(console: &Console) -> Answer {
     let roster = roster(console).await?;
     if roster
@@ -133,7 +133,7 @@ pub(crate) async fn assign(console: &Console, words: &[&str]) -> Answer {
     edit(console, LayoutEdit::Assign(role), &roster).await
 }
 
-/// `layout remove NODE`: the node keeps no blocks any more. Also for a node that has left the
+/// `layout remove NODE`: the node no longer stores blocks. Also works for a node that has left the
 /// cluster.
 pub(crate) async fn remove(console: &Console, name: &str) -> Answer {
     let (layout, roster) = (
@@ -166,7 +166,7 @@ pub(crate) async fn revert(console: &Console) -> Answer {
 }
 
 /// `layout apply [--version N]`: applies the staged changes, and blocks begin to move. Refused if
-/// the layout has another version by now than the one that was previewed.
+/// the layout version has changed since the preview.
 pub(crate) async fn apply(console: &Console, words: &[&str]) -> Answer {
     let version = match words {
         [] => read(console, Operation::Layout).await?.version,
@@ -203,7 +203,7 @@ async fn read(console: &Console, operation: Operation) -> Result<LayoutReport, C
     }
 }
 
-/// The layout in force, the move under way, and the staged changes.
+/// The current layout, the move in progress, and the staged changes.
 fn page(layout: &LayoutReport, roster: &Roster) -> Report {
     let mut parts = vec![summary(&layout.present), table(&layout.present, roster)];
     let mut facts =

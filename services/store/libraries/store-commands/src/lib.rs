@@ -1,8 +1,8 @@
 //! The operator's commands about the store: access keys, buckets, the layout, shards, and how safe
 //! the data is.
 //!
-//! The console runs them beside the platform's commands. `status` and `metrics` add the store's
-//! facts to those of the platform.
+//! The `console` service runs them alongside the platform's commands. `status` and `metrics` add
+//! the store's facts to those of the platform.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -46,9 +46,9 @@ use publish::PublicAddress;
 use runtime::Given;
 use std::rc::Rc;
 
-/// Runs the console with the store's commands, and makes the access key of `node.toml` before the
-/// node is ready, because the owner's programs know this key already. Without such a key, it makes
-/// a random one soon afterwards.
+/// Runs the `console` service with the store's commands. Creates the access key from `node.toml`
+/// before the node is ready, because the owner's programs already use it. If none is configured, it
+/// creates a random key soon afterwards.
 pub fn run(mut given: Given) -> Result<(), console::Error> {
     let (access_key, secret_key) = (given.setting("access_key")?, given.setting("secret_key")?);
     let domains = given.setting("site_domains")?;
@@ -88,7 +88,7 @@ pub fn run(mut given: Given) -> Result<(), console::Error> {
     })
 }
 
-/// Answers a command if it is the store's.
+/// Runs a command if it is one of the store's.
 fn answer<'a>(console: &'a Console, words: &'a [&'a str], input: Option<&'a str>) -> Running<'a> {
     Box::pin(async move {
         Some(match words {

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 /// The time that one `status` spends on the scan. The next one continues it.
 const SCAN_WITHIN: Duration = Duration::from_secs(1);
-/// The most policies that are reported at a time.
+/// The maximum number of policies that are reported at a time.
 const FINDINGS_MAX: usize = 20;
-/// The most characters of a mistake, which quotes the policy.
+/// The maximum length of an error message in characters. The message quotes the policy.
 const MISTAKE_CHARS_MAX: usize = 300;
 
 static SURVEY: LazyLock<Mutex<Survey>> = LazyLock::new(Mutex::default);

@@ -1,4 +1,4 @@
-//! The progress of a move of blocks: how much each node still lacks, at which rate it receives
+//! The progress of a move of blocks: how much each node is still missing, at which rate it receives
 //! blocks, and the time left. All numbers are measured; what was not measured is left out.
 
 use console::report::{format_bytes, format_duration};
@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) node: String,
-    /// The blocks of other nodes that it lacks; `None`: its blocks are not counted yet, or it does
-    /// not answer.
+    /// The number of blocks that it still needs from other nodes; `None` if its blocks are not
+    /// counted yet, or it does not respond.
     pub(crate) blocks: Option<u64>,
     /// An estimate of their bytes, once some blocks were copied.
     pub(crate) bytes: Option<u64>,
@@ -55,7 +55,7 @@ impl Progress {
         }
     }
 
-    /// The progress for people.
+    /// The progress in human-readable form.
     pub(crate) fn line(&self) -> String {
         let Self { node, .. } = self;
         match self.blocks {

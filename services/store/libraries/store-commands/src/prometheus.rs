@@ -73,7 +73,7 @@ impl Samples {
         lines.push(format!("trousseau_{name}{{{labels}}} {value}"));
     }
 
-    /// Adds a row of `metrics`, with the unit and the ending that Prometheus expects.
+    /// Adds a row of `metrics`, with the unit and the suffix that Prometheus expects.
     fn add_row(&mut self, row: &Value) -> Option<()> {
         let (of, value) = (row.get("of")?.as_str()?, row.get("value")?.as_f64()?);
         let (name, value) = match row.get("metric")?.as_str()? {

@@ -13,20 +13,21 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const USAGE: &str = "usage: publish BUCKET";
-/// The command line waits a little longer for an answer.
+/// The command-line client waits slightly longer than this for a reply.
 const WITHIN: Duration = Duration::from_secs(110);
-/// The homes know of a new certificate and of each other within this time.
+/// The nodes learn about a new certificate and about each other within this time.
 const SETTLED_WITHIN: Duration = Duration::from_secs(8);
 
 /// Where this node serves https, from its settings.
 pub(crate) struct PublicAddress {
     /// The address of the listener; empty: no https.
     pub(crate) https: String,
-    /// The domains below which web sites are.
+    /// The parent domains of web sites.
     pub(crate) domains: Vec<String>,
-    /// Whether `portmap` asks the router for ports.
+    /// Whether `portmap` asks the router for port forwarding.
     pub(crate) opens_ports: bool,
-    /// Whether the operator has named an address whose usual ports lead here.
+    /// Whether the operator has configured an address whose default ports are forwarded to this
+    /// node.
     pub(crate) is_forwarded: bool,
     /// Whether the operator wants visitors from the internet, so that `reach` runs.
     pub(crate) is_public: bool,
@@ -38,7 +39,7 @@ pub(crate) struct PublicAddress {
 pub(crate) static ADDRESS: OnceLock<PublicAddress> = OnceLock::new();
 
 fn https_url(host: &str) -> String {
-    // A router leads its usual port here.
+    // A router forwards the default port to this node.
     let address = ADDRESS
         .get()
         .filter(|address| !address.opens_ports && !address.is_forwarded);
@@ -59,7 +60,7 @@ pub(crate) fn site_url(bucket: &str) -> Option<String> {
     }
 }
 
-/// Where the internet reaches S3, if the node has a domain.
+/// The public address of S3, if the node has a domain.
 pub(crate) fn s3_url() -> Option<String> {
     let domain = ADDRESS.get()?.domains.first()?;
     Some(https_url(&format!("s3.{domain}")))
@@ -135,7 +136,7 @@ async fn test_until_settled(console: &Console, host: &str) -> Result<Test, Comma
     }
 }
 
-/// What is in the way, each followed by its remedy.
+/// The obstacles, each followed by its remedy.
 async fn causes(console: &Console, tests: &[Test]) -> Vec<String> {
     let ports = router::ports(console).await;
     let findings = router::findings(&ports)
@@ -149,8 +150,8 @@ async fn causes(console: &Console, tests: &[Test]) -> Vec<String> {
         .collect()
 }
 
-/// The host and the URL of a bucket. Without a domain the host is the home's address, where S3
-/// answers.
+/// The host and the URL of a bucket. Without a domain the host is the home's public IP address,
+/// which serves S3.
 async fn address_of(console: &Console, bucket: &str) -> Result<(String, String), CommandError> {
     if let Some(host) = ADDRESS.get().and_then(|address| host_of(bucket, address)) {
         let url = https_url(&host);

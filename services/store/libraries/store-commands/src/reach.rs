@@ -1,4 +1,4 @@
-//! `reach`, and what `status` and `publish` have to tell of the tests from outside.
+//! The `reach` command, and the results of external reachability tests for `status` and `publish`.
 
 use crate::publish::ADDRESS;
 use crate::router;
@@ -12,9 +12,9 @@ use std::time::Duration;
 use stored_certificates::is_address;
 use tokio::time::timeout;
 
-/// A test counts for this time.
+/// How long a test result stays valid.
 const VALID_MS: u64 = 10 * 60_000;
-/// `status` waits for the last tests no longer than this.
+/// How long `status` waits for the latest test results.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// `reach [HOST]`.
@@ -29,7 +29,7 @@ pub(crate) async fn reach(console: &Console, host: Option<&str>) -> Answer {
     Ok(Report::Page(vec![Report::Lines(lines)], facts))
 }
 
-/// Tests a host now; `None`: those of this node.
+/// Tests a host now; `None` tests the hosts of this node.
 pub(crate) async fn test(console: &Console, host: Option<&str>) -> Result<Vec<Test>, CommandError> {
     ask(console, ReachCall::Test(host.map(str::to_ascii_lowercase))).await
 }
@@ -80,7 +80,7 @@ pub(crate) fn findings(tests: &[Test]) -> Vec<Finding> {
     for test in tests {
         for obstacle in &test.obstacles {
             let (what, todo) = told(&test.host, obstacle);
-            // The details behind a colon change from one test to the next.
+            // The details after the colon change from one test to the next.
             let subject = what.split(": ").next().unwrap_or_default().to_owned();
             let finding = Finding {
                 level: Level::Note,

@@ -1,5 +1,5 @@
 //! `cluster recover NAME... [--confirm]`: continues from the surviving nodes after a majority is
-//! lost for good. Without `--confirm` it only shows the plan.
+//! permanently lost. Without `--confirm` it only shows the plan.
 
 use console::report::{Answer, CommandError, Report, format_past};
 use console::{Console, unexpected_answer};
@@ -112,7 +112,7 @@ fn shard_row((number, shard): (usize, &ShardPlan)) -> Value {
     })
 }
 
-/// One sentence or two for each kind of loss.
+/// One or two sentences for each kind of loss.
 fn losses(plan: &RecoveryPlan) -> Vec<String> {
     let mut losses = vec![
         "Writes that had not reached a survivor, even acknowledged ones. Such objects are missing, older or unreadable. Deleted objects, keys and permissions can return.".to_owned(),

@@ -12,9 +12,9 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a service may take for its numbers.
+/// How long a service may take to report its counters.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// A line gets its time when it reaches init, at most this much later.
+/// A log line is timestamped when it reaches init, at most this much later.
 const LOG_DELAY_MS: u64 = 250;
 
 fn services() -> &'static [&'static str] {
@@ -119,7 +119,7 @@ pub(crate) async fn one(console: &Console, id: &str) -> Answer {
     Ok(Report::Page(vec![Report::Lines(lines)], facts))
 }
 
-/// The texts of clients are quoted, so that none can pass for another field or line.
+/// Client-supplied text is quoted, so that it cannot forge another field or line.
 fn line(request: &LoggedRequest) -> String {
     let quoted =
         |text: &Option<String>| text.as_ref().map_or("-".into(), |text| format!("{text:?}"));

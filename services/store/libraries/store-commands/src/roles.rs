@@ -9,7 +9,7 @@ use protocol::verbs::Role;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The given roles, by access key.
+/// The assigned roles, by access key.
 pub(crate) async fn all(console: &Console) -> Result<BTreeMap<String, Role>, CommandError> {
     let role = |entry: VaultEntry| {
         let role = Role::named(std::str::from_utf8(&entry.value).ok()?)?;
@@ -40,7 +40,7 @@ pub(crate) async fn set(console: &Console, key: &str, role: &str) -> Answer {
             .await?
             .map_or(0, |entry| entry.revision),
         name,
-        // Also `none` stays, so that a restore does not bring back an earlier role.
+        // `none` is stored too, so that a restore does not bring back an earlier role.
         value: role.into(),
         due_ms: None,
         secret: VaultSecret::Plain(Vec::new()),

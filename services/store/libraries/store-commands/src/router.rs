@@ -1,4 +1,4 @@
-//! What `status` and `publish` have to tell of the router of the home.
+//! The state of port forwarding on the home router, for `status` and `publish`.
 
 use crate::publish::ADDRESS;
 use crate::safety::{Finding, Level};
@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The commands wait for the router's ports no longer than this.
+/// How long commands wait for the state of port forwarding.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// The ports that the router was asked for. Empty if the operator does not want that, and until the
-/// router has answered.
+/// The ports that the router was asked to forward. Empty if port forwarding is off, and until the
+/// router has responded.
 pub(crate) async fn ports(console: &Console) -> Vec<RouterPort> {
     if !ADDRESS.get().is_some_and(|address| address.opens_ports) {
         return Vec::new();
@@ -24,7 +24,7 @@ pub(crate) async fn ports(console: &Console) -> Vec<RouterPort> {
     }
 }
 
-/// The ports for programs; `None` if there are none.
+/// The ports as JSON; `None` if there are none.
 pub(crate) fn facts(ports: &[RouterPort]) -> Option<Value> {
     let facts = ports.iter().map(|port| {
         let problem = port.problem.as_ref().map(ToString::to_string);

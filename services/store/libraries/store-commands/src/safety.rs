@@ -44,7 +44,7 @@ pub(crate) enum Level {
 }
 
 impl Level {
-    /// For people and programs.
+    /// The name in both text and JSON output.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Note => "safe",
@@ -61,12 +61,12 @@ impl Level {
 pub(crate) struct Finding {
     pub(crate) level: Level,
     /// Identifies the problem for as long as it lasts, while the numbers in its sentence change.
-    /// Empty for a finding of which alerts do not tell.
+    /// Empty for a finding that triggers no alert.
     pub(crate) subject: String,
     /// The problem, in a sentence.
     pub(crate) what: String,
-    /// What the operator should do; empty: nothing. Commands stand in backticks, and work as they
-    /// are written.
+    /// What the operator should do; empty: nothing. Commands are in backticks, and can be run
+    /// verbatim.
     pub(crate) todo: String,
 }
 
@@ -90,13 +90,13 @@ pub(crate) struct Assessment {
 }
 
 impl Assessment {
-    /// With more findings, of the least level, that do not concern the copies of the data.
+    /// Adds findings of the lowest level, which do not concern the copies of the data.
     pub(crate) fn with_notes(mut self, notes: impl IntoIterator<Item = Finding>) -> Self {
         self.findings.extend(notes);
         self
     }
 
-    /// The state in a word, for people and programs.
+    /// The state in one word, for both text and JSON output.
     pub(crate) fn state(&self) -> &'static str {
         match self.level {
             Level::Note | Level::Unknown if self.is_catching_up => "catching up",
@@ -104,7 +104,7 @@ impl Assessment {
         }
     }
 
-    /// Whether all nodes are in order, and no single loss would lose data.
+    /// Whether all nodes are healthy, and no single loss would lose data.
     pub(crate) fn is_safe(&self) -> bool {
         self.level == Level::Note && !self.is_catching_up
     }
@@ -251,12 +251,12 @@ struct Assessor<'a> {
 }
 
 impl<'a> Assessor<'a> {
-    /// Adds a finding that nobody needs to be told of.
+    /// Adds a finding that triggers no alert.
     fn add(&mut self, level: Level, what: impl Into<String>, todo: impl Into<String>) {
         self.alarm(level, "", what, todo);
     }
 
-    /// Adds a finding of which alerts tell. See [`Finding::subject`].
+    /// Adds a finding that triggers an alert. See [`Finding::subject`].
     fn alarm(
         &mut self,
         level: Level,
@@ -415,7 +415,7 @@ impl<'a> Assessor<'a> {
         listed(keys.into_iter().map(|key| self.health.name_of(key)))
     }
 
-    /// The move under way, staged changes, and nodes that are not in the layout.
+    /// The move in progress, staged changes, and nodes that are not in the layout.
     fn layout(&mut self) {
         let several = self
             .health
@@ -467,7 +467,7 @@ impl<'a> Assessor<'a> {
     }
 }
 
-/// The names in order, each once.
+/// The names, sorted and deduplicated.
 fn listed(names: impl Iterator<Item = String>) -> String {
     let names: BTreeSet<String> = names.collect();
     names.into_iter().collect::<Vec<_>>().join(", ")

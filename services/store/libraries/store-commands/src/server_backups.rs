@@ -3,11 +3,11 @@
 use console::Console;
 use protocol::metadata::{BucketId, Metadata, MetadataError, Operation, Reply, scope};
 
-/// Below `NAME/` it has the backups of that server.
+/// The bucket that holds the backups of each server below `NAME/`.
 pub const BUCKET: &str = "trousseau-servers";
 
 /// The key of the object that a node writes after each complete backup of a server. `status` reads
-/// its time, because the console may not list objects.
+/// its time, because the `console` service may not list objects.
 pub fn marker(server: &str, node_key: &str) -> String {
     format!("{server}/nodes/{node_key}")
 }
@@ -22,11 +22,11 @@ pub(crate) enum LastBackup {
     /// This node has recorded none. The repository was created at this time, by release 0.2, by
     /// another node, or by a backup that failed.
     Unrecorded(u64),
-    /// Metadata cannot tell now.
+    /// Metadata is unavailable.
     Unknown,
 }
 
-/// `None` if metadata cannot tell now.
+/// `None` if metadata is unavailable.
 pub(crate) async fn last(console: &Console, server: &str, node_key: &str) -> Option<LastBackup> {
     let find = Operation::Authorize {
         access_key: None,

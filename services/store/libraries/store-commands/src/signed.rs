@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use sha2::Sha256;
 use std::cell::RefCell;
 
-/// The same for an unknown key and a wrong secret.
+/// The message is the same for an unknown key and a wrong secret.
 const WRONG_KEY: &str = "the access key or the secret key is wrong";
 
 thread_local! {
@@ -28,7 +28,7 @@ thread_local! {
 struct Signer {
     key: AccessKey,
     role: Option<Role>,
-    /// A policy replaces the rights of a key, and says nothing about commands.
+    /// A policy replaces the rights of a key, and does not cover commands.
     has_policy: bool,
 }
 
@@ -115,7 +115,7 @@ impl Signer {
         if borrowed == ["whoami"] {
             return self.facts(console).await.map(SignedAnswer::Done);
         }
-        // A trace would keep one of the few places of `pages` for a minute.
+        // A trace would occupy one of the few slots of `pages` for a minute.
         let form = verbs::find(&borrowed).filter(|form| !matches!(form.words, [SIGNED | "trace"]));
         let has_role = form.is_some_and(|form| Some(form.role) <= self.role);
         if !has_role && !self.may(console, &borrowed).await? {
@@ -142,8 +142,8 @@ impl Signer {
         })
     }
 
-    /// Whether its rights on the bucket that the command names are enough.
-    /// An owner gains nothing by these commands that the bucket's policy could not give.
+    /// Whether its rights on the bucket that the command names are enough. An owner gains nothing
+    /// from these commands that the bucket's policy could not grant.
     async fn may(&self, console: &Console, words: &[&str]) -> Result<bool, CommandError> {
         let (bucket, needs_owner) = match words {
             _ if self.has_policy => return Ok(false),
@@ -159,7 +159,7 @@ impl Signer {
         Ok(rights.owner || (!needs_owner && (rights.read || rights.write)))
     }
 
-    /// `whoami`: what the pages offer to this key.
+    /// `whoami`: what the web console offers to this key.
     async fn facts(&self, console: &Console) -> Result<Value, CommandError> {
         let (key, rights) = access_keys::find(console, &self.key.access_key).await?;
         let node = console::node::node(console).await?;

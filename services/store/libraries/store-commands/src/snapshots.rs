@@ -1,4 +1,4 @@
-//! `snapshot`: the contents of a bucket at one moment, and the way back to it.
+//! `snapshot`: point-in-time snapshots of a bucket, and restoring them.
 
 use crate::buckets::find;
 use console::report::{Answer, CommandError, Report, format_duration};
@@ -15,7 +15,7 @@ const USAGE: &str = "usage: snapshot create BUCKET [--name NAME] [--for 30d] | s
                      snapshot restore BUCKET NAME [--prefix PREFIX]";
 /// How long the state before a restore is kept.
 const BEFORE_RESTORE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
-/// The command line waits a little longer for an answer.
+/// The command-line client waits slightly longer than this for a reply.
 const RESTORE_WITHIN: Duration = Duration::from_secs(90);
 
 /// All commands that begin with `snapshot`.
@@ -77,7 +77,7 @@ async fn named(
     }
 }
 
-/// The present time as a name: `2027-01-15T18-30-00.000Z`.
+/// The current time as a name: `2027-01-15T18-30-00.000Z`.
 fn time_as_name() -> String {
     dates::iso8601(runtime::unix_ms()).replace(':', "-")
 }

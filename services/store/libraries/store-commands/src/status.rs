@@ -26,7 +26,7 @@ const METADATA_WITHIN: Duration = Duration::from_millis(HEALTH_WITHIN_MS + 1_000
 /// A new leader hears from all voters that it reaches within this time.
 const HANDED_OVER_WITHIN: Duration = Duration::from_millis(500);
 
-/// The most findings for alerts, so that they fit a message.
+/// The maximum number of findings for alerts, so that they fit in a message.
 const FINDINGS_MAX: usize = 100;
 
 const COLUMNS: &[&str] = &[
@@ -76,7 +76,7 @@ async fn membership(console: &Console, status: &mut NodeOwnStatus) -> Membership
     }
 }
 
-/// Facts and findings about backups, certificates, the router and the tests from outside.
+/// Facts and findings about backups, certificates, the router and the external reachability tests.
 async fn surroundings(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
     let (clocks, policies, backups, survey, ports, tests) = tokio::join!(
         crate::clock::findings(console),
@@ -154,7 +154,7 @@ pub(crate) async fn status(console: &Console) -> Answer {
     Ok(status.report_after(parts, Some(cluster)))
 }
 
-/// `findings`: what alerts tell of.
+/// `findings`: the findings that trigger alerts.
 pub(crate) async fn findings(console: &Console) -> Answer {
     let mut status = console::status::of_node(console).await?;
     let servers = Servers::read(console).await;
@@ -196,8 +196,8 @@ pub(crate) async fn findings(console: &Console) -> Answer {
     })))
 }
 
-/// The assessment of a single node: that of its disk. Without an answer of the block-store there is
-/// none, and the facts about the node say why.
+/// Assesses a single node by its disk. If the block-store does not respond, there is no assessment,
+/// and the node's facts say why.
 async fn alone(console: &Console, name: &str, usage: Option<Usage>) -> (Assessment, Damage) {
     let Some(usage) = usage else {
         return Default::default();
@@ -229,8 +229,8 @@ fn damaged_objects(damage: &Damage) -> Value {
     objects.collect()
 }
 
-/// As [`read_safety`]. If all nodes answer and a shard still lacks its leader or a voter, its leadership
-/// may just be moving, so the facts of a moment later count.
+/// Like [`read_safety`]. If all nodes respond but a shard is missing its leader or a voter,
+/// leadership may just be moving, so the facts are read again a moment later.
 async fn settled_health(console: &Console) -> Result<Safety, CommandError> {
     let first = read_safety(console).await?;
     let is_whole = first

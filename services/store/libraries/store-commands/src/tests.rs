@@ -18,7 +18,7 @@ use protocol::verbs::Role;
 use serde_json::Value;
 use std::rc::Rc;
 
-/// A console with the store's commands.
+/// A `console` service with the store's commands.
 fn console(mock: &Rc<MockNode>) -> Rc<Console> {
     testing::console(mock, answer)
 }
@@ -397,7 +397,7 @@ fn output_has_no_control_characters_from_services() {
     });
 }
 
-/// Words of commands, and others.
+/// Generates command words and arbitrary words.
 fn word() -> impl Strategy<Value = String> {
     const KNOWN: &[&str] = &[
         "status",

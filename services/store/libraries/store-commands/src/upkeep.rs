@@ -1,12 +1,12 @@
-//! The shards of metadata, and the tasks that metadata otherwise runs by itself: the sweep and the
-//! lifecycle.
+//! The shards of metadata, and the tasks that metadata otherwise runs automatically: the sweep and
+//! the lifecycle.
 
 use console::report::{Answer, Report, format_duration};
 use console::{Console, unexpected_answer};
 use protocol::metadata::{Operation, Reply};
 use serde_json::json;
 
-/// The least age in milliseconds at which the sweep removes unreferenced blocks of interrupted
+/// The minimum age in milliseconds at which the sweep removes unreferenced blocks of interrupted
 /// uploads.
 const SWEEP_GRACE_MS: u64 = 60_000;
 

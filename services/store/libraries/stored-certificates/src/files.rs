@@ -7,9 +7,9 @@ use rustls_pki_types::pem::{PemObject, SectionKind};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::sync::Arc;
 
-/// The most certificates in a chain; three are usual.
+/// The maximum number of certificates in a chain; three are usual.
 const CHAIN_MAX: usize = 8;
-/// The most hosts of one certificate (Let's Encrypt: 100).
+/// The maximum number of hosts of one certificate (Let's Encrypt: 100).
 const NAMES_MAX: usize = 100;
 
 /// A private key with its bytes.

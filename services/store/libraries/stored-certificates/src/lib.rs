@@ -1,4 +1,4 @@
-//! Certificates of hosts, as the vault has them and as operators bring them in files.
+//! Certificates of hosts, as the vault stores them and as operators supply them in files.
 //!
 //! The vault has one entry `certificate/HOST` for each host that a certificate names. Pure: bytes
 //! in, types out.
@@ -18,7 +18,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
-/// The entry with the root of the local authority: its value is the certificate in DER.
+/// The entry with the root certificate of the local CA: its value is the certificate in DER.
 pub const LOCAL_AUTHORITY: &str = "local-authority";
 /// The prefix of the entries with certificates.
 pub const PREFIX: &str = "certificate/";
@@ -37,13 +37,13 @@ pub struct StoredCertificate {
     pub source: Source,
     /// The hosts that it names.
     pub names: Vec<String>,
-    /// The certificate and its intermediate ones, in DER. Empty as long as it is ordered.
+    /// The certificate and its intermediates, in DER. Empty while the order is pending.
     pub chain: Vec<Vec<u8>>,
     /// The start of its validity, in milliseconds since 1970.
     pub from_ms: u64,
-    /// The end of its validity, in milliseconds since 1970.
+    /// When it expires, in milliseconds since 1970.
     pub until_ms: u64,
-    /// The operator wants another one, although this one is valid.
+    /// The operator has requested a renewal, although this certificate is still valid.
     pub is_wanted_now: bool,
     /// The last order, if it has failed.
     pub failure: Option<Failure>,
@@ -52,9 +52,9 @@ pub struct StoredCertificate {
 /// Where a certificate comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
-    /// The operator has added it, and replaces it.
+    /// Added by the operator, who is responsible for renewing it.
     Operator,
-    /// An authority, by ACME. The cluster renews it.
+    /// Issued by a CA over ACME. The cluster renews it.
     Authority,
 }
 
@@ -65,9 +65,9 @@ pub struct Failure {
     pub attempts: u32,
     /// When it failed, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Why, as a sentence.
+    /// The reason, as a readable message.
     pub why: String,
-    /// The authority accepts no order before this time, in milliseconds since 1970; 0: any time.
+    /// The CA accepts no order before this time, in milliseconds since 1970; 0: any time.
     pub not_before_ms: u64,
 }
 
@@ -78,9 +78,9 @@ pub struct Facts {
     pub names: Vec<String>,
     /// The start of its validity, in milliseconds since 1970.
     pub from_ms: u64,
-    /// The end of its validity, in milliseconds since 1970.
+    /// When it expires, in milliseconds since 1970.
     pub until_ms: u64,
-    /// Whether it may sign others.
+    /// Whether it is a CA certificate.
     pub is_authority: bool,
 }
 
@@ -119,7 +119,7 @@ pub fn facts(certificate: &[u8]) -> Result<Facts, String> {
     })
 }
 
-/// A certificate as text, in the form of files.
+/// A certificate in PEM format.
 pub fn to_pem(certificate: &[u8]) -> String {
     let text = STANDARD.encode(certificate);
     let lines = text
@@ -143,7 +143,7 @@ pub fn entry_names(host: &str) -> impl Iterator<Item = String> {
     std::iter::once(entry_name(host)).chain(wildcard)
 }
 
-/// Whether a host is an address and not a name.
+/// Whether a host is an IP address and not a name.
 pub fn is_address(host: &str) -> bool {
     host.parse::<std::net::IpAddr>().is_ok()
 }

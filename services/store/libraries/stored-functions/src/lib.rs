@@ -35,7 +35,7 @@ pub fn bucket_for(bucket: &str) -> String {
 pub struct Grant {
     /// A restore under another name copies the setting, which does not count there.
     pub bucket: String,
-    /// The most that a function may have.
+    /// The upper bounds for the limits of each function.
     pub limits: Limits,
     /// It reads and writes both buckets. No function sees it.
     pub access_key: String,
@@ -58,7 +58,7 @@ impl Limits {
         memory_mb: 64,
         seconds: 10,
     };
-    /// The most that an operator can allow.
+    /// The highest limits that an operator can set.
     pub const MAX: Self = Self {
         memory_mb: 512,
         seconds: 900,

@@ -2,7 +2,7 @@
 //!
 //! The *expected time* is the last accepted time plus the time for which the node has run since. A
 //! clock that shows it is *steady*. Otherwise one of the two is wrong, and the node cannot know
-//! which. It then stamps writes with the later one and lets things expire by the earlier one, until
+//! which. It then stamps writes with the later one and checks expiry against the earlier one, until
 //! the clock returns, the other nodes decide, or the operator accepts the clock.
 
 use super::ClockReading;
@@ -20,7 +20,7 @@ const STARTING_MS: u64 = 15 * 60_000;
 pub(super) const SAVE_EVERY_MS: u64 = 5 * 60_000;
 /// Timestamps can be this much later than the expected time after a restart.
 const MARGIN_MS: u64 = SAVE_EVERY_MS + CLOCK_TOLERANCE_MS;
-/// The most gaps. The shortest ones are forgotten first.
+/// The maximum number of gaps. The shortest ones are dropped first.
 const GAPS_MAX: usize = 64;
 
 /// The part of the timeline that survives a restart. Times are milliseconds since 1970.
@@ -75,7 +75,7 @@ pub(super) struct Timeline {
     start: ClockReading,
     /// Whether a downtime before the start can still explain the clock.
     is_starting: bool,
-    /// Whether most steady nodes, among them another one, have the expected time.
+    /// Whether most steady nodes, including at least one other node, have the expected time.
     is_confirmed: bool,
     /// How far the earliest steady node is behind while the nodes disagree, in milliseconds.
     dissent_ms: u64,
@@ -200,7 +200,7 @@ impl Timeline {
         let support = |ms: u64| votes.iter().filter(|vote| agree(**vote, ms)).count();
         let mut candidates = others.iter().copied();
         let majority = candidates.find(|ms| 2 * support(*ms) > votes.len());
-        // A time that nobody has confirmed yields to the expected time of any node.
+        // An unconfirmed time is overridden by the expected time of any node.
         let earliest_ms = match self.record.unconfirmed_since_ms {
             Some(_) => peers.iter().map(|peer| peer.expected_ms).min(),
             None => others.iter().copied().min(),
@@ -224,7 +224,7 @@ impl Timeline {
         }
     }
 
-    /// A new node accepts any clock, so its word alone must not move an established time forward.
+    /// A new node accepts any clock, so its report alone must not move an established time forward.
     fn has_vote(&self, peer: &ClockReport) -> bool {
         let has_no_time = self.record.unconfirmed_since_ms == Some(EARLIEST_MS);
         let limit_ms = self.record.expected_ms.saturating_add(CLOCK_TOLERANCE_MS);
@@ -248,7 +248,8 @@ impl Timeline {
         self.is_starting = false;
     }
 
-    /// The timestamp of a write: the latest time that it can be now. It goes back only after a jump.
+    /// The timestamp of a write: the upper bound of the current time. It goes back only after a
+    /// jump.
     pub(super) fn stamp_ms(&mut self) -> u64 {
         let now_ms = match self.is_confirmed {
             true => self.record.expected_ms,
@@ -260,7 +261,7 @@ impl Timeline {
         self.last_stamp_ms
     }
 
-    /// The earliest time that it can be now, with the gaps.
+    /// The lower bound of the current time, with the gaps.
     pub(super) fn expiry_time(&self) -> ExpiryTime {
         let expected_ms = self.record.expected_ms.saturating_sub(self.dissent_ms);
         ExpiryTime {

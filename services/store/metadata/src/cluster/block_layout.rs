@@ -271,7 +271,7 @@ fn failed(error: impl Into<Error>) -> MetadataError {
 }
 
 /// The version of the placement. The layout and the roster can change independently, and neither
-/// version ever falls.
+/// version ever decreases.
 fn version_of(layout: &Layout, roster: &Roster) -> Option<u64> {
     layout.placed.checked_add(roster.version)
 }

@@ -1,7 +1,7 @@
 //! Finds the objects that this node cannot read, and names them in the log and for `status`.
 //!
-//! The block-store knows the unreadable blocks, but no objects. The search for these reads whole
-//! shards, so it runs in the background, and only while there is damage.
+//! The block-store knows the unreadable blocks, but not their objects. The search for these reads
+//! whole shards, so it runs in the background, and only while there is damage.
 
 use crate::block_store;
 use crate::garbage::sweep::Sweep;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 const STEP_WITHIN: Duration = Duration::from_millis(HEALTH_WITHIN_MS / 2);
 /// How long `status` waits for a new search. After that it gets the result of the last one.
 const SEARCH_WITHIN: Duration = Duration::from_millis(400);
-/// The interval at which the block-store is asked without a request.
+/// The interval at which the block-store is polled in the background.
 const ASK_EVERY: Duration = Duration::from_secs(10);
 /// After long work, the task pauses for this many times as long.
 const PAUSE_FACTOR: u32 = 10;
@@ -81,7 +81,7 @@ impl DamageSearch {
         damage
     }
 
-    /// Starts a check for missing blocks, because a recovery has given up nodes.
+    /// Starts a check for missing blocks, because a recovery has excluded nodes.
     pub(crate) fn check_after_recovery(&self) {
         self.recovered.notify_one();
     }
@@ -178,7 +178,8 @@ impl DamageSearch {
         })
     }
 
-    /// Asks the leader of the shard. While a member may not know the call, searches the own copy.
+    /// Asks the leader of the shard. While a member may not support the call, searches the local
+    /// copy.
     async fn search_step(
         &self,
         group: &Group,
@@ -204,8 +205,8 @@ impl DamageSearch {
     }
 
     /// A single node looks for every referenced block on its disk, because its scrub reads only the
-    /// blocks that exist. In a cluster, the comparison with other nodes finds missing blocks, except
-    /// those that only the nodes had which a recovery has given up.
+    /// blocks that exist. In a cluster, the comparison with other nodes finds missing blocks,
+    /// except those that existed only on nodes that a recovery has excluded.
     async fn run_checks(&self) {
         sleep(FIRST_CHECK_AFTER).await;
         let mut is_due = false;
@@ -247,7 +248,7 @@ impl DamageSearch {
         Some(())
     }
 
-    /// Has the block-store record those of the blocks that it lacks. Returns their number.
+    /// Asks the block-store to record which of the blocks are missing. Returns their number.
     async fn report_missing(&self, blocks: Vec<BlockRef>) -> Option<usize> {
         let asked = block_store::ask(&self.blocks, &BlockCall::Missing { blocks }).await;
         let Ok(BlockAnswer::Missing(mut missing)) = asked else {

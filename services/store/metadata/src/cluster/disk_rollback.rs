@@ -292,7 +292,7 @@ impl RollbackDetector {
             *mark = before.max(*told);
         }
         if is_behind {
-            // That node lacks blocks, too, and this node may have them.
+            // That node is also missing blocks, and this node may have them.
             let blocks = self.blocks.clone();
             tokio::task::spawn_local(async move { blocks.repeat(&BlockCall::Audit).await.is_ok() });
         }
@@ -303,8 +303,8 @@ impl RollbackDetector {
     }
 
     /// Writes the marks of the other nodes to the disk. This waits neither for more of them nor for
-    /// other records, because nobody sends marks again to a node that restarts: it would not notice
-    /// an older copy of another node's disk.
+    /// other records, because marks are not resent to a node that restarts, and without them it
+    /// would not notice an older copy of another node's disk.
     async fn keep(&self) {
         self.unkept.set(false);
         let Ok(heard) = postcard::to_allocvec(&*self.heard.borrow()) else {

@@ -13,7 +13,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The most duties. Each node has at most 16 webhooks, and most nodes have the same.
+/// The maximum number of duties. Each node has at most 16 webhooks, and most nodes have the same
+/// ones.
 const DUTIES_MAX: usize = 256;
 
 /// The duties that this node knows as the leader.

@@ -1,5 +1,6 @@
 //! The state of the cluster: this node's report, the reports of the other nodes, and the comparison
-//! of all reports. It contains facts only. The console derives advice for people from them.
+//! of all reports. It contains facts only. The `console` service derives advice for people from
+//! them.
 //!
 //! - The copies that the nodes owe each other are summed in [`backlog`].
 //! - Which nodes have all other blocks is decided by several comparisons ([`looks`]).
@@ -56,7 +57,7 @@ const REASON_BYTES_MAX: usize = 1_024;
 const AGAIN_WITHIN: Duration = Duration::from_millis(600);
 /// … after a pause in which copies in progress arrive.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// The interval at which the others are asked without a request …
+/// The interval at which the other nodes are polled in the background …
 const LOOK_EVERY_MS: u64 = sweep::LOOK_EVERY_MS;
 /// … and the delay after the start of the sweeps on all nodes. By then, each node has removed the
 /// garbage that the others have reported.
@@ -74,7 +75,7 @@ pub(crate) struct Watch {
     known: RefCell<BTreeMap<NodeKey, (Instant, LastReport)>>,
     looks: RefCell<Looks>,
     slow_voters: RefCell<SlowVoters>,
-    /// Whether this node had other blocks than the others at the last comparison.
+    /// Whether this node's blocks differed from the others' at the last comparison.
     uneven: Cell<bool>,
 }
 
@@ -82,7 +83,7 @@ pub(crate) struct Watch {
 #[derive(Default)]
 struct Answers {
     reports: Reports,
-    /// Why the other members, and holders that are no members, have not answered.
+    /// Why the other members, and holders that are not members, have not answered.
     silent: BTreeMap<NodeKey, String>,
     /// The damage that other nodes know.
     damage: Damage,
@@ -490,7 +491,8 @@ fn is_bounded(health: &NodeHealth, shards: usize) -> bool {
             .all(|one| of_nodes(&one.voters) && one.current.iter().all(of_nodes))
 }
 
-/// Whether the node `own` has other blocks than the complete nodes, or another node lacks some.
+/// Whether the blocks of the node `own` differ from those of the complete nodes, or another node is
+/// missing some.
 fn is_uneven(health: &Health, own: u64) -> bool {
     let lacks = |node: &NodeReport| node.silent.is_none() && node.lacking_blocks > Some(0);
     let mut others = health.nodes.iter().filter(|node| node.number != own);

@@ -13,7 +13,7 @@
 //! - `health.rs`: the state of all nodes, as the operator sees it
 //! - `damage.rs`: which objects cannot be read
 //! - `disk_rollback.rs`: how a node detects that its disk was replaced by an earlier copy
-//! - `recovery.rs`: how the survivors continue after a majority is lost for good
+//! - `recovery.rs`: how the survivors continue after a majority is permanently lost
 
 pub(crate) mod block_layout;
 pub(crate) mod damage;

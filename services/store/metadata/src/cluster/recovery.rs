@@ -1,4 +1,4 @@
-//! Disaster recovery: continues from the surviving nodes after a majority is lost for good.
+//! Disaster recovery: continues from the surviving nodes after a majority is permanently lost.
 //!
 //! The node that receives the operator's command coordinates. Every survivor takes part:
 //! 1. All survivors report their state. `plan.rs` decides whether a recovery is allowed.

@@ -15,8 +15,8 @@ use protocol::cluster::{NodeEntry, NodeKey};
 use protocol::schedule::{LedShard, Report};
 use std::collections::BTreeSet;
 
-/// The most blocks of a node that may lack copies at the end of a turn. While clients write, some
-/// copies are always in progress.
+/// The maximum number of blocks of a node that may lack copies at the end of a turn. While clients
+/// write, some copies are always in progress.
 const BEHIND_MAX: u64 = 64;
 
 /// A member of the cluster.

@@ -150,7 +150,7 @@ impl Cluster {
             match self.newest().await {
                 Ok(Some(roster)) => {
                     self.say(&known, Some(roster.clone()));
-                    // A membership that has restarted gets the roster again, because its disk may
+                    // A restarted `membership` service gets the roster again, because its disk may
                     // have lost it.
                     let knows = told.as_ref().is_some_and(|(client, version)| {
                         !client.ended() && *version == roster.version

@@ -8,7 +8,7 @@
 //! The answer of step 2 is a lease ([`protocol::schedule`]). The leader confirms that it leads
 //! after the report was sent, and remembers which services each node may run, and until when. A new
 //! leader does not know the leases that its predecessor gave. These were requested before it led,
-//! so it places nothing until they have ended. A node alone is its own leader, and waits for no
+//! so it places nothing until they have expired. A node alone is its own leader, and waits for no
 //! other node.
 
 use crate::block_store;
@@ -48,7 +48,8 @@ const STEP_MAX: Duration = Duration::from_secs(5 * 60);
 /// The number of failed reports in a row that is logged. A single report may fail, and so may some
 /// reports of a node that is being admitted.
 const FAILURES_TOLD: u32 = 5;
-/// The most attempts for a change of the schedule, if other changes are committed first.
+/// The maximum number of attempts for a change of the schedule, if other changes are committed
+/// first.
 const ATTEMPTS_MAX: usize = 8;
 
 type Kept = metadata_state::Schedule;
@@ -61,7 +62,7 @@ pub(crate) struct ServiceSchedule {
     /// Drawn at random at the start.
     life: u64,
     reports: Cell<u64>,
-    /// This node's knowledge as the leader.
+    /// This node's state as the leader.
     board: RefCell<Board>,
 }
 

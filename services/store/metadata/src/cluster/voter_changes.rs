@@ -22,18 +22,18 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A voter that does not answer for this long is replaced, if another node can take its place. A
 /// restart is far shorter.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5 * 60);
-/// A learner that does not answer for this long is passed over, if another node can take its place.
+/// A learner that does not answer for this long is skipped, if another node can take its place.
 const EXCUSED: Duration = Duration::from_secs(10);
 /// The time between two attempts to hand over the leadership.
 const TRANSFER_EVERY: Duration = Duration::from_secs(30);
 /// The interval at which failed steps are logged.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
-/// Calls of the last minutes decide where a shard is used: after this time, a call counts half.
+/// Recent calls decide where a shard is used. This is the half-life of a call's weight.
 const DEMAND_HALVED_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The time limit for a node to store the master keys.
 const KEYS_MAX: Duration = Duration::from_secs(10);
 
-/// The knowledge of one shard between two checks.
+/// The state of one shard that is kept between checks.
 #[derive(Default)]
 struct Memory {
     /// The members that do not answer, and the start of their silence.
@@ -152,8 +152,8 @@ impl Executor {
         loop {
             let known = roster.borrow_and_update().clone();
             if let Some(known) = known.filter(|_| !self.is_alone()) {
-                // Only under the registry lease, because then the roster is the newest. By an old
-                // one, a new node would lose its vote again.
+                // Only under the registry lease, because then the roster is current. With a stale
+                // roster, a new node would lose its vote again.
                 if self.service.registry_lease.hold() {
                     self.look(known, &mut memories).await;
                 }
@@ -204,7 +204,7 @@ impl Executor {
             return;
         };
         excuse(&mut members, memory);
-        // A node that has forgotten its promises is treated as if it did not belong to the cluster,
+        // A node that has lost its Raft state is treated as if it did not belong to the cluster,
         // until it has left the group. After that, it is a new node.
         let forgetful = group.forgetful();
         members = members.without(&forgetful);

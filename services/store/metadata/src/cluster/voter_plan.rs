@@ -30,7 +30,7 @@ pub(crate) struct Node {
     pub votes: bool,
 }
 
-/// The knowledge of a shard's leader.
+/// What a shard's leader knows.
 #[derive(Debug, Clone)]
 pub(crate) struct Situation<'a> {
     /// The shard.
@@ -93,7 +93,8 @@ pub(crate) fn next(situation: &Situation<'_>) -> Option<Step> {
         ..
     } = situation.members;
     let [voters] = voters.as_slice() else {
-        // A change was interrupted when its leader lost the leadership. It is finished first.
+        // A change was interrupted when its leader stepped down or was replaced. It is finished
+        // first.
         let last = voters.last()?;
         return Some(Step::SetVoters(last.clone()));
     };
@@ -153,7 +154,7 @@ fn set(
         .then(|| Step::SetVoters(now.clone()))
 }
 
-/// Takes the vote from nodes that no longer belong to the cluster, before other nodes are ready to
+/// Removes the vote of nodes that no longer belong to the cluster, before other nodes are ready to
 /// take their place. They do not answer, so they only make a majority harder to reach.
 fn without_strangers(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
     let belongs = |number: &&u64| situation.nodes.iter().any(|node| node.number == **number);
@@ -208,8 +209,8 @@ fn wanted(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     chosen
 }
 
-/// The rank of a node for a vote, lowest first: a voter that is not given up, another reachable
-/// node, a voter that is given up, any other node.
+/// The rank of a node for a vote, lowest first: a voter that is not considered lost, another
+/// reachable node, a voter that is considered lost, any other node.
 fn worth(situation: &Situation<'_>, voters: &BTreeSet<u64>, number: u64) -> u8 {
     let is_voter = voters.contains(&number);
     let answers = match is_voter {
@@ -247,7 +248,7 @@ fn transfer(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
         .filter(|number| reachable.contains(number) && caught_up.contains(number))
         .copied()
         .collect();
-    // Nodes that are away lead only if all are away.
+    // A node in `away` leads only if all candidates are in `away`.
     let (away, present): (Vec<u64>, Vec<u64>) = able
         .into_iter()
         .partition(|number| situation.away.contains(number));
@@ -265,9 +266,9 @@ fn transfer(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
 enum Pull {
     /// The calls have no effect.
     None,
-    /// The calls hold it at its place.
+    /// The calls keep the leadership where it is.
     Stay,
-    /// The calls pull it to this node.
+    /// The calls attract the leadership to this node.
     Towards(u64),
 }
 

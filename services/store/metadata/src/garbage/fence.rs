@@ -18,7 +18,7 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use tokio::sync::Notify;
 
-/// The most deleted blocks that are remembered one by one, for each span of [`SPAN_MS`].
+/// The maximum number of deleted blocks that are tracked individually in each span of [`SPAN_MS`].
 const REMEMBERED_MAX: usize = 1 << 16;
 /// A deleted block is remembered for one to two of these spans, in milliseconds. That is far longer
 /// than a call can stay unread: the supervisor kills a process whose event loop is blocked for 15
@@ -137,7 +137,7 @@ impl Fence {
 }
 
 /// Recently deleted blocks, in two spans of time. Only the first bytes of each name are kept: if
-/// another block has the same ones, that costs one question to the block-store and nothing else.
+/// another block has the same ones, that costs one query to the block-store and nothing else.
 #[derive(Default)]
 struct Gone {
     young: HashSet<u64>,

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The time between passes. Rules count in days and apply at midnight, and AWS takes some hours,
-/// too.
+/// The time between passes. Rules count in days and apply at midnight, and AWS also takes several
+/// hours.
 const PASS_EVERY: Duration = Duration::from_secs(60 * 60);
 /// The time from the start to the first pass.
 const FIRST_PASS: Duration = Duration::from_secs(5 * 60);
@@ -26,7 +26,7 @@ const FIRST_PASS: Duration = Duration::from_secs(5 * 60);
 const ROWS_PER_LOOK: u64 = 256;
 /// The time between two reads.
 const PAUSE: Duration = Duration::from_millis(2);
-/// The most removals in progress. They are committed together.
+/// The maximum number of concurrent removals. They are committed together.
 const AT_A_TIME: usize = 16;
 
 /// The worker of this node.

@@ -84,12 +84,12 @@ const HURRY_EVERY: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The store is nearly full if less than one part in this many of its capacity is free.
 const NEARLY_FULL_PART: u64 = 20;
-/// The most blocks of one step.
+/// The maximum number of blocks of one step.
 const STEP: u32 = 128;
-/// The most unreferenced blocks that a pass remembers for the next one. The grace period of further
-/// blocks starts later.
+/// The maximum number of unreferenced blocks that a pass remembers for the next one. The grace
+/// period of further blocks starts later.
 const ORPHANS_MAX: usize = 100_000;
-/// The most requested passes that wait.
+/// The maximum number of queued requests for a pass.
 const ORDERS_MAX: usize = 16;
 
 /// The times of the next tasks.
@@ -127,7 +127,7 @@ pub(crate) struct Sweep {
     /// Whether this node's disk is an earlier copy of itself, and the block-store has not taken a
     /// new identity yet.
     on_older_disk: Cell<bool>,
-    /// The number of blocks of which the log will tell next; see `inquiries.rs`.
+    /// The number of blocks to report in the next log message; see `inquiries.rs`.
     leftovers: Cell<usize>,
 }
 
@@ -448,8 +448,8 @@ impl Sweep {
         }
     }
 
-    /// Removes the unreferenced ones of these blocks from this node. If several nodes share blocks,
-    /// also reports them to the other nodes. Returns the number of blocks deleted here.
+    /// Removes those of these blocks that are unreferenced from this node. If several nodes share
+    /// blocks, also reports them to the other nodes. Returns the number of blocks deleted here.
     async fn remove_garbage(&self, blocks: &[BlockRef]) -> Result<u64, MetadataError> {
         let mut removed = 0;
         for page in blocks.chunks(LIST_MAX) {
@@ -602,7 +602,7 @@ pub(crate) async fn referenced(
 ) -> Result<Vec<bool>, Failure> {
     let rows = proposer.read(group).await?;
     // The node that raised the barrier has received an answer, so the barrier is committed. A
-    // leader without it has been replaced, even if its own lease has not ended.
+    // leader without it has been replaced, even if its own lease has not expired.
     if let Some(since) = since
         && !metadata_state::has_barrier(rows, &since).map_err(failed)?
     {

@@ -221,7 +221,7 @@ impl Buckets {
                 }
                 page => page?,
             };
-            // A page without a new bucket would otherwise be requested for ever.
+            // A page without a new bucket would otherwise be requested forever.
             let last = page.last().map(|place| place.bucket.0);
             places.extend(page);
             match last.filter(|last| more && *last > after) {

@@ -85,7 +85,7 @@ pub(crate) async fn next(proposer: &Proposer, webhook: &str) -> Outcome {
 
 /// Fills a page from the queues, and keeps the order of each queue. Each round takes one event from
 /// each queue, so a long queue does not delay a short one. Within a round the oldest events are
-/// first, so no queue waits for ever if there are more queues than fit a page.
+/// first, so no queue waits forever if there are more queues than fit a page.
 fn share(queues: Vec<Vec<(EventId, Event)>>) -> Vec<(EventId, Event)> {
     let mut room = Room::of_page(EVENTS_PAGE_MAX);
     let mut page = Vec::new();

@@ -9,8 +9,8 @@
 //! - The first start creates the file. After that, only [`Keyring::take`] writes it: before a node
 //!   gets rows of a cluster, a node that has them sends it its keys. So each node that may lead a
 //!   shard can read the data keys that others have wrapped.
-//! - Without the file or a copy of it, no object that this node encrypted by itself can be read
-//!   again. Blocks alone, or a backup of them, reveal nothing.
+//! - Without the file or a copy of it, no object that this node encrypted with its own keys can be
+//!   read again. Blocks alone, or a backup of them, reveal nothing.
 
 use crate::Error;
 use object_encryption::{Damaged, KEY_BYTES, SALT_BYTES, Secret};
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 
 /// The name of the file.
 const FILE: &str = "encryption-keys";
-/// Its name until it is complete.
+/// The file's temporary name while it is being written.
 const UNFINISHED: &str = "encryption-keys.new";
 /// The largest size of the file, in bytes: about 800 keys.
 const FILE_BYTES_MAX: usize = 64 * 1024;

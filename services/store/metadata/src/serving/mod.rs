@@ -7,7 +7,7 @@
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
 //! - `events.rs`: the events for the notifier
 //! - `keyring.rs`: the master keys for encrypted objects
-//! - `snapshots.rs`: the way back of a bucket to a snapshot
+//! - `snapshots.rs`: how a bucket is reverted to a snapshot
 //! - `upload_entries.rs`: lists of uploads while some nodes run an older release
 
 pub(crate) mod buckets;

@@ -8,16 +8,16 @@
 //! 1. Each second, the node sends the leader the revision of its copy.
 //! 2. The leader confirms that it still leads, and gives the lease only if this revision is the
 //!    current one. The leader gives itself a lease in the same way.
-//! 3. The lease ends [`LEASE_MS`] after the node *sent* its request.
+//! 3. The lease expires [`LEASE_MS`] after the node *sent* its request.
 //!
 //! # How the leader answers a change of the registry
 //! 1. The leader commits the change, which raises the revision.
 //! 2. The leader asks each holder to confirm the new revision. A holder confirms when its copy has
 //!    this revision, and every write that it admitted under an older one has ended.
-//! 3. The leader waits until each holder has confirmed, or its lease has ended.
-//! 4. If a lease has ended without a confirmation, a write that was admitted under it may still be
-//!    in the log of a shard that its holder led. So every shard commits an empty entry. After that,
-//!    every write that was in a log has taken effect, or never will.
+//! 3. The leader waits until each holder has confirmed, or its lease has expired.
+//! 4. If a lease has expired without a confirmation, a write that was admitted under it may still
+//!    be in the log of a shard that its holder led. So every shard commits an empty entry. After
+//!    that, every write that was in a log has taken effect, or never will.
 //! 5. The leader answers the change.
 //!
 //! A write that is still on its way to a log in step 4 finds no lease: its node checks
@@ -26,7 +26,7 @@
 //!
 //! # Special cases
 //! - A new leader does not know the leases that its predecessor gave. All of them were requested
-//!   before it led. So at its first change it waits until they have ended, and then takes step 4.
+//!   before it led. So at its first change it waits until they have expired, and then takes step 4.
 //! - Clocks may run at rates that differ by [`MARGIN_PERCENT`] percent.
 //! - A node alone needs no lease.
 
@@ -58,7 +58,7 @@ pub(crate) struct RegistryLease {
     /// the write. Before the node confirms a revision, it takes the lock exclusively once. After
     /// that, no write that was admitted under an older revision is in progress.
     admitted: RwLock<()>,
-    /// The end of this node's lease.
+    /// When this node's lease expires.
     until: Cell<Option<Instant>>,
     renewed: Notify,
     /// Every write that was admitted under a revision before this one has ended.
@@ -141,7 +141,7 @@ impl RegistryLease {
             }
         };
         if !self.hold() || registry.revision() < revision {
-            // If the wait was in vain, the call is refused.
+            // If the wait times out, the call is refused.
             let _ = timeout(REACH_MAX, there).await;
         }
     }
@@ -312,7 +312,7 @@ impl RegistryLease {
     }
 
     /// Asks all holders to confirm the revision, until they have confirmed or their leases have
-    /// ended. Returns the holders that have not confirmed.
+    /// expired. Returns the holders that have not confirmed.
     async fn confirmed(&self, revision: u64) -> Vec<u64> {
         let old: Vec<(u64, String)> = {
             let leases = self.leases.borrow();
@@ -379,7 +379,7 @@ impl RegistryLease {
     }
 
     /// On the leader of shard 0, before a node loses its copy: gives the node no more leases.
-    /// Returns whether its last lease has ended.
+    /// Returns whether its last lease has expired.
     pub(crate) fn retire(&self, node: u64) -> bool {
         let mut leases = self.leases.borrow_mut();
         leases.retired.insert(node);

@@ -19,7 +19,7 @@ use protocol::release;
 use protocol::settings::{Lifecycle, SettingKind};
 use std::rc::Rc;
 
-/// The most attempts for a write whose blocks were confirmed before a sweep began.
+/// The maximum number of attempts for a write whose blocks were confirmed before a sweep began.
 const BRINGS_MAX: u32 = 6;
 
 impl Service {

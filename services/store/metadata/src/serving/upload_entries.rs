@@ -11,7 +11,7 @@ use protocol::metadata::{
 /// Leaders know [`Operation::ListUploadEntries`] from this release on.
 const KNOWN_SINCE: u32 = 1;
 
-/// The character that sorts behind all others.
+/// The character that sorts after all others.
 const LAST: &str = "\u{10FFFF}";
 
 impl Service {
@@ -57,7 +57,7 @@ impl Service {
                 .into_iter()
                 .map(|upload| entry(upload, &prefix, &delimiter))
                 .any(|entry| page.add(entry).is_break());
-            // After a common prefix, the next list begins behind all keys with this prefix.
+            // After a common prefix, the next list begins after all keys with this prefix.
             after = page.entries.last().map(|last| place(last.after()));
             if full || !more || after.is_none() {
                 let UploadPage { entries, more, .. } = page;
@@ -81,13 +81,13 @@ fn entry(upload: Upload, prefix: &str, delimiter: &str) -> UploadEntry {
     }
 }
 
-/// The key and the upload behind which the next list begins.
+/// The key and the upload after which the next list begins.
 fn place(after: AfterUpload) -> (String, String) {
     match after {
         AfterUpload::Upload(key, upload) => (key, upload),
         AfterUpload::Key(key) => (key, String::new()),
         AfterUpload::Prefix(prefix) => {
-            // Longer than any key, so that it sorts behind all keys with this prefix.
+            // Longer than any key, so that it sorts after all keys with this prefix.
             let last = LAST.repeat(KEY_BYTES_MAX / LAST.len());
             (prefix + &last, String::new())
         }

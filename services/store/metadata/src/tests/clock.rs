@@ -11,7 +11,7 @@ const YEAR: i64 = 365 * DAY;
 /// Sets a clock to 2010.
 const TO_2010: i64 = -17 * YEAR;
 
-/// An object, an upload, a retention and a snapshot, each of which ends after a week.
+/// An object, an upload, a retention and a snapshot, each of which expires after a week.
 struct Perishables {
     bucket: BucketId,
     locked: BucketId,

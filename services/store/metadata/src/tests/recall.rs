@@ -16,7 +16,7 @@ async fn write(world: &World, node: &str, bucket: BucketId, value: u64) {
     world.call(node, put).await.unwrap();
 }
 
-/// The number of shards in which a node remembers its promises.
+/// The number of shards in which a node has its Raft state.
 fn sound(world: &World, name: &str) -> usize {
     let node = world.node(name);
     let groups = node.parts.store.groups().iter();
@@ -27,7 +27,7 @@ fn sound(world: &World, name: &str) -> usize {
     sound.count()
 }
 
-/// How often the nodes have started shards anew because they had forgotten promises.
+/// How often the nodes have reset shards because they had lost their Raft state.
 fn begun_anew(world: &World) -> u32 {
     let begun = |name: &String| {
         let node = world.node(name);
@@ -99,7 +99,7 @@ fn restored_disk_loses_no_acknowledged_write() {
             tokio::time::sleep(Duration::from_secs(10)).await;
             assert!(sound(&world, "n3") < 4);
             assert!(world.node("n3").parts.service.rollback.is_on_older_disk());
-            // The node that has the write stops, and the one that lacks it starts.
+            // The node that has the write stops, and the one without it starts.
             world.kill("n1");
             world.start("n2").await;
             tokio::time::sleep(Duration::from_secs(20)).await;
@@ -137,7 +137,7 @@ fn restored_disk_loses_no_acknowledged_write() {
     }
 }
 
-/// Only a node that has restarted since knows that the disk is older: the others are away.
+/// Only a node that has restarted since knows that the disk is older: the others are offline.
 #[test]
 fn restarted_node_still_knows_the_progress_of_the_others() {
     World::run(10, 4, |world| async move {

@@ -1,5 +1,5 @@
 //! Disaster recovery of the shards. The exclusion and the layout need membership and block-stores,
-//! so `qemu-tests/test_recovery.py` tests them.
+//! so `qemu-tests/cluster/test_recovery.py` tests them.
 
 use super::{World, get, put, value_of};
 use crate::cluster::recovery::Coordinator;
@@ -102,7 +102,7 @@ fn survivors_continue_from_the_most_advanced_replica() {
             world.heal();
             assert!(world.load(&survivors[0], bucket).await.is_err());
 
-            // Two operators at once. One of them may be told to repeat the command.
+            // Two operators at once. One of them may be asked to repeat the command.
             let both = survivors.iter().map(|name| world.restore_quorums(name));
             let results = futures_util::future::join_all(both).await;
             assert!(results.iter().any(Result::is_ok), "{results:?}");

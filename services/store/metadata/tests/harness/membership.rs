@@ -1,4 +1,5 @@
-//! A membership that gives the answers of the test, and records the rosters that it receives.
+//! A fake `membership` service that returns the test's answers and records the rosters that it
+//! receives.
 
 use super::receive;
 use protocol::Channel;

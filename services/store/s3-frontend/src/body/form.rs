@@ -88,7 +88,7 @@ impl<'a> FormUpload<'a> {
         rest.saturating_sub(self.reader.tail_bytes_min())
     }
 
-    /// The next bytes of the file; `None` at its end.
+    /// The next bytes of the file; `None` at EOF.
     ///
     /// # Errors
     /// `RequestTimeout`, `IncompleteBody`.

@@ -9,7 +9,7 @@ use object_http::metadata::unexpected;
 use protocol::metadata::{Change, Reply};
 use s3_wire::error::S3Error;
 
-/// See the module.
+/// Handles an AbortMultipartUpload request.
 pub(super) async fn abort(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     for name in ["x-amz-if-match-initiated-time", "if-match"] {
         if request.parameters.header(name)?.is_some() {

@@ -65,7 +65,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// See the module.
+/// Handles a CompleteMultipartUpload request.
 pub(super) async fn complete(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let admission = request.admission.clone();
     let input = Input::parse(request.parameters)?;

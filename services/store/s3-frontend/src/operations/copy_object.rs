@@ -78,7 +78,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// See the module.
+/// Handles a CopyObject request.
 pub(super) async fn copy_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let access_list = of_new_object(&request.admission, request.parameters.headers).await?;
     let input = Input::parse(request.parameters, request.worker.now_s())?;

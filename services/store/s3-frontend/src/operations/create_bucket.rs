@@ -22,7 +22,7 @@ const LOCKED: &str = "x-amz-bucket-object-lock-enabled";
 /// The region where the creation of a bucket that the caller has already succeeds (S3).
 const LENIENT_REGION: &str = "us-east-1";
 
-/// See the module.
+/// Handles a CreateBucket request.
 pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = request.document(CREATE_BUCKET_BYTES_MAX).await?;
     let configuration = CreateBucketConfiguration::parse(&document)?;

@@ -42,7 +42,7 @@ impl Input {
     }
 }
 
-/// See the module.
+/// Handles a CreateMultipartUpload request.
 pub(super) async fn create(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let access_list = of_new_object(&request.admission, request.parameters.headers).await?;
     let input = Input::parse(request.parameters, request.worker.now_s())?;

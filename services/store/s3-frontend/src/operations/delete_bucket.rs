@@ -10,7 +10,7 @@ use object_http::metadata::{Failure, unexpected};
 use protocol::metadata::{BucketId, Change, MetadataError, Operation, PAGE_MAX, Reply};
 use s3_wire::error::{ErrorCode, S3Error};
 
-/// See the module.
+/// Handles a DeleteBucket request.
 pub(super) async fn delete_bucket(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let bucket = request.admission.bucket()?.clone();
     for _ in 0..CHANGES_MAX {

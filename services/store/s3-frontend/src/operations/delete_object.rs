@@ -31,7 +31,7 @@ impl Input {
     }
 }
 
-/// See the module.
+/// Handles a DeleteObject request.
 pub(super) async fn delete_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = Input::parse(request.parameters)?;
     if input.bypass {

@@ -9,7 +9,7 @@ use object_http::answer::Answer;
 use protocol::metadata::AttributeChange;
 use s3_wire::error::S3Error;
 
-/// See the module.
+/// Handles a DeleteObjectTagging request.
 pub(super) async fn delete_object_tagging(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let change = AttributeChange::Tags(Vec::new());
     change_attributes(request, change, StatusCode::NO_CONTENT).await

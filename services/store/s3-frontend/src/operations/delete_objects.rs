@@ -41,7 +41,7 @@ impl Input {
     }
 }
 
-/// See the module.
+/// Handles a DeleteObjects request.
 pub(super) async fn delete_objects(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let admission = request.admission.clone();
     let Input { digests, bypass } = Input::parse(request.parameters)?;

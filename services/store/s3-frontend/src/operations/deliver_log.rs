@@ -20,7 +20,7 @@ use s3_wire::names::check_key;
 use s3_wire::sigv4::PayloadHash;
 use std::rc::Rc;
 
-/// See the module.
+/// Stores a part of an access log as an object.
 pub(crate) async fn deliver_log(
     worker: &Rc<Worker>,
     logging: &Logging,

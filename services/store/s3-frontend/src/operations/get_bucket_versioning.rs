@@ -9,7 +9,7 @@ use protocol::metadata::Versioning;
 use s3_wire::error::S3Error;
 use s3_wire::xml::VersioningConfiguration;
 
-/// See the module.
+/// Handles a GetBucketVersioning request.
 pub(super) async fn get_bucket_versioning(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let (versioning, _) = find_versioning(request).await?;
     let status = match versioning {

@@ -51,7 +51,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// See the module.
+/// Handles GetObject and HeadObject requests.
 pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = Input::parse(request.parameters)?;
     let bucket = request.admission.bucket()?;

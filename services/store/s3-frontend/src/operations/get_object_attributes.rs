@@ -78,7 +78,7 @@ impl Input {
     }
 }
 
-/// See the module.
+/// Handles a GetObjectAttributes request.
 pub(super) async fn get_object_attributes(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = Input::parse(request.parameters)?;
     let wanted = &input.wanted;

@@ -9,7 +9,7 @@ use object_http::find_object::find_object;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::xml::LegalHold;
 
-/// See the module.
+/// Handles a GetObjectLegalHold request.
 pub(super) async fn get_object_legal_hold(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;

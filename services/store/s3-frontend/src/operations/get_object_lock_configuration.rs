@@ -10,7 +10,7 @@ use protocol::metadata::RetentionSpan;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::xml::{LockSpan, ObjectLockConfiguration};
 
-/// See the module.
+/// Handles a GetObjectLockConfiguration request.
 pub(super) async fn get_object_lock_configuration(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

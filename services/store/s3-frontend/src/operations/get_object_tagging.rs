@@ -9,7 +9,7 @@ use object_http::version_id;
 use s3_wire::error::S3Error;
 use s3_wire::xml::Tagging;
 
-/// See the module.
+/// Handles a GetObjectTagging request.
 pub(super) async fn get_object_tagging(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;

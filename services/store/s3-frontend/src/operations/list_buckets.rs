@@ -13,7 +13,7 @@ use s3_wire::xml::{BucketEntry, ListBucketsResult};
 /// Maximum of buckets in one answer (S3: 10,000).
 const BUCKETS_MAX: u32 = 10_000;
 
-/// See the module. Returns pages only if the request has `max-buckets`, as with AWS.
+/// Handles a ListBuckets request. Returns pages only if the request has `max-buckets`, as with AWS.
 pub(super) async fn list_buckets(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let asked = request
         .parameters

@@ -24,7 +24,7 @@ struct ListInput<'a> {
     upload_id_marker: &'a str,
 }
 
-/// See the module.
+/// Handles a ListMultipartUploads request.
 pub(super) async fn list_uploads(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = ListInput::from_query(request.parameters.query)?;
     let _share = request.worker.budget.take(KIB).await?;

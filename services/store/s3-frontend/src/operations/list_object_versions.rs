@@ -13,7 +13,7 @@ use protocol::metadata::{After, AfterVersion, Operation, Reply, VersionEntry};
 use s3_wire::error::S3Error;
 use s3_wire::xml::{ListVersionsResult, ListedVersion, ListedVersionObject, Owner};
 
-/// See the module.
+/// Handles a ListObjectVersions request.
 pub(super) async fn list_object_versions(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = ListInput::from_query(request.parameters.query)?;
     let key_marker = request

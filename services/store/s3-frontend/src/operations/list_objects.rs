@@ -149,7 +149,7 @@ fn split<'a>(
     Ok((objects, prefixes))
 }
 
-/// See the module.
+/// Handles ListObjects and ListObjectsV2 requests.
 pub(super) async fn list_objects(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = ListInput::from_query(request.parameters.query)?;
     let marker = request.parameters.query.get("marker").unwrap_or_default();

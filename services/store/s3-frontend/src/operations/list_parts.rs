@@ -39,7 +39,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// See the module.
+/// Handles a ListParts request.
 pub(super) async fn list_parts(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = Input::parse(request.parameters)?;
     let Input {

@@ -55,7 +55,7 @@ const SIGNING: [&str; 4] = [
     "x-amz-signature",
 ];
 
-/// See the module.
+/// Handles a PostObject request.
 pub(crate) async fn post_object(
     parsed: &Rc<ParsedRequest>,
     query: &Query<'_>,

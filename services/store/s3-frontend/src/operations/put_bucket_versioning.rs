@@ -10,7 +10,7 @@ use protocol::metadata::{Operation, Reply, Versioning};
 use s3_wire::error::S3Error;
 use s3_wire::xml::{LOCK_BYTES_MAX, VersioningConfiguration};
 
-/// See the module.
+/// Handles a PutBucketVersioning request.
 pub(super) async fn put_bucket_versioning(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = request.document(LOCK_BYTES_MAX).await?;
     let versioning = match VersioningConfiguration::parse(&document)? {

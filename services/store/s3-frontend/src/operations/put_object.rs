@@ -46,7 +46,7 @@ impl Input {
     }
 }
 
-/// See the module.
+/// Handles a PutObject request.
 pub(super) async fn put_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let access_list = of_new_object(&request.admission, request.parameters.headers).await?;
     let admission = request.admission.clone();

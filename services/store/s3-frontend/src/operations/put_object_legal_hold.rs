@@ -10,7 +10,7 @@ use protocol::metadata::AttributeChange;
 use s3_wire::error::S3Error;
 use s3_wire::xml::{LOCK_BYTES_MAX, LegalHold};
 
-/// See the module.
+/// Handles a PutObjectLegalHold request.
 pub(super) async fn put_object_legal_hold(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = request.document(LOCK_BYTES_MAX).await?;
     let hold = LegalHold::parse(&document)?;

@@ -12,7 +12,7 @@ use protocol::metadata::{Change, ObjectLock, Reply, RetentionSpan};
 use s3_wire::error::S3Error;
 use s3_wire::xml::{LOCK_BYTES_MAX, LockSpan, ObjectLockConfiguration};
 
-/// See the module.
+/// Handles a PutObjectLockConfiguration request.
 pub(super) async fn put_object_lock_configuration(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

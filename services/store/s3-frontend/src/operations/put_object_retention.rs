@@ -13,7 +13,8 @@ use protocol::metadata::{AttributeChange, Retention as StoredRetention};
 use s3_wire::error::S3Error;
 use s3_wire::xml::{LOCK_BYTES_MAX, Retention};
 
-/// See the module. An empty document deletes the retention, if that is allowed.
+/// Handles a PutObjectRetention request. An empty document deletes the retention, if that is
+/// allowed.
 pub(super) async fn put_object_retention(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let bypass = request.parameters.flag(BYPASS)?;
     if bypass {

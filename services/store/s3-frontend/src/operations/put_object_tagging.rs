@@ -12,7 +12,7 @@ use s3_wire::error::S3Error;
 use s3_wire::tags::OBJECT_TAGS_MAX;
 use s3_wire::xml::{TAGGING_BYTES_MAX, Tagging};
 
-/// See the module.
+/// Handles a PutObjectTagging request.
 pub(super) async fn put_object_tagging(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = request.document(TAGGING_BYTES_MAX).await?;
     let tagging = Tagging::parse(&document, OBJECT_TAGS_MAX)?;

@@ -58,10 +58,10 @@ impl Input {
     }
 }
 
-/// See the module.
+/// Handles a RenameObject request.
 pub(super) async fn rename_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let input = Input::parse(request.parameters, request.bucket_name())?;
-    // Whoever may not read, delete or write an object cannot do it by a rename either.
+    // A rename must not let a caller read, delete or write an object without that permission.
     let put = policy::action(Operation::PutObject, false).unwrap_or_default();
     let actions = [
         (

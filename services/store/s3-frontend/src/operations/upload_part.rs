@@ -36,7 +36,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// See the module.
+/// Handles an UploadPart request.
 pub(super) async fn upload_part(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let admission = request.admission.clone();
     let worker = request.worker.clone();

@@ -50,7 +50,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// See the module.
+/// Handles an UploadPartCopy request.
 pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let bucket = request.admission.bucket()?.clone();
     let input = Input::parse(request.parameters)?;

@@ -1,4 +1,4 @@
-//! A random simulation: writes and reads at any node, network cuts, crashes, decay, a lost disk.
+//! A random simulation: writes and reads at any node, network cuts, crashes, bit rot, a lost disk.
 
 use super::*;
 use rand::rngs::StdRng;

@@ -89,7 +89,7 @@ impl Restore<'_> {
         Ok(Some(created))
     }
 
-    /// Takes away the rights that the creation gives to the owner: rights come from the backup.
+    /// Removes the rights that the creation gives to the owner: rights come from the backup.
     async fn reset_owner(&self, bucket: &Bucket, rights: &mut RightsByKey) -> Result<()> {
         let Some(rights) = rights.get_mut(&bucket.owner) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Restores the versions that a bucket lacks.
+//! Restores the versions that are missing from a bucket.
 
 use super::{Destination, Restore};
 use crate::node::{Node, unexpected};
@@ -18,7 +18,7 @@ use std::collections::HashMap;
 /// The number of versions that are restored at the same time. Their writes share syncs.
 const AT_ONCE: usize = 16;
 
-/// What became of a version.
+/// The outcome for one version.
 enum Outcome {
     Restored,
     /// The bucket has it.

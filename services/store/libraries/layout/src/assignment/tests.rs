@@ -30,8 +30,8 @@ fn counts(all_nodes: &[StorageNode], assignment: &Assignment) -> Vec<usize> {
     all_nodes.iter().map(count).collect()
 }
 
-/// The most copies of one partition in one zone. Checks that each partition has its copies on
-/// different nodes.
+/// The maximum number of copies of one partition in one zone. Checks that each partition has its
+/// copies on different nodes.
 fn copies_per_zone_max(
     all_nodes: &[StorageNode],
     copies: usize,

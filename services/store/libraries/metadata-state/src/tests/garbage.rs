@@ -95,7 +95,7 @@ const SHARDS: usize = 2;
 const BLOCKS: u64 = 9;
 const KEYS: u64 = 5;
 const EVENTS: usize = 800;
-/// The most sweeps at the same time.
+/// The maximum number of sweeps at the same time.
 const SWEEPS_MAX: usize = 4;
 const SEEDS: u64 = 600;
 

@@ -183,8 +183,8 @@ fn reading_error(errno: Errno) -> io::Error {
     }
 }
 
-/// A range of one block file, as a buffer. Its bytes must not be read; see the module. Closes the
-/// file when dropped.
+/// A range of one block file, as a buffer. Its bytes must not be read; see the module
+/// documentation. Closes the file when dropped.
 pub struct FileRange {
     placeholders: Rc<Placeholders>,
     slot: usize,

@@ -52,7 +52,7 @@ enum Sealed {
     Inline(Bytes),
     Blocks {
         reader: Box<Reader>,
-        /// A block that has not been read to its end.
+        /// A block that has not been read completely.
         open: Option<(Extent, OpenBlock)>,
     },
 }

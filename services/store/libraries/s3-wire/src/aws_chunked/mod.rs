@@ -15,11 +15,11 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-/// The most bytes of a chunk's header or of a trailer line.
+/// The maximum size in bytes of a chunk's header or of a trailer line.
 pub const LINE_BYTES_MAX: usize = 512;
-/// The most lines of a trailer; real ones have two.
+/// The maximum number of lines of a trailer; real ones have two.
 pub const TRAILER_LINES_MAX: usize = 4;
-/// The most bytes of empty lines after the end: minio-go sends one line end too many.
+/// The maximum number of bytes of empty lines after the end: minio-go sends one line end too many.
 const REST_BYTES_MAX: usize = 4;
 
 /// Decodes chunks as they arrive, without copying their data.
@@ -209,7 +209,7 @@ impl Decoder {
         }
     }
 
-    /// The next complete line with its end, or `None` if `input` ends first.
+    /// The next complete line with its terminator, or `None` if `input` ends first.
     fn take_line(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, S3Error> {
         let end = input
             .iter()

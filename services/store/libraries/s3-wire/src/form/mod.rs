@@ -13,7 +13,7 @@ pub use reader::{Event, FormReader};
 
 use crate::error::{ErrorCode, S3Error};
 
-/// The most bytes of a form without its file (S3: 20 KB).
+/// The maximum size in bytes of a form without its file (S3: 20 KB).
 pub const FIELDS_BYTES_MAX: usize = 20 * 1024;
 
 /// The boundary in `Content-Type`.

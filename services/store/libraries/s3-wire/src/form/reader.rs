@@ -6,7 +6,7 @@ use crate::error::{ErrorCode, S3Error};
 use bytes::{Buf, Bytes, BytesMut};
 use memchr::memmem;
 
-/// The most bytes of one part's headers.
+/// The maximum size in bytes of one part's headers.
 const PART_HEAD_BYTES_MAX: usize = 4 * 1024;
 
 /// A parsed piece of the form.

@@ -25,7 +25,7 @@ use crate::error::{ErrorCode, S3Error};
 use conditions::Condition;
 use pattern::Pattern;
 
-/// The most bytes of a document (S3).
+/// The maximum size in bytes of a document (S3).
 pub const POLICY_BYTES_MAX: usize = 20 * 1024;
 
 /// The condition keys that [`Principal::value`] knows.

@@ -9,7 +9,7 @@ use crate::error::{ErrorCode, S3Error};
 use crate::xml::Document;
 use crate::xml::pull_parser::{PullParser, malformed, once};
 
-/// The most rules of a bucket.
+/// The maximum number of rules of a bucket.
 const RULES_MAX: usize = 100;
 /// The longest ID of a rule, in characters.
 const ID_MAX: usize = 255;

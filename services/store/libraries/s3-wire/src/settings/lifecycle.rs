@@ -17,11 +17,12 @@ use protocol::settings::{
 
 /// The longest ID of a rule, in characters.
 const ID_MAX: usize = 255;
-/// The most transitions of a rule: one to each storage class, for current and noncurrent versions.
+/// The maximum number of transitions of a rule: one to each storage class, for current and
+/// noncurrent versions.
 const TRANSITIONS_MAX: usize = 16;
 /// The longest name of a storage class.
 const CLASS_BYTES_MAX: usize = 32;
-/// The most noncurrent versions that a rule can retain (S3).
+/// The maximum number of noncurrent versions that a rule can retain (S3).
 const KEEP_MAX: u32 = 100;
 const DAY_S: u64 = 24 * 60 * 60;
 

@@ -28,12 +28,12 @@ pub use website::{
 use crate::error::S3Error;
 use crate::xml::pull_parser::{PullParser, malformed, too_many};
 
-/// The most bytes of most of these documents (S3's limit for CORS).
+/// The size limit in bytes for most of these documents (S3's limit for CORS).
 pub const SETTING_BYTES_MAX: usize = 64 << 10;
-/// The most bytes of a website configuration (S3).
+/// The maximum size in bytes of a website configuration (S3).
 pub const WEBSITE_BYTES_MAX: usize = 128 << 10;
-/// The most bytes of a lifecycle configuration, which has up to a thousand rules, and of a
-/// notification configuration, whose filters may be long.
+/// The maximum size in bytes of a lifecycle configuration, which has up to a thousand rules, and of
+/// a notification configuration, whose filters may be long.
 pub const RULES_BYTES_MAX: usize = 1 << 20;
 
 /// Parses a document `root` with 1 to `max` rules; `rule` parses each element `name`.

@@ -21,7 +21,7 @@ use std::collections::HashSet;
 const ID_MAX: usize = 255;
 /// The longest prefix or suffix, in bytes: the longest key.
 const FILTER_BYTES_MAX: usize = 1_024;
-/// The most events of one configuration; fewer kinds exist.
+/// The maximum number of events of one configuration; fewer kinds exist.
 const EVENTS_MAX: usize = 32;
 /// AWS's message for unknown destinations.
 const NOT_VALID: &str = "Unable to validate the following destination configurations";

@@ -8,7 +8,7 @@ use crate::query::encode_into;
 use crate::xml::Document;
 use crate::xml::pull_parser::{PullParser, malformed, once};
 
-/// The most routing rules of a bucket (S3).
+/// The maximum number of routing rules of a bucket (S3).
 const RULES_MAX: usize = 50;
 /// The header that makes an object a redirect.
 pub const REDIRECT_LOCATION: &str = "x-amz-website-redirect-location";

@@ -29,13 +29,14 @@ use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;
 
-/// The most seconds between the request's date and the server's time, in either direction.
+/// The maximum number of seconds between the request's date and the server's time, in either
+/// direction.
 pub const SKEW_S_MAX: u64 = 15 * 60;
 /// The longest validity of a presigned URL, in seconds: one week.
 pub const EXPIRES_S_MAX: u64 = 604_800;
-/// The most headers that a signature may list.
+/// The maximum number of headers that a signature may list.
 pub const SIGNED_HEADERS_MAX: usize = 128;
-/// The most bytes of an access key in a request.
+/// The maximum size in bytes of an access key in a request.
 pub const ACCESS_KEY_BYTES_MAX: usize = 128;
 
 /// The algorithm's name at the start of the header and of the string to sign.

@@ -6,7 +6,8 @@ use super::{Document, VersioningConfiguration};
 use crate::dates::parse_iso8601;
 use crate::error::{ErrorCode, S3Error};
 
-/// The most bytes of each of these documents; longer bodies get `MaxMessageLengthExceeded`.
+/// The maximum size in bytes of each of these documents; longer bodies get
+/// `MaxMessageLengthExceeded`.
 pub const LOCK_BYTES_MAX: usize = 16 << 10;
 /// The longest default retention, in days (S3: 100 years).
 pub const RETENTION_DAYS_MAX: u32 = 36_500;

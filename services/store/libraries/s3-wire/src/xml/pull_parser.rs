@@ -7,9 +7,9 @@ use quick_xml::events::Event;
 
 /// The deepest nesting; real requests have four levels.
 const DEPTH_MAX: usize = 8;
-/// The most bytes of one text: four times the longest key.
+/// The maximum size in bytes of one text: four times the longest key.
 const TEXT_BYTES_MAX: usize = 4096;
-/// The most bytes of the attributes of one element; only `xmlns` occurs.
+/// The maximum size in bytes of the attributes of one element; only `xmlns` occurs.
 const ATTRIBUTES_BYTES_MAX: usize = 1024;
 
 /// The next token of a document.

@@ -10,15 +10,17 @@ use crate::conditions::unquoted;
 use crate::error::{ErrorCode, S3Error};
 use crate::tags::{self, BUCKET_TAGS_MAX, Tag};
 
-/// The most bytes of a CreateBucketConfiguration; longer bodies get `MaxMessageLengthExceeded`.
+/// The maximum size in bytes of a CreateBucketConfiguration; longer bodies get
+/// `MaxMessageLengthExceeded`.
 pub const CREATE_BUCKET_BYTES_MAX: usize = 64 << 10;
-/// The most bytes of a Delete: 1000 keys of 1024 bytes, with room for escapes.
+/// The maximum size in bytes of a Delete: 1000 keys of 1024 bytes, with room for escapes.
 pub const DELETE_BYTES_MAX: usize = 6 << 20;
-/// The most objects in a Delete.
+/// The maximum number of objects in a Delete.
 pub const DELETE_OBJECTS_MAX: usize = 1000;
-/// The most bytes of a CompleteMultipartUpload: 10,000 parts with an ETag and a checksum each.
+/// The maximum size in bytes of a CompleteMultipartUpload: 10,000 parts with an ETag and a checksum
+/// each.
 pub const COMPLETE_BYTES_MAX: usize = 6 << 20;
-/// The most parts of an upload, and the largest part number.
+/// The maximum number of parts of an upload, and the largest part number.
 pub const PARTS_MAX: u32 = 10_000;
 
 /// The body of CreateBucket.

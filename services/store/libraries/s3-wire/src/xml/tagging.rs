@@ -5,7 +5,7 @@ use super::pull_parser::{PullParser, check_size, malformed, once};
 use crate::error::S3Error;
 use crate::tags::{self, Tag};
 
-/// The most bytes of a Tagging; longer bodies get `MaxMessageLengthExceeded`.
+/// The maximum size in bytes of a Tagging; longer bodies get `MaxMessageLengthExceeded`.
 pub const TAGGING_BYTES_MAX: usize = 128 << 10;
 
 /// A set of tags.

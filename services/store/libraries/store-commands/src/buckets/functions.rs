@@ -11,7 +11,7 @@ use s3_wire::xml::Tagging;
 use serde_json::json;
 use stored_functions::{Grant, Limits, bucket_for};
 
-/// Of the bucket with programs, logs and events, until the operator sets another.
+/// The default quota of the bucket that holds programs, logs and events.
 const QUOTA: [&str; 4] = ["--max-size", "1GiB", "--max-objects", "100000"];
 const READ_WRITE: Rights = Rights {
     read: true,
@@ -62,7 +62,7 @@ pub(crate) async fn allow(console: &Console, name: &str, options: &[&str]) -> An
             })
             .await?;
     }
-    // For `function deploy`, which may have nothing but S3.
+    // These tags are for `function deploy`, which may have only S3 access.
     let Limits { memory_mb, seconds } = limits;
     let url = crate::publish::site_url(&bucket.name);
     let tags = [
@@ -139,8 +139,8 @@ async fn new_grant(
     })
 }
 
-/// Finds or creates the bucket for the programs. One that a user has made, or that belonged to an
-/// earlier bucket of this name, would let a stranger run programs.
+/// Finds or creates the bucket for the programs. Reusing one that a user created, or that belonged
+/// to an earlier bucket of this name, would let unauthorized users run programs.
 async fn second_bucket(
     console: &Console,
     first: &Bucket,

@@ -1,7 +1,8 @@
-//! `bucket key`: keys for one bucket, which its owners can make for friends and programs.
+//! `bucket key`: keys for one bucket, which its owners can create for friends and programs.
 //!
-//! Such a key is named `@BUCKET:NAME:RANDOM`. Policies grant by the names of keys, also by their
-//! start or their end, so an owner must not choose what the policy of another bucket trusts.
+//! Such a key is named `@BUCKET:NAME:RANDOM`. Policies grant access by key name, including by
+//! prefix or suffix, so an owner must not be able to choose a name that another bucket's policy
+//! trusts.
 
 use super::find;
 use crate::authorization::Authorization;
@@ -11,12 +12,12 @@ use console::report::{Answer, CommandError, Report};
 use protocol::metadata::{Change, Rights};
 use serde_json::json;
 
-/// The most such keys of one bucket.
+/// The maximum number of such keys per bucket.
 const KEYS_MAX: usize = 100;
-/// A cluster with so many keys gets no further one in this way, because commands read all of them.
+/// This command adds no key once the cluster has this many, because commands read all keys.
 const ALL_KEYS_MAX: usize = 5_000;
 
-/// The NAME in the whole name of such a key.
+/// Extracts NAME from the full name of such a key.
 fn own_name<'a>(whole: &'a str, bucket: &str) -> Option<&'a str> {
     let rest = whole.strip_prefix(&format!("@{bucket}:"))?;
     Some(rest.rsplit_once(':')?.0)

@@ -36,7 +36,7 @@ pub(super) async fn switch(console: &Console, name: &str, on: bool) -> Answer {
     ))
 }
 
-/// Whether the bucket's policy allows something to everybody.
+/// Whether the bucket's policy allows any public access.
 pub(super) async fn is_public(
     console: &Console,
     bucket: &Bucket,
@@ -94,7 +94,7 @@ fn with_statement(
         Some(text) => serde_json::from_slice(text).map_err(|_| unreadable())?,
         None => json!({"Version": "2012-10-17"}),
     };
-    // Rewriting would keep the mistake or hide it. Ending public access must always work.
+    // Rewriting would keep the mistake or hide it. Revoking public access must always work.
     if let (Some(text), true) = (before, is_public)
         && let Err(error) = Policy::parse_new(text, PolicyOwner::Bucket(bucket))
     {

@@ -1,11 +1,11 @@
-//! Advice for the operator: commands that this cluster accepts as they are written. They depend on
-//! the number of nodes and their zones.
+//! Advice for the operator: commands that this cluster accepts verbatim. They depend on the number
+//! of nodes and their zones.
 
 use layout::REPLICATIONS;
 use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::health::{Health, Holder};
 
-/// The least number of copies with which the store keeps working after the loss of a node.
+/// The minimum number of copies with which the store keeps working after the loss of a node.
 const COPIES_WANTED: usize = 3;
 
 /// Advice for a cluster in this state.
@@ -19,14 +19,14 @@ impl<'a> Advice<'a> {
         shards.all(|one| one.shard != 0 || one.leader.is_some())
     }
 
-    /// The nodes that keep blocks after the move under way.
+    /// The nodes that keep blocks after the move in progress.
     fn keepers(self) -> impl Iterator<Item = &'a Holder> {
         let layout = self.0.layout.iter();
         let holders = layout.flat_map(|layout| &layout.placed.holders);
         holders.filter(|holder| holder.stays)
     }
 
-    /// Whether a node keeps blocks after the move under way.
+    /// Whether a node keeps blocks after the move in progress.
     pub(crate) fn keeps(self, key: &NodeKey) -> bool {
         self.keepers().any(|holder| holder.key == *key)
     }
@@ -36,7 +36,7 @@ impl<'a> Advice<'a> {
         roster.flat_map(|roster| roster.members())
     }
 
-    /// Members that could keep blocks and keep none.
+    /// Members that could store blocks but store none.
     pub(crate) fn idle(self) -> impl Iterator<Item = &'a NodeEntry> {
         let gives = self.members().filter(|node| node.capacity_bytes > 0);
         gives.filter(move |node| !self.keeps(&node.key))

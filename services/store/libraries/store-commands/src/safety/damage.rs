@@ -3,7 +3,7 @@
 use super::{Assessor, Level};
 use protocol::damage::{Damage, DamagedObject};
 
-/// Longer names are shortened in sentences, so that these fit an alert. `--json` has them whole.
+/// Longer names are shortened so that messages fit in an alert. `--json` shows them in full.
 const NAME_CHARS_MAX: usize = 200;
 
 impl Assessor<'_> {

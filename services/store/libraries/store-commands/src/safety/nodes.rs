@@ -1,4 +1,4 @@
-//! Assesses each node by itself, with one function for each kind of problem.
+//! Assesses each node separately, with one function for each kind of problem.
 
 use super::advice::Advice;
 use super::{Assessor, Level};

@@ -113,7 +113,7 @@ impl<'a> Assessor<'a> {
             return;
         };
         self.settled = false;
-        // With three voters a shard outlives the loss of any of them, with two it does not.
+        // With three voters, a shard survives the loss of any one; with two it does not.
         let is_weak = |one: &&ShardReport| one.voters.len() < 3 && one.wanted >= 3;
         let (level, subject, todo) = match unfinished.iter().any(is_weak) {
             true => (

@@ -187,7 +187,7 @@ fn two_of_three_copies_away_is_out_of_reach() {
 fn node_that_lacks_blocks_does_not_count_as_a_copy() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     lose(&mut health, 2);
-    // n3 was away before, and lacks the blocks that were written meanwhile.
+    // n3 was offline earlier, and is missing the blocks that were written meanwhile.
     let layout = health.layout.as_mut().unwrap();
     for complete in &mut layout.complete[..3] {
         *complete = vec![0];
@@ -256,7 +256,7 @@ fn node_that_has_just_come_back_is_no_risk() {
 
 #[test]
 fn shard_that_would_not_outlive_a_loss_is_not_safe() {
-    // A node has lost its vote, and is getting its rows anew.
+    // A node has lost its vote, and is receiving its rows again.
     let mut health = cluster(&["a", "b", "c"]);
     let shard = &mut health.shards[0];
     (shard.voters, shard.current) = (vec![1, 2], vec![1, 2]);

@@ -1,5 +1,5 @@
-//! The installed servers of all nodes. Each node keeps the list of its own in the vault, so that
-//! the others know them also while it is offline.
+//! The installed servers of all nodes. Each node stores its own list in the vault, so that the
+//! others know its servers even while it is offline.
 
 use crate::vault;
 use console::Console;
@@ -17,7 +17,7 @@ const RETRY_AFTER_MIN: Duration = Duration::from_millis(250);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
 thread_local! {
-    /// The entries as they were last read. They count while the vault cannot be read.
+    /// The entries as last read. They are used while the vault cannot be read.
     static ENTRIES: RefCell<Vec<VaultEntry>> = RefCell::default();
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Installed {
     pub(super) refused_folder: Option<String>,
 }
 
-/// Those of this node. They change only with a restart of the node.
+/// The servers of this node. They change only when the node restarts.
 pub(super) fn own(console: &Console) -> Vec<Installed> {
     let manifests = console.policy.all().into_iter();
     let servers = manifests.filter(|manifest| manifest.tree.is_some());
@@ -56,7 +56,7 @@ pub(super) async fn refresh(console: &Console) -> bool {
     true
 }
 
-/// Those of the node with this key, as of the last [`refresh`].
+/// The servers of the node with this key, as of the last [`refresh`].
 pub(super) fn of_node(node_key: &str) -> Vec<Installed> {
     let parsed = entry(node_key).and_then(|entry| serde_json::from_slice(&entry.value).ok());
     parsed.unwrap_or_default()

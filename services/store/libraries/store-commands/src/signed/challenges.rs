@@ -1,11 +1,11 @@
-//! Protection against replays: a signed command names a recent challenge of this process, and its
-//! signature counts once. No clock of a client matters.
+//! Replay protection: a signed command names a recent challenge from this process, and each
+//! signature is accepted once. Client clocks are irrelevant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A challenge is handed out for this long, and valid for twice as long.
 const PERIOD_MS: u64 = 60_000;
-/// The most commands of one key with one challenge.
+/// The maximum number of commands per key and challenge.
 const COMMANDS_MAX: usize = 600;
 
 /// The valid challenges, the oldest first.
@@ -20,7 +20,7 @@ struct Challenge {
 }
 
 impl Challenges {
-    /// Ends old challenges, and returns the one to hand out: the random `fresh`, if one is due.
+    /// Expires old challenges, and returns the one to hand out: the random `fresh`, if one is due.
     pub(super) fn current(&mut self, now_ms: u64, fresh: String) -> String {
         self.0.retain(|one| now_ms < one.made_ms + 2 * PERIOD_MS);
         if let Some(last) = self
@@ -42,7 +42,7 @@ impl Challenges {
         self.0.iter().any(|one| one.text == challenge)
     }
 
-    /// Uses up a verified signature.
+    /// Marks a verified signature as used.
     pub(super) fn spend(
         &mut self,
         challenge: &str,

@@ -1,5 +1,5 @@
-//! Combines the backlogs of all reachable nodes: what each node lacks, and which data is in one
-//! zone only. No I/O.
+//! Combines the backlogs of all reachable nodes: what each node is missing, and which data is in
+//! one zone only. No I/O.
 
 use metadata_raft::number_of;
 use protocol::backlog::{

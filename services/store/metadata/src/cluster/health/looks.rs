@@ -12,10 +12,11 @@
 //! Majorities decide which blocks are right. Every acknowledged write is on a majority of a
 //! partition's nodes. Take a group of nodes that have exactly the same blocks, and that is so large
 //! that every majority contains one of them. These nodes have all blocks, whatever another node
-//! has. The other node has missed writes, or still has blocks that were deleted while it was away.
+//! has. The other node has missed writes, or still has blocks that were deleted while it was
+//! offline.
 //!
-//! After an earlier copy of a disk was put back, this does not hold: an acknowledged write can be
-//! on a single node then. So nobody is complete while another node has as many blocks or more,
+//! After an earlier copy of a disk was restored, this does not hold: an acknowledged write can be
+//! on a single node then. So no node is complete while another node has as many blocks or more,
 //! until these are removed there or copied, or until they have stayed for too long to be garbage.
 
 use protocol::cluster::NodeKey;
@@ -34,7 +35,7 @@ const UNDER_WAY: Duration = Duration::from_secs(3 * 60);
 const AWAY_AFTER: Duration = Duration::from_secs(10);
 /// A node has probably lost files or its disk if, between two comparisons, it has lost more than
 /// one part in this many of its blocks and more than [`LOST_BLOCKS`], or has only one part in this
-/// many left. Then all earlier knowledge of the node is void.
+/// many left. Then all earlier knowledge of the node is discarded.
 const LOST_PART: u64 = 10;
 const LOST_BLOCKS: u64 = 64;
 
@@ -45,7 +46,7 @@ pub(super) struct Compared {
     pub(super) complete: Vec<Vec<u8>>,
     /// See [`protocol::health::Layout::undecided`].
     pub(super) undecided: Vec<Vec<u8>>,
-    /// For each holder, the number of blocks of its partitions that others have and it lacks.
+    /// For each holder, the number of blocks of its partitions that others have and it is missing.
     /// `None` if it did not answer.
     pub(super) lacking: Vec<Option<u64>>,
 }
@@ -171,8 +172,8 @@ impl Looks {
         self.nodes.clear();
     }
 
-    /// Updates the knowledge of each node. It starts anew for a node that was away or has lost
-    /// blocks.
+    /// Updates what is known about each node. The state is reset for a node that was offline or has
+    /// lost blocks.
     fn note(&mut self, now: Instant, placed: &BlockPlacement, holdings: &[Holding<'_>]) {
         let holders = &placed.holders;
         self.nodes

@@ -169,7 +169,7 @@ fn turn_ends_when_logs_and_copies_are_complete() {
     world.reports.pop();
     world.reports.push(None);
     world.waits(&turn(3, true, &[]), "n3 is not heard");
-    // The node has left the cluster for good.
+    // The node has left the cluster permanently.
     world.entries.pop();
     assert!(matches!(
         world.next(&turn(3, true, &[])),

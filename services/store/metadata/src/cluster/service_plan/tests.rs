@@ -246,8 +246,8 @@ impl Home {
         !self.draining && self.offers.iter().any(|offer| offer.service == service)
     }
 
-    /// The orchestrator of this node. It starts ordered services, stops the others in their time,
-    /// and runs none beyond the lease.
+    /// The orchestrator of this node. It starts ordered services, stops the others after their
+    /// shutdown delay, and runs none beyond the lease.
     fn live(&mut self, now: u64) {
         if !self.up {
             return;

@@ -1,5 +1,5 @@
-//! The knowledge of the leader of shard 0 about the nodes: the last report of each, and the
-//! services that each may run. The knowledge ends with the leadership.
+//! What the leader of shard 0 knows about the nodes: the last report of each, and the services that
+//! each may run. It is discarded when the node loses leadership.
 
 use crate::cluster::rolling_restart::Member;
 use crate::cluster::service_plan::Node;

@@ -230,7 +230,7 @@ impl World {
         self.up = self.nodes.iter().map(|node| node.number).collect();
         self.given_up.clear();
         if !self.elect() {
-            // Faults have removed a majority for good.
+            // Faults have removed a majority permanently.
             return;
         }
         let mut steps = Vec::new();

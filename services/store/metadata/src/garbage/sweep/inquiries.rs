@@ -1,7 +1,7 @@
 //! Answers the question that this node's block-store asks before it repairs copies on other nodes:
-//! which of the blocks that those nodes lack does no shard reference?
+//! which of the blocks that those nodes are missing are not referenced by any shard?
 //!
-//! Such blocks were deleted while this node was away, or will be swept soon, so the block-store
+//! Such blocks were deleted while this node was offline, or will be swept soon, so the block-store
 //! does not send them. If every other node has already removed a block, the next sweep checks it
 //! and removes it from this disk in the usual steps. So the answer decides only which blocks are
 //! copied, never which are deleted.
@@ -18,10 +18,11 @@ use tokio::time::sleep;
 
 /// The time before the next attempt, if there is no question or no answer.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// The most attempts to ask the shards. Each attempt ends when all have answered, or when the
-/// search for a leader ends. After the last one, the block-store has continued without an answer.
+/// The maximum number of attempts to ask the shards. Each attempt ends when all have answered, or
+/// when the search for a leader ends. After the last one, the block-store has continued without an
+/// answer.
 const ATTEMPTS_MAX: u32 = 6;
-/// The time over which found blocks are counted before the log tells of them.
+/// How long found blocks are counted before their number is logged.
 const TOLD_AFTER: Duration = Duration::from_secs(10);
 
 impl Sweep {
@@ -71,8 +72,8 @@ impl Sweep {
         }
     }
 
-    /// Logs the number of blocks that were deleted while this node was away: once for all inquiries
-    /// of [`TOLD_AFTER`], because there is one for each partition.
+    /// Logs the number of blocks that were deleted while this node was offline: once for all
+    /// inquiries of [`TOLD_AFTER`], because there is one for each partition.
     fn tell_of_leftovers(self: &Rc<Self>, count: usize) {
         if self.leftovers.replace(self.leftovers.get() + count) > 0 {
             return;

@@ -11,8 +11,8 @@
 //! - A write that brings blocks has a *witness*: for each block, such epochs of enough nodes.
 //!
 //! To remove blocks from the store N:
-//! 1. N's metadata lets N condemn the blocks, which begins epoch e.
-//! 2. N's metadata commits a *barrier* (N, e) in every shard. Behind the barrier, the shard refuses
+//! 1. N's metadata has N condemn the blocks, which begins epoch e.
+//! 2. N's metadata commits a *barrier* (N, e) in every shard. After the barrier, the shard refuses
 //!    each write whose witness names N with an epoch before e ([`MetadataError::BlocksStale`]).
 //! 3. N's metadata searches each shard for references, in rows that contain the barrier.
 //! 4. N deletes the blocks that have no reference and are still marked.
@@ -23,7 +23,7 @@
 //!
 //! 1. Before the barrier. Then the rows of step 3 contain the write. If they do not reference the
 //!    block, the reference was dropped since.
-//! 2. Behind the barrier. Then w is e or later, so N reported the block after step 1. This report
+//! 2. After the barrier. Then w is e or later, so N reported the block after step 1. This report
 //!    removed the mark. If N had already deleted the block, it had received the block again before
 //!    the report.
 //!
@@ -38,8 +38,8 @@
 //!   the block to that node again, or the audit finds it missing.
 //!
 //! If a shard refuses a write, the node of the writer confirms the blocks again: its block-store
-//! asks the other nodes and sends them the blocks that they lack. Then the node proposes the write
-//! again. The client does not notice. If a shard has no leader, no block is removed.
+//! asks the other nodes and sends them the blocks that they are missing. Then the node proposes the
+//! write again. The client does not notice. If a shard has no leader, no block is removed.
 //!
 //! # A disk that was restored from an earlier copy
 //! On such a disk, epochs do not rise. There are three checks for that:
@@ -52,13 +52,13 @@
 //! Then the store takes a new identity, like a new disk that already has some blocks. Before that,
 //! each shard gets a barrier that no epoch of the old identity reaches, so it refuses every write
 //! that relied on the old identity. From then on, the store's copies count like any others, because
-//! it reports only blocks that it has. The audit brings the blocks that it lacks.
+//! it reports only blocks that it has. The audit brings the blocks that it is missing.
 //!
 //! # How all nodes remove the same garbage
 //! 1. The leader of a shard reports recorded garbage to the other nodes. Each of them checks it for
 //!    itself.
-//! 2. A node that was away has missed such reports. Its block-store asks about these blocks before
-//!    it would send them to the other nodes ([`super::inquiries`]).
+//! 2. A node that was offline has missed such reports. Its block-store asks about these blocks
+//!    before it would send them to the other nodes ([`super::inquiries`]).
 //! 3. The full pass finds the rest.
 //!
 //! *Strays* are referenced blocks that belong to other nodes. They are removed in the same steps,
@@ -94,7 +94,7 @@ pub(super) const FIRST_BARRIER_AFTER: Duration = Duration::from_secs(30);
 pub(super) const HURRY_GRACE_MS: u64 = 10 * 60 * 1_000;
 /// The time limit for a report of garbage to another node.
 const TELL_WITHIN: Duration = Duration::from_secs(5);
-/// The most reported blocks that wait. The full pass finds the others.
+/// The maximum number of reported blocks in the queue. The full pass finds the others.
 const HEARD_MAX: usize = 1 << 16;
 
 /// Blocks that other nodes have reported as unreferenced.

@@ -8,7 +8,7 @@ use object_http::answer::{self, Answer};
 use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 
-/// See the module.
+/// Handles a DeleteBucketLifecycle request.
 pub(crate) async fn delete_bucket_lifecycle(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     super::write(request, SettingKind::Lifecycle, None).await?;
     Ok(answer::empty(StatusCode::NO_CONTENT))

@@ -8,7 +8,7 @@ use object_http::answer::{self, Answer};
 use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 
-/// See the module.
+/// Handles a DeleteBucketPolicy request.
 pub(crate) async fn delete_bucket_policy(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     super::write(request, SettingKind::Policy, None).await?;
     Ok(answer::empty(StatusCode::NO_CONTENT))

@@ -8,7 +8,7 @@ use http::StatusCode;
 use object_http::answer::{self, Answer};
 use s3_wire::error::S3Error;
 
-/// See the module.
+/// Handles a DeleteBucketReplication request.
 pub(crate) async fn delete_bucket_replication(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

@@ -8,7 +8,7 @@ use object_http::answer::{self, Answer};
 use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 
-/// See the module.
+/// Handles a DeletePublicAccessBlock request.
 pub(crate) async fn delete_public_access_block(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

@@ -9,7 +9,7 @@ use object_http::answer::{self, Answer};
 use s3_wire::error::S3Error;
 use s3_wire::settings::accelerate_none;
 
-/// See the module.
+/// Handles a GetBucketAccelerateConfiguration request.
 pub(crate) async fn get_bucket_accelerate_configuration(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

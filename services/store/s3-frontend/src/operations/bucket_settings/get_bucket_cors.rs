@@ -7,7 +7,7 @@ use object_http::answer::{self, Answer};
 use protocol::settings::SettingKind;
 use s3_wire::error::{ErrorCode, S3Error};
 
-/// See the module.
+/// Handles a GetBucketCors request.
 pub(crate) async fn get_bucket_cors(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::read(request, SettingKind::Cors).await?;
     let document = document.ok_or(ErrorCode::NoSuchCORSConfiguration)?;

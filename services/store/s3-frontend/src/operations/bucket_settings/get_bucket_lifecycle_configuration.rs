@@ -15,7 +15,7 @@ pub(super) const ALL_CLASSES: &str = "all_storage_classes_128K";
 /// The smallest size depends on the storage class.
 pub(super) const VARIES: &str = "varies_by_storage_class";
 
-/// See the module.
+/// Handles a GetBucketLifecycleConfiguration request.
 pub(crate) async fn get_bucket_lifecycle_configuration(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

@@ -10,7 +10,7 @@ use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 use s3_wire::settings::BucketLogging;
 
-/// See the module.
+/// Handles a GetBucketLogging request.
 pub(crate) async fn get_bucket_logging(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = read(request, SettingKind::Logging).await?;
     let logging = document.and_then(|document| Logging::from_bytes(&document));

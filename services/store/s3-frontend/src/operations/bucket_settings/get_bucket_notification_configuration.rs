@@ -11,7 +11,7 @@ use protocol::metadata::{Operation, Reply};
 use s3_wire::error::S3Error;
 use s3_wire::settings::notification_to_xml;
 
-/// See the module.
+/// Handles a GetBucketNotificationConfiguration request.
 pub(crate) async fn get_bucket_notification_configuration(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

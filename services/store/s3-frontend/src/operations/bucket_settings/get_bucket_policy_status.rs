@@ -8,7 +8,7 @@ use s3_wire::error::ErrorCode;
 use s3_wire::error::S3Error;
 use s3_wire::settings::policy_status;
 
-/// See the module.
+/// Handles a GetBucketPolicyStatus request.
 pub(crate) async fn get_bucket_policy_status(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     request.admission.bucket()?;
     let policy = request

@@ -7,7 +7,7 @@ use object_http::answer::Answer;
 use s3_wire::error::ErrorCode;
 use s3_wire::error::S3Error;
 
-/// See the module.
+/// Handles a GetBucketReplication request.
 pub(crate) async fn get_bucket_replication(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     request.admission.bucket()?;
     Err(ErrorCode::ReplicationConfigurationNotFoundError.into())

@@ -7,7 +7,7 @@ use object_http::answer::{self, Answer};
 use s3_wire::error::S3Error;
 use s3_wire::settings::request_payment;
 
-/// See the module.
+/// Handles a GetBucketRequestPayment request.
 pub(crate) async fn get_bucket_request_payment(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

@@ -7,7 +7,7 @@ use object_http::answer::{self, Answer};
 use protocol::settings::SettingKind;
 use s3_wire::error::{ErrorCode, S3Error};
 
-/// See the module.
+/// Handles a GetBucketWebsite request.
 pub(crate) async fn get_bucket_website(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::read(request, SettingKind::Website).await?;
     let document = document.ok_or_else(|| {

@@ -9,7 +9,7 @@ use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 use s3_wire::settings::CorsConfiguration;
 
-/// See the module.
+/// Handles a PutBucketCors request.
 pub(crate) async fn put_bucket_cors(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::body(request).await?;
     let document = CorsConfiguration::parse(&document)?.to_xml().into_bytes();

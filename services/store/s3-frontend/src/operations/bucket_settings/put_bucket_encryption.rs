@@ -9,7 +9,7 @@ use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 use s3_wire::settings::BucketEncryption;
 
-/// See the module.
+/// Handles a PutBucketEncryption request.
 pub(crate) async fn put_bucket_encryption(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::body(request).await?;
     let document = BucketEncryption::parse(&document)?.to_xml().into_bytes();

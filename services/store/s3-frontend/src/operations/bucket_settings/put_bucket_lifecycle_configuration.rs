@@ -13,7 +13,7 @@ use s3_wire::error::S3Error;
 use s3_wire::headers::TRANSITION_MINIMUM;
 use s3_wire::settings::{RULES_BYTES_MAX, parse_lifecycle};
 
-/// See the module.
+/// Handles a PutBucketLifecycleConfiguration request.
 pub(crate) async fn put_bucket_lifecycle_configuration(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

@@ -14,7 +14,7 @@ use s3_wire::headers::ACCOUNT_ID;
 use s3_wire::names::check_key;
 use s3_wire::settings::{BucketLogging, LogSource};
 
-/// See the module.
+/// Handles a PutBucketLogging request.
 pub(crate) async fn put_bucket_logging(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = body(request).await?;
     let target = BucketLogging::parse(&document)?;

@@ -29,7 +29,7 @@ async fn of_other_nodes(request: &Request<'_>) -> Result<Vec<String>, S3Error> {
     }
 }
 
-/// See the module.
+/// Handles a PutBucketNotificationConfiguration request.
 pub(crate) async fn put_bucket_notification_configuration(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

@@ -10,7 +10,7 @@ use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::policy::{Policy, PolicyOwner};
 use s3_wire::settings::PublicAccessBlock;
 
-/// See the module.
+/// Handles a PutBucketPolicy request.
 pub(crate) async fn put_bucket_policy(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::body(request).await?;
     let policy = Policy::parse_new(

@@ -8,7 +8,7 @@ use object_http::answer::{self, Answer};
 use s3_wire::error::S3Error;
 use s3_wire::settings::parse_request_payment;
 
-/// See the module.
+/// Handles a PutBucketRequestPayment request.
 pub(crate) async fn put_bucket_request_payment(
     request: &mut Request<'_>,
 ) -> Result<Answer, S3Error> {

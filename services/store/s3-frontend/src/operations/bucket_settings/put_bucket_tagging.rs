@@ -10,7 +10,7 @@ use s3_wire::error::S3Error;
 use s3_wire::tags::BUCKET_TAGS_MAX;
 use s3_wire::xml::{TAGGING_BYTES_MAX, Tagging};
 
-/// See the module.
+/// Handles a PutBucketTagging request.
 pub(crate) async fn put_bucket_tagging(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::body_within(request, TAGGING_BYTES_MAX).await?;
     let document = Tagging::parse(&document, BUCKET_TAGS_MAX)?

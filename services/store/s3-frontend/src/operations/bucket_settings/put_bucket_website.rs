@@ -9,7 +9,7 @@ use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 use s3_wire::settings::{WEBSITE_BYTES_MAX, WebsiteConfiguration};
 
-/// See the module.
+/// Handles a PutBucketWebsite request.
 pub(crate) async fn put_bucket_website(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::body_within(request, WEBSITE_BYTES_MAX).await?;
     let website = WebsiteConfiguration::parse(&document)?;

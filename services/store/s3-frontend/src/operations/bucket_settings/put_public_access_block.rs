@@ -9,7 +9,7 @@ use protocol::settings::SettingKind;
 use s3_wire::error::S3Error;
 use s3_wire::settings::PublicAccessBlock;
 
-/// See the module.
+/// Handles a PutPublicAccessBlock request.
 pub(crate) async fn put_public_access_block(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = super::body(request).await?;
     let document = PublicAccessBlock::parse(&document)?.to_xml().into_bytes();

@@ -1,4 +1,4 @@
-//! Runs the commands of every advice as they are written, on a model of what the cluster accepts
+//! Runs the commands in each piece of advice verbatim, against a model of what the cluster accepts
 //! and refuses.
 
 use super::*;
@@ -40,7 +40,7 @@ impl ModelCluster {
         }
     }
 
-    /// Does what the console and metadata do for this command.
+    /// Simulates how the `console` service and metadata handle this command.
     fn run(&mut self, command: &str) -> Result<(), String> {
         let words: Vec<&str> = command.split(' ').collect();
         match words.as_slice() {
@@ -94,7 +94,7 @@ impl ModelCluster {
     }
 }
 
-/// The commands of an advice, one list for each alternative.
+/// The commands in a piece of advice, one list for each alternative.
 fn commands(todo: &str) -> Vec<Vec<&str>> {
     let alternatives = todo.split(" Or ").flat_map(|one| one.split("; or "));
     alternatives
@@ -102,7 +102,7 @@ fn commands(todo: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-/// Follows every advice. Returns the number of commands.
+/// Follows all advice. Returns the number of commands.
 fn follow(health: &Health, what: &str) -> usize {
     let mut todos: Vec<String> = assess(health)
         .findings

@@ -105,8 +105,8 @@ fn equal_majority_is_complete_and_others_are_decided_later() {
         (&[0, 1], &[2], &lacking),
         (&[0, 1], none, &lacking),
     );
-    // The third node has blocks that may have been deleted while it was away. If they stay,
-    // they were not deleted.
+    // The third node has blocks that may have been deleted while it was offline. If they stay, they
+    // were not deleted.
     let nodes = [Some(&whole), Some(&whole), Some(&other)];
     let late = (&[2][..], none, &[Some(1), Some(1), Some(0)][..]);
     check(&three, &nodes, (none, all, &[Some(0); 3]), late);
@@ -161,7 +161,7 @@ fn owed_copies_are_counted_at_once_and_for_any_time() {
         let found = look_with(&mut looks, at, &placed, &nodes, |last| last.owed = vec![2]);
         assert_eq!(found, (vec![0, 1, 2], vec![], lacking.clone()));
     }
-    // The node lacks more than is owed to it.
+    // The node is missing more blocks than are owed to it.
     let at = now + 4 * UNDER_WAY;
     let found = look_with(&mut looks, at, &placed, &nodes, |last| last.owed = vec![1]);
     assert_eq!(found, (vec![0, 1], vec![], lacking));
@@ -191,7 +191,7 @@ fn earlier_agreement_needs_all_reports_and_no_loss() {
     check(4, false, 1, &[2]);
 }
 
-/// The second node was away during a write, and the third has forgotten it.
+/// The second node was offline during a write, and the third has forgotten it.
 #[test]
 fn write_that_a_restored_disk_has_forgotten_is_missing() {
     let placed = placed(3, &[0, 1, 2]);
