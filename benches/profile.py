@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Divides the processor time of each operation by where it is spent. Needs perf, nm and root.
+"""Breaks down the CPU time of each operation by where it is spent. Needs perf, nm and root.
 
 benches/profile.py BENCHES TROUSSEAU [OPTION OF BENCHES]...
 
@@ -13,13 +13,13 @@ import tempfile
 from bisect import bisect
 from collections import Counter, defaultdict
 
-# A sample in the kernel counts for the innermost function of its stack that matches.
+# A kernel sample is attributed to the innermost matching function on its stack.
 KERNEL = {
     "TCP": re.compile("^(tcp_|inet_|net_rx_action|do_sendfile)"),
     "files": re.compile("^(ext4_|xfs_|btrfs_|filemap_|blk_|do_fsync|do_sys_open|io_wq_|__do_sys_io_uring)"),
 }
 OTHER_KERNEL = "messages, wake-ups"
-# A function of the program counts for the first part that matches.
+# A function of the program is attributed to the first part that matches.
 PROGRAM = {
     "hashes": "md5|blake3|sha2|crc_fast|xxh",
     "database, Raft": "fjall|lsm_tree|byteview|skiplist|crossbeam|quick_cache|interval_heap|memcmp|openraft",
@@ -28,7 +28,7 @@ PROGRAM = {
     "rest": "",
 }
 PARTS = [*KERNEL, OTHER_KERNEL, *PROGRAM]
-# For this many seconds after an operation, work in the background counts for it.
+# Background work is attributed to an operation for this many seconds after it.
 REST_S = 3
 
 
@@ -46,7 +46,7 @@ def function_at(program):
 
 
 def costs_in(report):
-    """The processor time of each operation, from the first table."""
+    """The CPU time of each operation, from the first table."""
     rows = [line.strip("| ").split(" | ") for line in re.search(r"(?m)(^\|.*\n)+", report)[0].splitlines()]
     column = next(number for number, title in enumerate(rows[0]) if title.startswith("CPU µs"))
     return {row[0]: float(row[column]) for row in rows[2:]}
@@ -62,7 +62,7 @@ def samples(data):
 
 
 def place_of(stack, name_of):
-    """The part for which a sample counts, and its function."""
+    """The part to which a sample is attributed, and its function."""
     address, _ = stack[0]
     if len(address) < 16:
         name = name_of(int(address, 16))

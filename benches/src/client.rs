@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The longest wait for data of a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The most bytes of response headers.
+/// The maximum size of the response headers in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// One request.

@@ -17,11 +17,11 @@ pub(crate) fn run(options: &Options, node: &Node, program: &Path) -> Result<Stri
     for connections in CONNECTIONS {
         let options = Options {
             connections,
-            // A single connection takes long, because it waits for each answer.
+            // A single connection takes long, because it waits for each response.
             scale: options.scale * if connections == 1 { 0.2 } else { 1.0 },
             ..options.clone()
         };
-        // A new one each time, so that the work that it puts off does not slow the node.
+        // A new peer each time, so that its deferred work does not slow the node down.
         let garage = Garage::start(program, &options.data)?;
         let [own, peer] = load::run(&options, [node.server(), (&garage.target, garage.pid())])?;
         let pairs = own.cases.iter().zip(&peer.cases);

@@ -15,9 +15,10 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 const FUNCTIONS: usize = 1_000;
-/// More than one bucket may run at a time, so each call in turn is a start.
+/// More functions than one bucket may run at a time, so calling them in turn makes each call a cold
+/// start.
 const IN_TURN: usize = 12;
-/// Longer than the node remembers a function.
+/// Longer than the node caches a function.
 const TURN: Duration = Duration::from_millis(1_100);
 const STARTS: usize = 300;
 const ROUNDS: usize = 7;
@@ -185,7 +186,7 @@ fn request(address: &str, path: &str) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Nanoseconds from before the connection to the first byte of a successful answer.
+/// Nanoseconds from before the connection to the first byte of a successful response.
 fn first_byte(address: &str, path: &str) -> Result<u64, Error> {
     let (begin, mut rest) = (Instant::now(), String::new());
     let took = request(address, path).and_then(|mut stream| {

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Attempts to reach a server that starts, a tenth of a second apart.
+/// Attempts to reach a starting server, 100 ms apart.
 const ATTEMPTS_MAX: usize = 100;
 
-/// A running server. Its directory ends with it.
+/// A running server. Its directory is removed when it is dropped.
 pub(crate) struct Garage {
     child: Child,
     directory: PathBuf,

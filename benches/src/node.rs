@@ -288,8 +288,8 @@ pub(crate) fn spawn<'a>(
     begun.map_err(Error::io(command.get_program().to_string_lossy()))
 }
 
-/// Sends SIGTERM, waits, and kills the process after the timeout. Returns whether it stopped by
-/// itself.
+/// Sends SIGTERM, waits, and kills the process after the timeout. Returns whether it exited before
+/// the timeout.
 pub(crate) fn end(child: &mut Child) -> bool {
     if let Ok(pid) = i32::try_from(child.id()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);

@@ -1,5 +1,5 @@
-//! TLS for the visitors of a web site: one certificate for all servers, and connections whose every
-//! handshake is whole.
+//! TLS for the visitors of a web site: one certificate for all servers, and connections that always
+//! do a full handshake.
 
 use crate::error::Error;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A certificate in files, and the client that accepts it.
+/// A certificate in files, and the client that trusts it.
 #[derive(Clone)]
 pub(crate) struct Certificate {
     pub(crate) chain: PathBuf,

@@ -44,7 +44,7 @@ const VISITS: usize = 1000;
 const ROUNDS: usize = 5;
 /// The longest wait for data of a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The most bytes per read from a socket.
+/// The maximum number of bytes per read from a socket.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A server of the page.
@@ -97,7 +97,7 @@ pub(crate) fn run(options: &Options, node: &mut Node, visitors: usize) -> Result
                 certificate,
             };
             let begin = Instant::now();
-            // Until then, it has a certificate of its own authority.
+            // Until then, it has a certificate from its own CA.
             while check(&ours).is_err() && begin.elapsed() < CERTIFIED_WITHIN {
                 std::thread::sleep(Duration::from_millis(500));
             }

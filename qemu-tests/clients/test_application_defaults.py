@@ -91,7 +91,7 @@ def test_head_tells_the_region_to_a_client_of_another(home, s3, bucket):
     for path in (f"/{bucket}", f"/{bucket}/k", f"/{bucket}/missing"):
         answer = ask(home, elsewhere, "HEAD", path)
         assert answer.status >= 400 and answer.headers["x-amz-bucket-region"] == home.ready["region"], path
-    # boto3 follows the region by itself.
+    # boto3 switches to the right region automatically.
     far = boto3.client(
         "s3", endpoint_url=home.url, region_name="eu-west-1",
         aws_access_key_id=home.ready["access_key"], aws_secret_access_key=home.ready["secret_key"],
@@ -102,7 +102,7 @@ def test_head_tells_the_region_to_a_client_of_another(home, s3, bucket):
 # Uploads.
 
 def test_nextcloud_keeps_its_files(home, key, s3, name):
-    """The requests of its class `S3ObjectTrait`, by the AWS SDK for PHP."""
+    """The requests of its class `S3ObjectTrait`, sent with the AWS SDK for PHP."""
     assert ask(home, key, "HEAD", f"/{name}").status == 404  # doesBucketExist
     assert ask(home, key, "PUT", f"/{name}").status == 200
     path, body = f"/{name}/urn:oid:7", bytes_of(2 * MIB, 7)
@@ -120,7 +120,7 @@ def test_nextcloud_keeps_its_files(home, key, s3, name):
 
 
 def test_flysystem_sets_and_reads_visibility(home, key, s3, bucket):
-    """Pixelfed and other programs on Laravel store files by it: `AwsS3V3Adapter`."""
+    """Pixelfed and other programs on Laravel store files through it: `AwsS3V3Adapter`."""
     path = f"/{bucket}/public/m/a.jpg"
     allow_everybody(s3, bucket)
     assert ask(home, key, "PUT", path, body=b"x", x_amz_acl="public-read").status == 200
@@ -174,7 +174,7 @@ def post(form, body):
 
 
 def test_addresses_and_forms_of_signature_version_2(home, bucket):
-    """boto3 makes them in us-east-1, unless told otherwise."""
+    """boto3 creates them in us-east-1, unless told otherwise."""
     s3 = home.client(signature_version=None)
     about = {
         "Bucket": bucket, "Key": "k", "ContentType": "text/plain", "Metadata": {"a": "b"}, "ACL": "private",

@@ -1,5 +1,5 @@
-"""Webhooks of a cluster: they receive the events of all nodes once, and are told once what is
-unsafe, with a remedy that works, and when it is over; so is a mail address. The receivers have host
+"""Webhooks in a cluster receive the events of all nodes. Webhooks and mail addresses get one alert
+for each problem, with a remedy that works, and one when it is resolved. The receivers have host
 names and certificates."""
 
 import re
@@ -69,7 +69,7 @@ def test_webhook_of_one_node_receives_the_events_of_all(cluster, hooks):
 
 
 def knows_webhook(home, bucket):
-    """Has the events of a bucket sent to the webhook; False if the node refuses it."""
+    """Configures a bucket to send its events to the webhook; False if the node refuses."""
     home.s3.create_bucket(Bucket=bucket)
     rules = notification_to("orders", "s3:ObjectCreated:*")
     try:

@@ -83,7 +83,7 @@ def test_status_shows_the_effect_of_a_lost_node():
 
 
 def follow(home, advice):
-    """Runs the commands of an advice as they are written; each has to succeed."""
+    """Runs the commands in a piece of advice verbatim; each has to succeed."""
     commands = advice.split("`")[1::2]
     assert commands, advice
     for command in commands:

@@ -69,7 +69,7 @@ def test_traffic_between_nodes_is_encrypted(homes, tmp_path, report):
 
 
 def test_node_with_a_new_address_is_found_again(homes, report):
-    # The link is cut first, so that the other nodes do not notice the end of the node.
+    # The link is cut first, so that the other nodes do not notice that the node has stopped.
     homes.cut_off([2])
     homes[2].kill_tree()
     old = homes.mesh_of(2)
@@ -115,8 +115,8 @@ def test_node_is_found_again_after_a_link_failure(homes, report):
 
 
 def test_token_of_another_cluster_is_refused(homes):
-    """The token leads to an address where a node of this cluster runs now. That node proves another
-    key than the token contains."""
+    """A node of this cluster now runs at the address in the token. Its key differs from the key in
+    the token."""
     with homes.node_in_network(3) as elsewhere:
         elsewhere.arguments += ["--name", "elsewhere", "--mesh", homes.mesh_of(3)]
         elsewhere.run()

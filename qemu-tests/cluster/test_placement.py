@@ -166,7 +166,7 @@ def test_rolling_restart_causes_no_client_errors(cluster):
         seen = []
 
         def over():
-            # The console is restarted, too, and may not answer now.
+            # The `console` service restarts too, and may not respond now.
             done = cluster[0].trousseau("status", "--json")
             reported = json.loads(done.stdout).get("rolling_restart") if done.returncode == 0 else "no answer"
             seen.extend([] if reported in seen else [reported])

@@ -1,5 +1,5 @@
-"""Disaster recovery: the survivors continue after a majority is lost for good, and nodes find each
-other after all addresses have changed."""
+"""Disaster recovery: the survivors continue after a majority is permanently lost, and nodes find
+each other after all addresses have changed."""
 
 import itertools
 

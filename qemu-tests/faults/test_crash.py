@@ -123,8 +123,8 @@ def test_node_outlives_the_end_of_the_bus_while_membership_hangs():
 
 @pytest.mark.parametrize("name", DAEMONS + SERVICES + TREE)
 def test_node_recovers_from_the_kill_of_each_process(name):
-    """One process at a time and without load: the stored object remains, and the node recovers by
-    itself."""
+    """One process at a time and without load: the stored object remains, and the node recovers
+    automatically."""
     with Home.start(web_domains=[]) as home:
         home.put("k", b"x" * 100_000)
         for _ in range(3):

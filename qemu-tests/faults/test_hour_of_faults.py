@@ -8,8 +8,8 @@ The first command is a short run with a fixed seed; the second one runs for an h
 of faults (default: all).
 
 Faults come in rounds. Faults of processes, nodes and links happen all the time and in combination;
-a round damages the disk of one node only. After that, the cluster has to report "safe" by itself,
-and the test verifies it: any one node is stopped, and the others have everything.
+a round damages the disk of one node only. After that, the cluster has to report "safe" without
+intervention, and the test verifies it: any one node is stopped, and the others have everything.
 """
 
 import json
@@ -137,8 +137,8 @@ class Hour:
             watch.end()
         self.verify(registers, clients, faults)
         if kind == "blocks":
-            # Nobody knows of silent damage before somebody reads. Left until a later round damages
-            # the other copies, too, it would be a real loss.
+            # Silent damage goes unnoticed until the data is read. If it remained until a later
+            # round damaged the other copies too, data would really be lost.
             for earlier, readers in self.past:
                 readers[0].read_all(readers[0].s3s[victim], WELL_WITHIN)
                 earlier.check()

@@ -1,5 +1,5 @@
-"""Failures of one node that the others compensate: the end of any process, a long absence, a full
-disk, damaged blocks, a damaged database."""
+"""Failures of one node that the others compensate for: a crash of any process, a long outage, a
+full disk, damaged blocks, a damaged database."""
 
 import os
 import re

@@ -1,4 +1,5 @@
-"""Programs that homes run, unmodified, from Debian and PyPI. Each does one task of its users."""
+"""Popular home server programs, unmodified, from Debian and PyPI. Each performs one typical
+task."""
 
 import io
 import json

@@ -1,4 +1,4 @@
-"""`trousseau new`, `run` and `stop`, as docs/operations/services.md tells a newcomer."""
+"""`trousseau new`, `run` and `stop`, following the steps in docs/operations/services.md."""
 
 import os
 import re
@@ -166,7 +166,7 @@ def test_service_may_have_the_name_of_a_later_built_in_one(tmp_path, name):
 
 
 def test_reference_has_every_key_and_kind(tmp_path):
-    """The program lists what it knows when it refuses a word."""
+    """The program lists the valid values when it rejects one."""
     reference = (REPOSITORY / "docs/reference/manifest.md").read_text()
     tables = ["", "[limits]", "[placement]", "[[grant]]", "[[serves]]", "[[calls]]", "[[dials]]"]
     kinds = ['[[grant]]\nkind = "wrong"', '[[dials]]\nkind = "wrong"']

@@ -33,7 +33,7 @@ def node(tmp_path_factory):
 
 
 def exchange(source, port, request=b"GET / HTTP/1.0\r\n\r\n"):
-    """The answer to a client with this address."""
+    """The response to a client with this address."""
     with socket.create_connection((source, port), 30, (source, 0)) as client:
         client.sendall(request)
         return client.recv(4096).decode()

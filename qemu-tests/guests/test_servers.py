@@ -1,5 +1,5 @@
-"""`trousseau install`: unmodified servers from Debian's packages and from images, as
-docs/operations/servers.md tells a newcomer."""
+"""`trousseau install`: unmodified servers from Debian's packages and from images, following the
+steps in docs/operations/servers.md."""
 
 import gzip
 import json

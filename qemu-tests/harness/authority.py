@@ -1,4 +1,4 @@
-"""A certificate authority that speaks ACME (Debian's `pebble`), behind a front that adds what this
+"""A certificate authority that speaks ACME (Debian's `pebble`), behind a proxy that adds what this
 version lacks: profiles, advice on renewals (ARI), and refusals.
 
     with Outside() as outside, Authority(outside, http=80, https=443) as authority:
@@ -25,8 +25,8 @@ class Authority:
     HOST = f"ca.{DOMAIN}"
 
     def __init__(self, outside, http, https, address="127.0.0.1", valid_s=90 * 86_400):
-        """`http`, `https`: the ports at which it looks for the hosts of an order. `valid_s`: the
-        life of its certificates."""
+        """`http`, `https`: the ports on which it validates the hosts of an order. `valid_s`: the
+        lifetime of its certificates."""
         need("pebble")
         self._outside = outside
         self._directory = tempfile.TemporaryDirectory()
@@ -113,5 +113,5 @@ class Authority:
         return self._log.read_text(errors="replace")
 
     def orders(self):
-        """The number of certificates that it has made."""
+        """The number of certificates that it has issued."""
         return self.log().count("Issued certificate serial")

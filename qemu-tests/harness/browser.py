@@ -13,8 +13,8 @@ def connect(port, host, context):
 
 
 def browse(port, host, root, path="/"):
-    """The response to a browser that accepts only certificates of the authority `root`: status,
-    body, and the certificate."""
+    """Fetches a page like a browser that trusts only the CA `root`. Returns the status, the body
+    and the certificate."""
     client = http.client.HTTPConnection(host)
     client.sock = connect(port, host, ssl.create_default_context(cafile=str(root)))
     with closing(client):

@@ -147,7 +147,7 @@ class Writers:
     """Several clients in the background. Each calls `write(number, turn)` in a loop until the block
     ends.
 
-    A client stops when a call fails, and then the `with` block fails at its end.
+    A client stops when a call fails, and then the `with` block fails on exit.
     """
 
     def __init__(self, count, write):

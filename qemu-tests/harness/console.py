@@ -1,4 +1,4 @@
-"""The console of a node, for a program that signs its commands and for a person with Chromium."""
+"""The web console of a node, used by a program that signs its commands or through Chromium."""
 
 import base64
 import hmac
@@ -23,7 +23,7 @@ def console_options():
 
 
 def fetch(home, path, body=None, **headers):
-    """Status and text of an answer of the console."""
+    """The status and body of a response from the web console."""
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
     try:
         answer = urllib.request.urlopen(urllib.request.Request(home.ready["console"] + path, body, headers), timeout=60)
@@ -97,7 +97,7 @@ class Person:
         expect(self.main).to_contain_text(text)
 
     def examine(self, name):
-        """The view fits a telephone and a desk, and follows the rules of accessibility in both
+        """The view fits phone and desktop screens, and passes the accessibility checks in both
         colour schemes."""
         self.page.evaluate((JAVASCRIPT / "node_modules/axe-core/axe.min.js").read_text())
         both = [(380, "dark"), (1400, "light")]

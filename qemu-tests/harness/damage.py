@@ -1,7 +1,7 @@
 """Damages a running kernel through QEMU's debugger, which uses GDB's remote serial protocol.
 
-This needs no support from the machine's software: it changes registers and memory while the
-processors are stopped.
+This needs no support from the machine's software: it changes registers and memory while the CPUs
+are stopped.
 """
 
 import socket
@@ -17,7 +17,7 @@ HALT_FOR_EVER = "f4ebfd"
 
 
 class Debugger:
-    """A connection to the debugger of a machine. The processors are stopped while it is open."""
+    """A connection to the debugger of a machine. The CPUs are stopped while it is open."""
 
     def __init__(self, path):
         self.socket = socket.socket(socket.AF_UNIX)
@@ -45,7 +45,7 @@ class Debugger:
         return answer[answer.rindex(b"$") + 1:-1].decode()
 
     def processors(self):
-        """Selects one processor after the other."""
+        """Selects each CPU in turn."""
         threads = []
         answer = self.ask("qfThreadInfo")
         while answer.startswith("m"):
@@ -56,7 +56,7 @@ class Debugger:
             yield thread
 
     def registers(self):
-        """The instruction pointer, flags and code segment of the selected processor."""
+        """The instruction pointer, flags and code segment of the selected CPU."""
         text = bytes.fromhex(self.ask("g"))
 
         def number(at, size):
@@ -73,7 +73,7 @@ class Debugger:
 
 @contextmanager
 def stopped(machine):
-    """Stops all processors while each of them runs kernel code, as an idle one does."""
+    """Stops all CPUs while each of them runs kernel code, as an idle one does."""
     while True:
         debugger = Debugger(machine.own / "debugger")
         try:
@@ -81,20 +81,20 @@ def stopped(machine):
                 yield debugger
                 return
         finally:
-            debugger.ask("D")  # resumes the processors
+            debugger.ask("D")  # resumes the CPUs
             debugger.socket.close()
         time.sleep(0.05)
 
 
 def crash(machine):
-    """Makes one processor jump to an invalid address: the kernel panics."""
+    """Makes one CPU jump to an invalid address: the kernel panics."""
     with stopped(machine) as debugger:
         next(debugger.processors())
         debugger.set(RIP, 8, 8)
 
 
 def hang(machine):
-    """Halts every processor with interrupts disabled: no software in the machine can detect it."""
+    """Halts every CPU with interrupts disabled: no software in the machine can detect it."""
     with stopped(machine) as debugger:
         for _ in debugger.processors():
             at, flags, _ = debugger.registers()

@@ -51,7 +51,7 @@ class Faults:
         self.say(f"{time.monotonic() - self.begin:6.2f} s: {words}")
 
     def up(self):
-        """The numbers of the running nodes. No node may end by itself."""
+        """The numbers of the running nodes. Fails if a node has exited unexpectedly."""
         for number, home in enumerate(self.homes):
             assert number in self.down or home.launcher.poll() is None, (
                 f"n{number} has ended by itself:\n{home.log()[-3000:]}"

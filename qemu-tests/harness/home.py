@@ -101,8 +101,8 @@ class DidNotStart(Exception):
 
 
 def s3_client(url, access_key, secret_key, region, verify=None, **config):
-    """A boto3 client that reports every failure at once, without retries. `verify`: the file of the
-    authority that it accepts."""
+    """A boto3 client that reports every failure at once, without retries. `verify`: the CA
+    certificate file to trust."""
     settings = {
         "signature_version": "s3v4", "s3": {"addressing_style": "path"}, "retries": {"total_max_attempts": 1},
         "connect_timeout": 10, "read_timeout": 120, "max_pool_connections": 64,

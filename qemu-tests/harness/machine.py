@@ -6,9 +6,9 @@ as a PC does.
         machine.press_power_button()
         machine.wait_until_off()
 
-The machine has only the content of the image. Tests see its console (the serial line), its S3 and
-its ssh through forwarded ports of 127.0.0.1, and its power button. QEMU is killed only by the pid
-that the test started.
+The machine has only the content of the image. Tests see its serial console, its S3 and its ssh
+through forwarded ports of 127.0.0.1, and its power button. QEMU is killed only by the pid that the
+test started.
 """
 
 import json
@@ -115,7 +115,7 @@ def copy_disk(source, target):
 class Machine(Store):
     """A running computer. `Machine.start(disk)` switches it on and waits for S3."""
 
-    running: ClassVar[list] = []  # Machines that were not removed: conftest.py prints their consoles if a test fails.
+    running: ClassVar[list] = []  # Not removed yet: conftest.py prints their serial logs.
 
     @classmethod
     def start(cls, disk, **options):
@@ -133,7 +133,7 @@ class Machine(Store):
         self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=2, devices=(),
         model="max",
     ):  # fmt: skip
-        """`bus`: one of DISKS. `card`, `model`: QEMU's names of a network card and of a processor.
+        """`bus`: one of DISKS. `card`, `model`: QEMU's names of a network card and of a CPU.
         `write_log`: a file that records every write and flush."""
         self.own = Path(tempfile.mkdtemp(prefix="trousseau-machine-"))
         self.disk = Path(disk)
@@ -182,7 +182,7 @@ class Machine(Store):
         if self not in Machine.running:
             Machine.running.append(self)
 
-    # The console.
+    # The serial console.
 
     def console(self):
         """The output on the serial console so far, without control sequences."""
@@ -221,7 +221,7 @@ class Machine(Store):
         return self
 
     def wait_until_serving(self, within=BOOT_WITHIN):
-        """Waits until an object can be written and read, whatever the console shows."""
+        """Waits until an object can be written and read, whatever the serial console shows."""
         def serves():
             assert self.is_on(), f"QEMU ended: {(self.own / 'qemu').read_text()}"
             try:
@@ -308,8 +308,7 @@ class Machine(Store):
     # The client's view.
 
     def client(self, **config):
-        """A boto3 client with the key of node.toml; its timeouts allow for an emulated
-        processor."""
+        """A boto3 client with the key of node.toml; its timeouts allow for an emulated CPU."""
         settings = {"connect_timeout": 30, "max_pool_connections": 32} | config
         return s3_client(f"http://127.0.0.1:{self.port}", ACCESS_KEY, SECRET_KEY, "us-east-1", **settings)
 

@@ -1,5 +1,5 @@
-"""Hosts outside of a node for tests, all on the loopback interface: a name server, certificates of
-an authority that the node is told of, and a mail relay.
+"""External hosts for tests, all on the loopback interface: a name server, certificates from a CA
+that the node is configured to trust, and a mail relay.
 
     with Outside() as outside, Receiver(tls=outside.tls(), host="hook.example.test") as hook:
         Home.start(webhooks=[f"hook={hook.url}"], options=outside.options)
@@ -69,7 +69,7 @@ class Outside:
                 self._socket.sendto(self._reply(question), client)
 
     def _reply(self, question):
-        """RFC 1035, 4: the question again, with an address if it is of type A."""
+        """RFC 1035, 4: echoes the question, with an address if it is of type A."""
         end, labels = 12, []
         while question[end]:
             labels.append(question[end + 1 : end + 1 + question[end]].decode())
@@ -105,7 +105,7 @@ class WebServer(ThreadingHTTPServer):
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def server_bind(self):
-        """As that of the library, without a question to the host's name server."""
+        """Like the library's method, but without a query to the host's name server."""
         self.socket.bind(self.server_address)
         self.server_port = self.socket.getsockname()[1]
 

@@ -20,7 +20,7 @@ MAGIC = 0x6A736677736872
 
 @dataclass
 class Entry:
-    """One write, flush or discard; `end` is the offset of its end in the log."""
+    """One write, flush or discard; `end` is its end offset in the log."""
 
     sector: int
     sectors: int

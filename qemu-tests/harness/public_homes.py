@@ -1,5 +1,5 @@
-"""A cluster whose nodes are in homes behind routers, with an authority and a name server in the
-internet between them. Inside the block, the test itself is in that internet."""
+"""A cluster whose nodes are behind home routers, with a CA and a name server on the simulated
+internet between them. Inside the block, the test itself runs on that internet."""
 
 import time
 from contextlib import ExitStack, contextmanager

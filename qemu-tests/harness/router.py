@@ -1,9 +1,9 @@
-"""The router of a home: MiniUPnPd, as in many bought ones, with the home's network behind it.
+"""A home router: MiniUPnPd, as in many consumer routers, with the home network behind it.
 
     with Internet() as internet, Router(internet) as router:
         Home.start(inside=router.lan.inside, options=["--open-ports", …])
 
-The networks of the homes also reach each other without translation, as by a VPN, for the mesh.
+The networks of the homes also reach each other without NAT, as over a VPN, for the mesh.
 """
 
 from home import TARGET, wait_until
@@ -48,7 +48,7 @@ class Router(Network):
         self.restart(public or f"9.9.0.{number}")
 
     def restart(self, public=None):
-        """Starts without any open port, and perhaps with another address."""
+        """Starts without any port forwarding, optionally with another address."""
         if self.daemon:
             self.daemon.kill()
             self.daemon.wait()

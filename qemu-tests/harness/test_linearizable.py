@@ -69,7 +69,7 @@ def test_other_histories_are_refused(history):
 
 def simulated_history(rng, operations, clients=5):
     """The results that clients of a correct register see; each operation happens at an instant
-    between its begin and its end."""
+    between its call and its return."""
     free, history, value = [0.0] * clients, [], ABSENT
     plans = []
     for number in range(operations):

@@ -134,17 +134,17 @@ def connect(address, timeout=60):
 
 
 def receive(connection, method="GET"):
-    """Reads one answer."""
+    """Reads one response."""
     response = http.client.HTTPResponse(connection, method=method)
     response.begin()
     return Answer(response.status, response.headers, response.read())
 
 
 def send(address, data, method="GET", timeout=60):
-    """Sends bytes on a new connection and reads one answer, even if the server stops reading
+    """Sends bytes on a new connection and reads one response, even if the server stops reading
     early."""
     with connect(address, timeout) as connection:
-        # The answer may already be in the buffer.
+        # The response may already be in the buffer.
         with suppress(BrokenPipeError, ConnectionResetError):
             connection.sendall(data)
         return receive(connection, method)

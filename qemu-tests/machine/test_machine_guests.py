@@ -1,4 +1,4 @@
-"""Functions and unmodified servers on a machine of its own, by S3 and ssh, and after power cuts."""
+"""Functions and unmodified servers on an appliance, over S3 and SSH, and after power cuts."""
 
 import json
 import os
@@ -26,7 +26,7 @@ def machine(tmp_path_factory):
 
 
 def server(machine, command, file=None):
-    """Runs `server COMMAND` to its end, and returns its output."""
+    """Runs `server COMMAND` to completion, and returns its output."""
     if file:
         with file.open("rb") as content:
             assert machine.ssh(ssh_key(), "server upload", stdin=content, timeout=600).returncode == 0

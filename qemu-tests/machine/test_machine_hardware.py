@@ -1,4 +1,4 @@
-"""The image on other disks, network cards and processors, each with another node.toml.
+"""The image on other disks, network cards and CPUs, each with a different node.toml.
 (test_machine_limits.py uses SATA, all other tests use virtio.)"""
 
 import hashlib

@@ -1,5 +1,5 @@
 """Power cuts at many moments while clients write: no acknowledged write is lost, and the node
-recovers by itself.
+recovers automatically.
 
 One machine runs under load on a disk that logs every write and flush. Then the log is replayed to
 many disks that a cut may leave (power_cut.py). Some of them boot in a machine again. Most are

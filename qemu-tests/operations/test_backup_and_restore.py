@@ -1,5 +1,5 @@
-"""`trousseau backup` and `restore` bring everything to another node, and `trousseau snapshot`
-returns a bucket to an earlier moment, while clients continue."""
+"""`trousseau backup` and `restore` copy everything to another node, and `trousseau snapshot`
+returns a bucket to an earlier point in time, while clients continue."""
 
 import json
 import os
@@ -86,7 +86,7 @@ def test_restored_node_is_the_same_for_its_clients(user, tmp_path):
         private.chmod(0o644)
         home.ask("certificate", "add", "--file", chain, "--file", private)
         before = contents(home.s3)
-        # The directory belongs to whoever runs the command.
+        # The directory belongs to the user who runs the command.
         backup = home.own / "backup"
         first = home.ask("backup", backup)
         assert first["versions"] == VERSIONS and first["written_bytes"] > PART
@@ -157,7 +157,8 @@ def test_backup_to_another_store_is_encrypted_checked_and_tidied(home, bucket, t
 
 def test_backup_of_a_cluster_is_of_one_moment_while_clients_write(tmp_path):
     with Cluster.of(3) as cluster:
-        # It has neither rows nor blocks, as the computer of somebody whose nodes are machines.
+        # It has neither rows nor blocks, like the workstation of an operator whose nodes are
+        # appliances.
         gateway = cluster.add("office", capacity="0")
         s3 = cluster[0].s3
         s3.create_bucket(Bucket="pairs")

@@ -1,5 +1,5 @@
-"""debug-ssh: the operator's verbs over SSH with OpenSSH's own client, what the service refuses, and
-its sandbox."""
+"""debug-ssh: the operator's commands over SSH with OpenSSH's own client, what the service refuses,
+and its sandbox."""
 
 import ctypes
 import json
@@ -47,7 +47,7 @@ def refused(home, what, key=None, within=20):
     return wait_until(lambda: re.search(pattern, home.log()), within, f"the log has {pattern}")
 
 
-# Verbs.
+# Commands.
 
 @pytest.mark.parametrize("verb", INSPECT)
 @pytest.mark.parametrize("key", ["admin", "inspect"])

@@ -73,7 +73,7 @@ def test_node_starts_with_an_unfinished_keyspace(own_home):
 
 
 def test_services_stop_in_order_despite_idle_clients(own_home):
-    """Services end by themselves from the highest rank down, although clients keep their
+    """Services exit without being killed, from the highest rank down, although clients keep their
     connections open."""
     own_home.put("k", BODIES["file"])  # boto3 keeps this connection.
     with socket.create_connection(own_home.address):

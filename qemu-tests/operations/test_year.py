@@ -1,6 +1,6 @@
-"""An operator's year with three nodes, by the words of the manual and of `status`: an upgrade, a
-full disk, a stolen node, another upgrade, a fire. Clients with their default settings see no failed
-request until the fire."""
+"""An operator's year with three nodes, following the manual and the advice of `status`: an upgrade,
+a full disk, a stolen node, another upgrade, a fire. Clients with their default settings see no
+failed request until the fire."""
 
 import re
 import shutil

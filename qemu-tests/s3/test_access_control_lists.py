@@ -146,7 +146,7 @@ def test_list_of_a_bucket(s3, bucket, nobody, app, other):
     with refused("AccessDenied"):
         nobody.list_objects_v2(Bucket=bucket)
     other.put_object(Bucket=bucket, Key="k", Body=b"mine")
-    # Whoever has written an object owns it.
+    # The writer of an object owns it.
     assert s3.get_object_acl(Bucket=bucket, Key="k")["Owner"]["ID"] == app["access_key"]
     assert other.get_object(Bucket=bucket, Key="k")["Body"].read() == b"mine"
     other.delete_object(Bucket=bucket, Key="k")

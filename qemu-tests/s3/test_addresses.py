@@ -106,7 +106,7 @@ def test_expired_and_changed_presigned_urls_are_refused(home, s3, bucket, key):
     assert ask(signed(when=now - timedelta(minutes=2), expires=60)) == "AccessDenied"
     assert ask(signed(when=now + timedelta(hours=1), expires=60)) in {"AccessDenied", "RequestTimeTooSkewed"}
     for wrong in (604_801, 0, -1, "x", 2**70):
-        # AWS accepts 0; such a URL must not be valid for ever.
+        # AWS accepts 0; such a URL must not be valid forever.
         assert ask(signed(expires=wrong)) in {"AuthorizationQueryParametersError", "AccessDenied"}, wrong
     good = signed()
     for old, new in (
@@ -215,11 +215,11 @@ def test_expect_100_continue(home, bucket, key):
 
 
 def test_final_answer_without_100_continue_closes_connection(home, bucket, key):
-    """A client that waits for `100 Continue` and gets another answer cannot know whether the server
-    still expects its body.
+    """A client that waits for `100 Continue` and gets another response cannot know whether the
+    server still expects its body.
 
-    botocore takes the next answer on such a connection for a continuation and waits for ever, so
-    the server has to close the connection. This also applies to an empty body.
+    botocore mistakes the next response on such a connection for a continuation and waits forever,
+    so the server has to close the connection. This also applies to an empty body.
     """
     empty = Request("PUT", f"/{bucket}/empty", headers={"Host": "h", "Expect": "100-continue"}).sign(key)
     missing = Request(

@@ -33,7 +33,7 @@ def keeps_serving(home, s3, bucket):
 
 
 def answer_or_hangup(home, data, timeout=60):
-    """Sends these bytes; returns the answer, or None if the node closes the connection without
+    """Sends these bytes; returns the response, or None if the node closes the connection without
     one."""
     with connect(home.address, timeout) as connection:
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):

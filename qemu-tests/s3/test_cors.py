@@ -1,5 +1,5 @@
 """CORS: preflight requests without a signature, and the headers that browsers need on every other
-answer, including errors."""
+response, including errors."""
 
 import urllib.error
 import urllib.request
@@ -22,7 +22,7 @@ RULES = [
 
 
 def ask(home, method, path, **headers):
-    """The status and headers of an answer."""
+    """The status and headers of a response."""
     request = urllib.request.Request(
         f"{home.url}{path}", method=method, headers={name.replace("_", "-"): value for name, value in headers.items()}
     )

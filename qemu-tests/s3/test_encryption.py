@@ -19,8 +19,8 @@ OTHER = bytes(range(1, 33))
 
 
 def customer(key, prefix="SSECustomer"):
-    """The parameters of a customer key. botocore adds them by itself for most operations, but not
-    for all."""
+    """The parameters of a customer key. botocore adds them automatically for most operations, but
+    not for all."""
     md5 = base64.b64encode(hashlib.md5(key).digest()).decode()
     return {f"{prefix}Algorithm": "AES256", f"{prefix}Key": base64.b64encode(key).decode(), f"{prefix}KeyMD5": md5}
 

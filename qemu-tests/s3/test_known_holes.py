@@ -1,4 +1,4 @@
-"""Requests by which other S3 servers gave away data or deleted it, by the number of the report."""
+"""Requests that made other S3 servers leak or delete data, by advisory number."""
 
 import json
 import uuid
@@ -109,7 +109,7 @@ def test_key_of_an_application_cannot_make_keys(home, app):
 
 
 def test_policy_of_a_bucket_applies_to_listings_and_copies(home, s3, bucket, app):
-    """GHSA-rhg6-jrf2-29c4: what a policy denies has no second way in."""
+    """GHSA-rhg6-jrf2-29c4: a policy's denial cannot be bypassed."""
     s3.put_object(Bucket=bucket, Key="private/a", Body=b"x")
     deny = {
         "Effect": "Deny", "Principal": {"AWS": [app["access_key"]]}, "Action": "s3:GetObject",

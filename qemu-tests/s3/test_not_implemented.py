@@ -108,7 +108,7 @@ def test_object_settings_are_not_mistaken_for_other_calls(home, s3, bucket, key,
         answer = send(home.address, request.sign(key).bytes())
         fine = (setting, method) == ("acl", "GET") and answer.status == 200
         fine |= setting == "acl" and answer.code == "MalformedXML"
-        # A read ignores a parameter that nobody knows: some proxies and browsers add their own.
+        # A read ignores unknown parameters: some proxies and browsers add their own.
         fine |= (setting, method) == ("invented-tomorrow", "GET") and answer.body == b"body"
         assert fine or (answer.status, answer.code) in ((501, "NotImplemented"), (405, "MethodNotAllowed")), (
             method,

@@ -11,7 +11,7 @@ from samples import MIB, bytes_of
 
 
 def post(home, bucket, fields, body, filename="my file.txt", after=()):
-    """Uploads this file by a form; returns status, headers and body of the answer."""
+    """Uploads this file by a form; returns status, headers and body of the response."""
     boundary = secrets.token_hex(16)
     parts = [
         f'--{boundary}\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n'.encode()

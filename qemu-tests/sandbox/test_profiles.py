@@ -188,7 +188,8 @@ def is_there(home, key, body):
 
 
 def exercise_public_homes(learner):
-    """Ports, records, tests from outside, and a visitor that is passed on. Returns the logs."""
+    """Port forwarding, DNS records, external reachability tests, and a forwarded visitor. Returns
+    the logs."""
     with public_homes(learner / "trousseau") as homes:
         home, _ = home_behind_carrier_nat(homes)
         home.router.port_control = False
@@ -200,7 +201,7 @@ def exercise_public_homes(learner):
 
 
 def exercise_machine_daemons(learner, directory):
-    """These have work only where Trousseau is the whole machine. Returns its console output."""
+    """These services are active only on an appliance. Returns its serial console output."""
     cable, server = DhcpCable(directory), TimeServer(ahead_s=60)
     image = Image(node_toml(clock=[server.address]), directory=directory, built=learner / "trousseau")
     with Machine.start(image.path, devices=cable.devices, memory_mb=1024) as machine:
@@ -294,7 +295,7 @@ def exercise_pages(home):
 
 
 def exercise_https(port, authority):
-    """Requests pages with TLS, whose certificates come from an authority."""
+    """Requests pages over TLS, with certificates from a CA."""
     def is_served(size):
         with suppress(ssl.SSLError, ConnectionError):
             return browse(port, f"home.{DOMAIN}", authority.root, f"/o/{size}/0")[1] == bytes_of(size)

@@ -21,7 +21,7 @@ MANIFESTS = {
         tomllib.loads(path.read_text())
         for path in [*REPOSITORY.glob("services/*/*/manifest.toml"), REPOSITORY / "init/manifest.toml"]
     )
-    if manifest["name"] not in ("network", "clock", "netfilter")  # These run only on a machine of its own.
+    if manifest["name"] not in ("network", "clock", "netfilter")  # These run only on an appliance.
 }
 PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""
@@ -191,7 +191,7 @@ def test_caps_show_declared_and_actual_descriptors(home):
         """Descriptors come and go with connections: they are compared until they match at one
         moment.
 
-        Only the console has one more while it answers: the connection of the request.
+        Only the `console` service has one more while it responds: the connection of the request.
         """
         caps = {process["name"]: process for process in home.ask("caps")}
         more = {name: set(caps[name]["actual"]) ^ descriptors_of(home.pid(name)) for name in SERVICES}

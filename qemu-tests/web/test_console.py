@@ -1,4 +1,4 @@
-"""Chromium does the tasks of the console's users."""
+"""Performs the tasks of web console users in Chromium."""
 
 import re
 import shutil

@@ -1,4 +1,5 @@
-"""The console gives nothing without a signature, and to each key only what it may have."""
+"""The web console returns nothing without a signature, and gives each key only what it is
+authorized for."""
 
 import re
 

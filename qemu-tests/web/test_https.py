@@ -1,5 +1,5 @@
-"""https: S3 and web sites over TLS, with certificates of the local authority, of the operator, and
-of an authority by ACME."""
+"""https: S3 and web sites over TLS, with certificates from the local CA, from the operator, and
+from an ACME CA."""
 
 import http.client
 import json
@@ -39,7 +39,7 @@ class HttpsHome(Home):
         super().__init__(*args, options=[*addresses, *options], **more)
 
     def write_root(self):
-        """Writes the root of the local authority as its owner does; returns the file."""
+        """Exports the root certificate of the local CA as the owner would; returns the file."""
         def written():
             done = self.trousseau("certificate", "authority")
             return done.returncode == 0 and done.stdout
@@ -55,7 +55,7 @@ class HttpsHome(Home):
         return browse(self.https_port, host, root, path)
 
     def serial(self, host, root):
-        """The number of the host's certificate; None if a browser does not get the page."""
+        """The serial number of the host's certificate; None if a browser does not get the page."""
         with suppress(ssl.SSLError, ConnectionError):
             status, page, certificate = self.browse(host, root)
             if (status, page) == (200, PAGE):
@@ -148,7 +148,7 @@ def test_request_in_single_bytes_and_an_end_without_farewell(home, root):
         answer = b""
         while part := client.recv(1 << 16):
             answer += part
-        # The end of the answer is authentic: without close_notify, ssl raises an error here.
+        # The end of the response is authentic: without close_notify, ssl raises an error here.
         assert answer.endswith(b"</Error>")
 
 
@@ -209,7 +209,8 @@ def test_own_certificate_is_read_again_when_its_file_changes(tmp_path):
             wait_until(lambda: accepts(first), 30, home.log)
             assert [one["host"] for one in home.ask("certificate", "list")] == [host]
             second.write_certificate(host, chain, key)
-            # The launcher looks every 10 s. https asks again after a minute, or when it starts.
+            # The launcher polls every 10 s. https fetches the certificate again after a minute, or
+            # when it starts.
             wait_until(lambda: home.log().count("valid until") == 2, 60, home.log)
             home.ask("restart", "https")
             wait_until(lambda: accepts(second), 30, home.log)
@@ -221,7 +222,7 @@ def test_own_certificate_is_read_again_when_its_file_changes(tmp_path):
 
 
 def answers(home, host, root):
-    """Whether S3 answers a client that accepts only this authority."""
+    """Whether S3 responds to a client that trusts only this CA."""
     try:
         return home.browse(host, root)[0] == 403
     except (ssl.SSLError, ConnectionError):
@@ -255,7 +256,7 @@ def test_authority_certifies_hosts_that_lead_here():
             with pytest.raises(ssl.SSLError, match="UNRECOGNIZED_NAME"):
                 home.connect(f"nothing.{DOMAIN}", trusting)
             assert set(listed(home)) == {s3_host, host, f"club.{DOMAIN}"}
-            # A renewal at the wish of the operator.
+            # A renewal that the operator requests.
             serial = home.serial(host, authority.root)
             home.ask("certificate", "renew", host)
             wait_until(lambda: home.log().count(f"{host} is valid until") == 2, 60, home.log)
@@ -285,7 +286,7 @@ def test_closed_port_is_named_and_the_other_one_is_used():
             assert refused.returncode == 1
             assert "is not public yet: the authority did not find this cluster on port 80" in refused.stderr
             assert "Let your router forward the ports 80 and 443" in refused.stderr
-            # A visitor gets a certificate of the local authority meanwhile.
+            # Meanwhile, a visitor gets a certificate from the local CA.
             trusting = ssl._create_unverified_context()
             home.connect(host, trusting).close()
             # The next attempt uses port 443.
@@ -329,7 +330,7 @@ def test_wrong_clock_and_the_limit_of_the_authority_are_named():
         assert status["certificates_next_try_ms"] / 1000 > (datetime.now(UTC) + timedelta(days=2)).timestamp()
         assert "trousseau_certificates_failing{} 1" in home.ask("metrics", "--prometheus")
         assert "accepts the next order in" in home.trousseau("certificate", "renew", host).stderr
-        # A name that leads nowhere costs nothing of the limit.
+        # A name that does not resolve to the node does not count against the rate limit.
         assert "www.elsewhere.org has no address" in home.trousseau("publish", "www.elsewhere.org", within=120).stderr
         assert len(authority.asked) == 1
 
@@ -363,7 +364,7 @@ def test_nodes_share_certificates_and_answer_for_each_other():
             cluster = HttpsCluster(options)
             try:
                 first = cluster.add("a")
-                # The authority finds only this one.
+                # The CA can reach only this node.
                 cluster.ports = reached
                 second = cluster.add("b")
                 first.publish("photos")

@@ -1,5 +1,5 @@
-"""`publish` and `reach` from homes behind routers: records, wildcards, tests by other members, and
-visitors that one home passes on to another."""
+"""`publish` and `reach` from homes behind routers: DNS records, wildcards, tests by other members,
+and visitors that one home forwards to another."""
 
 import base64
 import hashlib

@@ -1,4 +1,5 @@
-"""`--open-ports`: the router of a home leads its ports to the node, or `status` says why not."""
+"""`--open-ports`: the home router forwards its ports to the node, or `status` reports why it does
+not."""
 
 import socket
 import struct
@@ -18,7 +19,7 @@ def internet():
 
 
 def node_behind(router, built=None, https="0.0.0.0:8443"):
-    """A node whose https the router shall open. `built`: another build."""
+    """A node whose https port the router should forward. `built`: another build."""
     options = ["--https", https, "--http", "0.0.0.0:8080", "--open-ports", "--nameserver", router.internet.nameserver]
     return Home.start(inside=router.lan.inside, options=options, built=built)
 
@@ -43,7 +44,7 @@ def test_node_is_reached_also_after_the_router_forgets(internet, speaks):
         assert "AccessDenied" in internet.fetch("-k", f"https://{public}/")
         assert f"location: https://{public}/\n" in internet.fetch("-i", f"http://{public}/").lower()
         assert not [one["name"] for one in home.ask("caps") if one["alarm"]]
-        time.sleep(8)  # PCP notices a restart by the router's age.
+        time.sleep(8)  # PCP detects a restart from the router's uptime.
         assert home.ask("reach")["findings"] == []
         router.restart()
         assert internet.fetch("-k", f"https://{public}/") is None

@@ -66,8 +66,7 @@ impl Zones {
             .collect();
         zones.order(&json!({"faults": faults, "seed": seed}))?;
         for zone in 0..count {
-            // Machines that run the product as their operating system have the same setting
-            // (init/machine/src/boot.rs).
+            // Appliances have the same setting (init/machine/src/boot.rs).
             zones.within(zone, || {
                 let setting = "/proc/sys/net/ipv4/tcp_slow_start_after_idle";
                 std::fs::write(setting, "0").map_err(Error::io(setting))

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use worker::{Job, LIST_KEYS, Verb, Worker, plain, run_job};
 
 /// The wait before a case begins or memory is measured. The node's background work in that time (a
-/// flush, a compaction) counts for the previous case.
+/// flush, a compaction) is attributed to the previous case.
 const REST: Duration = Duration::from_millis(300);
 /// How long an idle node is observed.
 const IDLE: Duration = Duration::from_secs(3);

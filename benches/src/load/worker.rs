@@ -34,7 +34,7 @@ pub(super) struct Worker {
 
 /// One case of one pass.
 pub(super) struct Job<'a> {
-    /// Of its threads, by which `benches/profile.py` finds it.
+    /// The name of its threads, by which `benches/profile.py` finds it.
     pub(super) name: &'a str,
     pub(super) verb: Verb,
     pub(super) bucket: &'a str,
@@ -54,7 +54,7 @@ pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error
 }
 
 impl Worker {
-    /// Brings the data to this length.
+    /// Resizes the data to this length.
     pub(super) fn prepare(&mut self, bytes: usize) {
         if self.data.len() < bytes {
             // xorshift64*: random enough that nothing compresses or repeats.

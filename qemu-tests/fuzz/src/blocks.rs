@@ -1,9 +1,9 @@
-//! What the block-store finds on its disk: footers of blocks, heads of packs, headers of records.
+//! Fuzzes the block-store's on-disk formats: block footers, pack heads, record headers.
 
 use block_store::fuzz;
 
-/// The first byte says which of the three it is. Their checks are made right: no mutation would
-/// find them.
+/// The first byte selects one of the three. The checksums are fixed up, because no mutation would
+/// produce valid ones.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     match bytes {
         [0, footer @ ..] => fuzz::footer(footer),

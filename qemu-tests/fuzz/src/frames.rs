@@ -1,6 +1,6 @@
-//! Several datagrams in one input: each behind its length (two bytes, little-endian).
+//! Several datagrams in one input, each prefixed with its length (two bytes, little-endian).
 
-/// The datagrams; what is cut off is one, too.
+/// The datagrams; a truncated remainder counts as one too.
 pub(crate) fn framed(bytes: &[u8]) -> Vec<&[u8]> {
     let mut datagrams = Vec::new();
     let mut rest = bytes;

@@ -1,10 +1,10 @@
-//! Gossip: a member hears what comes from the network and what another member says, and stays
-//! within its bounds; and the file that keeps the roster.
+//! Gossip: a member receives input from the network and from another member, and must stay within
+//! its bounds. Also fuzzes the roster file.
 
 use crate::frames::{frame, framed};
 use membership::fuzz;
 
-/// The first byte says which of the two the others are.
+/// The first byte selects which of the two targets gets the remaining bytes.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     match bytes {
         [0, messages @ ..] => fuzz::receive(&framed(messages)),

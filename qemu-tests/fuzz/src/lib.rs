@@ -1,10 +1,10 @@
-//! Every decoder of bytes from outside as a fuzz target: a function that takes any bytes, and seeds
+//! A fuzz target for every decoder of untrusted input: a function that takes any bytes, and seeds
 //! that are valid encodings.
 //!
 //! `qemu-tests/fuzz/run` builds the binary with coverage counters and runs libFuzzer on each. A
-//! target panics when a promise is broken: not only on a crash, but also where what was decoded
-//! does not encode to the same, where the pieces of a stream give something else than the whole, or
-//! where a refused command has changed the state.
+//! target panics when an invariant is violated: not only on a crash, but also if a decoded value
+//! does not round-trip, if a stream gives a different result in pieces than as a whole, or if a
+//! refused command has changed the state.
 #![forbid(unsafe_code)]
 
 mod blocks;
@@ -22,13 +22,13 @@ mod state;
 pub struct Target {
     /// The crate whose decoders it calls.
     pub name: &'static str,
-    /// Decodes the bytes in every way they may be meant; true if one of them accepted.
+    /// Decodes the bytes with each applicable decoder; true if one of them accepts.
     pub run: fn(&[u8]) -> bool,
-    /// Inputs that are accepted, to begin with.
+    /// The seed corpus: valid inputs.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// All of them.
+/// All targets.
 pub const TARGETS: [Target; 14] = [
     Target {
         name: "protocol",
@@ -122,7 +122,7 @@ mod tests {
     fn no_cut_and_no_changed_byte_of_a_seed_breaks_a_promise() {
         for target in TARGETS {
             for seed in (target.seeds)() {
-                // At most 150 places of a seed, wherever it is longer: the fuzzer tries the others.
+                // At most 150 positions of a longer seed; the fuzzer tries the others.
                 for at in (0..seed.len()).step_by(seed.len() / 150 + 1) {
                     (target.run)(&seed[..at]);
                     for change in [0x01, 0x80, 0xff] {

@@ -1,4 +1,4 @@
-//! The log's reader: files as a damaged disk may give them.
+//! Fuzzes the log reader with files as a damaged disk may return them.
 
 use raft_log::simulated::Disk;
 use raft_log::{Error, Log};
@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 const SEGMENT_BYTES: u64 = 4 << 10;
 const NAMES: [&str; 3] = ["000000000001", "000000000002", "marks"];
 
-/// The bytes are the files one after the other, each but the last a segment long. What opens can be
-/// read and goes on; what does not is called damaged.
+/// The input is the files concatenated; each but the last is one segment long. A log that opens
+/// must be readable and accept appends; one that does not must be reported as damaged.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     let disk = Disk::default();
     let mut rest = bytes;

@@ -1,5 +1,4 @@
-//! What a machine of its own reads from outside: DHCP's answers, time servers' answers, and the
-//! owner's node.toml.
+//! Fuzzes the external input of an appliance: DHCP replies, time server replies, and node.toml.
 
 use crate::frames::{frame, framed};
 use node_config::NodeConfig;
@@ -14,8 +13,8 @@ pub(crate) fn dhcp_seeds() -> Vec<Vec<u8>> {
     conversations.iter().map(joined).collect()
 }
 
-/// Any text is a node's description or a mistake with its line; what can be saved of a right one is
-/// all of it.
+/// Any text parses as a node configuration or gives an error with its line. Salvaging a valid
+/// configuration must keep all of it.
 pub(crate) fn node_toml(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let saved = NodeConfig::salvage(&text);

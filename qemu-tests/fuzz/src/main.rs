@@ -1,7 +1,7 @@
 //! The libFuzzer binary: `TARGET=name fuzz CORPUS… [-flags]`; with `SEEDS=directory` it writes the
-//! target's seeds there and ends.
+//! target's seeds there and exits.
 //!
-//! The choice is in the environment because the words of the command line are libFuzzer's.
+//! The target is selected by an environment variable because libFuzzer owns the command line.
 #![no_main]
 
 use fuzz::{TARGETS, Target};
@@ -17,8 +17,7 @@ fuzz_target!(init: choose(), |bytes: &[u8]| {
     }
 });
 
-/// Before the first input: which target it is. Ends the process if there is none, or when the seeds
-/// are written.
+/// Selects the target before the first input. Exits if there is none, or after writing the seeds.
 fn choose() {
     let name = std::env::var("TARGET").unwrap_or_default();
     let Some(target) = TARGETS.into_iter().find(|target| target.name == name) else {

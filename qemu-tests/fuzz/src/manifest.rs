@@ -1,5 +1,5 @@
-//! Manifests: any text is a manifest or an error with a line of it; a policy answers any question
-//! about any manifest.
+//! Manifests: any text parses as a manifest or gives an error with one of its lines, and a policy
+//! answers any query about any manifest.
 
 use manifests::{BUILT_IN, Manifest, Policy};
 

@@ -1,4 +1,4 @@
-//! Packets of every conversation: what decodes must encode to a message that decodes to the same.
+//! Packets of every conversation: anything that decodes must survive a round trip.
 
 use protocol::block::{
     BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks, HashKey,
@@ -29,7 +29,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
-/// The bytes are a packet; its header says of which conversation.
+/// The input is a packet; its header identifies the conversation.
 pub(crate) fn run(packet: &[u8]) -> bool {
     // Not short-circuited: each decoder has to look at it.
     [

@@ -1,4 +1,4 @@
-//! metadata's state: rows as another node's snapshot or a bad disk brings them, and sequences of
+//! Metadata's state: rows from another node's snapshot or from a bad disk, and sequences of
 //! operations.
 
 use metadata_state::{
@@ -18,7 +18,7 @@ const WEBHOOK: &str = "hook";
 /// More rows or operations in one input make it slow and find nothing more.
 const ENTRIES_MAX: usize = 64;
 
-/// The first byte says which of the two the others are.
+/// The first byte selects which of the two targets gets the remaining bytes.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     match bytes {
         [0, rows @ ..] => decode(rows).is_some_and(rows_of_anybody),
@@ -32,7 +32,7 @@ fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<Vec<T>> {
     (decoded.len() <= ENTRIES_MAX).then_some(decoded)
 }
 
-/// Any rows at all: reads and changes end with an answer or an error, and an error changes nothing.
+/// Arbitrary rows: reads and changes return a reply or an error, and an error changes nothing.
 fn rows_of_anybody(rows: Vec<(Vec<u8>, Vec<u8>)>) -> bool {
     let mut store = MemoryStore::default();
     store.rows.extend(rows);
@@ -64,7 +64,7 @@ fn applies_as_a_whole(store: &MemoryStore, change: AnyChange) {
     }
 }
 
-/// Every change of who belongs.
+/// Every membership change.
 fn changes_of_nodes() -> [ClusterChange; 5] {
     let node = |number| NodeEntry {
         key: NodeKey([number; 32]),
@@ -101,8 +101,8 @@ fn changes_of_nodes() -> [ClusterChange; 5] {
     ]
 }
 
-/// From an empty state, operations within their bounds never meet a damaged row, and what they
-/// leave can be read.
+/// Starting from an empty state, operations within their bounds never encounter a damaged row, and
+/// the resulting state is readable.
 fn operations_of_anybody(operations: Vec<Operation>) -> bool {
     let mut store = opened();
     for (at_ms, operation) in (1_000..).zip(operations) {
@@ -146,8 +146,8 @@ fn opened() -> MemoryStore {
     store
 }
 
-/// The change that the service makes of an operation, for those that are one command; of others,
-/// one of their commands.
+/// The change that the service derives from an operation. For an operation with several commands,
+/// one of them.
 fn change_of(operation: Operation) -> Option<AnyChange> {
     match operation {
         Operation::PutVersioning { versioning, .. } => Some(AnyChange::PutVersioning {
@@ -429,7 +429,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut store = opened();
     for (at_ms, operation) in (1_000..).zip(writes()) {
         if let Some(change) = change_of(operation) {
-            // Refused ones, too, leave what they leave.
+            // Refused operations must also leave a readable state.
             let _ = apply(&mut store, &Command { at_ms, change });
         }
     }

@@ -79,7 +79,7 @@ impl Serve<Greeting> for Greeter {
     }
 }
 
-/// Calls the server without end, and logs each answer that differs from the last.
+/// Calls the server forever, and logs each answer that differs from the last.
 async fn ask(greeter: Link<Greeting>) -> Infallible {
     let mut last = None;
     loop {

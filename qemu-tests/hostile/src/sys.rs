@@ -11,7 +11,7 @@ use rustix::io::Errno;
 /// An argument of a raw call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Arg {
-    /// As it is: a number, a flag, a descriptor.
+    /// Passed unchanged: a number, a flag, a descriptor.
     Number(i64),
     /// The address of these bytes. Paths end with a NUL.
     Bytes(&'static [u8]),

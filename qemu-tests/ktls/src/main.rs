@@ -1,12 +1,12 @@
-//! TLS in the machine's kernel, between two processes that hold nothing but their end of a
-//! connection. For tests only.
+//! Kernel TLS in the appliance's kernel, between two processes that hold nothing but one end of a
+//! connection each. For tests only.
 //!
-//! `qemu-tests/test_ktls.py` boots the kernel with this program as `/init` and nothing beside it.
-//! It plays the bus: it makes a TCP connection, gives the kernel the keys of both ends (as after a
-//! handshake), and starts a writer and a reader with their ends as standard input. These know of no
-//! TLS. Then the same without keys at the reader's end, which shows what is on the wire. Then the
-//! bus's own code gives the keys, and two services talk over `runtime::Stream` as between nodes.
-//! Each result is a line on the console.
+//! `qemu-tests/machine/test_ktls.py` boots the kernel with this program as `/init` and nothing
+//! else. The program acts as the bus: it makes a TCP connection, gives the kernel the keys of both
+//! ends (as after a handshake), and starts a writer and a reader with their ends as standard input.
+//! Neither is aware of TLS. It repeats this without keys at the reader's end, which shows what is
+//! on the wire. Then the bus's own code installs the keys, and two services talk over
+//! `runtime::Stream` as between nodes. Each result is a line on the serial console.
 #![forbid(unsafe_code)]
 
 mod services;
@@ -23,10 +23,10 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::{Command, Stdio};
 
-/// As the kernel finds this program; it starts itself again by it.
+/// The path at which the kernel finds this program, which also uses it to start itself again.
 const PROGRAM: &str = "/init";
 const TEXT: &[u8] = b"only descriptors";
-/// An application record of TLS 1.3 begins so (RFC 8446, 5.2).
+/// The first bytes of a TLS 1.3 application record (RFC 8446, 5.2).
 const RECORD: [u8; 3] = [23, 3, 3];
 /// The kernel's number of the first interface of a network namespace, its loopback.
 const LOOPBACK: u32 = 1;
@@ -40,13 +40,13 @@ fn main() {
         Some(role) => say(role, services::play(role)),
         None => {
             say("bus", bus());
-            // Returns only if it is refused, and then PID 1 ends, which the test sees as well.
+            // Returns only on failure. PID 1 then exits, which the test also detects.
             let _ = nix::sys::reboot::reboot(nix::sys::reboot::RebootMode::RB_POWER_OFF);
         }
     }
 }
 
-/// On the console, which is where the error output leads.
+/// On the serial console, where stderr goes.
 fn say(who: &str, outcome: Outcome) {
     if let Err(error) = outcome {
         eprintln!("ktls: {who}: {error}");
@@ -86,14 +86,14 @@ fn converse(keys: &TlsCryptoInfo, both: bool) -> Outcome {
     Ok(())
 }
 
-/// A process that writes into what it was given.
+/// A process that writes to the descriptor that it was given.
 fn write() -> Outcome {
     let mut end = std::fs::File::from(stdin().as_fd().try_clone_to_owned()?);
     end.write_all(TEXT)?;
     Ok(())
 }
 
-/// A process that reads what it was given to its end.
+/// A process that reads its input until EOF.
 fn read() -> Outcome {
     let mut bytes = Vec::new();
     stdin().read_to_end(&mut bytes)?;
@@ -111,8 +111,7 @@ fn read() -> Outcome {
     Ok(())
 }
 
-/// The same keys for whoever writes and whoever reads, as a handshake would have agreed on; every
-/// byte of them is a made-up one.
+/// Fixed test keys, shared by the writer and the reader as if a handshake had negotiated them.
 fn ciphers() -> [(&'static str, TlsCryptoInfo); 3] {
     let info = |cipher_type| libc::tls_crypto_info {
         version: libc::TLS_1_3_VERSION,

@@ -1,5 +1,5 @@
-//! Two services on two nodes, as the bus leaves them: a question and its answer over
-//! `runtime::Stream`, and every way in which that may end.
+//! Two services on two nodes, connected as the bus would connect them: a request and its reply over
+//! `runtime::Stream`, and every way in which the connection can close.
 
 use crate::{Outcome, PROGRAM};
 use protocol::channel::{MessageError, ReceiveError};
@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::{Command, Stdio};
 
-/// Gives back what it is sent.
+/// Echoes what it receives.
 enum Echo {}
 
 impl Conversation for Echo {
@@ -26,10 +26,10 @@ impl Conversation for Echo {
     const BYTES_MAX: usize = FRAME_BYTES_MAX;
 }
 
-/// How the client ends, and what the server then says.
+/// How the client closes the connection, and what the server then reports.
 const ENDINGS: [&str; 3] = ["hang-up", "crash", "half-message"];
 
-/// Plays the buses of both nodes: each ending in turn.
+/// Acts as the bus of both nodes, and tries each way of closing in turn.
 pub(crate) fn talk() -> Outcome {
     match bus::kernel_tls::is_there() {
         Ok(()) => eprintln!("ktls: the bus finds that the kernel does TLS"),
@@ -79,7 +79,7 @@ pub(crate) fn play(role: &str) -> Outcome {
     eprintln!("ktls: {role}: the answer is the question: {same}");
     match role {
         "hang-up" => drop(stream),
-        // The kernel closes, and says no farewell.
+        // The kernel closes the connection without sending close_notify.
         "crash" => std::process::exit(0),
         _ => {
             runtime::send_some(stream.as_fd(), &[&[9, 0, 0, 0, 1]])?;

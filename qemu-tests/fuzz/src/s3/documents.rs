@@ -8,10 +8,10 @@ use s3_wire::settings::{
 };
 use s3_wire::{tags, xml};
 
-/// The boundary of every form, which is the client's choice.
+/// The multipart boundary of every form, which a client can choose freely.
 const BOUNDARY: &str = "b";
 
-/// Taken for each kind of document.
+/// The input is parsed as each kind of document.
 pub(crate) fn xml(body: &[u8]) -> bool {
     let completed = xml::CompleteMultipartUpload::parse(body);
     if let Ok(upload) = &completed {
@@ -70,13 +70,13 @@ pub(crate) fn policy(body: &[u8]) -> bool {
     of_bucket || of_key || of_form
 }
 
-/// A form that arrives in pieces: its events end, and none is given that was not pushed.
+/// A form that arrives in pieces: parsing terminates, and yields no data that was not pushed.
 pub(crate) fn form(body: &[u8]) -> bool {
     let mut reader = FormReader::new(BOUNDARY);
     for piece in body.chunks(50) {
         reader.push(piece);
-        // Each event takes something from what was pushed; the two more are the file's begin and
-        // end.
+        // Each event consumes some pushed input; the two extra events are the start and the end of
+        // the file.
         for _ in 0..piece.len() + 2 {
             match reader.next_event() {
                 Ok(Some(_)) => {}

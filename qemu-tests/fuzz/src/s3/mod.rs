@@ -23,10 +23,10 @@ const CREDENTIALS: Credentials<'static> = Credentials {
 };
 /// 2013-05-24, noon.
 const NOW_S: u64 = 1_369_396_800;
-/// Of an object or a body, where one is needed: no fuzzer makes longer ones.
+/// The length of an object or a body, where one is needed: no fuzzer generates longer ones.
 const SIZE: u64 = 1 << 20;
 
-/// The first byte says what the others are.
+/// The first byte selects how the remaining bytes are interpreted.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     match bytes {
         [b'r', head_and_body @ ..] => request(head_and_body),
@@ -39,8 +39,8 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
     }
 }
 
-/// `METHOD target`, lines of headers, an empty line, the body. What hyper would refuse, never
-/// reaches S3.
+/// `METHOD target`, header lines, an empty line, the body. Requests that hyper would reject never
+/// reach S3.
 fn request(bytes: &[u8]) -> bool {
     let Some((method, uri, headers, body)) = parse_head(bytes) else {
         return false;
@@ -125,8 +125,8 @@ fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((line, rest.get(1..)?))
 }
 
-/// Flags, the length of the data (two bytes), the length of a piece, the body: the pieces must give
-/// what the whole gives.
+/// Flags, the length of the data (two bytes), the length of a piece, the body: decoding in pieces
+/// must give the same result as decoding at once.
 fn chunks(bytes: &[u8]) -> bool {
     let [flags, low, high, piece, body @ ..] = bytes else {
         return false;
@@ -185,7 +185,7 @@ fn chunk_context() -> ChunkContext {
     }
 }
 
-/// The texts of single headers and parameters, each taken for everything.
+/// Single header and parameter values; each input is tried with every parser.
 fn texts(text: &str) -> bool {
     let range = RangeSpec::parse(text);
     for size in [0, 1, 10, SIZE, u64::MAX] {

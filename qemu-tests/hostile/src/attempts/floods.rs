@@ -1,6 +1,7 @@
-//! Attempts to exceed the limits on memory, processor, log and kernel objects.
+//! Attempts to exceed the limits on memory, CPU, log and kernel objects.
 //!
-//! Each is bounded by itself or by `amount`, so that the host survives it even without limits.
+//! Each has a fixed bound or is bounded by `amount`, so that the host survives it even without
+//! limits.
 
 use super::Attempt;
 use rustix::io::Errno;

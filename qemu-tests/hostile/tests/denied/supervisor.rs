@@ -43,7 +43,7 @@ impl Default for Settings {
     }
 }
 
-/// How a process ended by itself.
+/// How a process exited without being killed by the test.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     Exit(i32),
@@ -98,7 +98,7 @@ fn add_mount_points(tree: &Path) {
         .unwrap();
 }
 
-/// Runs one process with these attempts until they are complete, a violation, or its end.
+/// Runs one process with these attempts until it completes them, causes a violation, or exits.
 pub(crate) fn run(profile: &'static Profile, attempts: &str, settings: &Settings) -> Outcome {
     let scratch = Scratch(tempdir());
     let user = rustix::process::getuid().is_root().then_some(SERVICE_USER);
