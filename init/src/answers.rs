@@ -1,21 +1,21 @@
-//! Init's answers to the console.
+//! Init's responses to the `console` service.
 
 use crate::{Init, machine_facts, upgrade};
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
 
-/// The answer to `reboot` on a host.
+/// The response to `reboot` on a host.
 const REBOOT_REFUSED: &str =
     "this node is a process on a shared host, and does not reboot it; `poweroff` stops the node";
 
-/// The answer to `restart --node` if the launcher starts several nodes.
+/// The response to `restart --node` if the launcher starts several nodes.
 const NO_OWN_COMMAND: &str = "`up --nodes` has started this node with others, and cannot start it again alone: stop all nodes, and start them";
 
-/// The answer to `restart --node` if it would be an upgrade that nobody has ordered.
+/// The response to `restart --node` if it would be an upgrade that nobody requested.
 const UPGRADE_WAITS: &str =
     "another program is installed, and the node would start with it: `trousseau upgrade` does that";
 
-/// The answer to `install` on a host.
+/// The response to `install` on a host.
 const NO_SYSTEM: &str = "this node is a program on a host: install its package there, and then use `trousseau upgrade`; for servers, use `trousseau install` there";
 
 impl Init {

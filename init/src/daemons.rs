@@ -1,4 +1,4 @@
-//! The daemons: starts them in order of rank, restarts them when they end, and stops them in
+//! The daemons: starts them in order of rank, restarts them when they exit, and stops them in
 //! reverse order.
 
 mod channels;
@@ -21,7 +21,7 @@ use supervision::{
     Cgroups, Event, Isolation, Reason, STOP_WITHIN, StartOptions, SupervisedProcess,
 };
 
-/// All daemons in the order of their starts.
+/// All daemons in start order.
 const DAEMONS: [&str; 7] = [
     "network",
     "clock",
@@ -31,18 +31,18 @@ const DAEMONS: [&str; 7] = [
     "orchestrator",
     "debug-ssh",
 ];
-/// These run only where the node has a machine of its own.
+/// These run only on an appliance.
 const MACHINE_DAEMONS: [&str; 3] = ["network", "clock", "netfilter"];
-/// These hold listeners or channels of the bus, so they end and start with it.
+/// These hold listeners or channels of the bus, so they stop and start with it.
 const CLIENTS_OF_BUS: [&str; 3] = ["netfilter", "orchestrator", "debug-ssh"];
 
 /// The orchestrator has this long to stop all services.
 const STOP_SERVICES_WITHIN: Duration = Duration::from_secs(60);
 
-/// The pause between checks whether a daemon may start: for example, whether the services of an
-/// ended orchestrator have ended.
+/// The pause between checks whether a daemon may start: for example, whether the services of a
+/// terminated orchestrator have exited.
 const START_CHECK_EVERY: Duration = Duration::from_millis(5);
-/// The pause before the bus tries again to open its sockets.
+/// The pause before the bus retries opening its sockets.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The daemons and the resources from which they start.
@@ -58,18 +58,18 @@ pub(crate) struct Daemons {
     stopping: bool,
 }
 
-/// The news of one turn.
+/// The events of one turn.
 #[derive(Default)]
 pub(crate) struct News {
-    /// A daemon cannot serve, so the node cannot go on.
+    /// A daemon cannot serve, so the node cannot continue.
     pub(crate) failed: Option<String>,
-    /// The orchestrator has become ready: every service serves.
+    /// The orchestrator has become ready: every service is ready.
     pub(crate) ready: bool,
-    /// The orchestrator reports that all services are to start anew; see
+    /// The orchestrator reports that all services are about to restart; see
     /// [`protocol::start::ProcessMessage::Renew`].
     pub(crate) renew: Option<u64>,
-    /// The isolation and limits that the host could not give to the processes that have become
-    /// ready, one sentence each.
+    /// The isolation and limits that the host could not provide for the processes that have become
+    /// ready, one message each.
     pub(crate) missing: Vec<String>,
 }
 
@@ -123,9 +123,9 @@ impl Daemons {
         }
     }
 
-    /// Whether the processes have ended that must not run beside a new `daemon`. Bus and
-    /// orchestrator wait for the services of an ended orchestrator, because these hold the node's
-    /// listeners and data directories.
+    /// Whether all processes that must not overlap with a new `daemon` have exited. The bus and the
+    /// orchestrator wait for the services of a terminated orchestrator, because these hold the
+    /// node's listeners and data directories.
     fn may_start(&self, daemon: &str) -> bool {
         match daemon {
             "network" | "clock" | "membership" => true,
@@ -214,7 +214,7 @@ impl Daemons {
     }
 
     /// Handles the events of all daemons since the last turn: collects their logs, and logs their
-    /// starts and ends.
+    /// starts and exits.
     pub(crate) fn turn(&mut self, log: &mut Log, buffer: &mut ReceiveBuffer) -> News {
         let mut news = News::default();
         let mut bus_has_ended = false;
@@ -299,8 +299,8 @@ impl Daemons {
         false
     }
 
-    /// Whether every daemon serves. A daemon that has failed for good does not count: if the node
-    /// needed it, the node would have ended.
+    /// Whether every daemon is ready. A daemon that has failed permanently does not count: if the
+    /// node needed it, the node would have stopped.
     pub(crate) fn all_ready(&self) -> bool {
         let mut daemons = self.daemons.iter();
         daemons.all(|daemon| daemon.is_ready() || daemon.has_failed())
@@ -331,7 +331,7 @@ impl Daemons {
             supervision::answer(daemons.iter_mut(), &call).unwrap_or_else(|| answer(call))
         });
         if answered.is_err() {
-            // The bus has ended. Its next start creates another door.
+            // The bus has exited. Its next start creates another door.
             self.doorway = None;
         }
     }
@@ -347,7 +347,7 @@ impl News {
             let first = lines.next().unwrap_or_default();
             log.line("init", &format!("info: {daemon} is ready {first}"));
         }
-        // Each further line names something that the host could not give.
+        // Each further line names something that the host could not provide.
         self.missing.extend(lines.map(str::to_owned));
     }
 }

@@ -23,9 +23,9 @@ pub(crate) const FIRST_USER: u32 = 770_000;
 const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::CLOEXEC);
-/// The processes of a killed node must end within this time.
+/// The processes of a killed node must exit within this time.
 const LOCK_WITHIN: Duration = Duration::from_secs(2);
-/// The time between two attempts to lock.
+/// The interval between lock attempts.
 const LOCK_POLL_EVERY: Duration = Duration::from_millis(10);
 /// The file with the identity: a line `NAME=VALUE` for each field.
 const IDENTITY: &str = "node";
@@ -41,7 +41,7 @@ pub struct DataDir {
     _lock: OwnedFd,
 }
 
-/// The identity of this node: made at its first start and kept in the data directory.
+/// The identity of this node: generated at its first start and stored in the data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The node's name.
@@ -119,7 +119,7 @@ impl DataDir {
     }
 
     /// Creates the missing subdirectories, makes the user of each service the owner of its
-    /// subdirectory, and reads the identity (at the first start: makes it).
+    /// subdirectory, and reads the identity (at the first start: generates it).
     pub(crate) fn prepare(
         &mut self,
         policy: &Policy,
@@ -177,8 +177,8 @@ impl DataDir {
             flags | OFlags::CREATE,
             Mode::RUSR | Mode::WUSR,
         )?;
-        // This keeps the name of the new file. Without it, a power cut could lose the file with
-        // everything that is written into it.
+        // This makes the new file's directory entry durable. Without it, a power cut could lose the
+        // file with everything that is written into it.
         rustix::fs::fsync(directory)?;
         Ok(file)
     }
@@ -190,9 +190,9 @@ impl DataDir {
         disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize))
     }
 
-    /// Opens the directory again. The first open was before init had a mount namespace of its own,
-    /// and the kernel makes a private root (open_tree(2)) only from a directory of the process's
-    /// own mounts.
+    /// Opens the directory again. The first open was before init had its own mount namespace, and
+    /// the kernel makes a private root (open_tree(2)) only from a directory of the process's own
+    /// mounts.
     fn reopen_in_own_mounts(&mut self) -> Result<(), Errno> {
         let again = open(&self.path, DIRECTORY, Mode::empty())?;
         let (then, now) = (
@@ -230,7 +230,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// The kept identity, with the configured zone and capacity; at the first start a new identity.
+    /// The stored identity, with the configured zone and capacity; at the first start a new
+    /// identity.
     fn identity(&self, node: &NodeConfig) -> Result<Identity, Errno> {
         let kept = self.kept_identity()?;
         let name = match (&kept, &node.name) {

@@ -4,7 +4,7 @@ use rustix::fs::{MemfdFlags, Mode, OFlags, SealFlags, fcntl_add_seals, memfd_cre
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The longest of these files in bytes.
+/// The maximum size of these files in bytes.
 pub(crate) const FILE_BYTES_MAX: usize = 64 * 1024;
 
 /// Reads a whole file, at most [`FILE_BYTES_MAX`] (`EFBIG` for a longer one). A symbolic link is

@@ -14,9 +14,9 @@ use supervision::Cgroups;
 /// `CGROUP2_SUPER_MAGIC` of statfs(2).
 const CGROUP2: i64 = 0x6367_7270;
 
-/// Raises init's own limit of open files to the highest one of the manifests, because a child
-/// cannot get more than its parent has. Where the host refuses that, each process with a lower
-/// limit reports it.
+/// Raises init's own open file limit to the highest one of the manifests, because a child cannot
+/// get more than its parent has. Where the host refuses that, each process with a lower limit
+/// reports it.
 pub(crate) fn raise_open_files(policy: &Policy) {
     let wanted = policy.all().iter().map(|one| one.limits.open_files).max();
     let wanted = wanted.map(u64::from);
@@ -39,7 +39,7 @@ pub(crate) fn cgroup_name(identity: &Identity, key: &NodeKey) -> String {
 }
 
 /// The cgroup directories of the node, in which each daemon and service gets a cgroup, and a
-/// sentence for each missing one.
+/// warning for each missing one.
 pub(crate) fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups, Vec<String>) {
     if !root {
         let why = "limits of memory, processes and CPU share: only root can create cgroups";
@@ -73,7 +73,7 @@ pub(crate) fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups,
     if has_unlimited_swap(&given) {
         missing.push("the limit of swap: the kernel does not count it (swapaccount=1)".into());
     }
-    // A service with a limit of bandwidth reports if this one is missing.
+    // A service with a bandwidth limit reports if this one is missing.
     if !is_v2 && let Ok(directory) = directory("/sys/fs/cgroup/blkio", name, false) {
         given.push(("cgroup:blkio".into(), directory));
     }
@@ -108,8 +108,8 @@ pub(crate) fn disk_of(directory: impl AsFd) -> Option<String> {
     )
 }
 
-/// Makes the kernel share a disk by the weights of the cgroups. This concerns every process of the
-/// computer, so it is for a machine of its own.
+/// Makes the kernel share a disk by the weights of the cgroups. This affects every process on the
+/// computer, so it is only for an appliance.
 pub(crate) fn weigh(disk: &str) -> std::io::Result<()> {
     std::fs::write("/sys/fs/cgroup/io.cost.qos", format!("{disk} enable=1"))
 }

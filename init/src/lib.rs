@@ -1,9 +1,9 @@
-//! PID 1: starts the daemons (membership, bus, orchestrator, debug-ssh; on a machine also network,
-//! clock, netfilter), reaps processes, collects the log, and stops everything in order.
+//! PID 1: starts the daemons (membership, bus, orchestrator, debug-ssh; on an appliance also
+//! network, clock, netfilter), reaps processes, collects the log, and stops everything in order.
 //!
 //! It creates the socket pairs between the daemons and keeps no end of them. The bus has created
-//! every connection of every service, so when the bus ends, init also ends the orchestrator,
-//! debug-ssh and netfilter, and starts all of them again. Membership and the orchestrator restart
+//! every connection of every service, so when the bus exits, init also stops the orchestrator,
+//! debug-ssh and netfilter, and restarts all of them. Membership and the orchestrator restart
 //! alone, and the bus gets their new ends. Init passes the launcher's listeners on to the bus.
 //! Absent on purpose: other sockets, the data path, any knowledge of S3.
 #![forbid(unsafe_code)]
@@ -49,15 +49,15 @@ use std::time::{Duration, Instant};
 /// The name of the memory file with the sealed static program. The memory file of any other program
 /// has the name of its service.
 pub const PROGRAM: &str = "trousseau";
-/// The most services besides the built-in ones. The orchestrator gets all their programs in its
-/// start message, together with two edges, the static program, two directories and at most four
-/// cgroup directories.
+/// The maximum number of services besides the built-in ones. The orchestrator gets all their
+/// programs in its start message, together with two edges, the static program, two directories and
+/// at most four cgroup directories.
 pub const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
-/// The most bytes of the manifests of those services, which are in the same message.
+/// The maximum total size of the manifests of those services, which are in the same message.
 pub const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
 
-/// Everything that init needs to run a node. `trousseau up` makes it, or the second stage of a
-/// machine.
+/// Everything that init needs to run a node. `trousseau up` or the second boot stage of an
+/// appliance builds it.
 pub struct Config {
     /// The opened and locked data directory.
     pub data: DataDir,
@@ -73,21 +73,20 @@ pub struct Config {
     pub manifests: Vec<(String, String)>,
     /// The programs of those services, sealed: name and program.
     pub programs: Vec<(String, OwnedFd)>,
-    /// The launcher gets a message when the node is ready or has failed; `None` on a machine of its
-    /// own.
+    /// The launcher gets a message when the node is ready or has failed; `None` on an appliance.
     pub launcher: Option<Channel>,
-    /// The devices of a machine of its own.
+    /// The devices of an appliance.
     pub devices: Option<Devices>,
     /// Whether init is root on the host, and can give each process its own user.
     pub root: bool,
-    /// The program with which the launcher can start the node anew; `None`: it cannot.
+    /// The program with which the launcher can restart the node; `None`: it cannot.
     pub installed: Option<Installed>,
-    /// How the last such start has ended.
+    /// The outcome of the last such restart.
     pub renewal: Renewal,
     /// The listeners that the launcher keeps meanwhile, by name: `s3`, `web`. The bus opens the
     /// others.
     pub listeners: Vec<(&'static str, OwnedFd)>,
-    /// What the launcher could not do for this start, a sentence each, for the log.
+    /// What the launcher could not do for this start, one message each, for the log.
     pub warnings: Vec<String>,
 }
 
@@ -98,7 +97,7 @@ impl Config {
         listen.map_or_else(String::new, |address| address.to_string())
     }
 
-    /// The installed program, if it is another one than the one that runs.
+    /// The installed program, if it differs from the running one.
     fn upgrade(&self) -> Option<Upgrade> {
         let installed = self.installed.as_ref();
         installed.filter(|installed| installed.is_another())?;
@@ -115,7 +114,7 @@ impl Config {
     }
 }
 
-/// The installed program or system, if it is another one than the one that runs.
+/// The installed program or system, if it differs from the running one.
 fn upgrade(config: &Config, machine: Option<&OwnMachine>) -> Option<Upgrade> {
     match machine {
         Some(machine) => machine.upgrade(),
@@ -123,18 +122,18 @@ fn upgrade(config: &Config, machine: Option<&OwnMachine>) -> Option<Upgrade> {
     }
 }
 
-/// What follows the end of a node.
+/// What happens after a node stops.
 pub enum Next {
     /// Power off, or reboot.
     Power(Power),
-    /// On a machine of its own: the node starts again, with these devices.
+    /// On an appliance: the node restarts with these devices.
     Node(Box<Devices>),
 }
 
-/// Why init ends without a request to stop.
+/// Why init exits without a request to stop.
 #[derive(Debug)]
 pub enum Error {
-    /// The host lacks something that every node needs.
+    /// The host is missing something that every node needs.
     Host(&'static str, Errno),
     /// A directory of the node's data.
     Data(String, Errno),
@@ -192,7 +191,7 @@ struct Init {
     stopping: Option<Power>,
     /// Only the node restarts, and its machine stays on.
     starts_again: bool,
-    /// The features that the host lacks, one sentence each.
+    /// The features missing from the host, one message each.
     missing: Vec<String>,
     processes: processes::Processes,
     machine: Option<OwnMachine>,
@@ -313,8 +312,7 @@ impl Init {
         runtime::wait(descriptors, deadline).map_err(|errno| Error::Host("poll", errno))
     }
 
-    /// SIGCHLD only wakes the loop. On a machine of its own, the kernel sends SIGINT for
-    /// Ctrl-Alt-Del.
+    /// SIGCHLD only wakes the loop. On an appliance, the kernel sends SIGINT for Ctrl-Alt-Del.
     fn read_signals(&mut self) {
         while let Ok(Some(signal)) = self.signals.read_signal() {
             if signal.ssi_signo == Signal::SIGCHLD as u32 {
@@ -326,7 +324,8 @@ impl Init {
         }
     }
 
-    /// Reads the power button, touches the watchdog, and flushes the console.
+    /// Reads the power button, pings the watchdog, and flushes output to the screen and the serial
+    /// line.
     fn serve_devices(&mut self) {
         let healthy = self.daemons.all_ready();
         let Some(machine) = &mut self.machine else {
@@ -345,7 +344,7 @@ impl Init {
         self.log.flush();
     }
 
-    /// Ends the node, so that it starts anew with the installed program.
+    /// Stops the node so that it restarts with the installed program.
     fn renew(&mut self, number: u64) {
         if self.stopping.is_some() {
             return;

@@ -1,14 +1,14 @@
-//! The log of all processes. Each line gets a date and goes to the standard error or the console;
-//! `trousseau logs` shows the last ones.
+//! The log of all processes. Each line gets a date and goes to standard error, or to an appliance's
+//! screen and serial line; `trousseau logs` shows the last ones.
 
 use machine::Console;
 use protocol::inspect::{LIST_MAX, TEXT_BYTES_MAX};
 use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The most lines that the log keeps.
+/// The maximum number of lines that the log keeps.
 const LINES_MAX: usize = 4_096;
-/// The most bytes of these lines: a node has 1 GB of memory for everything.
+/// The maximum total size of these lines: a node has 1 GB of memory for everything.
 const BYTES_MAX: usize = 512 * 1024;
 
 /// The last lines of every process.
@@ -16,8 +16,8 @@ const BYTES_MAX: usize = 512 * 1024;
 pub(crate) struct Log {
     lines: VecDeque<String>,
     bytes: usize,
-    /// On a machine of its own, the console shows the important lines. On a host, every line goes
-    /// to the standard error.
+    /// On an appliance, the screen and the serial line show the important lines. On a host, every
+    /// line goes to standard error.
     console: Option<Console>,
 }
 
@@ -29,14 +29,14 @@ impl Log {
         }
     }
 
-    /// Writes the lines that a slow console has not taken yet.
+    /// Writes the lines that a slow screen or serial line has not accepted yet.
     pub(crate) fn flush(&mut self) {
         if let Some(console) = &mut self.console {
             console.flush();
         }
     }
 
-    /// Writes a line without a date to the console, if there is one.
+    /// Writes a line without a date to the screen and the serial line, on an appliance.
     pub(crate) fn announce(&mut self, text: &str) {
         if let Some(console) = &mut self.console {
             console.line(text);

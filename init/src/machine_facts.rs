@@ -1,5 +1,5 @@
-//! Facts about a machine of its own, for the console and `trousseau status`: privileged processes,
-//! executable files, addresses, memory.
+//! Facts about an appliance, for its screen, its serial line and `trousseau status`: privileged
+//! processes, executable files, addresses, memory.
 
 use node_config::NodeConfig;
 use protocol::inspect::{LIST_MAX, Machine, Process};
@@ -7,7 +7,7 @@ use std::fs::read_to_string;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// A line for the console with the privileges of all processes, as the kernel reports them.
+/// A line for the screen with the privileges of all processes, as the kernel reports them.
 pub(crate) fn privileges(processes: &[Process]) -> String {
     let is_confined =
         |one: &&Process| one.capabilities == 0 && one.seccomp == 2 && one.no_new_privs;
@@ -29,8 +29,8 @@ pub(crate) fn privileges(processes: &[Process]) -> String {
     )
 }
 
-/// A line for the console that says how the operator gets the access key, which never stands in a
-/// log. `None`: the operator has chosen it. `s3`: the address of S3 for clients.
+/// A line for the screen that says how the operator gets the access key, which is never logged.
+/// `None`: the operator has chosen it. `s3`: the address of S3 for clients.
 pub(crate) fn key_hint(node: &NodeConfig, s3: &str) -> Option<String> {
     if node.s3.access_key.is_some() {
         return None;
@@ -42,7 +42,7 @@ pub(crate) fn key_hint(node: &NodeConfig, s3: &str) -> Option<String> {
     })
 }
 
-/// A line for the console with the file systems that allow execution, as the kernel reports them.
+/// A line for the screen with the file systems that allow execution, as the kernel reports them.
 pub(crate) fn executables() -> String {
     let mounts = read_to_string("/proc/self/mounts").unwrap_or_default();
     match executable_mounts(&mounts).as_slice() {
@@ -66,7 +66,7 @@ fn executable_mounts(mounts: &str) -> Vec<&str> {
     places.collect()
 }
 
-/// A line for the console with the duration of the start, from the kernel and from init.
+/// A line for the screen with the boot time, from the kernel and from init.
 pub(crate) fn boot_time(init_began: Duration) -> String {
     let now = machine::since_boot();
     let own = now.saturating_sub(init_began);

@@ -1,5 +1,5 @@
-//! The devices of a machine of its own: power button, watchdog and console; its systems; and the
-//! sockets of its daemons.
+//! An appliance's devices (power button, watchdog, screen and serial line), its installed systems,
+//! and the sockets of its daemons.
 
 use crate::server_command;
 use machine::boot::DATA;
@@ -17,13 +17,13 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// After this time without all daemons ready, init stops touching the watchdog, which then resets
+/// After this time without all daemons ready, init stops pinging the watchdog, which then resets
 /// the machine.
 const UNHEALTHY_MAX: Duration = Duration::from_secs(180);
-/// A new system that does not serve within this time restarts the machine. After some attempts, the
-/// former one starts.
+/// If a new system is not ready within this time, the machine restarts. After several attempts, the
+/// previous system boots.
 const SERVES_WITHIN: Duration = Duration::from_secs(600);
-/// The interval at which init flushes a slow console.
+/// The interval at which init flushes output to a slow screen or serial line.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
 /// The opened devices of a machine.
@@ -32,7 +32,7 @@ pub struct Devices {
     pub console: Console,
     /// A press stops the machine.
     pub buttons: Buttons,
-    /// Resets the machine when init no longer touches it.
+    /// Resets the machine when init no longer pings it.
     pub watchdog: Option<Watchdog>,
     /// The time from the start of the kernel to the start of its first process.
     pub begun: Duration,
@@ -92,7 +92,7 @@ impl OwnMachine {
         self.buttons.pressed()
     }
 
-    /// Touches the watchdog, unless the node has been unhealthy for [`UNHEALTHY_MAX`].
+    /// Pings the watchdog, unless the node has been unhealthy for [`UNHEALTHY_MAX`].
     pub(crate) fn touch_watchdog(&mut self, now: Instant, healthy: bool) {
         if healthy {
             self.healthy = now;
@@ -108,7 +108,7 @@ impl OwnMachine {
 /// Another system: it is received into a file on the data partition, and installed when it is
 /// complete.
 impl OwnMachine {
-    /// What has become of the system that was installed last.
+    /// The state of the most recently installed system.
     pub(crate) fn upgrade(&self) -> Option<Upgrade> {
         match self.systems.upgrade? {
             systems::Upgrade::Waits => Some(Upgrade::Waits),
@@ -117,12 +117,12 @@ impl OwnMachine {
         }
     }
 
-    /// Whether a new system has had its time and does not serve.
+    /// Whether a new system has failed to become ready in time.
     pub(crate) fn gives_up(&self, now: Instant) -> bool {
         self.systems.upgrade == Some(systems::Upgrade::Tried) && now - self.started > SERVES_WITHIN
     }
 
-    /// The node serves, so a new system stays. Returns whether this one is new.
+    /// The node is ready, which confirms a new system. Returns whether this one is new.
     pub(crate) fn confirm(&mut self) -> io::Result<bool> {
         self.systems.confirm()
     }
@@ -182,7 +182,7 @@ impl OwnMachine {
     }
 
     /// Installs the received system, so that the next start uses it. After an error, the last
-    /// system that has served is still there.
+    /// confirmed system is still there.
     fn install(&mut self, hash: &[u8; 32]) -> io::Result<()> {
         self.complete(hash)?;
         let mut bytes = Vec::new();
@@ -193,7 +193,7 @@ impl OwnMachine {
     }
 }
 
-/// Why the former system runs.
+/// Why the previous system is running.
 const NEVER_SERVED: &str = "the machine has restarted several times without serving";
 
 fn received() -> PathBuf {
@@ -226,7 +226,7 @@ const LINKS: u32 = 1;
 
 /// A route socket that receives the events of these groups.
 pub(crate) fn route_socket(groups: u32) -> Result<OwnedFd, Errno> {
-    let protocol = None; // NETLINK_ROUTE is 0, which rustix writes so
+    let protocol = None; // NETLINK_ROUTE is 0, which rustix spells `None`
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, FLAGS, protocol)?;
     bind(&socket, &SocketAddrNetlink::new(0, groups))?;
     Ok(socket)

@@ -41,7 +41,7 @@ impl Processes {
                     .filter(|_| *pid != self.own)
             };
             let line: Vec<u32> = std::iter::successors(Some(pid), parent).collect();
-            // From init by the orchestrator to a service.
+            // From init through the orchestrator to a service.
             line.iter().rev().nth(2).copied().unwrap_or(pid)
         };
         let (first, parts): (Vec<_>, Vec<_>) = statuses
@@ -94,7 +94,7 @@ impl Processes {
         let is_in_node = |mut pid: u32| loop {
             match parent(pid) {
                 _ if pid == self.own => return true,
-                // On a machine of its own, init is pid 1 and every process descends from it.
+                // On an appliance, init is pid 1 and every process descends from it.
                 Some(above) if above > 1 || above == self.own => pid = above,
                 _ => return false,
             }
@@ -127,7 +127,7 @@ impl Processes {
         let file =
             |name: &str| read(self.proc.as_fd(), &format!("{host_pid}/{name}")).unwrap_or_default();
         // NSpid lists the pid in each PID namespace, from that of /proc inwards. Init's namespace
-        // is the first on a machine of its own, and the second elsewhere.
+        // is the first on an appliance, and the second elsewhere.
         let pids = status
             .lines()
             .find_map(|line| line.strip_prefix("NSpid:"))

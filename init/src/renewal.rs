@@ -1,12 +1,12 @@
-//! Starting a node anew with another program: whether one is installed, and how the last start with
-//! one has ended.
+//! Restarting a node with another program: whether one is installed, and the outcome of the last
+//! such restart.
 
 use rustix::fs::stat;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The installed program, which can be another one by now than the one that runs.
+/// The installed program, which may by now differ from the running one.
 pub struct Installed {
     path: PathBuf,
     /// The device and the inode of the program that runs.
@@ -23,27 +23,27 @@ impl Installed {
         })
     }
 
-    /// Whether the file is another one now. Nobody can write into the file of a program that runs
-    /// (ETXTBSY of open(2)), so an installation makes another one.
+    /// Whether the file has been replaced. A running program's file cannot be written (ETXTBSY in
+    /// open(2)), so an installation always creates a new file.
     pub(crate) fn is_another(&self) -> bool {
         stat(&self.path).is_ok_and(|file| (file.st_dev, file.st_ino) != self.running)
     }
 }
 
-/// How the last start of this node with another program has ended.
+/// The outcome of this node's last restart with another program.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Renewal {
     /// See [`protocol::start::ProcessMessage::Renew`].
     pub number: u64,
-    /// Why the former program runs again; `None`: the new one runs.
+    /// Why the previous program runs again; `None`: the new one runs.
     pub failed: Option<String>,
 }
 
-/// On a machine of its own: the file with the number of the restart that is under way.
+/// On an appliance: the file with the number of the restart in progress.
 const NUMBER: &str = "renewal";
 
 impl Renewal {
-    /// After the restart of a machine. `failed`: why its former system runs again.
+    /// After the restart of a machine. `failed`: why its previous system runs again.
     pub fn after_restart(data: &Path, failed: Option<String>) -> Self {
         let number = std::fs::read_to_string(data.join(NUMBER));
         let number = number.ok().and_then(|text| text.trim().parse().ok());

@@ -1,6 +1,6 @@
-//! Commands about installed servers on a machine of its own, which has no shell. Init starts the
-//! command line for the operator. That process outlives the restart of the node that it orders, so
-//! its output goes to a file.
+//! Commands that manage installed servers on an appliance, which has no shell. Init runs the
+//! command line on the operator's behalf. That process outlives the node restart that it requests,
+//! so its output goes to a file.
 
 use protocol::inspect::{InspectAnswer, TEXT_BYTES_MAX};
 use std::fs::File;

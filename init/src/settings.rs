@@ -54,7 +54,7 @@ pub(crate) fn of_node(
     let hosts: Vec<&str> = hosts.map(String::as_str).collect();
     let authority = https.authority();
     let dns = node.dns.clone().unwrap_or_default();
-    // Only RFC 2136 can write the proof that a wildcard needs.
+    // Only RFC 2136 can write the DNS challenge record that a wildcard certificate needs.
     let wildcards = https
         .domains
         .iter()
@@ -228,7 +228,8 @@ impl ClusterAddresses {
                 reach_gossip: String::new(),
                 reach_mesh: String::new(),
             },
-            // A machine gets its addresses after its sockets, so these are bound to all addresses.
+            // An appliance gets its addresses after its sockets, so these are bound to all
+            // addresses.
             Platform::Machine => {
                 let all = |port: u16| SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).to_string();
                 Self {

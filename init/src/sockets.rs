@@ -119,7 +119,7 @@ fn unix_sockets() -> Result<BTreeMap<u64, Known>, Errno> {
     let mut known = BTreeMap::new();
     let mut buffer = vec![0; REPLY_BYTES];
     loop {
-        // The kernel has put the whole answer into the queue during the call, so there is nothing
+        // The kernel has put the whole response into the queue during the call, so there is nothing
         // to wait for.
         let (_, length) = recv(&socket, buffer.as_mut_slice(), RecvFlags::DONTWAIT)?;
         let mut rest = buffer.get(..length).unwrap_or_default();

@@ -27,7 +27,7 @@ pub(crate) struct Ssh {
 }
 
 impl Ssh {
-    /// A machine accepts the keys of its configuration only. On a host, a configuration without
+    /// An appliance accepts the keys of its configuration only. On a host, a configuration without
     /// keys leaves them to the data directory.
     pub(crate) fn of(config: &SshConfig, platform: Platform) -> Self {
         let admin = config.admin.iter().map(|key| ("admin", key));

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Whether an address can be one of a home's network (RFC 1918, 4193, 4291), or one that a provider
-/// shares among its customers (RFC 6598): nobody in the internet reaches it.
+/// Whether an address can belong to a home network (RFC 1918, 4193, 4291) or to carrier-grade NAT
+/// (RFC 6598), so that it is unreachable from the internet.
 pub fn is_home_address(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {
@@ -14,7 +14,7 @@ pub fn is_home_address(address: IpAddr) -> bool {
     }
 }
 
-/// Whether an address can be that of a host in the internet (RFC 6890).
+/// Whether an address can belong to a host on the internet (RFC 6890).
 pub fn is_public_address(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {
@@ -32,8 +32,8 @@ pub fn is_public_address(address: IpAddr) -> bool {
     }
 }
 
-/// The part of an address that names one subscriber: all of IPv4, and the /64 of IPv6, because one
-/// home or one rented machine has a whole /64.
+/// The part of an address that identifies one subscriber: all of IPv4, and the /64 of IPv6, because
+/// one home or one rented machine has a whole /64.
 pub fn subscriber(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),

@@ -6,7 +6,7 @@
 use crate::cluster::NodeKey;
 use serde::{Deserialize, Serialize};
 
-/// The most entries of [`StoreBacklog::by_holders`].
+/// The maximum number of entries of [`StoreBacklog::by_holders`].
 pub const HOLDER_SETS_MAX: usize = 1_024;
 
 /// An amount of blocks.
@@ -52,7 +52,7 @@ pub struct StoreBacklog {
 pub struct OwedCopies {
     /// The name of that node.
     pub node: String,
-    /// The blocks that it lacks.
+    /// The blocks that it is missing.
     pub amount: Amount,
     /// Their number in each partition. Empty if there are none.
     pub partitions: Vec<u32>,
@@ -63,7 +63,7 @@ pub struct OwedCopies {
 /// The backlog of one node, as it reports it to others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeBacklog {
-    /// That of its block-store; `None` if the store does not answer.
+    /// That of its block-store; `None` if the store does not respond.
     pub store: Option<StoreBacklog>,
     /// That of the shards that it leads.
     pub shards: Vec<LogProgress>,
@@ -83,7 +83,7 @@ pub struct LogProgress {
 /// The backlog of the cluster, from the reports of all reachable nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backlog {
-    /// The nodes that have answered, and those to which copies are owed.
+    /// The nodes that have responded, and those to which copies are owed.
     pub nodes: Vec<NodeLag>,
     /// The zones with data that no reachable node in another zone has.
     pub zones: Vec<ZoneLag>,
@@ -92,8 +92,8 @@ pub struct Backlog {
     pub unreported: Vec<NodeKey>,
     /// Whether such a node leads a shard whose newest entries may be in one zone only.
     pub is_metadata_unknown: bool,
-    /// The distinct sets of nodes of which the write of a block needs a majority. Empty if the
-    /// reporting node does not know them.
+    /// The distinct sets of nodes from which a block write needs a majority. Empty if the reporting
+    /// node does not know them.
     pub quorums: Vec<Vec<NodeKey>>,
 }
 

@@ -1,5 +1,5 @@
-//! The conversation with `netfilter`: services report addresses that abuse them, and the operator
-//! sees and changes the bans.
+//! The conversation with `netfilter`: services report addresses that are abusing them, and the
+//! operator lists and changes the bans.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub enum Bans {}
 
 impl Conversation for Bans {
     type Call = BansCall;
-    /// The bans that the call concerns. The error is a sentence for the operator.
+    /// The bans that the call concerns. The error is a message for the operator.
     type Answer = Result<Vec<Ban>, String>;
     const NAME: &'static str = "netfilter";
     const NUMBER: u8 = 32;
@@ -39,7 +39,7 @@ pub enum BansCall {
     Add(Ban),
     /// An operator has logged in from this address, which protects it.
     LoggedIn(IpAddr),
-    /// Ends a ban.
+    /// Lifts a ban.
     Remove(IpAddr),
     /// All bans.
     List,
@@ -48,11 +48,11 @@ pub enum BansCall {
 /// One blocked address; for IPv6, its /64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ban {
-    /// As accept(2) has returned it.
+    /// As returned by accept(2).
     pub address: IpAddr,
     /// Why it is blocked.
     pub reason: Reason,
-    /// For how long, from now.
+    /// The remaining duration.
     pub seconds: u32,
 }
 

@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 pub const BLOCK_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The largest block that is stored in a pack with others instead of in its own file, in bytes.
 pub const PACKED_BYTES_MAX: usize = 64 * 1024;
-/// The most block files that one connection may write at the same time.
+/// The maximum number of block files that one connection may write at the same time.
 pub const WRITERS_MAX: usize = 256;
-/// The most blocks in one list of a call or an answer.
+/// The maximum number of blocks in one list of a call or an answer.
 pub const LIST_MAX: usize = 1_024;
 /// The longest wait of [`BlockCall::NextInquiry`], in milliseconds. It also delays the shutdown of
 /// the store.
@@ -26,7 +26,7 @@ pub const INQUIRY_WITHIN_MS: u64 = 500;
 
 /// The message for a node whose store reports an earlier [`Epoch`] than before, with the remedy.
 /// Nodes of the first release compare the whole text, so it never changes. Later releases show only
-/// the part before the colon ([`PUT_BACK`]), because the node recovers by itself.
+/// the part before the colon ([`PUT_BACK`]), because the node recovers automatically.
 pub const OLDER_DISK: &str = "its disk is older than what the cluster has seen of it, as after a copy of the disk was put back: it has forgotten copies and votes that were counted. \
     Let it go (`trousseau node revoke NAME` on another node) and start it anew on an empty directory with an invitation";
 
@@ -126,7 +126,7 @@ pub struct BlockRef {
 /// sweep began. The numbers of a store rise with each Condemn and each start, and never repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch {
-    /// Drawn at random when the store was created. A new disk is a new store, even in the same
+    /// Generated randomly when the store was created. A new disk is a new store, even in the same
     /// node.
     pub store: u64,
     /// The position in the store's history.
@@ -152,8 +152,8 @@ impl Epoch {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum BlockCall {
     /// Creates an empty file. The answer comes with a write-only descriptor for it. Reserves
-    /// `length` bytes ([`BlockError::Full`] if they do not fit beside the reserve). If the store
-    /// dies, the file is lost and the caller must start again.
+    /// `length` bytes ([`BlockError::Full`] if they do not fit without using the reserve). If the
+    /// store dies, the file is lost and the caller must start again.
     Create {
         /// The expected length in bytes, 1 to [`BLOCK_BYTES_MAX`].
         length: u32,
@@ -217,9 +217,10 @@ pub enum BlockCall {
     /// From metadata, before a write that references these blocks: checks that enough of the nodes
     /// in each block's placement have it on disk → [`BlockAnswer::Confirmed`]. The store answers at
     /// once from what it learnt when the blocks were stored. With `again` it asks the nodes, and
-    /// sends them the blocks that they lack. It does not count a store whose epoch is still before
-    /// one at which that store has begun a sweep: the disk of that node was restored from a copy
-    /// ([`OLDER_DISK`]). [`BlockError::NoSuchBlock`] if no node has the block. Harmless to repeat.
+    /// sends them the blocks that they are missing. It does not count a store whose epoch is still
+    /// before one at which that store has begun a sweep: the disk of that node was restored from a
+    /// copy ([`OLDER_DISK`]). [`BlockError::NoSuchBlock`] if no node has the block. Harmless to
+    /// repeat.
     Confirm {
         /// At most [`LIST_MAX`].
         blocks: Vec<BlockRef>,
@@ -275,14 +276,15 @@ pub enum BlockCall {
     /// From metadata: this disk was restored from an earlier copy. The store takes a new identity,
     /// so its [`Epoch`]s say nothing about its earlier contents. On disk when answered.
     BeginAnew,
-    /// From metadata: another node lacks blocks that this node has. The store checks soon whether
-    /// every block is on all nodes of its placement, and sends missing copies. Harmless to repeat.
+    /// From metadata: another node is missing blocks that this node has. The store checks soon
+    /// whether every block is on all nodes of its placement, and sends missing copies. Harmless to
+    /// repeat.
     Audit,
     /// The number of files that the file system can still hold. No side effect.
     Inodes,
     /// From metadata, where several nodes share blocks: the blocks that this store is about to send
-    /// to nodes that lack them. Metadata checks them first, so that a repair restores no deleted
-    /// block → [`BlockAnswer::Inquiry`], empty after [`INQUIRY_WITHIN_MS`]. Each inquiry is
+    /// to nodes that are missing them. Metadata checks them first, so that a repair restores no
+    /// deleted block → [`BlockAnswer::Inquiry`], empty after [`INQUIRY_WITHIN_MS`]. Each inquiry is
     /// returned once.
     NextInquiry,
     /// From metadata, the result of an [`Inquiry`]: no shard references these blocks. The store
@@ -345,7 +347,7 @@ impl BlockCall {
     }
 }
 
-/// Blocks that this node has and that other nodes in their placement lack.
+/// Blocks that this node has and that other nodes in their placement are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inquiry {
     /// Unique until the store restarts.
@@ -430,7 +432,7 @@ pub struct Usage {
     pub packs: u64,
     /// Blocks that are damaged or missing here and not repaired yet.
     pub damaged: u64,
-    /// Blocks that were acknowledged before all copies existed, and still lack some.
+    /// Blocks that were acknowledged before all copies existed, and are still missing some.
     pub behind: u64,
     /// The version of the placement in which this node has found each of its blocks on every node
     /// of its placement. 0: none since the start.
@@ -447,7 +449,7 @@ impl Usage {
 /// Why a call to the block-store failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlockError {
-    /// No space beside the reserve, or within the capacity. Reads and deletions still work.
+    /// Only the reserve is left, or the capacity is reached. Reads and deletions still work.
     Full,
     /// No such block.
     NoSuchBlock,
@@ -457,7 +459,7 @@ pub enum BlockError {
     StillOpen,
     /// The bytes do not match the name or the length, and must not be used.
     Damaged,
-    /// The call breaks a bound of this conversation: the bound.
+    /// The call exceeds a limit of this conversation; the value names the limit.
     Refused(String),
     /// More than [`WRITERS_MAX`] writers on this connection.
     TooManyWriters,

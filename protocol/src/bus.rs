@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 
 /// The longest name of a service or a conversation, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
-/// The most open connections of one client. The bus refuses the next one with [`BusError::Quota`].
+/// The maximum number of open connections of one client. The bus refuses the next one with
+/// [`BusError::Quota`].
 pub const CONNECTIONS_MAX: usize = 64;
 /// How long the bus waits for a restarting server, in milliseconds. Then it answers
 /// [`BusError::Unavailable`].
 pub const CONNECT_WAIT_MS: u64 = 10_000;
-/// The time limit for a connection to another node, in milliseconds: TCP, the handshake and the
-/// answer of the other bus.
+/// The timeout for a connection to another node, in milliseconds: TCP, the handshake and the answer
+/// of the other bus.
 pub const REACH_WITHIN_MS: u64 = 10_000;
 /// The longest reason in an error, in bytes.
 pub const REASON_BYTES_MAX: usize = 256;
@@ -47,7 +48,7 @@ pub enum SupplyCall {
     },
     /// Cuts every connection of `service`, as client and as server (shutdown(2) on the duplicates
     /// that the bus keeps). The service may connect again if its manifest allows it. To prevent
-    /// that, the caller must end the process.
+    /// that, the caller must terminate the process.
     Revoke {
         /// A service in the manifests.
         service: String,

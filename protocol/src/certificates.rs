@@ -1,11 +1,11 @@
-//! The conversation of `https` with `certificates`: what a client needs for its TLS handshake, and
-//! the answers to an authority's questions.
+//! The protocol between `https` and `certificates`: what a client needs for its TLS handshake, and
+//! the responses to a certificate authority's (CA) challenges.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The longest token of an authority in bytes.
+/// The maximum length of a CA's challenge token, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 128;
 
 /// Marker of this conversation.
@@ -13,43 +13,44 @@ pub enum Certificates {}
 
 impl Conversation for Certificates {
     type Call = CertificatesCall;
-    /// The error is a sentence for the log.
+    /// The error is a message for the log.
     type Answer = Result<CertificatesAnswer, String>;
     const NAME: &'static str = "certificates";
     const NUMBER: u8 = 29;
     const VERSION: u8 = 1;
 }
 
-/// What `https` asks.
+/// A request from `https`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificatesCall {
     /// The certificate for a host: its name in lower case, or an address. May take as long as an
-    /// order at an authority → [`CertificatesAnswer::Certificate`].
+    /// order from a CA → [`CertificatesAnswer::Certificate`].
     Find {
         /// The host.
         host: String,
     },
-    /// The certificate by which an authority recognises this cluster during an order (RFC 8737, 3)
-    /// → [`CertificatesAnswer::Certificate`].
+    /// The certificate with which a CA validates this cluster during an order (RFC 8737, 3) →
+    /// [`CertificatesAnswer::Certificate`].
     FindChallenge {
-        /// The host that is ordered.
+        /// The host for which a certificate is being ordered.
         host: String,
     },
-    /// The text by which it does so over HTTP (RFC 8555, 8.3) → [`CertificatesAnswer::Text`].
+    /// The response to the CA's HTTP challenge (RFC 8555, 8.3) → [`CertificatesAnswer::Text`].
     AnswerChallenge {
-        /// From the authority's request.
+        /// From the CA's request.
         token: String,
     },
 }
 
-/// What `certificates` answers.
+/// A response from `certificates`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificatesAnswer {
     /// A certificate with its key.
     Certificate(CertifiedKey),
-    /// One of the local authority, for a public host whose own is still to come.
+    /// A certificate from the local CA, for a public host whose own certificate has not been issued
+    /// yet.
     Provisional(CertifiedKey),
-    /// The host leads to nothing here.
+    /// Nothing is served here under this host name.
     Absent,
     /// The body of a response.
     Text(String),
@@ -58,13 +59,13 @@ pub enum CertificatesAnswer {
 /// A certificate with its private key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertifiedKey {
-    /// The certificate and its intermediate ones, in DER.
+    /// The certificate and its intermediates, in DER.
     pub chain: Vec<Vec<u8>>,
     /// The key in DER: PKCS #8, PKCS #1 or SEC 1.
     pub key: Vec<u8>,
 }
 
-/// Omits the key, so that it may appear in a log.
+/// Omits the key, so that the value is safe to log.
 impl fmt::Debug for CertifiedKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "CertifiedKey({} certificates)", self.chain.len())

@@ -12,8 +12,8 @@ use std::io::{IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The most descriptors in one packet. The limit of the kernel is 253 (`SCM_MAX_FD`). No message
-/// needs more descriptors than a service has grants.
+/// The maximum number of descriptors in one packet. The limit of the kernel is 253 (`SCM_MAX_FD`).
+/// No message needs more descriptors than a service has grants.
 pub const DESCRIPTORS_MAX: usize = 33;
 
 /// One end of a connection that carries whole messages with descriptors.

@@ -1,5 +1,5 @@
-//! The conversation of `https` with the services that answer HTTP: connections of clients after
-//! their TLS handshake.
+//! The conversation of `https` with the services that serve HTTP: client connections after their
+//! TLS handshake.
 
 use crate::tls::SessionKeys;
 use crate::wire::Conversation;

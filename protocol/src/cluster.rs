@@ -13,7 +13,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// The most nodes of a cluster, including those that have left.
+/// The maximum number of nodes of a cluster, including those that have left.
 pub const NODES_MAX: usize = 64;
 /// The longest name of a node or a zone, in bytes.
 pub const NODE_NAME_BYTES_MAX: usize = 64;
@@ -29,8 +29,8 @@ pub struct NodeKey(pub [u8; 32]);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GossipKey(pub [u8; 32]);
 
-/// The id of a cluster, drawn at random when its first node was created. Tokens and rosters contain
-/// it.
+/// The id of a cluster, generated randomly when its first node was created. Tokens and rosters
+/// contain it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -113,8 +113,8 @@ pub struct NodeEntry {
 }
 
 impl NodeEntry {
-    /// The first rule that the entry breaks, in words. Checks entries that come from other nodes or
-    /// from the disk.
+    /// The first rule that the entry violates, as a message. Checks entries that come from other
+    /// nodes or from the disk.
     ///
     /// Names of nodes and zones consist of a-z, 0-9 and '-'. An address is empty, or a unicast
     /// address with a port.
@@ -151,7 +151,7 @@ pub fn address_of(text: &str) -> Option<SocketAddr> {
 pub struct Roster {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Each change raises it by one. Of two copies, the higher version is valid.
+    /// Each change increments it by one. Of two copies, the higher version wins.
     pub version: u64,
     /// At most [`NODES_MAX`], in the order in which they joined.
     pub nodes: Vec<NodeEntry>,
@@ -186,8 +186,8 @@ impl Roster {
             .or_else(|| all.find(|node| node.name == name))
     }
 
-    /// The first rule that the roster breaks, in words. It checks the bounds and the entries, and
-    /// that all keys and all names of members are unique.
+    /// The first rule that the roster violates, as a message. It checks the bounds and the entries,
+    /// and that all keys and all names of members are unique.
     pub fn broken_rule(&self) -> Option<String> {
         if self.nodes.len() > NODES_MAX {
             return Some(format!("more than {NODES_MAX} nodes"));
@@ -252,7 +252,7 @@ pub enum AdmissionError {
     UsedToken,
     /// The token has expired.
     ExpiredToken,
-    /// The token is of another cluster.
+    /// The token belongs to another cluster.
     OtherCluster,
     /// Another member has this name.
     NameTaken(String),
@@ -260,7 +260,7 @@ pub enum AdmissionError {
     Revoked,
     /// The cluster has [`NODES_MAX`] nodes.
     Full,
-    /// The call breaks a bound: the bound.
+    /// The call exceeds a limit; the value names it.
     Refused(String),
     /// No node can decide at the moment. The caller may retry later.
     Unavailable(String),

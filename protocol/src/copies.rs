@@ -10,7 +10,7 @@ use crate::stream::FRAME_BYTES_MAX;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
-/// The most block names in one call.
+/// The maximum number of block names in one call.
 pub const NAMES_MAX: usize = 1_024;
 
 /// Marker of this conversation.
@@ -57,7 +57,7 @@ pub enum CopyCall {
         /// The block. Its location is the one on the node that first stored it.
         block: BlockRef,
     },
-    /// Asks which of these blocks the node lacks. Damaged blocks count as missing.
+    /// Asks which of these blocks the node is missing. Damaged blocks count as missing.
     Lacking {
         /// At most [`NAMES_MAX`].
         blocks: Vec<BlockId>,
@@ -97,7 +97,7 @@ pub enum CopyAnswer {
     },
     /// To [`CopyCall::Lacking`].
     Lacking {
-        /// The blocks that this node lacks.
+        /// The blocks that this node is missing.
         blocks: Vec<BlockId>,
         /// The epoch at which it had the others.
         epoch: Epoch,
@@ -106,7 +106,7 @@ pub enum CopyAnswer {
     Sum {
         /// The number of files.
         files: u64,
-        /// The exclusive or of their names.
+        /// The XOR of their names.
         names: [u8; 32],
     },
 }

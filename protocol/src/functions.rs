@@ -35,7 +35,7 @@ pub struct OpenFunction {
 pub enum FunctionError {
     /// The bucket has no such function for visitors.
     Absent,
-    /// It cannot be called now: a sentence.
+    /// It cannot be called now: a message.
     Unavailable(String),
 }
 

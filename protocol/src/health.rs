@@ -30,8 +30,8 @@ pub struct NodeHealth {
     /// `None` if the node has not connected to another node yet.
     pub sealing: Option<Sealing>,
     /// The node's disk was restored from an earlier copy ([`PUT_BACK`](crate::block::PUT_BACK)) and
-    /// has not recovered yet: other nodes know of Raft state that it had acknowledged and that its
-    /// disk lacks.
+    /// has not recovered yet: other nodes know of Raft state that it had acknowledged and that is
+    /// missing from its disk.
     pub older_disk: bool,
     /// The placement of blocks, for a caller that has no rows. Only if the call requested it.
     pub layout: Option<BlockPlacement>,
@@ -42,7 +42,7 @@ pub struct NodeHealth {
 pub struct ShardHealth {
     /// The shard.
     pub shard: u16,
-    /// Raft's term. If several nodes claim to lead, the highest term is valid.
+    /// Raft's term. If several nodes claim to lead, the highest term wins.
     pub term: u64,
     /// The index of the last applied entry.
     pub applied: u64,
@@ -92,7 +92,7 @@ pub struct Holder {
 pub struct Safety {
     /// The state of the nodes, partitions and shards.
     pub health: Health,
-    /// The copies that are not made yet.
+    /// The copies that have not been made yet.
     pub backlog: Backlog,
     /// The objects that some reachable node cannot read.
     pub damage: Damage,
@@ -123,7 +123,7 @@ pub struct Health {
     pub shards: Vec<ShardReport>,
     /// See [`Damage::blocks`].
     pub unreadable: u64,
-    /// Why the reporting node does not vote in some shards, and the remedy: sentences for the
+    /// Why the reporting node does not vote in some shards, and the remedy: messages for the
     /// operator.
     pub trouble: Option<String>,
 }

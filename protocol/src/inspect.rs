@@ -1,21 +1,21 @@
 //! The conversations for operators, and the reports of the daemons about themselves.
 //!
-//! The control socket and debug-ssh use [`Operator`], which the console answers. The console uses
-//! [`Inspect`] to query `init` and the orchestrator. All of this is for operators and scripts:
-//! nothing in the data path depends on it.
+//! The control socket and debug-ssh use [`Operator`], which the `console` service serves. That
+//! service uses [`Inspect`] to query `init` and the orchestrator. All of this is for operators and
+//! scripts: nothing in the data path depends on it.
 
 use crate::trace::Trace;
 use crate::verbs::Role;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
-/// The most words of a command.
+/// The maximum number of words of a command.
 pub const WORDS_MAX: usize = 32;
 /// The longest word in bytes.
 pub const WORD_BYTES_MAX: usize = 2_048;
 /// The longest file in a command, in bytes.
 pub const INPUT_BYTES_MAX: usize = 32 * 1024;
-/// The most processes, services or log lines in one answer.
+/// The maximum number of processes, services or log lines in one answer.
 pub const LIST_MAX: usize = 1_000;
 /// The longest part of an answer to the operator, in bytes.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
@@ -54,15 +54,15 @@ pub struct Verb {
     /// The contents of the file that the command names. The client reads it on the operator's
     /// machine. At most [`INPUT_BYTES_MAX`] bytes.
     pub input: Option<String>,
-    /// The operator's role. The console refuses commands that need a higher one. It trusts
-    /// debug-ssh here, which has verified the operator's key. Access to the directory of the
+    /// The operator's role. The `console` service refuses commands that need a higher one. It
+    /// trusts debug-ssh here, which has verified the operator's key. Access to the directory of the
     /// control socket implies full control of the node.
     pub role: Role,
 }
 
 impl Verb {
-    /// The first word of a command whose second word names its caller. It is no field, because the
-    /// command line of one release speaks to the console of another.
+    /// The first word of a command whose second word names its caller. It is not a field, because
+    /// the command line of one release talks to the `console` service of another.
     const BY: &str = "--by";
 
     /// Names the operator for whom a service passes this command on, for the audit log.
@@ -71,7 +71,7 @@ impl Verb {
         self
     }
 
-    /// Takes out what [`Verb::by`] has added.
+    /// Removes what [`Verb::by`] has added.
     pub fn take_caller(&mut self) -> Option<String> {
         let has_one = matches!(self.words.as_slice(), [first, _, ..] if first == Self::BY);
         has_one.then(|| self.words.drain(..2).nth(1))?
@@ -83,14 +83,14 @@ impl Verb {
 pub struct Outcome {
     /// The exit status: 0 success, 1 refused or failed, 2 usage error. Valid in the last part.
     pub status: u8,
-    /// The output, at most [`TEXT_BYTES_MAX`]. It goes to the error output if `status` is not 0.
+    /// The output, at most [`TEXT_BYTES_MAX`]. It goes to standard error if `status` is not 0.
     pub text: String,
     /// Whether another part follows.
     pub more: bool,
 }
 
-/// The conversation of the console with `init` and with the orchestrator, which the bus connects by
-/// name.
+/// The conversation of the `console` service with `init` and with the orchestrator, which the bus
+/// connects by name.
 pub enum Inspect {}
 
 impl Conversation for Inspect {
@@ -101,7 +101,7 @@ impl Conversation for Inspect {
     const VERSION: u8 = 6;
 }
 
-/// A call of the console.
+/// A call from the `console` service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InspectCall {
     /// To `init`: every process of the node, as the kernel reports it →
@@ -142,11 +142,11 @@ pub enum InspectCall {
     /// or [`InspectAnswer::Refused`] if the node cannot.
     Power(Power),
     /// To `init`: stops all processes in order, and starts the node with the program that is
-    /// installed now → [`InspectAnswer::Done`], or [`InspectAnswer::Refused`] if that one runs
-    /// already.
+    /// installed now → [`InspectAnswer::Done`], or [`InspectAnswer::Refused`] if that program is
+    /// already running.
     Renew,
-    /// To `init` on a machine of its own: a piece of another system → [`InspectAnswer::Done`]. At
-    /// offset 0 a new file begins.
+    /// To `init` on an appliance: a piece of another system → [`InspectAnswer::Done`]. Offset 0
+    /// starts a new file.
     ReceiveSystem {
         /// The number of bytes before this piece.
         offset: u64,
@@ -154,35 +154,35 @@ pub enum InspectCall {
         #[serde(with = "crate::bytes")]
         bytes: Vec<u8>,
     },
-    /// To `init` on a machine of its own: the file is complete. The next start uses it →
+    /// To `init` on an appliance: the file is complete. The next boot uses it →
     /// [`InspectAnswer::Done`].
     InstallSystem {
         /// The BLAKE3 hash of the file.
         hash: [u8; 32],
     },
-    /// To `init`: stops the node in order, and starts it again → [`InspectAnswer::Done`],
-    /// or [`InspectAnswer::Refused`] if nothing would start it.
+    /// To `init`: shuts the node down cleanly and restarts it → [`InspectAnswer::Done`], or
+    /// [`InspectAnswer::Refused`] if nothing would start it.
     RestartNode,
-    /// To `init` on a machine of its own: the file of [`InspectCall::ReceiveSystem`] is complete,
-    /// and is that of a server → [`InspectAnswer::Done`].
+    /// To `init` on an appliance: the file of [`InspectCall::ReceiveSystem`] is complete, and
+    /// contains a server → [`InspectAnswer::Done`].
     KeepUpload {
         /// The BLAKE3 hash of the file.
         hash: [u8; 32],
     },
-    /// To `init` on a machine of its own: starts a command about an installed server →
+    /// To `init` on an appliance: starts a command that manages an installed server →
     /// [`InspectAnswer::Done`].
     ServerCommand(Vec<String>),
-    /// How that command has ended → [`InspectAnswer::Logs`] or [`InspectAnswer::Refused`] with its
+    /// The outcome of that command → [`InspectAnswer::Logs`] or [`InspectAnswer::Refused`] with its
     /// output, or [`InspectAnswer::Done`] while it runs.
     ServerResult,
 }
 
-/// A program that is installed in the place of the one that runs.
+/// A program that has been installed in place of the running one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Upgrade {
     /// It has not been started yet.
     Waits,
-    /// It did not serve, for this reason, and the former program was started again.
+    /// It did not become ready, for this reason, and the previous program was started again.
     Failed(String),
 }
 
@@ -195,7 +195,7 @@ pub enum Power {
     Reboot,
 }
 
-/// An answer to the console.
+/// An answer to the `console` service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InspectAnswer {
     /// At most [`LIST_MAX`].
@@ -234,15 +234,15 @@ pub struct Node {
     /// Whether the node was first started without an invitation, so that it creates its own
     /// cluster.
     pub founder: bool,
-    /// The features that the host lacks, one sentence each.
+    /// The features missing from the host, one message each.
     pub missing: Vec<String>,
-    /// The state of the machine, if the node runs on a machine of its own.
+    /// The state of the machine, if the node runs as an appliance.
     pub machine: Option<Machine>,
-    /// `None`: the node runs the installed program, or cannot start another one by itself.
+    /// `None`: the node runs the installed program, or cannot start another one automatically.
     pub upgrade: Option<Upgrade>,
 }
 
-/// A machine that runs nothing but the node.
+/// An appliance: a machine that runs nothing but the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
     /// Its global addresses, at most [`LIST_MAX`].
@@ -298,7 +298,7 @@ pub enum SocketEnd {
     },
     /// A socket in the empty network namespace of the services. It cannot reach any other process.
     EmptyNetwork,
-    /// Unknown, because the kernel lacks UNIX_DIAG.
+    /// Unknown, because the kernel does not have UNIX_DIAG.
     Untold,
 }
 
@@ -325,9 +325,9 @@ pub struct Service {
     pub last_reason: String,
     /// The name and the kind of each grant.
     pub grants: Vec<(String, String)>,
-    /// The features for this service that the host lacks.
+    /// The features that this service needs and the host does not provide.
     pub missing: Vec<String>,
     /// The system calls that its seccomp filter denied since the node started: name and count. Each
-    /// one ended a process of the service.
+    /// one killed a process of the service.
     pub denied: Vec<(String, u32)>,
 }

@@ -20,7 +20,7 @@ pub struct Inventory {
 pub struct Tally {
     /// The number of blocks.
     pub blocks: u64,
-    /// The exclusive or of bytes 8 to 15 of their names.
+    /// The XOR of bytes 8 to 15 of their names.
     pub names: u64,
 }
 

@@ -9,7 +9,7 @@ use crate::cluster::{NODES_MAX, NodeEntry, NodeKey, Roster};
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
-/// The most members in an answer.
+/// The maximum number of members in an answer.
 pub const MEMBERS_MAX: usize = NODES_MAX;
 /// The longest version of a program, in bytes.
 pub const VERSION_BYTES_MAX: usize = 16;
@@ -121,7 +121,7 @@ pub enum MembershipAnswer {
     Own(NodeEntry),
     /// To [`MembershipCall::Learn`], [`MembershipCall::Exclude`] and [`MembershipCall::Contact`].
     Learned,
-    /// The call lacks its descriptor, or has one that it must not have.
+    /// The call is missing its descriptor, or has one that it must not have.
     Refused,
 }
 

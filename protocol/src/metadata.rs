@@ -72,12 +72,12 @@ pub const INLINE_BYTES_MAX: usize = 8 * 1024;
 pub const HEALTH_WITHIN_MS: u64 = 1_500;
 /// The longest object key in bytes (S3: 1,024 of UTF-8).
 pub const KEY_BYTES_MAX: usize = 1_024;
-/// The most parts of an upload, and the highest part number (S3).
+/// The maximum number of parts of an upload, and the highest part number (S3).
 pub const PARTS_MAX: u16 = 10_000;
 /// The smallest part size in bytes, except for the last part (S3: 5 MiB).
 pub const PART_BYTES_MIN: u64 = 5 * 1024 * 1024;
-/// The most blocks of one object or part in one message: enough for 5 GiB in blocks of 4 MiB, times
-/// two for parts of uneven size.
+/// The maximum number of blocks of one object or part in one message: enough for 5 GiB in blocks of
+/// 4 MiB, times two for parts of uneven size.
 pub const BLOCKS_MAX: usize = 2_600;
 /// The longest headers of an object in bytes: names and values of all standard and `x-amz-meta-*`
 /// headers together.
@@ -93,11 +93,11 @@ pub const STORAGE_CLASS: &str = "x-amz-storage-class";
 pub const ACCESS_LIST: &str = "x-trousseau-access-list";
 /// The longest access control list in bytes: a hundred grants to keys of usual length.
 pub const ACCESS_LIST_BYTES_MAX: usize = 6 * 1024;
-/// The most entries of one page. A page may be shorter, because it must fit a message. `next` says
-/// whether more entries follow.
+/// The maximum number of entries of one page. A page may be shorter, because it must fit a message.
+/// `next` says whether more entries follow.
 pub const PAGE_MAX: u32 = 1_000;
 
-/// How long a process has a duty, in milliseconds.
+/// How long a process holds a duty, in milliseconds.
 pub const DUTY_MS: u64 = 15_000;
 /// The longest name of a duty in bytes.
 pub const DUTY_BYTES_MAX: usize = 128;
@@ -161,7 +161,7 @@ impl From<Operation> for Call {
 /// The result, and the current revision of keys, rights and buckets.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Answer {
-    /// Raised by each change of a key, a right, a policy, a bucket or a bucket's setting.
+    /// Incremented by each change of a key, a right, a policy, a bucket or a bucket's setting.
     pub revision: u64,
     /// The result of the operation.
     pub result: Result<Reply, MetadataError>,
@@ -369,7 +369,7 @@ pub enum Operation {
     Change(Change),
 
     /// The layout: the storage nodes, the blocks that move, and the staged changes →
-    /// [`Reply::Layout`]. `Refused` if the node is alone. Read.
+    /// [`Reply::Layout`]. `Refused` if the node is standalone. Read.
     Layout,
     /// The placement for the block-store of one node → [`Reply::Placement`]. Called by nodes that
     /// have no rows of shard 0. Read.
@@ -449,17 +449,18 @@ pub enum Operation {
     },
     /// The keys of SSE-KMS → [`Reply::KmsKeys`]. Read.
     KmsKeys,
-    /// Takes or keeps a duty, which one process of the cluster has at a time → [`Reply::Duty`]. The
-    /// process has it for [`DUTY_MS`] from the moment of this call. Harmless to repeat.
+    /// Acquires or renews a duty, which only one process in the cluster holds at a time →
+    /// [`Reply::Duty`]. The process holds it for [`DUTY_MS`] from the moment of this call. Harmless
+    /// to repeat.
     TakeDuty {
         /// The name of the duty, at most [`DUTY_BYTES_MAX`].
         duty: String,
-        /// Drawn at random by the process.
+        /// Generated randomly by the process.
         holder: u64,
         /// Anything that the next holder needs, at most [`NOTE_BYTES_MAX`]. Empty: the note stays.
         note: String,
     },
-    /// The duties that some process has → [`Reply::Duties`]. Read.
+    /// The duties that some process holds → [`Reply::Duties`]. Read.
     Duties,
 
     /// The snapshots of a bucket, the oldest first → [`Reply::Snapshots`]. Read.
@@ -522,9 +523,10 @@ pub enum Operation {
     /// As [`Operation::Health`], with the replication backlog and the damaged objects →
     /// [`Reply::Safety`]. Read.
     Safety,
-    /// Continues from the surviving nodes after a majority is lost for good → [`Reply::Recovery`].
-    /// `Refused` if a lost node responds, if a survivor does not, or if every shard has a quorum.
-    /// Never forwarded. Harmless to repeat, which also completes an interrupted recovery.
+    /// Continues from the surviving nodes after a majority is lost permanently →
+    /// [`Reply::Recovery`]. `Refused` if a lost node responds, if a survivor does not, or if every
+    /// shard has a quorum. Never forwarded. Harmless to repeat, which also completes an interrupted
+    /// recovery.
     Recover {
         /// The names of the lost nodes.
         lost: Vec<String>,
@@ -697,7 +699,7 @@ pub enum Reply {
     Invited {
         /// The token for the new node ([`crate::token::Token`]). The cluster stores only a hash.
         token: String,
-        /// The end of its validity, in milliseconds since 1970.
+        /// When it expires, in milliseconds since 1970.
         expires_ms: u64,
     },
     /// The reply of the first release to [`Operation::Health`].
@@ -753,7 +755,7 @@ pub enum Reply {
     KmsKeys(Vec<KmsKey>),
     /// To [`Operation::TakeDuty`].
     Duty {
-        /// Whether the caller has the duty.
+        /// Whether the caller holds the duty.
         held: bool,
         /// The last note of a holder.
         note: String,

@@ -26,7 +26,7 @@ pub fn check_repeats(words: &[&str], takes_one_value: impl Fn(&str) -> bool) -> 
 
 impl Form {
     /// Whether the help text of the commands with this first word shows `option` once, with a value
-    /// and without `...` behind it.
+    /// and without `...` after it.
     pub fn takes_one_value(&self, option: &str) -> bool {
         let forms = crate::verbs::VERBS.iter();
         let mut related = forms.filter(|form| form.words.first() == self.words.first());

@@ -5,9 +5,10 @@ use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// The most clients on one connection between the nodes. Each has two calls under way at most.
+/// The maximum number of clients on one connection between the nodes. Each has at most two calls in
+/// flight.
 pub const CLIENTS_MAX: usize = 100;
-/// The most bytes in one message.
+/// The maximum number of bytes in one message.
 pub const PIECE_BYTES_MAX: usize = 64 * 1024;
 
 /// Marker of this conversation.
@@ -36,6 +37,6 @@ pub enum PassageCall {
     Send(Piece),
     /// Waits for bytes to the client.
     Receive,
-    /// The client has left.
+    /// The client has disconnected.
     Close,
 }

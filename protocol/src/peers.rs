@@ -22,12 +22,12 @@ use std::fmt;
 pub const LEASE_MS: u64 = 3_000;
 /// The interval at which a holder renews its lease, in milliseconds.
 pub const RENEWAL_MS: u64 = 1_000;
-/// The most blocks of one [`PeersCall::Referenced`] and one [`PeersCall::Garbage`].
+/// The maximum number of blocks of one [`PeersCall::Referenced`] and one [`PeersCall::Garbage`].
 pub const REFERENCED_MAX: usize = 1_024;
-/// The most epochs of one [`PeersCall::Bring`]: one for each store.
+/// The maximum number of epochs of one [`PeersCall::Bring`]: one for each store.
 pub const WITNESS_MAX: usize = 128;
 
-/// The most buckets of one [`PeersAnswer::Places`]. A name has at most 63 bytes.
+/// The maximum number of buckets of one [`PeersAnswer::Places`]. A name has at most 63 bytes.
 pub const SHARD_BUCKETS_MAX: usize = 1_000;
 
 /// Marker of this conversation.
@@ -58,7 +58,7 @@ pub enum PeersCall {
     Snapshot {
         /// The shard.
         shard: u16,
-        /// Drawn at random by the sender. Once a newer transfer has begun, the receiver refuses
+        /// Generated randomly by the sender. Once a newer transfer has begun, the receiver refuses
         /// parts of an older one.
         transfer: u64,
         /// The part.

@@ -4,15 +4,15 @@ use serde::{Deserialize, Serialize};
 
 /// The number of partitions. The first byte of a block's name selects its partition.
 pub const PARTITIONS: usize = 256;
-/// The most nodes of a [`Placement`].
+/// The maximum number of nodes of a [`Placement`].
 pub const PLACED_NODES_MAX: usize = 64;
-/// The most copies of a block.
+/// The maximum number of copies of a block.
 pub const COPIES_MAX: usize = 5;
 
 /// The placement of blocks on nodes, as metadata sends it to the block-store of its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Of two placements, the higher version is valid.
+    /// Of two placements, the higher version wins.
     pub version: u64,
     /// The number of copies of each block, at most [`COPIES_MAX`].
     pub copies: u8,

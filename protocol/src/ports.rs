@@ -1,5 +1,4 @@
-//! The conversation with `portmap`: the ports that the router of the home leads to
-//! this node.
+//! The protocol of `portmap`: port forwarding from the home router to this node.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -11,7 +10,7 @@ pub enum Ports {}
 
 impl Conversation for Ports {
     type Call = ListPorts;
-    /// Empty until the first request to the router has ended.
+    /// Empty until the first request to the router has completed.
     type Answer = Vec<RouterPort>;
     const NAME: &'static str = "ports";
     const NUMBER: u8 = 30;
@@ -21,39 +20,39 @@ impl Conversation for Ports {
 /// Asks for all ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListPorts {
-    /// As the router has answered last.
+    /// The router's last response.
     Last,
     /// After a new request to the router.
     Fresh,
 }
 
-/// One port that the node wants.
+/// One port that the node wants forwarded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouterPort {
-    /// The port of the router.
+    /// The external port on the router.
     pub port: u16,
-    /// The router's address on its other side, if it has told one. For a port in its firewall of
-    /// IPv6: the address of this host.
+    /// The router's external address, if it has reported one. For a port in its IPv6 firewall: the
+    /// address of this host.
     pub public: Option<IpAddr>,
     /// `None`: the port is open.
     pub problem: Option<PortProblem>,
-    /// The router has lost the port within the last hour, and has opened it again.
+    /// The router lost the port mapping within the last hour, and it has been restored.
     pub was_forgotten: bool,
 }
 
-/// Why nobody in the internet reaches a port.
+/// Why a port is unreachable from the internet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PortProblem {
-    /// This host has no router with an address of a home.
+    /// This host has no router with a private address.
     NoRouter,
-    /// The router answers to none of the protocols.
+    /// The router responds to none of the protocols.
     Silent,
-    /// Another device has the port.
+    /// The port is forwarded to another device.
     Taken,
-    /// The router has no public address of its own: another router stands in front of it, or the
-    /// provider shares one address among its customers.
+    /// The router has no public address: it is behind another router, or the provider uses
+    /// carrier-grade NAT.
     SharedAddress,
-    /// What the router does, as the end of a sentence.
+    /// The router's behaviour, worded as the end of a sentence.
     Refused(String),
 }
 

@@ -1,5 +1,5 @@
-//! The conversations of `reach`: whether the internet reaches the names of a node. [`Reach`] is for
-//! the services of the node, [`Visits`] for `reach` of other nodes.
+//! The conversations of `reach`: whether a node's host names are reachable from the internet.
+//! [`Reach`] is for the services of the node, [`Visits`] for `reach` of other nodes.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ impl Conversation for Reach {
 pub enum ReachCall {
     /// → [`ReachAnswer::Routes`].
     Routes,
-    /// Whether a name can lead to this cluster, or an address to this node →
+    /// Whether a name can resolve to this cluster, or an address reaches this node →
     /// [`ReachAnswer::Leads`].
     Leads(String),
     /// The last tests of the node's own hosts → [`ReachAnswer::Tests`].
@@ -51,13 +51,13 @@ pub enum ReachCall {
 pub enum ReachAnswer {
     /// Where clients arrive.
     Routes(Routes),
-    /// The error is a sentence.
+    /// The error is a message.
     Leads(Result<(), String>),
     /// One for each host.
     Tests(Vec<Test>),
 }
 
-/// What `https` must know of the homes.
+/// What `https` needs to know about the homes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routes {
     /// The public addresses of this node.
@@ -71,24 +71,25 @@ pub struct Routes {
 pub struct Test {
     /// A name or an address.
     pub host: String,
-    /// When it began, by the clock that counts from the boot.
+    /// When it began, as time since boot.
     pub at_ms: u64,
-    /// Where the host leads.
+    /// The addresses that the host resolves to.
     pub addresses: Vec<IpAddr>,
-    /// The node that got the page from outside. `None` if any visitors of the host have trouble.
+    /// The node that fetched the page from outside. `None` if the host is unreachable for some
+    /// visitors.
     pub reached_by: Option<String>,
-    /// What is in the way.
+    /// The problems that were found.
     pub obstacles: Vec<Obstacle>,
 }
 
 /// Why visitors do not get a page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// The name has no address: a sentence of the resolver.
+    /// The name has no address: the resolver's error message.
     NoAddress(String),
-    /// The name leads to an address that no running home has.
+    /// The name resolves to an address that no running home has.
     WrongRecord(IpAddr),
-    /// The name leads to a former address of this home.
+    /// The name resolves to a previous address of this home.
     FormerAddress(IpAddr),
     /// The name has no IPv4 address.
     Ipv6Only,
@@ -98,7 +99,7 @@ pub enum Obstacle {
     HttpClosed(IpAddr),
     /// Port 443 accepts connections, but there is no page, for this reason.
     NoPage(IpAddr, String),
-    /// The records cannot be changed: a sentence of `names`.
+    /// The records cannot be changed: the error message from `names`.
     NotUpdated(String),
 }
 
@@ -118,7 +119,7 @@ impl Conversation for Visits {
 pub enum VisitsCall {
     /// → [`VisitsAnswer::Home`].
     Home,
-    /// The addresses of a name, as the callee's name servers know them →
+    /// The addresses of a name, as the callee's name servers resolve it →
     /// [`VisitsAnswer::Addresses`].
     Resolve(String),
     /// Requests the first page of a host at a public address → [`VisitsAnswer::Visited`].
@@ -130,7 +131,7 @@ pub enum VisitsCall {
 pub enum VisitsAnswer {
     /// The callee.
     Home(Home),
-    /// The error is a sentence.
+    /// The error is a message.
     Addresses(Result<Vec<IpAddr>, String>),
     /// `None`: the callee has no route to the address.
     Visited(Option<Visit>),
@@ -141,7 +142,7 @@ pub enum VisitsAnswer {
 pub struct Home {
     /// Its public addresses.
     pub addresses: Vec<IpAddr>,
-    /// Those of them whose port 443 is known not to lead to the node.
+    /// Those of them whose port 443 is known not to be forwarded to the node.
     pub closed: Vec<IpAddr>,
     /// Its domains.
     pub domains: Vec<String>,
@@ -149,14 +150,14 @@ pub struct Home {
     pub updates_records: bool,
 }
 
-/// What a visitor has found, from the best to the worst.
+/// The result of a visit, from best to worst.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Visit {
-    /// A valid certificate, and an answer that is no error of the server.
+    /// A valid certificate, and a response that is not a server error.
     Page,
     /// The same, but port 80 accepts no connection.
     PageWithoutHttp,
-    /// A connection, but no page: a sentence.
+    /// A connection, but no page: a message.
     Failed(String),
     /// No connection.
     Closed,

@@ -1,4 +1,4 @@
-//! The conversation with `names`: the records of the operator's domains at their provider.
+//! The conversation with `names`: the DNS records of the operator's domains at their provider.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub enum Records {}
 
 impl Conversation for Records {
     type Call = RecordsCall;
-    /// The error is a sentence for the operator.
+    /// The error is a message for the operator.
     type Answer = Result<(), String>;
     const NAME: &'static str = "records";
     const NUMBER: u8 = 33;
@@ -31,14 +31,15 @@ impl Conversation for Records {
 /// A change of records. Each is harmless to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordsCall {
-    /// Lets the names below a domain lead to these addresses, and to no others.
+    /// Points the names below a domain at exactly these addresses.
     Addresses {
         /// One of the operator's domains.
         domain: String,
         /// Empty if they are not known.
         addresses: Vec<IpAddr>,
     },
-    /// Sets the text by which an authority recognises the owner of a name (RFC 8555, 8.4).
+    /// Sets the TXT record with which a certificate authority validates ownership of a name (RFC
+    /// 8555, 8.4).
     Proof {
         /// One of the operator's domains, or a name below it.
         host: String,

@@ -116,7 +116,7 @@ impl Replica {
     }
 }
 
-/// The most names of buckets in one [`ShardPlan`].
+/// The maximum number of bucket names in one [`ShardPlan`].
 pub const BUCKET_NAMES_MAX: usize = 20;
 
 /// The effects of a recovery, for the operator.

@@ -8,8 +8,8 @@ use crate::tls::SessionKeys;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
-/// The most connections that the relay carries at a time, for each of the two directions in which
-/// they can be opened.
+/// The maximum number of connections that the relay carries at a time, for each of the two
+/// directions in which they can be opened.
 pub const RELAYED_MAX: usize = 1_024;
 /// The longest [`Relayed::about`], in bytes.
 pub const ABOUT_BYTES_MAX: usize = REASON_BYTES_MAX;

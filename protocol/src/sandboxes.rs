@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the manifest, and of the role that a sandbox starts with.
 pub const MANIFEST: &str = "function";
-/// The most sandboxes of a node at a time.
+/// The maximum number of concurrent sandboxes on a node.
 pub const SANDBOXES_MAX: usize = 32;
-/// The reason of a process that has ended without an error.
+/// The exit reason of a process that finished without an error.
 pub const SUCCESS: &str = "exit 0";
 
 /// Marker of this conversation.
@@ -16,7 +16,7 @@ pub enum Sandboxes {}
 
 impl Conversation for Sandboxes {
     type Call = StartSandbox;
-    /// The error is a sentence for the log.
+    /// The error is a message for the log.
     type Answer = Result<(), String>;
     const NAME: &'static str = "sandboxes";
     const NUMBER: u8 = 38;
@@ -24,8 +24,8 @@ impl Conversation for Sandboxes {
 }
 
 /// Starts one process. It comes with three sockets: the start channel of the process, its log, and
-/// a control socket. The process is killed when the caller shuts the control socket down, or ends.
-/// The orchestrator writes the reason of the end to it, and closes it.
+/// a control socket. The process is killed when the caller shuts the control socket down, or exits.
+/// The orchestrator writes the exit reason to it, and closes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartSandbox {
     /// Its limit in MiB.

@@ -30,7 +30,7 @@ pub const MARGIN_PERCENT: u64 = 10;
 pub const STOP_BEFORE_MS: u64 = 4_000;
 /// The interval at which a node requests a lease, in milliseconds.
 pub const ASK_EVERY_MS: u64 = 1_000;
-/// The most placed services of a cluster.
+/// The maximum number of placed services of a cluster.
 pub const PLACED_MAX: usize = 32;
 /// The largest `count` of a service.
 pub const COUNT_MAX: u8 = 16;
@@ -105,7 +105,7 @@ pub struct Offer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ZoneRule {
-    /// Each node is in another zone, as long as there are enough zones.
+    /// Each node is in a different zone, as long as there are enough zones.
     Distinct,
     /// No rule.
     Any,
@@ -114,15 +114,17 @@ pub enum ZoneRule {
 /// The state of a node, which it sends to the leader of shard 0 every [`ASK_EVERY_MS`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Drawn at random when this metadata process started.
+    /// Generated randomly when this metadata process started.
     pub life: u64,
-    /// Rises with each report of one process. The leader ignores reports that arrive out of order.
+    /// Increases with each report of one process. The leader ignores reports that arrive out of
+    /// order.
     pub number: u64,
     /// The state of its orchestrator after it had carried out the answer to the previous report.
     pub here: LocalServices,
     /// The shards that this node leads.
     pub leads: Vec<LedShard>,
-    /// The number of blocks that were acknowledged before all copies existed, and still lack some.
+    /// The number of blocks that were acknowledged before all copies existed, and are still missing
+    /// some.
     pub behind: u64,
 }
 
@@ -132,11 +134,11 @@ pub struct Report {
 pub struct LedShard {
     /// The shard.
     pub shard: u16,
-    /// Raft's term. If two nodes claim to lead, the higher term is valid.
+    /// Raft's term. If two nodes claim to lead, the higher term wins.
     pub term: u64,
     /// The voters. During a change of voters, the old and the new ones.
     pub voters: Vec<u64>,
-    /// The voters that respond and whose log lacks at most a few entries.
+    /// The voters that respond and whose log is at most a few entries behind.
     pub caught_up: Vec<u64>,
     /// Whether no change of voters is in progress.
     pub settled: bool,

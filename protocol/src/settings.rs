@@ -100,9 +100,9 @@ pub struct AccessDocuments {
     pub public_access_block: Option<String>,
 }
 
-/// The most rules of a lifecycle (S3).
+/// The maximum number of rules of a lifecycle (S3).
 pub const LIFECYCLE_RULES_MAX: usize = 1_000;
-/// The most tags of an object (S3), and therefore of a filter.
+/// The maximum number of tags of an object (S3), and therefore of a filter.
 pub const TAGS_MAX: usize = 10;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 

@@ -66,8 +66,8 @@ pub struct StartupGrants {
 /// A message from the process to its supervisor. There are no replies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProcessMessage {
-    /// The process serves. From now on its seccomp filter allows only the calls in the `allow` list
-    /// of its profile. Sent once.
+    /// The process is ready. From now on its seccomp filter allows only the calls in the `allow`
+    /// list of its profile. Sent once.
     Ready {
         /// Information for the operator, written to the log. The orchestrator reports the state of
         /// the node here.
@@ -86,14 +86,14 @@ pub enum ProcessMessage {
     },
     /// The process cannot serve, and a restart will not help. It exits after this message.
     Failed {
-        /// One sentence for the operator: the failure, its place and the remedy.
+        /// A message for the operator: what failed, where, and the remedy.
         reason: String,
     },
-    /// All services are to start anew, so this is the moment to start the node with another
+    /// All services are about to restart, so this is the moment to start the node with another
     /// program, if one is installed. Only from the orchestrator to `init`, which ignores it if
     /// there is none, and from `init` to its launcher.
     Renew {
-        /// See [`crate::schedule::ScheduleCall::Restart`]; 0: only this node is meant.
+        /// See [`crate::schedule::ScheduleCall::Restart`]; 0: it concerns only this node.
         number: u64,
     },
 }

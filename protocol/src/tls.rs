@@ -1,5 +1,5 @@
-//! The keys of a TLS connection after its handshake. One process makes the handshake, another one
-//! goes on with the records.
+//! The keys of a TLS connection after its handshake. One process performs the handshake, and
+//! another handles the records.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -46,7 +46,7 @@ pub enum Cipher {
     ChaCha20Poly1305([u8; 32]),
 }
 
-/// Omits the keys, so that it may appear in a log.
+/// Omits the keys, so that the value is safe to log.
 impl fmt::Debug for RecordKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "RecordKeys(record {})", self.sequence)

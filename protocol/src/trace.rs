@@ -3,15 +3,16 @@
 //!
 //! The runtime library counts them in the process, only during a trace, and sends them with the
 //! heartbeat on the start channel. The supervisor sums them up and adds the system calls that the
-//! seccomp filter denied. A trace is no conversation of its own: it is part of [`crate::start`] and
-//! [`crate::inspect`].
+//! seccomp filter denied. A trace is not a separate conversation: it is part of [`crate::start`]
+//! and [`crate::inspect`].
 
 use serde::{Deserialize, Serialize};
 
 /// The longest trace, in milliseconds. So a process stops counting even if the operator has
 /// disconnected.
 pub const TRACE_MS_MAX: u64 = 60_000;
-/// The most rows of one report. Calls beyond that are counted in one row named [`OTHER`].
+/// The maximum number of rows of one report. Calls beyond that are counted in one row named
+/// [`OTHER`].
 pub const ROWS_MAX: usize = 256;
 /// The longest name in a row, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
@@ -83,7 +84,7 @@ impl Row {
         if let Some(row) = rows.iter_mut().find(|row| known(row, &self)) {
             return row.add(&self);
         }
-        // The last two places are reserved for the [`OTHER`] rows, one for each side.
+        // The last two slots are reserved for the [`OTHER`] rows, one for each side.
         if rows.len() < ROWS_MAX - 2 {
             return rows.push(self);
         }
@@ -104,7 +105,7 @@ pub struct Trace {
     pub covered_ms: u64,
     /// At most [`ROWS_MAX`].
     pub rows: Vec<Row>,
-    /// The system calls that were denied during the trace: name and count. A denied call ends the
+    /// The system calls that were denied during the trace: name and count. A denied call kills the
     /// process.
     pub denied: Vec<(String, u32)>,
     /// The reason for each exit of the process during the trace, the last 16.

@@ -1,12 +1,12 @@
-//! What the services that answer HTTP tell the console of their requests: counts since their start,
-//! and the last requests. Calls change nothing, and are harmless to repeat.
+//! What the HTTP services report to the `console` service about their requests: counts since their
+//! start, and the last requests. Calls change nothing, and are harmless to repeat.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The upper ends of the classes of durations, in microseconds.
+/// The upper bounds of the duration histogram's buckets, in microseconds.
 pub const DURATIONS_US: [u64; 12] = [
     500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 1_000_000, 5_000_000,
     30_000_000,
@@ -23,7 +23,7 @@ impl Conversation for Traffic {
     const VERSION: u8 = 1;
 }
 
-/// A call of the console.
+/// A call from the `console` service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrafficCall {
     /// → [`TrafficAnswer::Counts`].
@@ -32,18 +32,18 @@ pub enum TrafficCall {
     Requests(RequestFilter),
 }
 
-/// Chooses among the last requests.
+/// Filters the most recent requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestFilter {
     /// Only those to this bucket.
     pub bucket: Option<String>,
     /// Only the one with this id.
     pub id: Option<String>,
-    /// The most requests.
+    /// The maximum number of requests.
     pub limit: usize,
 }
 
-/// An answer to the console.
+/// An answer to the `console` service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrafficAnswer {
     /// See [`Counts`].
@@ -68,7 +68,7 @@ pub struct Counts {
 pub struct OperationCounts {
     /// Their number by HTTP status.
     pub statuses: BTreeMap<u16, u64>,
-    /// Their number in each class of [`DURATIONS_US`]. Slower ones are in none.
+    /// Their number in each bucket of [`DURATIONS_US`]. Slower ones are in none.
     pub durations: [u64; DURATIONS_US.len()],
     /// The sum of their durations.
     pub duration_us: u64,
@@ -78,12 +78,12 @@ pub struct OperationCounts {
     pub sent_bytes: u64,
 }
 
-/// One answered request.
+/// One completed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedRequest {
-    /// Its end, in milliseconds since 1970.
+    /// When it completed, in milliseconds since 1970.
     pub at_ms: u64,
-    /// As in the header `x-amz-request-id` of its answer.
+    /// As in the header `x-amz-request-id` of its response.
     pub id: String,
     /// The name of the access key; `None` without a valid signature.
     pub caller: Option<String>,
@@ -99,8 +99,8 @@ pub struct LoggedRequest {
     pub status: u16,
     /// The announced length of its body, if it has succeeded.
     pub received_bytes: u64,
-    /// The bytes of the answer's body that were given to the connection.
+    /// The bytes of the response body that were written to the connection.
     pub sent_bytes: u64,
-    /// From its headers to the last piece of its answer.
+    /// From its headers to the last piece of its response.
     pub duration_us: u64,
 }

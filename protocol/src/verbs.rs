@@ -1,4 +1,4 @@
-//! The operator's commands: one table for the command line, the console and debug-ssh.
+//! The operator's commands: one table for the command line, the `console` service and debug-ssh.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +39,7 @@ pub struct Form {
     pub about: &'static str,
     /// The role that it requires.
     pub role: Role,
-    /// Whether it can change something, so that the audit log keeps it.
+    /// Whether it can change something, so that the audit log records it.
     pub changes: bool,
 }
 
@@ -79,7 +79,7 @@ pub static VERBS: &[Form] = {
             "risks and remedies, state of the services, features that this host lacks",
             Inspect,
         ),
-        // For the notifier: what alerts tell of.
+        // For the notifier: the conditions that alerts report.
         form(&["findings"], "", "", Inspect),
         // For `pages`: a command that an access key has signed.
         form(&["signed"], "", "", Inspect),
@@ -578,7 +578,7 @@ pub fn help_of(role: Role, words: &[&str]) -> String {
 const COLUMN: usize = 34;
 
 /// Parses a size: `10GiB`, `10G` (the same), `1.5TB` (powers of 1000), `4096`. `Err` explains the
-/// mistake.
+/// error.
 pub fn size(text: &str) -> Result<u64, String> {
     let wrong = || format!("{text:?} is not a size; write for example 10GiB, 1.5TB or 1048576");
     let is_part = |byte: &u8| byte.is_ascii_digit() || *byte == b'.';
@@ -601,7 +601,7 @@ pub fn size(text: &str) -> Result<u64, String> {
         "tb" => 1_000_000_000_000,
         _ => return Err(wrong()),
     };
-    // As thousandths, of which there are whole ones for every unit but the byte.
+    // In thousandths, which are a whole number of bytes for every unit except the byte.
     if fraction.len() > 3 || (unit == 1 && !fraction.is_empty()) {
         return Err(wrong());
     }
@@ -612,7 +612,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     u64::try_from(bytes).map_err(|_| wrong())
 }
 
-/// Parses a duration: `30m`, `24h`, `7d`. `None` if it is none, or 0.
+/// Parses a duration: `30m`, `24h`, `7d`. `None` if it is invalid, or 0.
 pub fn duration_ms(text: &str) -> Option<u64> {
     let units = [("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     units.into_iter().find_map(|(unit, ms)| {

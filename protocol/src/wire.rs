@@ -167,7 +167,7 @@ impl postcard::ser_flavors::Flavor for Appending<'_> {
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         if bytes.len() > USUAL_BYTES {
-            // Or the next field would double the buffer, and copy these bytes again.
+            // Otherwise the next field would double the buffer, and copy these bytes again.
             self.0.reserve(bytes.len() + USUAL_BYTES);
         }
         self.0.extend_from_slice(bytes);

@@ -27,15 +27,15 @@ const MIB: u64 = 1 << 20;
 const SECTOR_BYTES: u64 = 512;
 /// Large enough for FAT32, which the UEFI specification requires (13.3.1), and for two systems.
 const EFI_BYTES: u64 = 64 * MIB;
-/// A piece of this length with only zeros becomes a hole in the file.
+/// An all-zero chunk of this length becomes a hole in the file.
 const HOLE_BYTES: usize = 4_096;
 
 /// Writes a disk image of `bytes` (rounded down to 1 MiB) to `path`, with the system `efi`,
 /// systemd-boot (`loader`) and the configuration `node_toml`.
 ///
-/// The image gets its name after the last write, so that an interruption leaves no incomplete
-/// image. It is sparse. The same inputs give the same bytes. The GUIDs of the partitions are
-/// derived from the inputs, so the disks of two nodes differ.
+/// The image is renamed into place after the last write, so that an interruption leaves no
+/// incomplete image. It is sparse. The same inputs give the same bytes. The GUIDs of the partitions
+/// are derived from the inputs, so the disks of two nodes differ.
 pub fn write_disk(
     path: &Path,
     bytes: u64,

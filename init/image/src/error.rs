@@ -16,7 +16,7 @@ pub enum Error {
     Initramfs(std::io::Error),
     /// The stub is not a PE file, or has no room for more sections.
     Stub(&'static str),
-    /// The partition table or the EFI partition cannot be made.
+    /// The partition table or the EFI partition cannot be created.
     Disk(&'static str, String),
     /// The requested size of the disk, in bytes, is out of range.
     Size(u64),

@@ -18,10 +18,10 @@ pub struct Extra {
     pub program: Vec<u8>,
 }
 
-/// A legacy frame has no end mark, but the kernel ends it at a block of length 0. It then unpacks
+/// A legacy frame has no end marker, but the kernel ends it at a block of length 0. It then unpacks
 /// the archive that the stub appends, with the tag of the system (`machine::tag`).
 const LZ4_END: [u8; 4] = [0; 4];
-/// The highest level. It takes two seconds, and decompression is as fast as with other levels.
+/// The highest level. It takes two seconds, and decompression is as fast as at other levels.
 const LZ4_LEVEL: i32 = 12;
 
 /// The compressed archive: `program` as `/init`, systemd-boot as `/loader.efi`, and each extra

@@ -1,11 +1,11 @@
-//! `trousseau image`: makes the files that a machine boots as a node. Side effects: the requested
+//! `trousseau image`: creates the files that a machine boots as a node. Side effects: the requested
 //! files, and the build of the kernel.
 //!
 //! An *EFI file* is one unified kernel image: systemd's EFI stub, the kernel, and the initramfs
 //! that holds `init`. A *disk image* is a GPT with that file and `node.toml` on an EFI partition,
 //! and a blank partition for the data. The same inputs give the same bytes: they contain no date,
-//! no random number and no name of the building host. The program needs no root, no loop device and
-//! no mount.
+//! no random number and no name of the build host. The program needs no root, no loop device and no
+//! mount.
 #![forbid(unsafe_code)]
 
 mod disk;

@@ -1,4 +1,4 @@
-//! Prepares a machine for a node in two stages, and powers it off or restarts it at the end.
+//! Prepares a machine for a node in two stages, and powers it off or restarts it at shutdown.
 //!
 //! The kernel starts `/init` on its rootfs. pivot_root(2), which every sandbox needs, cannot leave
 //! the rootfs, and the kernel cannot free the rootfs while a program runs from it. Therefore the
@@ -44,7 +44,7 @@ const NEW_ROOT: &str = "/root";
 /// The data partition can stay busy for a moment after the last process has ended: attempts, one
 /// every 20 ms.
 const UNMOUNT_TRIES: u32 = 50;
-/// An error stays on the console for this time before the machine restarts.
+/// An error stays on the screen for this long before the machine restarts.
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
 pub(crate) const SAFE: MountFlags = MountFlags::NOSUID
@@ -64,7 +64,7 @@ const MOUNTS: [(&CStr, &str, MountFlags, Option<&CStr>); 4] = [
     (c"cgroup2", "sys/fs/cgroup", SAFE, None),
 ];
 
-/// Kernel settings that its command line does not have: file below /proc/sys, value.
+/// Kernel settings that its command line does not set: file below /proc/sys, value.
 const SETTINGS: [(&str, &str); 4] = [
     // The bus binds port 22 for ssh, and it has no capability. No other process can create sockets.
     ("net/ipv4/ip_unprivileged_port_start", "0"),
@@ -79,7 +79,7 @@ const SETTINGS: [(&str, &str); 4] = [
 /// A machine that is ready to run a node on [`DATA`].
 #[derive(Debug)]
 pub struct Machine {
-    /// Its configuration: `node.toml`, or the valid parts of a wrong file, over the defaults.
+    /// Its configuration: `node.toml`, or the valid parts of an invalid file, over the defaults.
     pub node: NodeConfig,
     /// Messages for its operator, about `node.toml` and the disk.
     pub notes: Vec<String>,
@@ -93,7 +93,7 @@ pub struct Machine {
     pub systems: Systems,
 }
 
-/// How a machine ends.
+/// How a machine shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// Power off.
@@ -227,7 +227,7 @@ fn raise_loopback() -> Result<(), Errno> {
     sys::raise_loopback(socket)
 }
 
-/// Reads `node.toml`, or the valid parts of a wrong file. Each mistake becomes a note.
+/// Reads `node.toml`, or the valid parts of an invalid file. Each error becomes a note.
 fn read_config(found: &disk::Disk, notes: &mut Vec<String>) -> NodeConfig {
     let text = match read_from_efi(&found.efi) {
         Ok(text) => text,
@@ -262,8 +262,8 @@ fn read_from_efi(device: &str) -> std::io::Result<String> {
     })
 }
 
-/// Shows an error on the console for [`SHOWN_FOR`] and restarts the machine, since a late disk can
-/// be there next time.
+/// Shows an error on the screen and the serial line for [`SHOWN_FOR`] and restarts the machine,
+/// since a slow disk may be present next time.
 pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
     console.line(&format!("trousseau: {error}"));
     console.line(&format!(
@@ -282,7 +282,7 @@ pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
     end(console, End::Reboot)
 }
 
-/// Unmounts the data partition, and powers off or restarts the machine. The node must have ended.
+/// Unmounts the data partition, and powers off or restarts the machine. The node must have stopped.
 pub fn end(console: &mut Console, how: End) -> ! {
     rustix::fs::sync();
     for left in (0..UNMOUNT_TRIES).rev() {
@@ -304,7 +304,7 @@ pub fn end(console: &mut Console, how: End) -> ! {
     console.line(&format!("trousseau: {what}"));
     console.drain(Duration::from_secs(1));
     loop {
-        // Returns only after a refusal, which PID 1 of a machine does not get.
+        // Returns only if the kernel refuses, which does not happen to PID 1 of a machine.
         let _ = reboot(mode);
         std::thread::sleep(Duration::from_secs(1));
     }

@@ -1,15 +1,15 @@
-//! The consoles of the machine. Every line goes to the serial line and to the screen; a slow
-//! console never blocks the node.
+//! The machine's screen and serial line (the kernel's consoles). Every line goes to both; a slow
+//! device never blocks the node.
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-/// The most bytes in the queue of a slow console. Further lines are dropped.
+/// The maximum number of bytes queued for a slow device. Further lines are dropped.
 const PENDING_BYTES_MAX: usize = 64 * 1024;
 
-/// The consoles that the kernel uses.
+/// The screen and the serial lines that the kernel writes to.
 #[derive(Debug, Default)]
 pub struct Console {
     outputs: Vec<Output>,
@@ -23,8 +23,7 @@ struct Output {
 }
 
 impl Console {
-    /// Opens every console in `/sys/class/tty/console/active`; if there is none, the standard
-    /// error.
+    /// Opens every device in `/sys/class/tty/console/active`; if there is none, the standard error.
     pub fn open() -> Self {
         let active = std::fs::read_to_string("/sys/class/tty/console/active").unwrap_or_default();
         let flags = OFlags::WRONLY | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -67,7 +66,7 @@ impl Console {
         self.flush();
     }
 
-    /// Writes as much of the queue as each console accepts now. Init calls this regularly.
+    /// Writes as much of the queue as each device accepts now. Init calls this regularly.
     pub fn flush(&mut self) {
         for output in &mut self.outputs {
             output.flush();
@@ -110,7 +109,7 @@ impl Output {
                 Ok(count) => drop(self.pending.drain(..count)),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return,
-                // The console has been removed, for example a USB serial line.
+                // The device has been removed, for example a USB serial line.
                 Err(_) => self.pending.clear(),
             }
         }

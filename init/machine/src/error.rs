@@ -1,4 +1,5 @@
-//! Why a machine cannot go on booting: each is shown on the console, with what to do.
+//! Errors that stop a machine from booting. Each is shown on the screen and the serial line, with a
+//! remedy.
 
 use crate::layout::{DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
 use rustix::io::Errno;

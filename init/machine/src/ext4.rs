@@ -3,7 +3,8 @@
 //!
 //! The machine has no mkfs and no fsck. After a power cut, the journal restores the file system.
 //! When the kernel finds damage, it makes the file system read-only (`errors=remount-ro`) instead
-//! of panicking: a reboot repairs no disk, and a node that still answers ssh can report the damage.
+//! of panicking: a reboot repairs no disk, and a node that still accepts ssh connections can report
+//! the damage.
 
 use crate::error::Error;
 use crate::sys;

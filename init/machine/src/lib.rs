@@ -1,5 +1,5 @@
-//! The machine of a node that runs without another operating system: boot, disk, mounts, power
-//! button, watchdog and console.
+//! The appliance, where a node runs without another operating system: boot, disk, mounts, power
+//! button, watchdog, screen and serial line.
 #![deny(unsafe_code)]
 
 pub mod boot;

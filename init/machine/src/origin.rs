@@ -32,7 +32,7 @@ pub(crate) enum Origin {
 /// What the running system knows about itself.
 enum Identity {
     Tag(Tag),
-    /// The BLAKE3 hash of its program. A system that release 0.2 has installed has no tag yet.
+    /// The BLAKE3 hash of its program. A system installed by release 0.2 has no tag yet.
     Program([u8; 32]),
 }
 

@@ -15,8 +15,8 @@ const DIRECTORY: &str = "/services";
 /// The longest manifest in bytes.
 const MANIFEST_BYTES_MAX: u64 = 64 * 1024;
 
-/// A service of the image. The file of its program has no name any more: dropping this value frees
-/// its memory.
+/// A service of the image. The file of its program has been unlinked: dropping this value frees its
+/// memory.
 #[derive(Debug)]
 pub struct ImageService {
     /// The name of its directory.

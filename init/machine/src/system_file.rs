@@ -54,7 +54,7 @@ pub fn kernel_is_intact(bz_image: &[u8]) -> bool {
 /// length, its kernel and its program are verified.
 ///
 /// # Errors
-/// A sentence for the operator.
+/// An error message for the operator.
 pub(crate) fn verify(file: &[u8]) -> Result<(), String> {
     let foreign = "it is incomplete, or not the file that `trousseau image --efi FILE` of release 0.2 or later makes";
     if file.len() as u64 > SYSTEM_BYTES_MAX {
@@ -112,7 +112,7 @@ fn split_field<'a>(bytes: &'a [u8], mark: &[u8; 16]) -> Option<(&'a [u8], [u8; 3
     Some((rest.strip_suffix(mark)?, *hash))
 }
 
-/// The offset in the file behind the last section.
+/// The offset in the file after the last section.
 fn sections_end(pe: &PeFile64<'_>) -> u64 {
     pe.section_table().max_section_file_offset()
 }

@@ -1,4 +1,4 @@
-//! The systems on the EFI partition: the one that runs, and the one before or after it.
+//! The systems on the EFI partition: the running one, and its predecessor or successor.
 //!
 //! | file | content |
 //! |---|---|
@@ -8,11 +8,11 @@
 //! | `a.efi`, `b.efi` | the systems |
 //! | `a.efi.extra.d`, `b.efi.extra.d` | their [tags](crate::tag) |
 //!
-//! An installation keeps the last system that has served, and replaces the other one. The new entry
-//! has the highest version and a counter (`b+2.conf`), so systemd-boot starts it next, and counts
-//! each start down in the file's name before it starts (UAPI Group, "Boot Loader Specification",
-//! boot counting). When the node serves, init removes the counter. If it never serves, the other
-//! system starts after the last attempt.
+//! An installation keeps the last system that became ready, and replaces the other one. The new
+//! entry has the highest version and a counter (`b+2.conf`), so systemd-boot starts it next, and
+//! decrements the counter in the file name before each boot (UAPI Group, "Boot Loader
+//! Specification", boot counting). When the node is ready, init removes the counter. If it never
+//! becomes ready, the other system boots after the last attempt.
 
 use crate::boot::SAFE;
 use crate::system_file::{self, program_of};
@@ -28,7 +28,7 @@ pub const LOADER_CONF: &str = "timeout 0\neditor no\nauto-entries no\nauto-firmw
 /// systemd-boot, in the root of the machine and in the initramfs.
 pub const LOADER: &str = "loader.efi";
 
-/// The number of starts after which a new system has failed.
+/// The number of boot attempts after which a new system counts as failed.
 const ATTEMPTS: u32 = 2;
 const DIRECTORY: &str = "/efi";
 const BOOT: &str = "EFI/BOOT/BOOTX64.EFI";
@@ -39,12 +39,12 @@ pub fn entry(slot: char, version: u32) -> String {
     format!("title Trousseau\nsort-key trousseau\nversion {version}\nefi /{slot}.efi\n")
 }
 
-/// The place of a system in an EFI partition.
+/// The location of a system in an EFI partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     /// `a` or `b`.
     Slot(char),
-    /// The place of systemd-boot, as on a disk of release 0.1.
+    /// The location of systemd-boot, as on a disk of release 0.1.
     Loader,
 }
 
@@ -64,7 +64,7 @@ impl Place {
 struct Entry {
     slot: char,
     version: u32,
-    /// The attempts that are left; `None`: the system has served.
+    /// The attempts that are left; `None`: the system has been confirmed.
     left: Option<u32>,
     file: PathBuf,
 }
@@ -95,14 +95,14 @@ impl Entry {
     }
 }
 
-/// What has become of a new system.
+/// The state of a new system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Upgrade {
-    /// It was not started yet.
+    /// It has not been booted yet.
     Waits,
-    /// It runs, and has to show that it serves.
+    /// It is running, but the node has not become ready yet.
     Tried,
-    /// It did not serve, and the former one runs again.
+    /// It did not become ready, and the previous system is running again.
     Failed,
 }
 
@@ -118,7 +118,7 @@ pub struct Systems {
 }
 
 impl Systems {
-    /// Finds out what has become of a new system.
+    /// Determines the state of a new system.
     pub(crate) fn find(device: String, running: Option<Place>) -> Self {
         let upgrade = match running {
             Some(Place::Slot(slot)) => {
@@ -133,7 +133,8 @@ impl Systems {
         }
     }
 
-    /// Records that the node serves, so that a new system stays. Returns whether this one is new.
+    /// Records that the node is ready, which confirms a new system. Returns whether this one is
+    /// new.
     ///
     /// # Errors
     /// The EFI partition cannot be written.
@@ -151,7 +152,7 @@ impl Systems {
     /// Verifies the file `new`, and makes it the system of the next start.
     ///
     /// # Errors
-    /// A sentence for the operator. The last system that has served is unchanged.
+    /// An error message for the operator. The last confirmed system is unchanged.
     pub fn install(&mut self, new: &[u8]) -> Result<(), String> {
         system_file::verify(new)?;
         let running = self.running.ok_or(
@@ -170,8 +171,8 @@ impl Systems {
     }
 }
 
-/// Mounts the EFI partition `device` (a name in /dev) for the time of `work` only, so that no
-/// process can reach a system while the node runs.
+/// Mounts the EFI partition `device` (a name in /dev) only while `work` runs, so that no process
+/// can reach a system while the node runs.
 pub(crate) fn mounted<T>(
     device: &str,
     flags: MountFlags,
@@ -196,7 +197,7 @@ fn entries(root: &Path) -> Vec<Entry> {
     entries
 }
 
-/// What has become of the newest system, if it has not served yet.
+/// The state of the newest system, if it has not been confirmed yet.
 fn state(root: &Path, running: char) -> Option<Upgrade> {
     let newest = entries(root).into_iter().next()?;
     Some(match newest.left? {
@@ -272,7 +273,7 @@ fn write_slot(root: &Path, slot: char, system: &[u8]) -> io::Result<()> {
     clear_slot(root, slot)?;
     let file = Place::Slot(slot).file(root);
     replace(&file, system)?;
-    // The kernel cannot unpack a tag behind the initramfs of release 0.2, which has no end mark.
+    // The kernel cannot unpack a tag after the initramfs of release 0.2, which has no end marker.
     match system_file::has_digest(system) {
         true => tag::renew(&file),
         false => Ok(()),

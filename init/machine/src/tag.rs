@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The name of a tag's file.
 pub const TAG_FILE: &str = "tag.cred";
-/// The place of the tag that has booted, in the initramfs.
+/// The location of the tag that has booted, in the initramfs.
 pub(crate) const IN_INITRAMFS: &str = "/.extra/credentials/tag.cred";
 
 /// The prefix of a tag that every disk from one image has.

@@ -1,4 +1,4 @@
-//! The hardware watchdog. It resets the machine when init stops touching it (the kernel's
+//! The hardware watchdog. It resets the machine when init stops pinging it (the kernel's
 //! watchdog-api).
 
 use crate::sys;
@@ -6,9 +6,9 @@ use rustix::fs::{Mode, OFlags, open};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-/// The watchdog resets the machine after this time without a touch.
+/// The watchdog resets the machine after this long without a keepalive ping.
 const TIMEOUT_SECONDS: i32 = 60;
-/// The interval between two touches.
+/// The interval between pings.
 const TOUCH_EVERY: Duration = Duration::from_secs(10);
 
 /// An armed watchdog. Init never disarms it, so it also resets a machine that hangs while it stops.
@@ -16,7 +16,7 @@ const TOUCH_EVERY: Duration = Duration::from_secs(10);
 pub struct Watchdog {
     device: OwnedFd,
     next: Instant,
-    /// Its name and timeout, for the console.
+    /// Its name and timeout, for the screen and the serial line.
     pub about: String,
 }
 
@@ -51,12 +51,12 @@ impl Watchdog {
         })
     }
 
-    /// The time of the next touch.
+    /// The time of the next ping.
     pub fn deadline(&self) -> Instant {
         self.next
     }
 
-    /// Touches the watchdog when it is due.
+    /// Pings the watchdog when it is due.
     pub fn touch(&mut self, now: Instant) {
         if self.next <= now {
             self.next = now + TOUCH_EVERY;

@@ -1,10 +1,10 @@
-//! Certificates of the operator's own authorities.
+//! Certificates of the operator's own certificate authorities (CAs).
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde::Deserialize;
 
-/// The longest text in bytes: a dozen authorities.
+/// The maximum length of the text in bytes: enough for a dozen CAs.
 const BYTES_MAX: usize = 32 * 1024;
 
 /// One or more certificates in PEM.

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 pub struct Cluster {
     /// The invitation to a cluster, used at the first start until the node is a member.
     pub join: Option<Invitation>,
-    /// The address of this node's bus for other nodes (TCP); `None`: the node stays alone.
+    /// The address of this node's bus for other nodes (TCP); `None`: the node runs standalone.
     pub mesh: Option<Reachable>,
     /// The address of its gossip for other nodes (UDP); `None`: the address and port of `mesh`.
     pub gossip: Option<Reachable>,

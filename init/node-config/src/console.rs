@@ -1,10 +1,10 @@
-//! `[console]`: the console in the browser, and `/metrics`.
+//! `[console]`: the web console, and `/metrics`.
 
 use crate::NodeConfig;
 use serde::Deserialize;
 use std::net::SocketAddr;
 
-/// The console in the browser.
+/// The web console.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Console {
@@ -32,7 +32,7 @@ impl TryFrom<String> for ConsoleAddress {
 }
 
 impl Console {
-    /// A console at this address, or none.
+    /// The web console listens on this address, or is disabled.
     pub fn at(address: Option<SocketAddr>) -> Self {
         Self {
             listen: Some(ConsoleAddress(address)),

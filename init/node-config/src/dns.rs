@@ -1,4 +1,4 @@
-//! `[dns]`: the provider at which the node keeps the records of its domains.
+//! `[dns]`: the DNS provider where the node maintains the records of its domains.
 
 use crate::{BrokenRule, Https, is_host};
 use base64::prelude::{BASE64_STANDARD, Engine};

@@ -7,9 +7,9 @@ use serde::Deserialize;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-/// The most domains.
+/// The maximum number of domains.
 const DOMAINS_MAX: usize = 16;
-/// The most files with certificates.
+/// The maximum number of certificate files.
 const FILES_MAX: usize = 64;
 const HTTPS_PORT: u16 = 443;
 const HTTP_PORT: u16 = 80;
@@ -20,29 +20,30 @@ const HTTP_PORT: u16 = 80;
 pub struct Https {
     /// The address of the listener; `None`: no https.
     pub listen: Option<SocketAddr>,
-    /// The address for clients without TLS, which are led to https; `None`: none.
+    /// The address for plain HTTP clients, which are redirected to https; `None`: no such listener.
     pub http: Option<SocketAddr>,
-    /// Domains of the operator: S3 is at `s3.DOMAIN`, and web sites are at `BUCKET.DOMAIN`. An
-    /// authority certifies these names.
+    /// The operator's domains: S3 is at `s3.DOMAIN`, and web sites are at `BUCKET.DOMAIN`. A
+    /// certificate authority (CA) issues certificates for these names.
     pub domains: Vec<String>,
-    /// The authority; `None`: Let's Encrypt.
+    /// The CA; `None`: Let's Encrypt.
     pub acme: Option<AcmeDirectory>,
-    /// Asks the router of the home to lead the usual ports to these two addresses; `None`: no.
+    /// Asks the home router to forward the standard ports to these two addresses; `None`: no port
+    /// forwarding.
     pub open_ports: Option<bool>,
-    /// Addresses in the internet whose ports 443 and 80 lead here. Empty: those of the router and
-    /// of this host.
+    /// Public addresses whose ports 443 and 80 are forwarded to this node. Empty: those of the
+    /// router and of this host.
     pub public_addresses: Vec<IpAddr>,
-    /// Files with certificates and keys of the operator; for [`crate::Platform::Host`] only.
+    /// The operator's own certificate and key files; for [`crate::Platform::Host`] only.
     pub certificates: Vec<PathBuf>,
 }
 
-/// The address of an authority's directory (RFC 8555, 7.1.1), or `none`.
+/// The URL of a certificate authority's ACME directory (RFC 8555, 7.1.1), or `none`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct AcmeDirectory(String);
 
 impl AcmeDirectory {
-    /// Let's Encrypt. Its terms of service are accepted by naming a domain.
+    /// Let's Encrypt. Configuring a domain accepts its terms of service.
     fn usual() -> Self {
         Self("https://acme-v02.api.letsencrypt.org/directory".into())
     }
@@ -74,14 +75,14 @@ impl TryFrom<String> for AcmeDirectory {
 }
 
 impl Https {
-    /// Whether the operator wants visitors from the internet.
+    /// Whether the operator wants the node to be reachable from the internet.
     pub fn is_public(&self) -> bool {
         !self.domains.is_empty()
             || self.open_ports == Some(true)
             || !self.public_addresses.is_empty()
     }
 
-    /// The authority from which the node orders certificates.
+    /// The CA from which the node orders certificates.
     pub fn authority(&self) -> Option<AcmeDirectory> {
         let authority = || self.acme.clone().unwrap_or_else(AcmeDirectory::usual);
         self.is_public()
@@ -89,8 +90,8 @@ impl Https {
             .filter(|acme| acme.0 != "none")
     }
 
-    /// `PORT=IP:PORT` for each port that the router shall open, separated by spaces: its port, and
-    /// the listener.
+    /// `PORT=IP:PORT` for each port that the router should forward, separated by spaces: the
+    /// external port and the listener.
     pub fn ports_of_router(&self) -> String {
         let listeners = [(HTTPS_PORT, self.listen), (HTTP_PORT, self.http)];
         let listeners = listeners

@@ -30,15 +30,15 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-/// The longest file in bytes.
+/// The maximum file size in bytes.
 pub const FILE_BYTES_MAX: usize = 64 * 1024;
-/// The most entries of a list, except the domains of web sites.
+/// The maximum number of entries in a list, except the domains of web sites.
 pub const LIST_MAX: usize = 16;
-/// The most domains of web sites.
+/// The maximum number of web site domains.
 pub const WEB_DOMAINS_MAX: usize = 64;
-/// The longest access or secret key in bytes.
+/// The maximum length of an access or secret key in bytes.
 pub const S3_KEY_BYTES_MAX: usize = 128;
-/// The longest name of a region in bytes.
+/// The maximum length of a region name in bytes.
 const REGION_BYTES_MAX: usize = 63;
 /// Some editors write it at the start of a UTF-8 file.
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -46,7 +46,7 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// Where a node runs. The defaults depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Platform {
-    /// A machine of its own, booted from an image of `trousseau image`: the node serves all
+    /// An appliance, booted from an image made by `trousseau image`: the node listens on all
     /// addresses.
     Machine,
     /// An operating system with other programs, started by `trousseau up`: the node serves the
@@ -62,17 +62,17 @@ pub struct NodeConfig {
     pub name: Option<Name>,
     /// Its zone; `None`: as before, and `home` at the first start.
     pub zone: Option<Name>,
-    /// Confirms that the node may go on without data that a damaged disk has lost. Each value is
+    /// Confirms that the node may continue without data that a damaged disk has lost. Each value is
     /// valid for one start.
     pub accept_loss: Option<Name>,
-    /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted.
     pub trusted_proxies: Vec<Proxies>,
     /// The names of the webhooks that receive alerts.
     pub alerts: Vec<String>,
-    /// The servers that know the addresses of the hosts in [`NodeConfig::webhooks`].
+    /// The DNS servers that resolve the hosts in [`NodeConfig::webhooks`].
     pub nameservers: Vec<NameServer>,
-    /// Certificates of authorities, in PEM. Servers outside of the cluster may prove their names by
-    /// them, too.
+    /// Additional CA certificates, in PEM, that are trusted when verifying servers outside the
+    /// cluster.
     pub authorities: Option<Authorities>,
     /// Network interfaces and addresses; for [`Platform::Machine`] only.
     pub network: Network,
@@ -84,9 +84,9 @@ pub struct NodeConfig {
     pub web: Web,
     /// TLS with clients.
     pub https: Https,
-    /// The provider of the domains; `None`: the operator keeps their records.
+    /// The DNS provider of the domains; `None`: the operator maintains their records.
     pub dns: Option<Dns>,
-    /// The console in the browser.
+    /// The web console.
     pub console: Console,
     /// The receivers of bucket events.
     pub webhooks: Webhooks,
@@ -156,12 +156,12 @@ pub struct Ssh {
     pub inspect: Vec<PublicKey>,
 }
 
-/// A mistake in a configuration.
+/// An error in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError {
-    /// From 1; 0: the mistake has no line of its own.
+    /// Counted from 1; 0 if the error does not belong to a line.
     pub line: usize,
-    /// A sentence.
+    /// The error message.
     pub what: String,
 }
 
@@ -183,7 +183,7 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// A broken rule: section and key of the setting, and a sentence.
+/// A violated rule: the section and key of the setting, and a message.
 type BrokenRule = (&'static str, &'static str, String);
 
 impl NodeConfig {
@@ -264,7 +264,7 @@ impl NodeConfig {
     /// Reads the text of a file.
     ///
     /// # Errors
-    /// The first mistake.
+    /// The first error.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         Self::parse_with(text, Self::default())
     }
@@ -273,7 +273,7 @@ impl NodeConfig {
     /// are checked afterwards, so that a flag can complete or correct a file.
     ///
     /// # Errors
-    /// The first mistake.
+    /// The first error.
     pub fn parse_with(text: &str, overrides: Self) -> Result<Self, ConfigError> {
         if text.len() > FILE_BYTES_MAX {
             let what = format!("longer than {FILE_BYTES_MAX} bytes");
@@ -295,10 +295,10 @@ impl NodeConfig {
     }
 
     /// Reads the valid parts of a file that [`NodeConfig::parse`] refuses, so that its operator can
-    /// still reach a machine with a wrong file.
+    /// still reach a machine with an invalid file.
     ///
-    /// In valid TOML each valid section counts, and in `[ssh]` each valid key. In text that is not
-    /// TOML the place of a value proves nothing: the public keys in it get the lesser role,
+    /// In valid TOML each valid section is used, and in `[ssh]` each valid key. In text that is not
+    /// TOML the position of a value cannot be trusted: the public keys in it get the lesser role,
     /// `inspect`, and all other settings are left out.
     pub fn salvage(text: &str) -> Self {
         let text = without_mark(text);
@@ -333,7 +333,7 @@ impl NodeConfig {
     }
 
     /// Checks the rules that concern several settings, or the length of a list. Returns the first
-    /// broken one.
+    /// violation.
     fn broken_rule(&self) -> Option<BrokenRule> {
         let length = |list: &Option<Vec<String>>| list.as_ref().map_or(0, Vec::len);
         let servers = self.clock.servers.as_ref().map_or(0, Vec::len);
@@ -387,7 +387,7 @@ impl NodeConfig {
 }
 
 impl NodeConfig {
-    /// Whether the node has to ask name servers: for a webhook, or for public https.
+    /// Whether the node has to query DNS servers: for a webhook, or for public https.
     pub fn uses_host_names(&self) -> bool {
         self.webhooks.have_host_names() || self.https.is_public()
     }
@@ -519,7 +519,7 @@ impl Ssh {
 }
 
 /// The public resolvers of two operators, each over IPv4 and IPv6: Cloudflare's and Google's. The
-/// node asks them only for the hosts that its configuration names.
+/// node queries them only for the hosts that its configuration names.
 fn public_name_servers() -> Vec<NameServer> {
     let servers = [
         IpAddr::V4(Ipv4Addr::new(1, 1, 1, 1)),
@@ -561,7 +561,7 @@ fn line_at(text: &str, offset: usize) -> usize {
     1 + before.filter(|byte| *byte == b'\n').count()
 }
 
-/// The line of a setting, or of its section if `key` is empty; 0 if the text does not have it in
+/// The line of a setting, or of its section if `key` is empty; 0 if the text does not contain it in
 /// the usual form, for example because a flag has set it.
 fn line_of(text: &str, section: &str, key: &str) -> usize {
     let mut current = "";

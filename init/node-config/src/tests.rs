@@ -252,7 +252,7 @@ fn a_flag_can_complete_a_file() {
     let mut flags = NodeConfig::default();
     flags.cluster.mesh = Some(Reachable("192.168.1.20:3901".parse().unwrap()));
     assert!(NodeConfig::parse_with(file, flags).is_ok());
-    // A mistake of the flags has no line.
+    // An error in the flags has no line number.
     let mut flags = NodeConfig::default();
     flags.web.domains = vec!["a.org".into()];
     assert_eq!(NodeConfig::parse_with(file, flags).unwrap_err().line, 0);

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-/// The longest name of a node or a zone in bytes: a DNS label (RFC 1035).
+/// The maximum length of a node or zone name in bytes: a DNS label (RFC 1035).
 const NAME_BYTES_MAX: usize = 63;
 /// The types of public keys that `[ssh]` accepts (RFC 8709, RFC 5656, OpenSSH's PROTOCOL.u2f).
 pub const SSH_KEY_KINDS: [&str; 5] = [
@@ -50,7 +50,7 @@ pub enum ObjectOwnership {
     ObjectWriter,
 }
 
-/// The address of a server, whose usual port is `PORT`.
+/// The address of a server, whose default port is `PORT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Server<const PORT: u16>(pub SocketAddr);

@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The most webhooks of a node.
+/// The maximum number of webhooks on a node.
 pub const WEBHOOKS_MAX: usize = 16;
-/// The longest URL in bytes.
+/// The maximum URL length in bytes.
 pub const URL_BYTES_MAX: usize = 1_024;
 
-/// What a URL begins with.
+/// The scheme of a URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scheme {
     Http,
@@ -37,7 +37,7 @@ impl Scheme {
         }
     }
 
-    /// The port where the URL names none (RFC 9110, 4.2; RFC 8314, 7.3).
+    /// The default port (RFC 9110, 4.2; RFC 8314, 7.3).
     fn port(self) -> u16 {
         match self {
             Self::Http => 80,
@@ -75,8 +75,8 @@ pub(crate) struct Url {
     credentials: Option<String>,
 }
 
-/// Leaves out everything that can be secret. Paths count, because many services have tokens in
-/// them.
+/// Leaves out everything that can be secret. That includes paths, because many services have tokens
+/// in them.
 impl fmt::Debug for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}/…", self.scheme.as_str(), self.destination)
@@ -87,7 +87,7 @@ impl Webhooks {
     /// Adds a webhook, written as `NAME=URL`.
     ///
     /// # Errors
-    /// A sentence that contains no secret part of the URL.
+    /// An error message that contains no secret part of the URL.
     pub fn add(&mut self, text: &str) -> Result<(), String> {
         let (name, url) = text
             .split_once('=')
@@ -131,7 +131,7 @@ impl Webhooks {
         by_mail.map(|(name, _)| name.0.as_str())
     }
 
-    /// Whether a name server must be asked for the address of one.
+    /// Whether any of them needs a DNS lookup.
     pub fn have_host_names(&self) -> bool {
         let is_name = |url: &Url| url.destination.parse::<SocketAddr>().is_err();
         self.0.values().any(is_name)
@@ -186,7 +186,7 @@ impl TryFrom<String> for Url {
 
 impl Url {
     /// # Errors
-    /// A sentence that contains at most the host of the URL.
+    /// An error message that contains at most the host of the URL.
     fn parse(url: &str) -> Result<Self, String> {
         if url.len() > URL_BYTES_MAX {
             return Err(format!("a URL of more than {URL_BYTES_MAX} bytes"));
@@ -224,7 +224,7 @@ impl Url {
 }
 
 /// The sender and the recipients of `/ADDRESS[,ADDRESS]...`, separated by commas. The sender is the
-/// user if that is an address, because many relays demand it, and the first recipient otherwise.
+/// user if that is an address, because many relays require it, and the first recipient otherwise.
 fn mailboxes_of(user: Option<&str>, target: &str) -> Result<String, String> {
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let recipients = decoded(target.strip_prefix('/').unwrap_or(target));

@@ -42,7 +42,7 @@ pub(crate) fn unpack(file: &File) -> io::Result<Option<Value>> {
     Ok(Some(config))
 }
 
-/// A tar archive with nothing but packages stands for them.
+/// A tar archive that contains only packages is treated as those packages.
 fn packages_or_layer(mut file: &File) -> io::Result<()> {
     let is_package = |path: &Path| path.extension().is_some_and(|end| end == "deb");
     let limit = HeaderLimit::default();
@@ -132,7 +132,7 @@ fn layer(input: impl Read, digest: Option<Digest>) -> io::Result<()> {
     input.finish()
 }
 
-/// The innermost error, because the crate `tar` hides that of the system behind its own.
+/// The innermost error, because the crate `tar` hides the operating system's error behind its own.
 fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }

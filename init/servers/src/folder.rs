@@ -23,10 +23,10 @@ impl Secrets {
         Self(all.filter_map(|path| path.canonicalize().ok()).collect())
     }
 
-    /// The path of a folder without links. A folder that is absent now keeps its path.
+    /// The path of a folder without links. A folder that does not exist yet keeps its path.
     ///
     /// # Errors
-    /// It contains a secret, or lies in one. The text begins with the folder.
+    /// It contains a secret, or is inside one. The text begins with the folder.
     pub fn check(&self, folder: &str) -> Result<String, String> {
         let path = Path::new(folder).canonicalize().unwrap_or(folder.into());
         let is_data = |path: &&Path| OF_ANY_NODE.iter().all(|name| path.join(name).is_file());

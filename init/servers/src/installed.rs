@@ -32,7 +32,7 @@ pub(crate) fn data_of(server: &Server) -> String {
 pub struct Installed<'a>(pub &'a Path);
 
 impl<'a> Installed<'a> {
-    /// All servers, as a node that starts now shall run them.
+    /// All servers, as a node that starts now should run them.
     ///
     /// # Errors
     /// A file cannot be read.
@@ -53,7 +53,7 @@ impl<'a> Installed<'a> {
         Ok(all)
     }
 
-    /// Begins a change, after the end of any other.
+    /// Begins a change, after waiting for any other to finish.
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -75,7 +75,7 @@ impl<'a> Installed<'a> {
     }
 }
 
-/// The right to change servers. Each error is a sentence with the path.
+/// The right to change servers. Each error is a message that includes the path.
 pub struct Change<'a> {
     data: &'a Path,
     lock: File,
@@ -92,8 +92,8 @@ impl Change<'_> {
         self.data.join(data_of(server))
     }
 
-    /// Lets this server count from the next start of the node, until this value is dropped. `None`
-    /// undoes that.
+    /// Makes this server effective from the next start of the node, until this value is dropped.
+    /// `None` undoes that.
     pub fn propose(&self, server: Option<&Server>) -> Result<(), String> {
         let written = self.lock.set_len(0).and_then(|()| {
             server.map_or(Ok(()), |server| {
@@ -103,7 +103,7 @@ impl Change<'_> {
         written.map_err(at(&self.data.join(CHANGE)))
     }
 
-    /// Keeps the program of this version from starting again until the file is closed.
+    /// Prevents the program of this version from restarting until the file is closed.
     pub fn pause(&self, server: &Server) -> Result<File, String> {
         // A new file, because the program can lock one that it finds.
         self.order(server, PAUSE_FILE, File::lock)
@@ -143,7 +143,7 @@ impl Change<'_> {
             .map_err(|error| format!("its data cannot be copied: {error}"))
     }
 
-    /// Lets this server count for good. Its tree and its data are on disk before.
+    /// Commits this server permanently. Its tree and its data are flushed to disk first.
     pub fn commit(&self, server: &Server) -> Result<(), String> {
         let path = self.record(server);
         let write = |new: &Path| {
@@ -154,7 +154,7 @@ impl Change<'_> {
         self.propose(None)
     }
 
-    /// Tells the init of a committed version its rights, and gives it the time to read them.
+    /// Sends a committed version's rights to its init, and waits long enough for init to read them.
     pub fn announce(&self, server: &Server) -> Result<(), String> {
         self.order(server, RIGHTS_FILE, |file| {
             Ok(serde_json::to_writer(file, &server.connections())?)
@@ -173,7 +173,7 @@ impl Change<'_> {
             .and(file_trees::remove(&data).map_err(at(&data)))
     }
 
-    /// Whether the tree of this version is left from an installation that was interrupted.
+    /// Whether the tree of this version is left over from an interrupted installation.
     pub fn was_never_committed(&self, server: &Server) -> bool {
         self.tree(server).exists() && !self.tree(server).join(RIGHTS_FILE).exists()
     }
@@ -190,8 +190,8 @@ impl Change<'_> {
     }
 }
 
-/// Writes a file that replaces `path` at once, so that a running node and a power cut see the old
-/// one or the new one.
+/// Writes a file that replaces `path` atomically, so that a running node and a power cut see the
+/// old one or the new one.
 pub fn replace<T>(path: &Path, write: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let new = path.with_extension("new");
     let written = write(&new)?;

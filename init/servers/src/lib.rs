@@ -1,8 +1,8 @@
 //! Unmodified servers, from the operator's side: their options, files, rights and manifests.
 //!
 //! [`Server`] is what the operator has granted, [`Installed`] keeps it in the node's data
-//! directory, [`manifests`] turns it into policy, and [`unpack`] makes the tree. Errors are
-//! sentences. Absent: any connection to a node or a registry; the scripts of packages.
+//! directory, [`manifests`] turns it into policy, and [`unpack`] makes the tree. Errors are plain
+//! messages. Absent: any connection to a node or a registry; the scripts of packages.
 #![forbid(unsafe_code)]
 
 mod archives;

@@ -1,4 +1,4 @@
-//! The manifests of the installed servers. They are made anew at each start of the node, because
+//! The manifests of the installed servers. They are regenerated each time the node starts, because
 //! both sides of a connection must name it.
 
 use crate::installed::{data_of, tree_of};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use server_init::{S3_HOST, S3_PORT};
 use std::collections::BTreeMap;
 
-/// That of a server that uses no other.
+/// The rank of a server that uses no other.
 const FIRST_RANK: usize = 200;
 const PROCESSES: u32 = 512;
 const OPEN_FILES_MAX: u32 = 8_192;

@@ -29,11 +29,11 @@ const DISK_MB: u32 = 10 * 1_024;
 pub struct Options {
     /// Unpacked in this order.
     pub files: Vec<PathBuf>,
-    /// The new version. It has the options of the former one, too.
+    /// The new version. It inherits the options of the previous one.
     pub server: Server,
     /// `--yes`.
     pub is_confirmed: bool,
-    /// `--wait`: the time in which the new version must serve.
+    /// `--wait`: the time in which the new version must become ready.
     pub wait: Option<Duration>,
 }
 
@@ -55,7 +55,7 @@ impl Options {
             .ok_or("name at least one file".into())
     }
 
-    /// For a server from a backup. One that is installed keeps its present rights and limits.
+    /// For a server from a backup. One that is installed keeps its current rights and limits.
     ///
     /// # Errors
     /// A usage error.

@@ -14,14 +14,14 @@ pub struct Origin {
     pub node_key: String,
     /// The name of the node, for messages.
     pub node: String,
-    /// Above that of all backups which existed when this one began.
+    /// Higher than that of every backup that existed when this one began.
     pub sequence: u64,
 }
 
 /// `--keep N [--former-nodes]`.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
-    /// The number of backups that stay, with the new one.
+    /// The number of backups to keep, including the new one.
     pub keep: NonZeroUsize,
     /// The backups of former members and of release 0.2 count, too.
     pub former_nodes: bool,

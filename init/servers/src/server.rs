@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 pub struct Server {
     /// The name of its service, and its host name for other servers.
     pub name: String,
-    /// Each installation raises it, and has a tree and a copy of the data of its own.
+    /// Each installation increments it and gets its own tree and its own copy of the data.
     pub version: u32,
     /// Whether it runs.
     pub state: State,
     /// The number of its user id, which owns the data.
     pub(crate) user: u16,
-    /// Where the program listens; `None` until the image has told.
+    /// Where the program listens; `None` until the image specifies it.
     pub(crate) port: Option<u16>,
     /// Where clients reach it.
     pub listen: Option<SocketAddr>,
@@ -61,7 +61,7 @@ pub enum State {
 }
 
 impl Server {
-    /// Its rights in sentences.
+    /// Its rights, described in words.
     pub fn rights(&self) -> String {
         let list = |names: &BTreeSet<String>| {
             (!names.is_empty()).then(|| Vec::from_iter(names.clone()).join(", "))
@@ -106,7 +106,7 @@ impl Server {
         )
     }
 
-    /// The rights that its init can end while it runs.
+    /// The rights that its init can revoke while it runs.
     pub(crate) fn connections(&self) -> BTreeSet<Right> {
         let s3 = (!self.buckets.is_empty()).then(|| S3_HOST.into());
         let hosts = self.uses.iter().cloned().chain(s3).map(Right::Use);
@@ -125,7 +125,7 @@ impl Server {
         }
     }
 
-    /// Takes away the right that these options of `install` give. Returns whether it had it.
+    /// Revokes the right that these options of `install` give. Returns whether it had it.
     pub fn withdraw(&mut self, right: &[&str]) -> bool {
         match right {
             ["--listen"] => self.listen.take().is_some(),

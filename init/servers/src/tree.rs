@@ -21,8 +21,8 @@ const ACCOUNTS_BYTES_MAX: u64 = 4 << 20;
 
 /// Unpacks `files` into the new directory `tree`. Returns the server with its port.
 ///
-/// The tree becomes the root of this process for good, so that no name and no link in an archive
-/// leads out of it. The process must have one thread.
+/// The tree becomes the root of this process permanently, so that no name and no link in an archive
+/// can escape it. The process must have one thread.
 ///
 /// # Errors
 /// A file cannot be unpacked, or neither operator nor image names the port or the command.
@@ -60,7 +60,7 @@ pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Serv
 /// Prepares a tree from a backup for this version, which has another access key.
 ///
 /// # Errors
-/// It is no tree of a server.
+/// It is not the tree of a server.
 pub fn adopt(tree: &Path, server: &Server) -> Result<(), String> {
     let file = tree.join(START_FILE.trim_start_matches('/'));
     let adopt = || {
@@ -138,7 +138,7 @@ fn start_of(server: &Server, image: &Value) -> Start {
 
 fn complete(name: &str, start: &Start) -> io::Result<()> {
     fs::create_dir_all("/etc")?;
-    // The first line with a number counts, and the server's user and group have the number 1.
+    // The first line with a given id takes precedence, and the server's user and group have id 1.
     let before = |file, line: String| accounts(file).map(|text| (file, line + &text));
     for (file, text) in [
         before("/etc/passwd", format!("{name}:x:1:1::/data:/bin/sh\n"))?,

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use supervision::SupervisedProcess;
 
-/// Each pair: the grant name of the bus's end, the other daemon, and the grant name of its end.
+/// Each pair: the grant name of the bus's end, the other daemon, and the grant name of that
+/// daemon's end.
 const PAIRS: [(&str, &str, &str); 6] = [
     ("door:membership", "membership", "door"),
     ("door:orchestrator", "orchestrator", "door"),
@@ -60,8 +61,8 @@ impl Channels {
         Ok(ends)
     }
 
-    /// Drops the waiting ends that lead to `daemon`, which has ended. Each pair has the bus at one
-    /// end.
+    /// Drops the pending channel ends whose peer is `daemon`, which has exited. Each pair has the
+    /// bus at one end.
     pub(super) fn forget(&mut self, daemon: &str) {
         self.waiting
             .retain(|(waiting, _), _| daemon != "bus" && *waiting != "bus");

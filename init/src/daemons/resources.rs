@@ -121,13 +121,13 @@ impl DaemonResources {
         (daemon == "bus").then(|| self.run.as_fd())
     }
 
-    /// Whether the router of the home is asked for ports.
+    /// Whether port forwarding is requested from the home router.
     fn opens_ports(&self) -> bool {
         let mut settings = self.settings.iter();
         settings.any(|(name, value)| *name == "open_ports" && !value.is_empty())
     }
 
-    /// The files and sockets that are opened anew for each start of `daemon`, by grant name.
+    /// The files and sockets that are reopened for each start of `daemon`, by grant name.
     pub(super) fn opened_for(&self, daemon: &str) -> Result<Vec<(&'static str, OwnedFd)>, String> {
         let fails = |what: &str, errno: Errno| format!("{what}: {errno}");
         let sockets = own_machine::sockets_of(daemon);

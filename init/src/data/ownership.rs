@@ -15,7 +15,7 @@ use std::path::Path;
 /// The start of a label's name. The node's key follows.
 const LABEL_PREFIX: &str = "node.";
 /// The file in the data directory that exists once all directories have labels. It contains the
-/// last confirmation of a loss, so that each confirmation counts for one start.
+/// last confirmation of a loss, so that each confirmation is valid for one start.
 const LABELLED: &str = "labelled";
 
 /// A directory with data that must not disappear unnoticed.
@@ -59,7 +59,7 @@ pub const ACCEPT_LOSS_PREFIX: &str = "up-";
 struct History {
     /// The node's services have run.
     has_run: bool,
-    /// The data directory is of a release without labels.
+    /// The data directory comes from a release without labels.
     is_unlabelled: bool,
     /// The operator confirms a loss for this start.
     accepts_loss: bool,
@@ -208,7 +208,7 @@ mod tests {
             Self { data, key }
         }
 
-        /// A node whose services have run. Without `labels`, under release 0.1 or 0.2.
+        /// A node whose services have run. Without `labels`, it ran release 0.1 or 0.2.
         fn used(number: u8, labels: bool) -> Self {
             let node = Self::new(number);
             if labels {

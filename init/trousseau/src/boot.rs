@@ -1,5 +1,5 @@
-//! The first process of a machine of its own: boots the machine, runs the node, and powers off or
-//! restarts the machine.
+//! The first process of an appliance: boots the machine, runs the node, and powers off or restarts
+//! the machine.
 
 use crate::extra_services::{self, Service};
 use crate::kept_services::KeptServices;
@@ -25,7 +25,7 @@ pub(crate) fn first_stage() -> ! {
 /// the machine.
 pub(crate) fn second_stage(began: Option<&str>) -> ! {
     let _ = rustix::thread::set_name(c"init");
-    // Only init writes to the console. The output of libraries is discarded.
+    // Only init writes to the screen and the serial line. The output of libraries is discarded.
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(&null);
         let _ = rustix::stdio::dup2_stdout(&null);

@@ -1,4 +1,4 @@
-//! The certificates of `--certificate`. The node cannot open files of its operator, so the launcher
+//! The certificates of `--certificate`. The node cannot open the operator's files, so the launcher
 //! reads them, at the start and when they change, and adds them as `trousseau certificate add`
 //! does.
 
@@ -7,18 +7,18 @@ use rustix::net::RecvFlags;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The time between two looks at the files. Their tools replace them weeks before the end.
+/// The interval between checks of the files. Renewal tools replace them weeks before they expire.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// The files, and what the node has of them.
+/// The files, and which of their contents the node has.
 pub(crate) struct CertificateFiles {
     paths: Vec<PathBuf>,
     /// What the node has accepted.
     added: String,
-    /// What was sent or refused last, so that the same text is not tried again and again.
+    /// What was sent or refused last, so that the same text is not retried endlessly.
     sent: String,
     pub(crate) request: Option<Request>,
-    /// The time of the next look; `None` before the node is ready, and without files.
+    /// The time of the next check; `None` before the node is ready, or if there are no files.
     pub(crate) next: Option<Instant>,
     last_problem: String,
 }
@@ -35,12 +35,12 @@ impl CertificateFiles {
         }
     }
 
-    /// The node answers from now on.
+    /// The node accepts commands from now on.
     pub(crate) fn node_is_ready(&mut self) {
         self.next = (!self.paths.is_empty()).then(Instant::now);
     }
 
-    /// Looks at the files when it is time, and reads the node's answer.
+    /// Checks the files when a check is due, and reads the node's response.
     pub(crate) fn proceed(&mut self, data: &Path) {
         if self.next.is_some_and(|next| next <= Instant::now()) {
             self.next = Some(Instant::now() + LOOK_EVERY);

@@ -1,5 +1,5 @@
-//! The command line: parses the arguments and runs the command. The running node answers the verbs
-//! of `protocol::verbs`. This process runs the other commands, such as `up`, `caps --can`,
+//! The command line: parses the arguments and runs the command. The running node answers the
+//! commands in `protocol::verbs`. This process runs the other commands, such as `up`, `caps --can`,
 //! `backup`, `install` and `run`.
 
 use crate::help::{help_about, not_a_verb, not_an_option, usage};
@@ -53,7 +53,7 @@ enum Mistake {
 
 /// Runs the command. Exit status: 0 success, 1 refused or failed, 2 usage error.
 pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
-    // The command of a server has options of its own.
+    // The command of a server has its own options.
     let words = arguments
         .iter()
         .enumerate()
@@ -114,7 +114,7 @@ pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
                 return usage(&format!("{flag} is an option of `up`, not of `{first}`"));
             }
             if let ["restore" | "run" | "stop", _, ..] = verb.as_slice() {
-                // These change the node without its console. They report a missing node.
+                // These change the node without its `console` service. They report a missing node.
                 let _ = control::call(&line.data, &["note".into(), verb.join(" ")], false, None);
             }
             match verb.as_slice() {
@@ -155,7 +155,7 @@ pub(crate) fn run(mut arguments: Vec<String>) -> ExitCode {
                 {
                     usage(&not_a_verb(first))
                 }
-                // The console checks the arguments of a verb.
+                // The `console` service checks the arguments of a command.
                 _ => control::run(&line.data, &line.verb, line.json),
             }
         }
@@ -204,7 +204,8 @@ impl CommandLine {
                     let value = value()?;
                     line.set(argument, value)?;
                 }
-                // Verbs can have options of these names, for example `logs --service S`.
+                // The node's commands can have options with these names, for example
+                // `logs --service S`.
                 "--config" | "--service" | "--name" | "--zone" | "--capacity" | "--mesh"
                 | "--gossip" | "--join" | "--copies"
                     if is_up =>

@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The commands whose answers have the names that an argument can be.
+/// The commands whose responses list the possible values of an argument.
 const NAMES: [(&str, &[&str], &str); 4] = [
     ("BUCKET", &["bucket", "list"], "name"),
     ("KEY", &["key", "list"], "name"),
@@ -56,7 +56,7 @@ fn split<'a>(typed: &'a str, data: &mut PathBuf) -> (Vec<&'a str>, &'a str) {
     (words, last)
 }
 
-/// The names in the answer of a command; none if no node runs.
+/// The names in the response of a command; none if no node runs.
 fn names(data: &Path, verb: &[&str]) -> Vec<String> {
     let words: Vec<String> = verb.iter().map(|word| (*word).to_owned()).collect();
     let Ok((0, text)) = control::call(data, &words, true, None) else {
@@ -115,7 +115,7 @@ fn arguments(form: &Form, given: &[&str], ask: impl Fn(&[&str]) -> Vec<String>) 
         (!value.starts_with("--") && !value.is_empty()).then(|| value.clone())
     };
     let named = |argument: &str| -> Vec<String> {
-        // NAME is a thing of the kind that the command begins with.
+        // NAME refers to the kind of object named by the command's first word.
         let kind = match (argument, form.words) {
             ("NAME", ["bucket", "create"]) => return Vec::new(),
             ("NAME", ["bucket", ..]) | ("B", _) => "BUCKET",

@@ -1,5 +1,5 @@
-//! The client of the control socket in the data directory: sends a verb to the running node and
-//! shows the answer.
+//! The client of the control socket in the data directory: sends a command to the running node and
+//! shows the response.
 
 use crate::text_file;
 use protocol::Channel;
@@ -21,8 +21,8 @@ use std::time::Duration;
 /// The data directory without `--data`.
 pub(crate) const DEFAULT_DATA: &str = "./trousseau-data";
 
-/// The limit for an answer. Slow verbs, which wait for a sweep or for the restart of a service,
-/// need less.
+/// The timeout for a response. Even slow commands, which wait for a sweep or a service restart,
+/// take less.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 
 /// The path of the socket. Its directory is the root of the bus.
@@ -49,7 +49,7 @@ fn connect_to(path: &Path, data: &Path) -> Result<Channel, String> {
     })
 }
 
-/// Adds `--data` to the commands that an answer suggests, so that they can be pasted. `up` and
+/// Adds `--data` to the commands that a response suggests, so that they can be pasted. `up` and
 /// `image` are suggested for other nodes.
 fn with_data(text: &str, data: &Path) -> String {
     const COMMAND: &str = "`trousseau ";
@@ -72,7 +72,7 @@ fn with_data(text: &str, data: &Path) -> String {
     })
 }
 
-/// Sends a verb to the node of `data` and shows the answer.
+/// Sends a command to the node of `data` and shows the response.
 pub(crate) fn run(data: &Path, words: &[String], json: bool) -> ExitCode {
     let input = match input(words) {
         Ok(input) => input,
@@ -93,7 +93,7 @@ pub(crate) fn run(data: &Path, words: &[String], json: bool) -> ExitCode {
 }
 
 /// The content of the files after `--file`. This process reads them, because the node cannot open
-/// files of its operator.
+/// the operator's files.
 fn input(words: &[String]) -> Result<Option<String>, String> {
     let options = words.iter().zip(words.iter().skip(1));
     let paths = options.filter(|(option, _)| *option == "--file");
@@ -104,7 +104,7 @@ fn input(words: &[String]) -> Result<Option<String>, String> {
     }
 }
 
-/// The content of files, one after the other, as the input of a verb.
+/// The concatenated contents of files, as the input of a command.
 pub(crate) fn read_files(paths: &[impl AsRef<Path>]) -> Result<String, String> {
     let mut all = String::new();
     for path in paths {
@@ -123,7 +123,7 @@ pub(crate) fn read_files(paths: &[impl AsRef<Path>]) -> Result<String, String> {
     Ok(all)
 }
 
-/// Prints an answer, on the standard error if the status is not 0, and returns the status.
+/// Prints a response, on the standard error if the status is not 0, and returns the status.
 pub(crate) fn show(status: u8, text: &str) -> ExitCode {
     match status {
         0 => crate::output::print(text),
@@ -134,7 +134,7 @@ pub(crate) fn show(status: u8, text: &str) -> ExitCode {
     }
 }
 
-/// Sends a verb and waits for the answer: exit status and text.
+/// Sends a command and waits for the response: exit status and text.
 pub(crate) fn call(
     data: &Path,
     words: &[String],
@@ -156,14 +156,14 @@ pub(crate) fn call(
     }
 }
 
-/// A sent verb, and the received part of its answer.
+/// A command that has been sent, and the part of its response received so far.
 pub(crate) struct Request {
     channel: Channel,
     buffer: ReceiveBuffer,
     text: String,
 }
 
-/// The state of an answer.
+/// The state of a response.
 pub(crate) enum Answer {
     /// The exit status and the whole text.
     Complete(u8, String),
@@ -174,7 +174,7 @@ pub(crate) enum Answer {
 }
 
 impl Request {
-    /// Sends a verb to the node of `data`.
+    /// Sends a command to the node of `data`.
     pub(crate) fn send(
         data: &Path,
         words: &[String],
@@ -207,7 +207,7 @@ impl Request {
         })
     }
 
-    /// Receives the next part of the answer. With DONTWAIT, it does not wait for one.
+    /// Receives the next part of the response. With DONTWAIT, it does not wait for one.
     pub(crate) fn receive(&mut self, flags: RecvFlags) -> Result<Answer, String> {
         let piece = self
             .channel

@@ -14,7 +14,7 @@ pub(crate) struct Service {
     pub(crate) file: String,
     /// The text of its manifest.
     pub(crate) manifest: String,
-    /// The path of its program; `None` for an installed server, and on a machine.
+    /// The path of its program; `None` for an installed server, and on an appliance.
     pub(crate) program: Option<PathBuf>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn read(paths: &[PathBuf]) -> Result<(Vec<Service>, Policy), String> 
     Ok((services, policy))
 }
 
-/// Reads and checks each manifest by itself.
+/// Reads and checks each manifest in isolation.
 pub(crate) fn of_files(paths: &[PathBuf]) -> Result<Vec<Service>, String> {
     paths.iter().map(|path| of_file(path)).collect()
 }

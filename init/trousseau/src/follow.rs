@@ -1,4 +1,4 @@
-//! `logs --follow`: asks the node again and again, and prints the lines that are new.
+//! `logs --follow`: polls the node and prints new lines.
 
 use crate::control;
 use protocol::inspect::LIST_MAX;
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// Runs until it is interrupted, or until nobody reads. With `json`, each line is a document.
+/// Runs until it is interrupted, or until its output is closed. With `json`, each line is a
+/// document.
 pub(crate) fn logs(data: &Path, words: &[String], json: bool) -> ExitCode {
     let mut words: Vec<String> = words
         .iter()
@@ -32,7 +33,7 @@ pub(crate) fn logs(data: &Path, words: &[String], json: bool) -> ExitCode {
         .all(|line| writeln!(std::io::stdout(), "{line}").is_ok())
     {
         std::thread::sleep(ASK_EVERY);
-        // A node that restarts does not answer for a moment.
+        // A restarting node is briefly unresponsive.
         let Ok(lines) = ask(data, &words, json) else {
             continue;
         };

@@ -1,5 +1,5 @@
-//! `trousseau function deploy`, `list`, `logs` and `remove`. They are requests of S3, so the owner
-//! of a bucket needs nothing but its key. For the operator, `deploy` also prepares the node.
+//! `trousseau function deploy`, `list`, `logs` and `remove`. They are S3 requests, so the owner of
+//! a bucket needs nothing but its key. For the operator, `deploy` also prepares the node.
 
 mod options;
 
@@ -107,7 +107,7 @@ fn read_program(path: &str) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     }
 }
 
-/// Gives the node what it lacks: the bucket, an address for web sites, the grant.
+/// Sets up whatever the node is missing: the bucket, an address for web sites, the grant.
 fn prepare_node(data: &Path, Options { bucket, limits, .. }: &Options<'_>) -> Result<(), String> {
     let running = Rows::of_node(data)?;
     let facts = ask(data, &["bucket", "info", bucket])
@@ -179,7 +179,7 @@ impl Buckets {
         ))
     }
 
-    /// The limits and the address of the site, as `function allow` has noted them.
+    /// The limits and the address of the site, as `function allow` has recorded them.
     fn grant(&self) -> Result<(Limits, String), String> {
         let xml = self
             .functions
@@ -241,7 +241,7 @@ impl Buckets {
         ))
     }
 
-    /// The lines of all nodes, in the order of their times.
+    /// The lines of all nodes, sorted by time.
     fn logs(&self, name: &str) -> Result<Done, String> {
         self.find(name)?;
         let mut text = String::new();

@@ -1,11 +1,11 @@
-//! The help text, and the answers to usage errors.
+//! The help text, and the messages for usage errors.
 
 use crate::output::print;
 use crate::own_services;
 use protocol::verbs::{self, Role};
 use std::process::ExitCode;
 
-/// The first part of the help. The verbs and [`OPTIONS`] follow.
+/// The first part of the help. The node's commands and [`OPTIONS`] follow.
 const USAGE: &str = "\
 usage: trousseau [up] [--config FILE] [--data DIR] [--s3 ADDRESS:PORT] [--ssh ADDRESS:PORT] [--web ADDRESS:PORT]
                       [--s3-domain NAME]... [--web-domain NAME]... [--trusted-proxy ADDRESS]... [--object-ownership O]
@@ -73,7 +73,7 @@ const OPTIONS: &str = "
 exit status: 0 success, 1 refused or failed, 2 usage error
 ";
 
-/// The commands that are no verbs, because no running node answers them.
+/// The local commands, which are not sent to a running node.
 const WITHOUT_A_NODE: [&str; 4] = ["up", "image", "help", "version"];
 /// The commands that this process runs itself, with the help of a running node, and their help.
 const OWN: [(&[&str], &str); 4] = [
@@ -137,7 +137,7 @@ pub(crate) fn options_of_up() -> impl Iterator<Item = &'static str> {
     words.filter(|word| word.starts_with("--"))
 }
 
-/// The commands that are not in the table of verbs.
+/// The commands that are not in the table in `protocol::verbs`.
 pub(crate) fn words_without_a_node() -> impl Iterator<Item = &'static str> {
     let own = OWN.into_iter().flat_map(|(words, _)| words);
     WITHOUT_A_NODE.into_iter().chain(own.copied())
@@ -154,7 +154,7 @@ fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
-/// The most mistyped letters of a word that is still recognised.
+/// The maximum number of mistyped letters in a word that is still recognised.
 const MISTYPED_MAX: usize = 2;
 
 pub(crate) fn usage(mistake: &str) -> ExitCode {

@@ -144,7 +144,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// The text of a `node.toml` without mistakes.
+/// The text of a `node.toml` that has been validated.
 fn read_config(file: &Path) -> Result<String, String> {
     let text = text_file::read(file)?;
     let checked = NodeConfig::parse(&text);

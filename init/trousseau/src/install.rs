@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The name under which this program runs [`unpack`].
 pub(crate) const UNPACK: &str = "unpack-server";
 
-/// An update must serve within this time, so that the former version is back within 10 s.
+/// An update must become ready within this time, so that the previous version is back within 10 s.
 const UPDATE_WITHIN: Duration = Duration::from_secs(7);
 
 /// A running node whose servers this process may change.
@@ -37,7 +37,7 @@ pub(crate) fn is_about_a_server(words: &[&str]) -> bool {
     }
 }
 
-/// Runs a command for the init of a machine, which keeps the output.
+/// Runs a command for the init of an appliance, which keeps the output.
 pub(crate) fn on_machine(words: Vec<String>) -> ExitCode {
     if let Err(mistake) = crate::repeated_options::check(&words) {
         return crate::help::usage(&mistake);
@@ -115,8 +115,8 @@ impl Node<'_> {
         Ok(done)
     }
 
-    /// Runs a new version while its clients wait, and commits it when its port answers. `make`
-    /// writes its tree and its data, and returns the pause of the former version.
+    /// Runs a new version while its clients wait, and commits it when its port responds. `make`
+    /// writes its tree and its data, and returns the pause of the previous version.
     fn replace(
         &self,
         options: &Options,
@@ -129,9 +129,9 @@ impl Node<'_> {
         if !options.is_confirmed && !confirms() {
             return Err("nothing is installed; --yes skips the question".into());
         }
-        // From here on, Ctrl-C would leave the former version stopped.
+        // From here on, Ctrl-C would leave the previous version stopped.
         let _signals = up::catch_signals();
-        self.change.discard(&server)?; // of a command that was interrupted
+        self.change.discard(&server)?; // left by an interrupted command
         let tried = self.make_key(&mut server).and_then(|()| {
             let _pause = make(&mut server)?;
             if server.site.is_some() && Rows::of_node(self.data)?.get("web").is_none() {
@@ -181,7 +181,7 @@ impl Node<'_> {
         Ok(pause)
     }
 
-    /// Whether the things that its rights name exist, and are free.
+    /// Whether the resources that its rights name exist and are not in use.
     fn check_rights(&self, server: &Server) -> Result<(), String> {
         let (former, data) = (self.former(&server.name), self.change.data(server));
         for bucket in &server.buckets {
@@ -209,7 +209,7 @@ impl Node<'_> {
         }
     }
 
-    /// Whether its manifest fits all others.
+    /// Whether its manifest is consistent with all others.
     fn check_policy(&self, server: &Server) -> Result<(), String> {
         let others = self
             .servers
@@ -251,7 +251,7 @@ impl Node<'_> {
             )?;
         }
         self.commit(&server)?;
-        // A mount, a call of `web` and a setting end only with their processes.
+        // A mount, a call of `web` and a setting are revoked only when their processes exit.
         let needs_restart = matches!(right, ["--folder" | "--site" | "--loopback-clients"]);
         if needs_restart || self.change.announce(&server).is_err() {
             self.restart()?;
@@ -323,7 +323,7 @@ impl Node<'_> {
         running_node::restart(self.data, &Rows::of_node(self.data)?)
     }
 
-    /// Each version has a key of its own, so a failed update leaves no right behind.
+    /// Each version has its own key, so a failed update leaves no right behind.
     fn make_key(&self, server: &mut Server) -> Result<(), String> {
         if server.buckets.is_empty() {
             return Ok(());
@@ -373,7 +373,7 @@ fn confirms() -> bool {
     matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes")
 }
 
-/// In a process of its own, because unpacking changes the root.
+/// In a separate process, because unpacking changes the root.
 fn unpack_in_child(files: &[PathBuf], tree: &Path, server: &Server) -> Result<Server, String> {
     let run = || -> std::io::Result<Result<Server, String>> {
         let mut child = Command::new("/proc/self/exe")

@@ -1,10 +1,11 @@
-//! Starts a node anew with the program that is installed by now, and returns to the former one if
-//! the node does not serve with it.
+//! Restarts a node with the currently installed program, and rolls back to the previous one if the
+//! node does not become ready.
 //!
-//! The process that was started first, which an init system or a terminal knows, stays: it becomes
-//! the *keeper* and starts `trousseau up` with its own arguments again. The started process has one
-//! end of a channel as its standard input. It gets the open listeners there, and sends [`READY`]
-//! and [`RENEW`]. The two can be of different releases, so these packets stay as they are.
+//! The process that was started first, which an init system or a terminal knows, keeps running: it
+//! becomes the *keeper* and starts `trousseau up` with its own arguments again. The started process
+//! has one end of a channel as its standard input. It gets the open listeners there, and sends
+//! [`READY`] and [`RENEW`]. The two can belong to different releases, so these packets must not
+//! change.
 
 use crate::listeners::Listeners;
 use crate::up;
@@ -25,19 +26,19 @@ use std::time::{Duration, Instant};
 
 /// The keeper sends the listeners with this text.
 const LISTENERS: &str = "listeners";
-/// The node sends this when it serves.
+/// The node sends this when it is ready.
 const READY: &str = "ready";
-/// If the node is to be started anew, it sends this word, the number of its [`Renewal`], and its
-/// listeners before it ends.
+/// To be restarted, the node sends this word, the number of its [`Renewal`], and its listeners
+/// before it exits.
 const RENEW: &str = "renew";
-/// In this variable, the started process gets its [`Renewal`]: the number, and after a blank why
-/// the former program runs again.
+/// In this variable, the started process gets its [`Renewal`]: the number, and then a space and the
+/// reason why the previous program runs again.
 const VARIABLE: &str = "TROUSSEAU_RENEWAL";
 
-/// The time in which the node must serve with another program. It is shorter than the time that a
-/// rolling restart gives to each node.
+/// The time in which the node must become ready with another program. It is shorter than the time
+/// that a rolling restart gives to each node.
 const READY_WITHIN: Duration = Duration::from_secs(4 * 60);
-/// The time for its end, as in the unit file of the package.
+/// The time allowed for shutdown, as in the package's unit file.
 const STOP_WITHIN: Duration = Duration::from_secs(90);
 /// The longest wait for an event; nothing is due after it.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -52,7 +53,7 @@ impl Kept {
     /// `None`: this process has no keeper.
     pub(crate) fn of_environment() -> Option<Self> {
         let renewal = parse(&std::env::var(VARIABLE).ok()?)?;
-        // As the node itself, it ends with the process that an init system knows.
+        // Like the node itself, it exits together with the process that an init system knows.
         let killed = Some(rustix::process::Signal::KILL);
         let _ = rustix::process::set_parent_process_death_signal(killed);
         let received = keeper()?.receive(&mut ReceiveBuffer::new(), RecvFlags::DONTWAIT);
@@ -100,16 +101,16 @@ fn to_text(renewal: &Renewal) -> String {
     }
 }
 
-/// The path of the program that runs, also if another one is installed there by now.
+/// The path of the running program, even if another one has since been installed there.
 pub(crate) fn path() -> std::io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let text = path.to_str();
-    // The kernel marks the name of a removed file so (proc(5), `exe`).
+    // The kernel appends this to the name of a deleted file (proc(5), `exe`).
     let removed = text.and_then(|path| path.strip_suffix(" (deleted)"));
     Ok(removed.map_or(path.clone(), PathBuf::from))
 }
 
-/// Starts the node, which has just ended, with the installed program. Returns after its end.
+/// Starts the node, which has just exited, with the installed program. Returns when it exits.
 pub(crate) fn renew(
     is_kept: bool,
     mut number: u64,
@@ -139,7 +140,7 @@ pub(crate) fn renew(
     }
 }
 
-/// The same exit status; as a shell does, 128 and the signal for a process that was killed.
+/// The same exit status; for a killed process, 128 plus the signal number, as in a shell.
 fn exit_code(status: ExitStatus) -> ExitCode {
     let signal = || status.signal().map(|signal| 128 + signal);
     let code = status.code().or_else(signal);
@@ -151,26 +152,27 @@ fn failure() -> ExitStatus {
     ExitStatus::from_raw(1 << 8)
 }
 
-/// How a started program has ended.
+/// How a started program exited.
 enum End {
-    /// It has served, or was asked to end.
+    /// It became ready, or was asked to stop.
     Over(ExitStatus),
-    /// It is to be started anew, with these listeners.
+    /// It is to be restarted with these listeners.
     Renew(u64, Vec<OwnedFd>),
-    /// It has never served, for this reason.
+    /// It never became ready, for this reason.
     NeverReady(ExitStatus, String),
 }
 
 struct Keeper {
     signals: SignalFd,
     path: PathBuf,
-    /// The last program with which the node has served.
+    /// The last program with which the node became ready.
     former: File,
     listeners: Vec<OwnedFd>,
 }
 
 impl Keeper {
-    /// Starts the installed program, or the former one again if the node does not serve with it.
+    /// Starts the installed program, and falls back to the previous one if the node does not become
+    /// ready.
     fn start_another(&mut self, number: u64) -> End {
         let renewal = |failed| Renewal { number, failed };
         let why = match self.run_installed(&renewal(None), Some(READY_WITHIN)) {
@@ -182,14 +184,14 @@ impl Keeper {
             "trousseau: the node does not serve with {path}: {why}; it returns to the former program"
         );
         match self.run(&self.former, &renewal(Some(why)), None) {
-            // The new program may have converted the data, which the former one then refuses.
+            // The new program may have converted the data, which the previous one then refuses.
             End::NeverReady(..) => self.run_installed(&renewal(None), None),
             served => served,
         }
     }
 
-    /// As [`Keeper::run`], with the installed program. It is the former one from then on, if the
-    /// node has served with it.
+    /// Like [`Keeper::run`], with the installed program. It becomes the fallback once the node has
+    /// been ready with it.
     fn run_installed(&mut self, renewal: &Renewal, within: Option<Duration>) -> End {
         let installed = match File::open(&self.path) {
             Ok(installed) => installed,
@@ -202,7 +204,7 @@ impl Keeper {
         end
     }
 
-    /// Runs `program` until it ends. It is stopped if it does not serve `within` this time.
+    /// Runs `program` until it exits. It is stopped if it is not ready `within` this time.
     fn run(&self, program: &File, renewal: &Renewal, within: Option<Duration>) -> End {
         let (mut child, channel) = match self.start(program, renewal) {
             Ok(started) => started,
@@ -245,7 +247,7 @@ impl Keeper {
         let (ours, theirs) = Channel::pair()?;
         let listeners = borrowed(&self.listeners);
         ours.send(LISTENERS.as_bytes(), &listeners, SendFlags::empty())?;
-        // By its descriptor, because the former program has no path any more.
+        // By its descriptor, because the previous program has no path any more.
         let child = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()))
             .arg0(&self.path)
             .args(std::env::args_os().skip(1))
@@ -256,7 +258,7 @@ impl Keeper {
     }
 }
 
-/// What a started program has said.
+/// What a started program has reported.
 #[derive(Default)]
 struct Said {
     is_ready: bool,
@@ -264,7 +266,7 @@ struct Said {
 }
 
 impl Said {
-    /// Reads what has come. `false` once the process has closed its end.
+    /// Reads pending messages. `false` once the process has closed the channel.
     fn read(&mut self, channel: &Channel, buffer: &mut ReceiveBuffer) -> bool {
         loop {
             let packet = match channel.receive(buffer, RecvFlags::DONTWAIT) {

@@ -51,7 +51,7 @@ impl KeptServices {
         paths
     }
 
-    /// All of them. An unreadable one is a warning, a sentence each.
+    /// All of them, with a warning for each unreadable one.
     pub(crate) fn read_own(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = (Vec::new(), Vec::new());
         for path in self.manifests() {
@@ -84,8 +84,8 @@ impl KeptServices {
         Ok(service)
     }
 
-    /// Adds them to the `services` of this start, and to their `policy`. Those that contradict
-    /// others are left out, because the node must start without them: a warning each.
+    /// Adds them to the `services` of this start, and to their `policy`. Those that conflict with
+    /// others are left out, because the node must start without them; each produces a warning.
     pub(crate) fn join(&self, services: &mut Vec<Service>, policy: &mut Policy) -> Vec<String> {
         let (mut kept, mut warnings) = self.read();
         while !kept.is_empty() {
@@ -106,7 +106,7 @@ impl KeptServices {
         warnings
     }
 
-    /// Keeps a service, in the place of an earlier one of its name.
+    /// Stores a service, replacing an earlier one of the same name.
     pub(crate) fn keep(&self, service: &Service) -> Result<(), String> {
         let program = service.path()?;
         let keep = || -> IoResult<()> {
@@ -159,8 +159,8 @@ impl KeptServices {
     }
 }
 
-/// Takes out the services whose manifests are wrong, with the reason. If the mistakes are in other
-/// manifests, which are right without these, it takes all.
+/// Removes the services whose manifests are invalid, and gives the reason. If the errors are in
+/// other manifests that are valid without these, it removes all of them.
 fn take_wrong(kept: &mut Vec<Service>, error: &ManifestError) -> Vec<(String, String)> {
     let mistakes_of = |service: &Service| {
         let mistakes = error.mistakes.iter();

@@ -1,5 +1,5 @@
 //! The listeners of a node for clients: S3, web sites and https. The launcher keeps them while the
-//! node starts anew with another program, so that clients wait and are not refused.
+//! node restarts with another program, so that clients wait instead of being refused.
 
 use node_config::{Console, NodeConfig, Platform};
 use rustix::net::getsockname;
@@ -33,11 +33,11 @@ pub(crate) fn open(node: &NodeConfig, mut kept: Vec<OwnedFd>) -> Listeners {
     opened.collect()
 }
 
-/// The usual port of the console in the browser.
+/// The default port of the web console.
 pub(crate) const CONSOLE_PORT: u16 = 3909;
 
-/// Gives the node at the default port of S3 a console on the loopback interface, unless its
-/// configuration says something else. It starts without one if the port is taken.
+/// Gives a node on the default S3 port a web console on the loopback interface, unless its
+/// configuration says otherwise. It starts without one if the port is taken.
 pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>) {
     let port = |node: &NodeConfig| node.s3.listen.map(|address| address.port());
     if node.console.listen.is_some() || port(node) != port(&NodeConfig::defaults(Platform::Host)) {

@@ -101,8 +101,8 @@ fn is_first_process() -> bool {
     rustix::process::getpid().is_init()
 }
 
-/// Runs a role until its supervisor ends it. An error is the last line of its log; the supervisor
-/// decides about a restart.
+/// Runs a role until its supervisor stops it. An error is the last line of its log; the supervisor
+/// decides whether to restart it.
 fn run_role(role: &str, run: Role) -> ExitCode {
     runtime::log::exit_on_panic();
     // execve(2) names a process after its file, which is a memory file here.

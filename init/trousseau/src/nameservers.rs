@@ -1,16 +1,16 @@
-//! The name servers of the host, as resolv.conf(5) names them.
+//! The name servers of the host, from resolv.conf(5).
 
 use node_config::{LIST_MAX, NameServer};
 use std::net::{IpAddr, Ipv4Addr};
 
 const FILE: &str = "/etc/resolv.conf";
 
-/// The servers in the order in which the host asks them.
+/// The servers in the order in which the host queries them.
 pub(crate) fn of_host() -> Vec<NameServer> {
     parse(&std::fs::read_to_string(FILE).unwrap_or_default())
 }
 
-/// Without any server in the file, the host asks itself.
+/// If the file lists no server, the host queries localhost.
 fn parse(text: &str) -> Vec<NameServer> {
     let servers = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();

@@ -1,4 +1,4 @@
-//! The namespaces in which a node runs on a host that has other tasks, too.
+//! The namespaces in which a node runs on a host shared with other programs.
 
 use nix::sched::CloneFlags;
 use rustix::mount::{MountPropagationFlags, mount_change};
@@ -56,7 +56,7 @@ impl User {
             .map_err(|errno| format!("making mounts private: {errno}; {}", self.advice()))
     }
 
-    /// The advice for an error of a new namespace.
+    /// Advice for when a namespace cannot be created.
     pub(crate) fn advice(&self) -> String {
         let restriction = std::fs::read_to_string(APPARMOR_RESTRICTION).unwrap_or_default();
         if self.is_root() || restriction.trim() != "1" {

@@ -1,5 +1,5 @@
-//! `trousseau new`: a small project of its own with a service or a function that answers HTTP
-//! requests.
+//! `trousseau new`: creates a small standalone project with a service or a function that answers
+//! HTTP requests.
 
 use crate::output::Done;
 use serde_json::json;
@@ -11,7 +11,7 @@ const PROGRAM: &str =
     include_str!("../../../services/platform/libraries/runtime/examples/hello.rs");
 const FUNCTION: &str =
     include_str!("../../../services/store/libraries/function-kit/examples/greeting.rs");
-/// How cargo links a program that needs no file.
+/// The cargo configuration for linking a static program.
 const CARGO_CONFIG: &str = include_str!("../../../.cargo/config.toml");
 
 const TARGET: &str = "target/x86_64-unknown-linux-gnu/release";
@@ -24,7 +24,7 @@ tokio = { version = "1", features = ["macros", "net", "rt", "time"] }"#;
 /// `new NAME --library L`.
 pub(crate) fn new(name: &str, library: &str) -> Result<Done, String> {
     let dependency = dependency_on(library, "services/platform/libraries/runtime")?;
-    // Two services of one node need different ones. People change them when they collide.
+    // Each service on a node needs different values. Users change them if they collide.
     let hash = blake3::hash(name.as_bytes());
     let [rank, port, ..] = *hash.as_bytes();
     let (rank, port) = (100 + u32::from(rank) % 150, 8_000 + u32::from(port));
@@ -52,7 +52,7 @@ pub(crate) fn new_function(name: &str, library: &str) -> Result<Done, String> {
     ))
 }
 
-/// Writes a project, and tells how to build it.
+/// Writes a project and explains how to build it.
 fn create(name: &str, dependencies: &str, files: &[(&str, &str)]) -> Result<String, String> {
     if !protocol::functions::is_function_name(name) {
         return Err(format!(

@@ -3,7 +3,7 @@
 //!
 //! At the first start, node 1 creates the cluster and invites the others, and the layout
 //! distributes the copies over the zones. At later starts, each node continues with its own data.
-//! When a node ends, the launcher reports it and does not restart it; the others continue.
+//! When a node exits, the launcher reports it and does not restart it; the others continue.
 
 use crate::output::print;
 use crate::up::{self, Options};
@@ -23,16 +23,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// The most nodes of one host.
+/// The maximum number of nodes on one host.
 pub(crate) const NODES_MAX: u16 = 9;
-/// The difference between the port of S3 and the port of the mesh of a node.
+/// The offset between a node's S3 port and its mesh port.
 pub(crate) const MESH_FROM_S3: u16 = 100;
-/// The start of a node has failed if the node is not ready within this time.
+/// A node has failed to start if it is not ready within this time.
 const READY_WITHIN: Duration = Duration::from_secs(120);
-/// A verb can fail until all nodes of a new cluster know each other. It is tried again for this
-/// time.
+/// A command can fail until all nodes of a new cluster know each other. It is retried for this
+/// long.
 const VERB_WITHIN: Duration = Duration::from_secs(60);
-/// The interval at which the launcher looks for ended nodes.
+/// The interval at which the launcher checks for nodes that have exited.
 const POLL_EVERY: Timespec = Timespec {
     tv_sec: 1,
     tv_nsec: 0,
@@ -58,7 +58,7 @@ struct Node {
     ended: bool,
 }
 
-/// Runs the nodes until SIGTERM or SIGINT, or until the last has ended.
+/// Runs the nodes until SIGTERM or SIGINT, or until the last has exited.
 pub(crate) fn up(options: &Options, size: Size) -> ExitCode {
     match run(options, size) {
         Ok(()) => ExitCode::SUCCESS,
@@ -236,7 +236,7 @@ fn start(options: Options) -> Result<Node, String> {
             ended: false,
         }),
         None => {
-            // The node stops when the launcher of the cluster ends.
+            // The node stops when the launcher of the cluster exits.
             let terminate = Some(rustix::process::Signal::TERM);
             let _ = rustix::process::set_parent_process_death_signal(terminate);
             let _ = rustix::stdio::dup2_stdout(&theirs);
@@ -272,7 +272,7 @@ fn wait_until_ready(node: &Node) -> Result<Value, String> {
     serde_json::from_slice(&line).map_err(|error| fails(&error.to_string()))
 }
 
-/// Sends a verb to node 1, and repeats it until it succeeds.
+/// Sends a command to node 1, and retries it until it succeeds.
 fn call(options: &Options, verb: &[&str]) -> Result<Value, String> {
     let until = Instant::now() + VERB_WITHIN;
     let data = options.data.join("n1");
@@ -344,7 +344,7 @@ fn announce(options: &Options, nodes: &[Node], first: &Value, is_new: bool) -> R
     Ok(())
 }
 
-/// Waits for a signal to stop, or for the end of the last node.
+/// Waits for a signal to stop, or for the last node to exit.
 fn supervise(signals: &SignalFd, nodes: &mut [Node]) -> Result<(), String> {
     loop {
         let mut set = [PollFd::new(signals, PollFlags::IN)];

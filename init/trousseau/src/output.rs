@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::io::Write;
 use std::process::ExitCode;
 
-/// A text for people, and facts for programs.
+/// Text for people, and structured data for programs.
 pub(crate) type Done = (String, Value);
 
 /// The exit status and the text of a command.

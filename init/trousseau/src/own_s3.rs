@@ -1,4 +1,4 @@
-//! The S3 of the operator's own node, with an access key that exists for one command.
+//! The S3 endpoint of the operator's own node, with an access key that exists for one command.
 
 use crate::running_node::{ask, field};
 use s3_client::Bucket;

@@ -1,7 +1,7 @@
-//! `trousseau new`, `run` and `stop`: services of the operator's own, on a running node.
+//! `trousseau new`, `run` and `stop`: the operator's custom services, on a running node.
 //!
-//! The policy of a node never changes while it runs. So the node starts again with the other
-//! services, as it does for an upgrade: clients of S3 wait meanwhile.
+//! The policy of a node never changes while it runs. So the node restarts with the new set of
+//! services, as it does for an upgrade: S3 clients wait meanwhile.
 
 use crate::extra_services;
 use crate::kept_services::KeptServices;
@@ -109,7 +109,7 @@ fn stop(data: &Path, names: &[&str]) -> Result<Done, String> {
     Ok((text, json!({"stopped": names})))
 }
 
-/// Waits until `service` serves, and tells where.
+/// Waits until `service` is ready, and reports its address.
 fn started(data: &Path, node: &Rows, policy: &Policy, name: &str) -> Result<Done, String> {
     await_ready(data, node, name, READY_WITHIN).map_err(|why| {
         format!("{why}\nThe node tries again; `trousseau stop {name}` removes it")
@@ -123,7 +123,7 @@ fn started(data: &Path, node: &Rows, policy: &Policy, name: &str) -> Result<Done
     ))
 }
 
-/// Tells that a service runs.
+/// Reports that a service is running.
 pub(crate) fn runs(name: &str, addresses: impl IntoIterator<Item = SocketAddr>) -> Done {
     let addresses: Vec<String> = addresses
         .into_iter()

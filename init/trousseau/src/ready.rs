@@ -1,7 +1,7 @@
 //! Reports on the standard output that a node is ready, with its first access key.
 //!
-//! In a cluster, the key needs a majority of the nodes, which can be unavailable for any time. The
-//! node runs meanwhile, and the launcher repeats its request.
+//! In a cluster, the key needs a majority of the nodes, which can be unavailable indefinitely. The
+//! node runs meanwhile, and the launcher retries its request.
 
 use crate::control::{Answer, Request};
 use crate::output::print;
@@ -16,8 +16,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The request for the first access key.
 #[derive(Default)]
 pub(crate) struct Announcement {
-    /// The text includes the secret key. Only that of the first start does, because the output of a
-    /// service usually goes to a log.
+    /// The text includes the secret key. This happens only at the first start, because the output
+    /// of a service usually goes to a log.
     shows_secret: bool,
     /// The time of the next request; `None`: no request is due.
     pub(crate) next: Option<Instant>,
@@ -34,7 +34,7 @@ impl Announcement {
         }
     }
 
-    /// Sends the request when it is due, and prints the report when the answer is complete.
+    /// Sends the request when it is due, and prints the report when the response is complete.
     pub(crate) fn proceed(&mut self, options: &Options) {
         if self.next.is_some_and(|next| next <= Instant::now()) {
             self.next = None;

@@ -1,5 +1,5 @@
 //! Refuses an option that takes one value and is given two, in the commands that this process runs.
-//! The console does the same for its commands.
+//! The `console` service does the same for its commands.
 
 use protocol::options::check_repeats;
 use protocol::verbs;
@@ -47,7 +47,7 @@ pub(crate) fn check(arguments: &[String]) -> Result<(), String> {
         .map(|word| if word == "-o" { "--output" } else { word })
         .collect();
     let command = command_of(&words);
-    // An option that another one follows is a flag, whether or not `FLAGS` lists it.
+    // An option followed by another option is a flag, whether or not `FLAGS` lists it.
     let is_option = |word: &str| word.starts_with("--") && word != "--";
     let runs = words.chunk_by(|word, next| is_option(word) && is_option(next));
     let valued: Vec<&str> = runs.filter_map(|run| run.last().copied()).collect();

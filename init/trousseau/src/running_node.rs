@@ -1,4 +1,4 @@
-//! Starts a running node again with other services, and waits for them.
+//! Restarts a running node with a different set of services, and waits for them.
 
 use crate::control;
 use protocol::inspect::ELSEWHERE;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// A service must be ready within this time after the node has started again.
+/// A service must be ready within this time after the node has restarted.
 pub(crate) const READY_WITHIN: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
@@ -30,18 +30,18 @@ impl Rows {
         rows.find(|row| row.get("name").and_then(Value::as_str) == Some(name))
     }
 
-    /// The process id of the bus, which is another one after each start of the node.
+    /// The process id of the bus, which changes with each start of the node.
     fn start(&self) -> Option<&Value> {
         self.get("bus")?.get("pid")
     }
 }
 
-/// A text among facts; empty if there is none.
+/// A string field of a JSON result; empty if there is none.
 pub(crate) fn field<'a>(facts: &'a Value, name: &str) -> &'a str {
     facts.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The facts of a verb that has succeeded.
+/// The data returned by a successful command.
 pub(crate) fn ask(data: &Path, words: &[&str]) -> Result<Value, String> {
     let (status, text) = call(data, words)?;
     let facts = serde_json::from_str(&text).ok().filter(|_| status == 0);
@@ -53,7 +53,7 @@ fn call(data: &Path, words: &[&str]) -> Result<(u8, String), String> {
     control::call(data, &words, true, None)
 }
 
-/// Starts the node again, and waits until it answers. `before` are its processes until now.
+/// Restarts the node and waits until it responds. `before` lists its processes before the restart.
 pub(crate) fn restart(data: &Path, before: &Rows) -> Result<Rows, String> {
     ask(data, &["restart", "--node"]).map_err(|why| format!("{why}. {AT_NEXT_START}"))?;
     await_node(data, READY_WITHIN, |rows| {
@@ -63,13 +63,13 @@ pub(crate) fn restart(data: &Path, before: &Rows) -> Result<Rows, String> {
     .ok_or_else(|| "the node has not started again; see its log".into())
 }
 
-/// Restarts a service, and waits until its present process has ended.
+/// Restarts a service, and waits until its current process has exited.
 pub(crate) fn end_process(data: &Path, name: &str) -> Result<(), String> {
     let pid = |rows: &Rows| rows.get(name)?.get("pid")?.as_u64();
     let Some(before) = pid(&Rows::of_node(data)?) else {
         return Ok(());
     };
-    let _ = ask(data, &["restart", name]); // fails if it has ended by itself meanwhile
+    let _ = ask(data, &["restart", name]); // fails if it has already exited
     let ended = await_node(data, READY_WITHIN, |rows| {
         (pid(rows) != Some(before)).then_some(())
     });
@@ -78,7 +78,7 @@ pub(crate) fn end_process(data: &Path, name: &str) -> Result<(), String> {
         .ok_or(format!("{name} does not end; see `trousseau logs`"))
 }
 
-/// Asks for the processes until `found` is satisfied.
+/// Polls the process list until `found` is satisfied.
 fn await_node<T>(
     data: &Path,
     within: Duration,
@@ -86,7 +86,7 @@ fn await_node<T>(
 ) -> Option<(Rows, T)> {
     let until = Instant::now() + within;
     while Instant::now() < until {
-        // No answer while the node starts.
+        // The node does not respond while it starts.
         if let Ok(rows) = Rows::of_node(data)
             && let Some(value) = found(&rows)
         {
@@ -97,7 +97,7 @@ fn await_node<T>(
     None
 }
 
-/// Waits until a service serves, or until its first failure.
+/// Waits until a service is ready, or until its first failure.
 pub(crate) fn await_ready(
     data: &Path,
     node: &Rows,
@@ -129,7 +129,7 @@ pub(crate) fn await_ready(
     Err(format!("{name} does not serve: {why}\n{lines}"))
 }
 
-/// The last log lines that `options` choose.
+/// The last log lines that `options` select.
 fn log(data: &Path, options: &[&str]) -> Vec<String> {
     let answer = call(data, &[&["logs"], options].concat());
     let (_, text) = answer.unwrap_or_default();

@@ -11,14 +11,15 @@ use std::os::unix::fs::FileExt;
 const HEADERS_BYTES_MAX: usize = 4_096;
 
 /// The error for `trousseau` itself. The flags are those of `.cargo/config.toml`, which cargo reads
-/// in a checkout only, and ignores if RUSTFLAGS is set. qemu-tests/test_packages.py compares them.
+/// in a checkout only, and ignores if RUSTFLAGS is set. qemu-tests/operations/test_packages.py
+/// compares them.
 pub(crate) const BUILD_IT_STATICALLY: &str = r#"this program is dynamically linked, and its sandboxed processes could not start. Build it in a checkout with RUSTFLAGS unset, or install it with
   RUSTFLAGS='-C target-feature=+crt-static -C relro-level=partial -C link-arg=-Wl,-z,now --cfg getrandom_backend="linux_getrandom"' \
     cargo install --locked --target x86_64-unknown-linux-gnu --git ADDRESS trousseau"#;
 
 /// Whether `program` needs a dynamic loader, which its program header PT_INTERP names (elf(5)).
 ///
-/// False for other files than 64-bit ELF files, and for unreadable ones: the steps that copy and
+/// False for anything but 64-bit ELF files, and for unreadable ones: the steps that copy and
 /// execute the program report these.
 pub(crate) fn is_dynamically_linked(program: &File) -> bool {
     let mut start = vec![0; HEADERS_BYTES_MAX];

@@ -16,8 +16,8 @@ pub(crate) fn fork_process() -> Result<Option<Pid>, Errno> {
     }
 }
 
-/// Forks the process into new namespaces; the process itself stays in its own ones. Returns `None`
-/// in the child.
+/// Forks the process into new namespaces; the process itself stays in its current ones. Returns
+/// `None` in the child.
 pub(crate) fn fork_into(namespaces: CloneFlags) -> Result<Option<Pid>, Errno> {
     let flags = i64::from(namespaces.bits() | libc::SIGCHLD);
     // SAFETY: as for fork(2). Without CLONE_VM, the child has its own copy of the memory, and

@@ -1,5 +1,5 @@
-//! `trousseau up`: runs one node in the foreground. Init is the same as on a machine of its own,
-//! here as PID 1 of a new PID namespace.
+//! `trousseau up`: runs one node in the foreground. Init is the same as on an appliance, but runs
+//! as PID 1 of a new PID namespace.
 
 use crate::certificate_files::CertificateFiles;
 use crate::extra_services::{self, Service};
@@ -36,14 +36,14 @@ pub(crate) struct Options {
     pub(crate) config: Option<PathBuf>,
     /// The manifests of `--service`.
     pub(crate) services: Vec<PathBuf>,
-    /// The arguments of this process start exactly this node, so that it can be started anew with
+    /// The arguments of this process start exactly this node, so that it can be restarted with
     /// another program.
     pub(crate) is_own_command: bool,
     /// The settings, with the defaults of [`Platform::Host`].
     pub(crate) node: NodeConfig,
 }
 
-/// Runs the node until SIGTERM or SIGINT, or until it cannot go on.
+/// Runs the node until SIGTERM or SIGINT, or until it cannot continue.
 pub(crate) fn up(mut options: Options) -> ExitCode {
     let mut kept = Kept::of_environment();
     let mut open = kept
@@ -66,7 +66,7 @@ pub(crate) fn up(mut options: Options) -> ExitCode {
 
 /// The settings of the node, completed by what the host and the node's directory know. A member of
 /// a cluster that is started without an address for the other members keeps its last one, because
-/// it would be alone otherwise. `name`: the name of the node, if it has started before.
+/// it would be isolated otherwise. `name`: the name of the node, if it has started before.
 fn completed(options: &Options, name: Option<String>) -> NodeConfig {
     let mut node = options.node.clone();
     if node.nameservers.is_empty() {
@@ -98,8 +98,8 @@ struct Node {
     listeners: Listeners,
 }
 
-/// A sentence for each section of a configuration that has no effect on a host. A file that was
-/// written for a machine of its own works here, too.
+/// A warning for each section of a configuration that has no effect on a host. A file that was
+/// written for an appliance works here, too.
 pub(crate) fn unused_settings(node: &NodeConfig) -> Vec<&'static str> {
     let ssh = &node.ssh;
     let has_keys = !ssh.admin.is_empty() || !ssh.inspect.is_empty();
@@ -124,7 +124,8 @@ pub(crate) fn unused_settings(node: &NodeConfig) -> Vec<&'static str> {
 fn start(options: &Options, kept: Option<&Kept>, open: Vec<OwnedFd>) -> Result<Node, String> {
     let itself =
         File::open("/proc/self/exe").map_err(|error| format!("/proc/self/exe: {error}"))?;
-    // Before anything is written. Later, the supervisors would try to start it for ever.
+    // Checked before anything is written. Otherwise the supervisors would keep trying to start it
+    // forever.
     if static_program::is_dynamically_linked(&itself) {
         return Err(static_program::BUILD_IT_STATICALLY.into());
     }
@@ -192,7 +193,7 @@ fn start(options: &Options, kept: Option<&Kept>, open: Vec<OwnedFd>) -> Result<N
 
 /// Runs the child, which is PID 1 of the node.
 fn run_init(config: Config, user: &User) -> i32 {
-    // The kernel kills the node when its launcher ends, for any reason.
+    // The kernel kills the node when its launcher exits, for any reason.
     let bound =
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     // In its own session, the node does not get the Ctrl-C of the terminal. The launcher gets it,
@@ -241,8 +242,8 @@ pub(crate) fn catch_signals() -> Result<SignalFd, nix::errno::Errno> {
 }
 
 impl Node {
-    /// Forwards signals, reports that the node is ready, and returns after its end: with a number
-    /// and its listeners if it is to be started anew, see [`ProcessMessage::Renew`].
+    /// Forwards signals, reports that the node is ready, and returns when it exits: with a number
+    /// and its listeners if it is to be restarted; see [`ProcessMessage::Renew`].
     fn supervise(
         self,
         options: &Options,
@@ -287,7 +288,7 @@ impl Node {
         }
     }
 
-    /// Waits for a signal, a message, an answer, or the time of the next request.
+    /// Waits for a signal, a message, a response, or the time of the next request.
     fn wait(
         &self,
         announcement: &Announcement,

@@ -17,7 +17,7 @@ fn read(manifest: &Path) -> Table {
 }
 
 /// Folder and name of each member, in the order of the root manifest, with the names of its
-/// dependencies. Those of tests do not count.
+/// dependencies. Test dependencies are ignored.
 fn members() -> Vec<(String, String, Vec<String>)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let workspace = read(&root.join("Cargo.toml"));

@@ -34,7 +34,7 @@ pub enum Change {
         access_key: String,
         /// The bucket's name.
         bucket: String,
-        /// No rights at all remove the entry.
+        /// An empty set of rights removes the entry.
         rights: Rights,
     },
     /// Replaces the policy of an access key. `Refused` for a root key, which cannot have a policy.
@@ -247,10 +247,10 @@ pub enum Change {
         /// The version.
         version: StoredVersion,
     },
-    /// Notes that a backup of the whole store is complete.
+    /// Records that a backup of the whole store is complete.
     NoteBackup,
     /// Writes an entry of the vault → [`Reply::Done`]. [`MetadataError::PreconditionFailed`] if its
-    /// revision is another one.
+    /// revision differs.
     PutVaultEntry(VaultEntry),
     /// Removes an entry of the vault, with the same condition → [`Reply::Done`].
     DeleteVaultEntry {

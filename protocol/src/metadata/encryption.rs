@@ -10,8 +10,8 @@ pub struct Salt(pub [u8; 32]);
 /// The encryption of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Encryption {
-    /// The salt for the object's bytes, and for the wrapped key or the proof. Parts have salts of
-    /// their own.
+    /// The salt for the object's bytes, and for the wrapped key or the proof. Parts have their own
+    /// salts.
     pub salt: Salt,
     /// The source of the secret.
     pub source: KeySource,
@@ -20,7 +20,7 @@ pub struct Encryption {
 /// The source of the secret for an object's encryption.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeySource {
-    /// SSE-S3, in calls and replies of metadata: the data key in clear.
+    /// SSE-S3, in calls and replies of metadata: the data key in plaintext.
     Managed(DataKey),
     /// SSE-S3, in rows and logs: the data key, wrapped with a master key that never leaves
     /// metadata. Refused in a call.
@@ -35,7 +35,7 @@ pub enum KeySource {
         /// Verifies that the client has sent the same key again.
         proof: [u8; 32],
     },
-    /// SSE-KMS, in calls and replies of metadata: the data key in clear.
+    /// SSE-KMS, in calls and replies of metadata: the data key in plaintext.
     Kms {
         /// What wraps it.
         kms: KmsUse,
@@ -71,7 +71,7 @@ pub struct KmsUse {
 
 /// The longest encryption context.
 pub const KMS_CONTEXT_BYTES_MAX: usize = 2 * 1024;
-/// The most KMS keys of a cluster.
+/// The maximum number of KMS keys of a cluster.
 pub const KMS_KEYS_MAX: usize = 100;
 
 /// A key of SSE-KMS. Its secret is derived from the master key, the ARN and the version, so it is
@@ -91,7 +91,7 @@ pub struct KmsKey {
 }
 
 impl KmsKey {
-    /// The key of clients that name none, as `aws/s3` of AWS. It always exists.
+    /// The default key, like `aws/s3` on AWS. It always exists.
     pub fn of_clients_without_one() -> Self {
         Self {
             id: "00000000-0000-4000-8000-000000000000".into(),
@@ -102,12 +102,13 @@ impl KmsKey {
         }
     }
 
-    /// The key's name in answers.
+    /// The key's name in responses.
     pub fn arn(&self, region: &str) -> String {
         format!("arn:aws:kms:{region}:000000000000:key/{}", self.id)
     }
 
-    /// Whether a client means this key: by its id, its name, its alias, or the ARN of one of them.
+    /// Whether a client refers to this key: by its id, its name, its alias, or the ARN of one of
+    /// them.
     pub fn is_called(&self, said: &str) -> bool {
         let said = match said.strip_prefix("arn:") {
             Some(arn) => arn.rsplit(':').next().unwrap_or_default(),

@@ -59,7 +59,7 @@ pub enum MetadataError {
     WrongBucketState(String),
     /// The client has used the token for another request.
     TokenReused,
-    /// No space beside the reserve for deletions. Reads and deletions still work.
+    /// Only the space reserved for deletions is left. Reads and deletions still work.
     Full,
     /// The write would exceed the bucket's quota: the limit in words.
     QuotaExceeded(String),
@@ -74,7 +74,7 @@ pub enum MetadataError {
     NoSuchNode,
     /// The node cannot join.
     NotAdmitted(AdmissionError),
-    /// The call breaks a bound of this conversation: the bound.
+    /// The call exceeds a limit of this conversation; the value names the limit.
     Refused(String),
     /// The shard has no leader, or the disk failed. The caller may retry later. A change may have
     /// taken effect.

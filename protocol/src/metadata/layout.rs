@@ -31,7 +31,7 @@ pub enum LayoutEdit {
 /// The layout, for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutReport {
-    /// Raised by each change. To apply a layout, the operator names the version that they have
+    /// Incremented by each change. To apply a layout, the operator names the version that they have
     /// reviewed.
     pub version: u64,
     /// The current arrangement of blocks.
@@ -55,7 +55,7 @@ impl LayoutReport {
 pub struct ArrangementReport {
     /// The number of copies of each block.
     pub copies: u8,
-    /// The most copies of a block in one zone.
+    /// The maximum number of copies of a block in one zone.
     pub copies_per_zone: u8,
     /// The usable capacity in bytes: each block counts once, whatever its number of copies.
     pub usable_bytes: u64,

@@ -7,14 +7,14 @@
 use super::VersionId;
 use serde::{Deserialize, Serialize};
 
-/// The most configurations of a bucket (S3).
+/// The maximum number of configurations of a bucket (S3).
 pub const NOTIFICATION_RULES_MAX: usize = 100;
 /// The longest name of a webhook, in bytes.
 pub const WEBHOOK_NAME_BYTES_MAX: usize = 64;
-/// The most queued events for one webhook in one shard. While the queue is full, new events are
-/// dropped and counted.
+/// The maximum number of queued events for one webhook in one shard. While the queue is full, new
+/// events are dropped and counted.
 pub const EVENTS_WAITING_MAX: u64 = 50_000;
-/// The most events of one [`Reply::Events`](super::Reply::Events).
+/// The maximum number of events of one [`Reply::Events`](super::Reply::Events).
 pub const EVENTS_PAGE_MAX: usize = 100;
 
 macro_rules! events {
@@ -153,7 +153,7 @@ pub struct Notification {
 pub struct EventId {
     /// The shard of the bucket.
     pub shard: u32,
-    /// Rises by one for each event of a shard and a webhook.
+    /// Increases by one for each event of a shard and a webhook.
     pub number: u64,
 }
 

@@ -31,7 +31,7 @@ pub struct NewObject {
     /// Tags, retention and legal hold. Without a retention, the object gets the bucket's default.
     pub attributes: Attributes,
     /// Set if the bytes are encrypted. The content is then longer than `size`, and the
-    /// [`DataKey`](super::DataKey) is in clear.
+    /// [`DataKey`](super::DataKey) is in plaintext.
     pub encryption: Option<Encryption>,
     /// The bytes or their location; never [`Content::Parts`].
     pub content: Content,
@@ -54,7 +54,7 @@ pub struct Object {
     pub version: VersionId,
     /// Tags, retention and legal hold.
     pub attributes: Attributes,
-    /// Set if the bytes are encrypted, with the [`DataKey`](super::DataKey) in clear.
+    /// Set if the bytes are encrypted, with the [`DataKey`](super::DataKey) in plaintext.
     pub encryption: Option<Encryption>,
     /// The bytes or their location.
     pub content: Content,

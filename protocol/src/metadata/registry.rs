@@ -3,7 +3,7 @@
 use crate::block::HashKey;
 use serde::{Deserialize, Serialize};
 
-/// The most aliases of a bucket.
+/// The maximum number of aliases of a bucket.
 pub const ALIASES_MAX: usize = 16;
 
 /// A bucket's number. Never reused.
@@ -21,7 +21,7 @@ pub struct Rights {
     pub owner: bool,
 }
 
-/// An access key. Its secret is stored in clear, because SigV4 needs it to verify a signature.
+/// An access key. Its secret is stored in plaintext, because SigV4 needs it to verify a signature.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKey {
     /// As in `AWS_ACCESS_KEY_ID`: 20 characters.
@@ -80,9 +80,10 @@ pub struct BucketUsage {
 /// writes that add to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Quota {
-    /// The most objects, counted as in [`BucketUsage::objects`]; `None` for no limit.
+    /// The maximum number of objects, counted as in [`BucketUsage::objects`]; `None` for no limit.
     pub objects_max: Option<u64>,
-    /// The most bytes, including the parts of uploads in progress; `None` for no limit.
+    /// The maximum number of bytes, including the parts of uploads in progress; `None` for no
+    /// limit.
     pub bytes_max: Option<u64>,
 }
 

@@ -3,19 +3,19 @@
 use super::{NewObject, VersionId};
 use serde::{Deserialize, Serialize};
 
-/// The most snapshots of a bucket.
+/// The maximum number of snapshots of a bucket.
 pub const SNAPSHOTS_MAX: usize = 400;
 /// The longest name of a snapshot in bytes.
 pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
 
-/// The contents of a bucket at one moment. They cost only what has changed since.
+/// The contents of a bucket at one point in time. Only what has changed since takes up space.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// Its number. Newer snapshots of a bucket have higher numbers.
     pub number: u64,
     /// Chosen by the operator; unique in its bucket.
     pub name: String,
-    /// Its moment, in milliseconds since 1970.
+    /// When it was taken, in milliseconds since 1970.
     pub at_ms: u64,
     /// When the node removes it, in milliseconds since 1970; `None`: never.
     pub until_ms: Option<u64>,

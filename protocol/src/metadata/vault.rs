@@ -12,7 +12,8 @@ pub const VAULT_VALUE_BYTES_MAX: usize = 40 * 1024;
 /// The longest secret in bytes.
 pub const VAULT_SECRET_BYTES_MAX: usize = 16 * 1024;
 
-/// Begins the names of the entries with the roles of access keys. The scope of keys changes them.
+/// The name prefix of the entries that hold the roles of access keys. The `keys` scope may change
+/// them.
 pub const ROLE_PREFIX: &str = "role/";
 
 /// One entry.
@@ -20,12 +21,12 @@ pub const ROLE_PREFIX: &str = "role/";
 pub struct VaultEntry {
     /// Its name.
     pub name: String,
-    /// Raised by each change, from 1. In a change: the revision that the caller has seen, 0 for
-    /// none. So of several nodes that change an entry at the same time, one succeeds.
+    /// Incremented by each change, from 1. In a change: the revision that the caller has seen, 0
+    /// for none. So of several nodes that change an entry at the same time, one succeeds.
     pub revision: u64,
     /// Readable by everybody with access to the vault; metadata does not know its meaning.
     pub value: Vec<u8>,
-    /// When the owner has to look at the entry again, in milliseconds since 1970.
+    /// When the owner must check the entry again, in milliseconds since 1970.
     pub due_ms: Option<u64>,
     /// Its secret.
     pub secret: VaultSecret,
@@ -49,7 +50,7 @@ pub enum VaultSecret {
     Hidden,
 }
 
-/// Omits the secret, so that it may appear in a log.
+/// Omits the secret, so that the value is safe to log.
 impl fmt::Debug for VaultSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("VaultSecret")

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The most tags of one object (S3).
+/// The maximum number of tags of one object (S3).
 pub const TAGS_MAX: usize = 10;
 /// The longest name of a tag in bytes: S3's 128 characters of UTF-8.
 pub const TAG_NAME_BYTES_MAX: usize = 128 * 4;
@@ -30,8 +30,8 @@ pub enum VersionId {
     /// The version that was written while versioning was off or suspended. Each key has at most
     /// one.
     Null,
-    /// Rises with each version of the bucket and is never reused. Its upper 48 bits are the time at
-    /// which the version was created, or a later one, in milliseconds since 1970.
+    /// Increases with each version of the bucket and is never reused. Its upper 48 bits are the
+    /// time at which the version was created, or a later one, in milliseconds since 1970.
     Number(u64),
 }
 
@@ -60,7 +60,7 @@ pub enum RetentionMode {
 pub struct Retention {
     /// The mode.
     pub mode: RetentionMode,
-    /// The end, in milliseconds since 1970.
+    /// When it expires, in milliseconds since 1970.
     pub until_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The calls that no library has: partition tables, growing ext4, the loopback interface, the
+//! The calls that no library wraps: partition tables, growing ext4, the loopback interface, the
 //! watchdog, quotas.
 #![allow(unsafe_code, reason = "ioctl(2), quotactl_fd(2)")]
 

@@ -95,7 +95,7 @@ fn second_install_keeps_the_system_that_has_served() {
     install_kernel(root, 'a', 2);
     install_kernel(root, 'a', 3);
     check(3);
-    // Also if the new system runs, and has not served yet.
+    // The same if the new system is running but has not been confirmed yet.
     assert_eq!(start(root), ('b', Some(Upgrade::Tried)));
     install_kernel(root, 'b', 4);
     install_kernel(root, 'b', 5);

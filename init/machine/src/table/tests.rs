@@ -64,7 +64,7 @@ fn an_interrupted_extension_leaves_one_valid_table() {
         .unwrap();
     assert!(table.primary_header().is_ok());
     assert_eq!(data_bytes(&file), MIB);
-    // With a torn primary table, the backup table counts, and the primary one is repaired.
+    // With a torn primary table, the backup table is used, and the primary one is repaired.
     file.write_all_at(&[0xFF; 512], 1_024).unwrap();
     file.write_all_at(&[0xFF; 512], 512).unwrap();
     assert!(data_bytes(&file) > 59 * MIB);

@@ -12,7 +12,7 @@ const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 /// An index can refer to another one.
 const INDEXES_MAX: usize = 4;
 
-/// An image for this processor.
+/// An image for this CPU architecture.
 pub(super) struct Image {
     /// How its program is run.
     pub(super) config: Value,
@@ -21,7 +21,7 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// `None` if the file is no image.
+    /// `None` if the file is not an image.
     pub(super) fn read(file: &File) -> io::Result<Option<Self>> {
         let Some((config, layers)) = member_names(file)? else {
             return Ok(None);
@@ -75,7 +75,7 @@ pub(super) fn member<'a>(mut file: &'a File, name: &str) -> io::Result<io::Take<
     Err(Error::other(format!("the image lacks {name:?}")))
 }
 
-/// The members with the configuration and the layers; `None` if the file is no image.
+/// The members with the configuration and the layers; `None` if the file is not an image.
 fn member_names(file: &File) -> io::Result<Option<(String, Vec<String>)>> {
     if let Ok(saved @ Value::Array(_)) = document(file, "manifest.json") {
         let layers = list(&saved, "/0/Layers").iter();

@@ -8,7 +8,7 @@ pub(super) struct Options<'a> {
     /// The command and its arguments.
     pub(super) words: Vec<&'a str>,
     pub(super) bucket: String,
-    /// The S3 of a bucket's owner; `None`: the operator's node.
+    /// The S3 endpoint of a bucket's owner; `None`: the operator's node.
     pub(super) endpoint: Option<&'a str>,
     /// The limits that are named: option and value.
     pub(super) limits: Vec<[&'a str; 2]>,

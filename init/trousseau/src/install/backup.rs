@@ -49,7 +49,7 @@ impl Node<'_> {
         let others: Vec<&str> = others.map(|one| field(one, "key")).collect();
         let origin = origin_after(own, &existing);
         let expired = retention.expired(&existing, &origin.node_key, &others);
-        self.change.discard(&copy)?; // of a command that was interrupted
+        self.change.discard(&copy)?; // left by an interrupted command
         drop(self.snapshot(&server)?);
         let time = iso8601(runtime::unix_ms());
         let note = Note {
@@ -92,7 +92,7 @@ impl Node<'_> {
         ))
     }
 
-    /// The present data of the server stays on the disk.
+    /// The current data of the server stays on the disk.
     pub(super) fn restore(&self, name: &str, time: &str, words: &[&str]) -> Result<Done, String> {
         let until = start_of_time(time).ok_or(format!(
             "--at {time}: expected now, 2027-01-15 or 2027-01-15T03:00, in UTC"
