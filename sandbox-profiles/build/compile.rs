@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const RETURN: u16 = 0x06;
 const RET_TRACE: u32 = 0x7ff0_0000;
 const RET_USER_NOTIF: u32 = 0x7fc0_0000;
-/// The data of the placeholder that becomes USER_NOTIF: no rule can ask for this one.
+/// The data of the placeholder that becomes USER_NOTIF: no rule can specify this value.
 const MARKER: u32 = 0x7e57;
-/// The error numbers that a tolerated call may be answered with.
+/// The error numbers that a tolerated call may return.
 const ERRNOS: [(&str, u32); 3] = [("EPERM", 1), ("EACCES", 13), ("ENOSYS", 38)];
 
 /// A seccompiler file: one filter, in its JSON form.
@@ -34,12 +34,12 @@ enum Action {
 #[derive(Serialize)]
 struct PlainRule<'a> {
     syscall: &'a str,
-    // seccompiler takes an absent list for "any arguments", and an empty one for a mistake.
+    // seccompiler treats an absent list as "any arguments", and an empty one as an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     args: Option<&'a [Condition]>,
 }
 
-/// The number of a tolerated call's answer.
+/// The error number that a tolerated call returns.
 pub(crate) fn errno(rule: &Rule) -> Result<u32, String> {
     let name = rule.errno.as_deref().unwrap_or("EPERM");
     let known = ERRNOS.iter().find(|(known, _)| *known == name);
@@ -50,9 +50,9 @@ pub(crate) fn errno(rule: &Rule) -> Result<u32, String> {
 
 /// The filters of a profile in the order in which they are installed.
 ///
-/// The kernel runs all of them and takes the strictest answer (ERRNO before USER_NOTIF before
-/// TRACE before ALLOW), so each error number of `tolerate` is a filter of its own that allows
-/// everything else. The last one is the profile itself, and the one that may have a listener.
+/// The kernel runs all of them and takes the strictest result (ERRNO before USER_NOTIF before TRACE
+/// before ALLOW), so each error number of `tolerate` is a separate filter that allows everything
+/// else. The last one is the profile itself, and the one that may have a listener.
 pub(crate) fn filters(
     profile: &Profile,
     all: &BTreeMap<String, Profile>,
@@ -163,7 +163,7 @@ fn distinct_calls(rules: &[&Rule]) -> usize {
         .len()
 }
 
-/// Turns the placeholder into USER_NOTIF: once behind each call's rules, and once at the end.
+/// Turns the placeholder into USER_NOTIF: once after each call's rules, and once at the end.
 fn patch(program: &mut BpfProgram, expected: usize) -> Result<(), String> {
     let mut patched = 0;
     for instruction in program.iter_mut() {

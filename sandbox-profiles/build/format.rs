@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// A shorter comment cannot name the caller and the reason of a rule.
+/// A shorter comment cannot name the caller and the reason for a rule.
 const COMMENT_BYTES_MIN: usize = 15;
 
 /// MSG_NOSIGNAL: the flags with which the spawner reports before exec.

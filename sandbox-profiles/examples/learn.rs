@@ -11,7 +11,8 @@
 //! The name of a profile without a file (`learn clock`) means that no such process ran: its rules
 //! may be unused.
 //!
-//! Exit status 1 if a rule of any profile is missing or unused, so that a test run can end with it.
+//! Exit status 1 if a rule of any profile is missing or unused, so that a test run can use it as a
+//! final check.
 
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
@@ -88,7 +89,7 @@ fn read_trace(learned: &mut BTreeMap<String, Learned>, word: &str) -> Result<(),
     let text = std::fs::read_to_string(file).map_err(|error| error.to_string())?;
     let learned = learned.entry(name.to_owned()).or_default();
     for line in text.lines() {
-        // `PID name(0x1, 0x2) = 0x3`; resumed calls are skipped, because the line of their begin is
+        // `PID name(0x1, 0x2) = 0x3`; resumed calls are skipped, because their first line is
         // counted.
         let call = line.split_once(' ').map_or(line, |(_, call)| call.trim());
         let Some((name, rest)) = call.split_once('(') else {
@@ -168,8 +169,8 @@ fn lists(profile: &Profile) -> [(&'static str, &'static [Rule]); 3] {
     ]
 }
 
-/// A rule that several profiles include is needed if one of them needs it, in whichever list it
-/// stands there.
+/// A rule that several profiles include is needed if one of them needs it, whichever list it is in
+/// there.
 fn needed_by_another(rule: &Rule, all: &BTreeMap<String, Learned>) -> bool {
     let uses = |profile: &Profile| {
         let Some(learned) = all.get(profile.name) else {

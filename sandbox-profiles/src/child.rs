@@ -116,8 +116,8 @@ fn confine_and_exec(plan: &Plan<'_>) -> Done<std::convert::Infallible> {
         // While still privileged: joining needs CAP_SYS_ADMIN over that namespace's owner.
         move_into_link_name_space(network, Some(LinkNameSpaceType::Network)).at(Step::Network)?;
     }
-    // Opened now, because the new root has no /proc; written when there is a user namespace.
-    // A capability counts for the host only outside of a user namespace of one's own.
+    // Opened now, because the new root has no /proc; written when there is a user namespace. A
+    // capability applies to the host only outside the process's own user namespace.
     let keeps = !plan.profile.capabilities.is_empty();
     let own_proc = if plan.separate && !keeps {
         Some(open_own_proc()?)
@@ -208,7 +208,8 @@ fn open_own_proc() -> Done<OwnedFd> {
 /// Enters a mount namespace with the plan's root.
 fn change_root(plan: &Plan<'_>) -> Done {
     let unshare = || sys::namespaces::unshare(UnshareFlags::NEWNS).at(Step::MountNamespace);
-    // Copied before the mount namespace is left: a tree can only be taken out of one's own.
+    // Copied before the mount namespace is left: a process can only clone a tree from its own
+    // namespace.
     let (tree, inner) = match plan.root {
         Root::Inherit if plan.separate => return unshare(),
         Root::Inherit => return Ok(()),

@@ -21,7 +21,7 @@ pub enum Error {
     Ruleset(String),
     /// Starting the child (clone3).
     Clone(Errno),
-    /// The child could not do this step and has ended.
+    /// The child could not do this step and has exited.
     Child(Step, Errno),
     /// The child ended without a report, because it was killed.
     Vanished,
@@ -37,7 +37,7 @@ pub enum Error {
     RingParameters(Errno),
     /// The empty network namespace.
     Network(Errno),
-    /// Waiting for a child that has ended.
+    /// Waiting for a child that has exited.
     Wait(Errno),
 }
 
@@ -109,7 +109,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The step of this number, as it came in a report.
+    /// The step with this number, as received in a report.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         use Step::*;
         const ALL: [Step; 30] = [

@@ -76,7 +76,7 @@ fn default_action(profile: &Profile) -> u32 {
     }
 }
 
-/// Registers that fit a rule.
+/// Registers that match a rule.
 fn fitting(rule: &Rule) -> [u64; 6] {
     let mut args = [0; 6];
     for condition in rule.args {
@@ -94,7 +94,7 @@ fn fitting(rule: &Rule) -> [u64; 6] {
     args
 }
 
-/// The same with one argument that does not fit.
+/// The same with one argument that does not match.
 fn changed(mut args: [u64; 6], condition: &Condition) -> [u64; 6] {
     let lowest = condition.mask & condition.mask.wrapping_neg();
     args[usize::from(condition.argument)] = match condition.comparison {
@@ -306,7 +306,7 @@ fn no_service_has_the_calls_of_its_supervisor() {
     }
 }
 
-/// Calls whose arguments decide about their rights are never allowed with any argument.
+/// Calls whose arguments determine their effect are never allowed unconditionally.
 #[test]
 fn calls_with_power_in_an_argument_are_filtered() {
     let filtered = [
@@ -321,7 +321,7 @@ fn calls_with_power_in_an_argument_are_filtered() {
         "setsockopt",
         "socket",
     ];
-    // Servers load libraries, and their network leads nowhere.
+    // Servers load libraries, and their network is isolated.
     for profile in profiles().filter(|profile| profile.name != "server") {
         for rule in profile.allow.iter().chain(profile.start) {
             if filtered.contains(&rule.syscall) {

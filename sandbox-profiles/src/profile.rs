@@ -129,7 +129,7 @@ pub struct Capability {
 }
 
 impl Profile {
-    /// The number of a call that a manifest may take away. Every start needs those of `program`.
+    /// The number of a call that a manifest may deny. Every start needs those of `program`.
     pub fn deniable(&self, call: &str) -> Option<u32> {
         let mut rules = self.allow.iter();
         rules

@@ -12,7 +12,7 @@ use rustix::net::{
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{BorrowedFd, RawFd};
 
-/// A packet: kind, step, two bytes of missing walls, errno or number.
+/// A packet: kind, step, two bytes of missing isolation, errno or number.
 const PACKET_BYTES: usize = 8;
 const CONFINED: u8 = 1;
 const FAILED: u8 = 2;
@@ -24,7 +24,7 @@ pub(crate) enum Report {
     /// The child is confined, without the missing isolation, and calls exec next. With the number
     /// of the listener, if the profile has one.
     Confined(MissingSet, Option<RawFd>),
-    /// This step failed and the child ends.
+    /// This step failed and the child exits.
     Failed(Step, Errno),
 }
 

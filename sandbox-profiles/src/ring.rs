@@ -18,9 +18,9 @@ use rustix::io::Errno;
 use std::io::IoSlice;
 use std::os::fd::{AsFd, BorrowedFd};
 
-/// Creates the ring and completes the call with it. False if the caller has ended in the meantime.
+/// Creates the ring and completes the call with it. False if the caller has exited in the meantime.
 ///
-/// The caller must be a child that has not been waited for, so that its number stays its own.
+/// The caller must be a child that has not been waited for, so that its pid cannot be reused.
 pub(crate) fn answer(
     listener: BorrowedFd<'_>,
     call: &Notification,

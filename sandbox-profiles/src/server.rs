@@ -28,7 +28,7 @@ pub const SERVER_FOLDER: &CStr = c"/folder";
 pub(crate) struct Mounts([OwnedFd; 9], Option<OwnedFd>);
 
 impl Mounts {
-    /// Before the root changes: the kernel makes a /proc only for a process that sees one.
+    /// Before the root changes: the kernel mounts a new /proc only for a process that can see one.
     pub(crate) fn make(data: OwnedFd, folder: Option<OwnedFd>) -> Result<Self, Errno> {
         let memory = || new_mount(c"tmpfs", c"mode", c"1777");
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
@@ -50,7 +50,7 @@ impl Mounts {
         ))
     }
 
-    /// After the root has changed, so that no link of the tree leads out of it.
+    /// After the root has changed, so that no link of the tree can escape it.
     pub(crate) fn attach(self) -> Result<(), Errno> {
         for (mount, place) in self.0.iter().chain(&self.1).zip(
             SERVER_DIRECTORIES

@@ -29,10 +29,10 @@ pub enum Root<'a> {
     ///
     /// The process's user must own it, and the supervisor must be able to search it.
     Directory(BorrowedFd<'a>),
-    /// The file system of an unmodified program, which also gets a network of its own with only
-    /// loopback. Needs a user namespace.
+    /// The file system of an unmodified program, which also gets its own network namespace with
+    /// only loopback. Needs a user namespace.
     Server {
-        /// Read-only and executable. It has the places [`crate::SERVER_DIRECTORIES`] and
+        /// Read-only and executable. It has the mount points [`crate::SERVER_DIRECTORIES`] and
         /// [`crate::SERVER_DEVICES`].
         tree: BorrowedFd<'a>,
         /// At `/data`, as [`Root::Directory`].
@@ -53,7 +53,7 @@ pub struct Limits {
     pub data_bytes: Option<u64>,
     /// All mappings (RLIMIT_AS).
     pub address_bytes: Option<u64>,
-    /// Threads of its user in its user namespace (RLIMIT_NPROC). Without a user of its own and
+    /// Threads of its user in its user namespace (RLIMIT_NPROC). Without a dedicated user and
     /// without a user namespace it would count other processes of the user too.
     pub threads: Option<u64>,
 }
@@ -77,7 +77,7 @@ pub struct Spawn<'a> {
     pub network: Option<BorrowedFd<'a>>,
     /// Own user, mount, PID, IPC, UTS and cgroup namespaces.
     pub separate: bool,
-    /// A host user and group of its own; needs CAP_SETUID and CAP_SETGID. None keeps the caller's.
+    /// A dedicated host user and group; needs CAP_SETUID and CAP_SETGID. None keeps the caller's.
     pub user: Option<u32>,
     /// A cgroup directory of the unified hierarchy, entered by clone3.
     pub cgroup: Option<BorrowedFd<'a>>,
@@ -94,9 +94,9 @@ pub struct Spawn<'a> {
 /// A process that runs its program.
 #[derive(Debug)]
 pub struct Child {
-    /// Its number in the caller's PID namespace; valid until it is waited for.
+    /// Its pid in the caller's PID namespace; valid until it is waited for.
     pub pid: Pid,
-    /// Becomes readable when the process ends. Signals sent through it cannot reach another
+    /// Becomes readable when the process exits. Signals sent through it cannot reach another
     /// process.
     pub pidfd: OwnedFd,
     /// Its trapped calls. None for a profile with
@@ -156,7 +156,7 @@ pub fn spawn(request: Spawn<'_>) -> Result<Child, Error> {
         missing,
     };
     let (pid, pidfd) = start_child(&mut plan, request.cgroup)?;
-    // From now on the channel ends when the child closes its end.
+    // From now on the channel hangs up as soon as the child closes its side.
     drop(there);
     match await_exec(here.as_fd(), request.profile, pid, pidfd.as_fd()) {
         Ok((watch, missing)) => Ok(Child {
@@ -230,7 +230,7 @@ fn fetch(pidfd: BorrowedFd<'_>, number: ForeignRawFd) -> Result<OwnedFd, Error> 
 
 /// Kills and reaps a child that failed before exec.
 fn reap(pidfd: BorrowedFd<'_>) -> Result<(), Error> {
-    // It has usually ended by itself; a signal to a zombie does nothing.
+    // It has usually exited already; a signal to a zombie does nothing.
     pidfd_send_signal(pidfd, Signal::KILL).map_err(Error::Wait)?;
     loop {
         match waitid(WaitId::PidFd(pidfd), WaitIdOptions::EXITED) {

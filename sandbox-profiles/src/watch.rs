@@ -85,7 +85,7 @@ impl Watch {
     /// After an error the service is in an unknown state: kill it. Until then the call blocks.
     pub fn answer(&mut self) -> Result<Verdict, Error> {
         let mut listener = [PollFd::new(&self.listener, PollFlags::IN)];
-        // Only if a call is waiting: otherwise receiving would block, possibly without end.
+        // Only if a call is waiting: otherwise receiving would block, possibly forever.
         poll(&mut listener, Some(&Timespec::default())).map_err(Error::Listener)?;
         let [events] = listener.map(|descriptor| descriptor.revents());
         if !events.contains(PollFlags::IN) {
@@ -133,7 +133,7 @@ impl Watch {
         })
     }
 
-    /// Creates a ring if the call requests one and the profile's number is not used up.
+    /// Creates a ring if the call requests one and the profile's limit has not been reached.
     fn ring(&mut self, call: &Notification) -> Result<Option<Verdict>, Error> {
         let Some(profile) = &self.profile.ring else {
             return Ok(None);

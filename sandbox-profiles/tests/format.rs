@@ -26,7 +26,7 @@ fn read(json: &str) -> Result<Profile, String> {
     Profile::read(&path, &here.join("includes"), &calls, &operations)
 }
 
-/// A profile with these rules behind the needed ones, and these further fields.
+/// A profile with these rules after the required ones, and these further fields.
 fn with(rules: &str, fields: &str) -> String {
     format!(
         r#"{{ "about": "a profile for a test", "default": "notify",

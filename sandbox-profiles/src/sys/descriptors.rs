@@ -4,7 +4,7 @@ use super::result;
 use rustix::io::Errno;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// The places of a new process's descriptors; everything above is closed.
+/// The slots of a new process's descriptors; everything above is closed.
 #[derive(Clone, Copy)]
 #[repr(i32)]
 pub(crate) enum Slot {

@@ -4,8 +4,8 @@ use super::result;
 use rustix::io::Errno;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Forbids set-user-ID and device files on `tree`, and sets the flags `more`. Only these decide
-/// about execution, because a machine mounts its whole disk without it.
+/// Forbids set-user-ID and device files on `tree`, and sets the flags `more`. Only these control
+/// execution, because an appliance mounts its whole disk without it.
 ///
 /// Source: mount_setattr(2).
 pub(crate) fn restrict(tree: BorrowedFd<'_>, more: u64) -> Result<(), Errno> {

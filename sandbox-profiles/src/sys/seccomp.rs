@@ -74,7 +74,7 @@ pub(crate) fn receive(listener: BorrowedFd<'_>) -> Result<Notification, Errno> {
         )
     };
     result(returned.into())?;
-    // A number of the x32 ABI has bit 30 set and is no number of ours.
+    // A number of the x32 ABI has bit 30 set and matches none of our rules.
     let number = u32::try_from(raw.data.nr).unwrap_or(u32::MAX);
     Ok(Notification {
         id: raw.id,
@@ -84,7 +84,7 @@ pub(crate) fn receive(listener: BorrowedFd<'_>) -> Result<Notification, Errno> {
     })
 }
 
-/// Whether the call still waits: if not, its thread's number may be someone else's by now.
+/// Whether the call still waits: if not, its thread id may have been reused by now.
 pub(crate) fn still_waits(listener: BorrowedFd<'_>, call: &Notification) -> bool {
     let id = call.id;
     // SAFETY: the kernel reads one u64.
@@ -98,7 +98,7 @@ pub(crate) fn still_waits(listener: BorrowedFd<'_>, call: &Notification) -> bool
     returned == 0
 }
 
-/// Lets the call go on into the kernel.
+/// Lets the call continue into the kernel.
 pub(crate) fn carry_on(listener: BorrowedFd<'_>, call: &Notification) -> Result<(), Errno> {
     respond(
         listener,

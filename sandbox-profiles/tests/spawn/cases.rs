@@ -53,7 +53,7 @@ pub(crate) const ALL: &[(&str, fn())] = &[
     ("an_unsealed_program_is_refused", unsealed_program),
 ];
 
-/// The service's own user, where there is more than one to have.
+/// The service's own user, where more than one is available.
 pub(crate) fn service_user() -> Option<u32> {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap();
     let all = map.split_whitespace().last() == Some("4294967295");
@@ -478,7 +478,7 @@ fn nested_supervisor() {
     assert_eq!(status(&running, "CapEff"), status(&running, "CapBnd"));
 }
 
-/// Limits on namespaces are each user namespace's own, so only the run inside one tries this.
+/// Namespace limits apply per user namespace, so only the run inside one tries this.
 fn refused_isolation() {
     if service_user().is_some() {
         return;

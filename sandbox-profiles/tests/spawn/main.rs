@@ -1,6 +1,6 @@
 //! Starts real processes under real profiles, as root and as an ordinary user.
 //!
-//! Has a main of its own: started under a payload's name it is that payload (`payload.rs`);
+//! Has its own main function: started under a payload's name it is that payload (`payload.rs`);
 //! otherwise it runs the cases, and when it is root, once more inside the user namespace of an
 //! ordinary user, as `trousseau up` does without root.
 

@@ -56,7 +56,7 @@ struct EmptyDirectory {
 
 impl EmptyDirectory {
     fn new() -> Self {
-        // Not the process's number, which others in other PID namespaces have, too.
+        // Not the pid, which others in other PID namespaces have, too.
         let now = SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap();

@@ -1,6 +1,6 @@
 //! activation: replaces this process by a program that finds its listener on descriptor 3, as
 //! systemd passes it (sd_listen_fds(3)). It runs inside the sandbox of that program, so it has no
-//! right that the program lacks.
+//! right that the program does not have.
 #![forbid(unsafe_code)]
 
 use runtime::Given;

@@ -1,5 +1,5 @@
 //! The main loop of the bus: handles the requests of services, and cuts the connections of services
-//! that have ended.
+//! that have exited.
 
 use crate::Error;
 use crate::connections::Connections;
@@ -28,10 +28,10 @@ use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// The most calls of one client per turn of the loop, so that a client that floods the bus does not
-/// delay the others.
+/// The maximum number of calls of one client per turn of the loop, so that a client that floods the
+/// bus does not delay the others.
 const CALLS_PER_TURN_MAX: usize = 16;
-/// The most calls of one client that wait for a restarting server.
+/// The maximum number of calls of one client that wait for a restarting server.
 const WAITING_MAX: usize = 64;
 
 /// A call that waits until its server has a door again. For a placed service, it waits until
@@ -227,7 +227,7 @@ impl Broker {
         }
     }
 
-    /// Cuts the connections of processes that have ended. Their peers see a hang-up at once, and
+    /// Cuts the connections of processes that have exited. Their peers see a hang-up at once, and
     /// connect again.
     fn remove_ended(&mut self) {
         for server in self.doors.take_ended() {
@@ -346,7 +346,7 @@ impl Broker {
                 match call {
                     Ok(Some((Numbered { id, body }, _))) => self.handle_call(&client, id, body),
                     Err(error) if error.would_block() => break,
-                    // The client has ended, or has sent an invalid message. In both cases it loses
+                    // The client has exited, or has sent an invalid message. In both cases it loses
                     // all its connections.
                     Ok(None) | Err(_) => {
                         self.clients.remove(&client);
@@ -468,7 +468,7 @@ impl Broker {
         self.answer(client, id, Ok(ConnectAnswer::Opened), Some(&theirs));
     }
 
-    /// Connects the calls whose server is back, and refuses those whose time is over.
+    /// Connects the calls whose server is back, and refuses those that have timed out.
     fn serve_waiting(&mut self) {
         let now = Instant::now();
         for one in std::mem::take(&mut self.waiting) {

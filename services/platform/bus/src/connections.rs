@@ -16,10 +16,10 @@ struct Connection {
     client: Option<String>,
     /// `None` if the server is outside the node or on another node.
     server: Option<String>,
-    /// Duplicates of the *server's* end. When the client closes its end, the server sees a hang-up,
-    /// and so does the bus (POLLHUP). A connection out of the node has only one end here. Its
-    /// service shuts it down before it closes it, which the bus sees as well. A relayed connection
-    /// has two duplicates: the relay's end of the pair, and the TCP connection.
+    /// Duplicates of the *server's* end. When the client closes the connection, the server sees a
+    /// hang-up, and so does the bus (POLLHUP). A connection out of the node has only one end here.
+    /// Its service shuts it down before it closes it, which the bus sees as well. A relayed
+    /// connection has two duplicates: the relay's end of the pair, and the TCP connection.
     kept: Vec<OwnedFd>,
     peer: Option<RemotePeer>,
 }
@@ -126,7 +126,7 @@ impl Connections {
         })
     }
 
-    /// Cuts all connections that the relay carried, after it has ended.
+    /// Cuts all connections that the relay carried, after it has exited.
     pub(crate) fn cut_relayed(&mut self) -> u32 {
         self.cut_remote(|peer| peer.relayed)
     }
@@ -157,8 +157,7 @@ impl Connections {
         cut
     }
 
-    /// Forgets the connections whose client has closed its end, and failed connections out of the
-    /// node.
+    /// Forgets the connections whose client has hung up, and failed outbound connections.
     pub(crate) fn forget_ended(&mut self) {
         for one in &mut self.all {
             one.kept.retain(|end| !hung_up(end.as_fd()));

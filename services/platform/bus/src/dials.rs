@@ -71,7 +71,7 @@ impl Broker {
         self.answer_dial(client, id, dialled);
     }
 
-    /// Whether an address is in the internet, and neither this host's nor a member's.
+    /// Whether an address is on the internet, and neither this host's nor a member's.
     pub(crate) fn is_internet(&self, address: SocketAddr) -> bool {
         let roster = self
             .remote_nodes

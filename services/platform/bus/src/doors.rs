@@ -25,7 +25,7 @@ impl Doors {
     }
 
     /// Delivers the connection `end` to `server`. A server with a full queue no longer accepts
-    /// connections, and counts as ended.
+    /// connections, and counts as dead.
     pub(crate) fn deliver(
         &mut self,
         server: &str,
@@ -58,7 +58,7 @@ impl Doors {
         Ok(ours)
     }
 
-    /// Removes the doors of servers that have ended, and returns their names.
+    /// Removes the doors of servers that have exited, and returns their names.
     pub(crate) fn take_ended(&mut self) -> Vec<String> {
         let ended: Vec<String> = self
             .all

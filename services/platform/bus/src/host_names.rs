@@ -1,5 +1,5 @@
-//! Connections to hosts that the operator has named. The resolver knows their addresses; the bus
-//! waits for its answer before it connects a service.
+//! Connections to hosts that the operator has configured. The resolver looks up their addresses;
+//! the bus waits for its answer before it connects a service.
 
 use crate::broker::Broker;
 use manifests::Outside;
@@ -12,14 +12,14 @@ use rustix::net::{RecvFlags, SendFlags};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// The service that knows the addresses.
+/// The service that resolves host names.
 pub(crate) const RESOLVER: &str = "resolver";
 
 /// The bus's own connection to the resolver.
 #[derive(Default)]
 pub(crate) struct HostNames {
     pub(crate) resolver: Option<Channel>,
-    /// The calls that wait for addresses, by the number of the question.
+    /// The calls that wait for addresses, by query id.
     waiting: BTreeMap<u32, WaitingDial>,
     next: u32,
 }

@@ -6,7 +6,7 @@
 //! `door:orchestrator` (the doors of the daemons), `supply` (requests of the orchestrator),
 //! `client:debug-ssh` (requests of debug-ssh). Serves: `protocol::bus`, and to other buses
 //! `protocol::mesh`. Calls: membership, to provide its UDP descriptor and to get the roster, and
-//! the resolver, for the addresses of hosts that the operator has named.
+//! the resolver, for the addresses of hosts that the operator has configured.
 //!
 //! Never carries data between processes. It keeps a duplicate of each connection for `shutdown(2)`,
 //! and neither reads nor writes it. Outside the node it connects only to addresses that the
@@ -194,7 +194,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     Broker::new(policy, sockets, doors, supply, clients, remote_nodes).serve(&supervisor)
 }
 
-/// The first line is for the log. Each further line names a feature that the host lacks.
+/// The first line is for the log. Each further line names a feature missing from the host.
 fn about(sockets: &Sockets, remote_nodes: Option<&(Identity, Records)>) -> String {
     let (s3, gossip, mesh) = (
         sockets.s3_address(),

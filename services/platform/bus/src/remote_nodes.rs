@@ -29,11 +29,12 @@ pub(crate) const RELAY: &str = "relay";
 /// The service of a new node that requests admission, and the service that admits it.
 const JOINING_SERVICE: &str = "membership";
 const ADMITTING_SERVICE: &str = "metadata";
-/// The most connections from one other node to one service of this node.
+/// The maximum number of connections from one other node to one service of this node.
 const PER_NODE_MAX: usize = 64;
-/// The most connections from all other nodes together. Each needs two descriptors.
+/// The maximum number of connections from all other nodes together. Each needs two descriptors.
 const INCOMING_MAX: usize = 1_024;
-/// The most connections from non-members that request admission, and the time limit of each.
+/// The maximum number of connections from non-members that request admission, and the time limit of
+/// each.
 const UNKNOWN_MAX: usize = 8;
 const ADMISSION_WITHIN: Duration = Duration::from_secs(30);
 /// The first pause between two attempts to join. It doubles up to the second value.
@@ -127,7 +128,7 @@ impl Broker {
         let denied = RefCell::new(Vec::new());
         let sessions = remote_nodes.mesh.authorized_sessions(|key, roster, open| {
             let authorization = self.authorize(can_hand_over, key, roster, open);
-            // It is no violation if a client looks for a service that has moved.
+            // It is not a violation if a client looks for a service that has moved.
             if let Authorization::Denied(error) = &authorization
                 && *error != BusError::Unavailable
             {
@@ -260,7 +261,7 @@ impl Broker {
         } = &open;
         let joins = purpose == Purpose::Join;
         let carried = match result {
-            // The client has ended.
+            // The client has exited.
             Ok(_) if !joins && !self.clients.contains_key(client) => return,
             Ok((socket, keys)) => {
                 let peer = RemotePeer {
@@ -353,7 +354,7 @@ impl Broker {
         remote_nodes.relay = self.doors.connect(RELAY, Relay::NAME).ok();
     }
 
-    /// The relay has ended, and with it all connections that it carried.
+    /// The relay has exited, and with it all connections that it carried.
     pub(crate) fn relay_ended(&mut self) {
         self.connections.cut_relayed();
         if let Some(remote_nodes) = &mut self.remote_nodes {
@@ -410,8 +411,9 @@ impl Broker {
     }
 
     /// Applies a newer roster. Former members lose every connection at once. Connections that were
-    /// dialled to a former address of a member are cut as well: if a line has moved, no host at the
-    /// old address would report it, and TCP would wait for an answer.
+    /// dialled to a former address of a member are cut as well: if an internet connection has
+    /// changed its address, no host at the old address would report it, and TCP would wait for an
+    /// answer.
     fn update_roster(&mut self, roster: Roster) {
         let Some(remote_nodes) = &mut self.remote_nodes else {
             return;

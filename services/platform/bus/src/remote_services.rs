@@ -3,9 +3,9 @@
 //! The orchestrator provides the nodes of each service
 //! ([`SupplyCall::Elsewhere`](protocol::bus::SupplyCall::Elsewhere)). The list may be out of date,
 //! and a service may just be moving. So a client's call tries one node after the other, and starts
-//! again when the list changes, until it is connected or its time is over. The number of attempts
-//! in progress is bounded for each service. So clients of a service that does not respond do not
-//! block those of other services.
+//! again when the list changes, until it is connected or it times out. The number of attempts in
+//! progress is bounded for each service. So clients of a service that does not respond do not block
+//! those of other services.
 
 use crate::broker::{Broker, WaitingCall};
 use crate::mesh::{Dialled, Purpose};
@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 /// The pause after a failed attempt, before the next attempt for the same service.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
-/// The time limit for one node if there are others. For a single node it is [`REACH_WITHIN_MS`].
+/// The timeout for one node if there are others. For a single node it is [`REACH_WITHIN_MS`].
 const ONE_OF_SEVERAL_WITHIN: Duration = Duration::from_secs(3);
-/// The most connection attempts in progress for one service.
+/// The maximum number of connection attempts in progress for one service.
 const UNDER_WAY_MAX: usize = 4;
 
 /// The placed services that run on other nodes only.

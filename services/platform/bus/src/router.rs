@@ -1,4 +1,4 @@
-//! The router of the home: the gateway of the kernel's default route.
+//! The home router: the gateway of the kernel's default route.
 
 use crate::sockets::{self, INTERNET_V4, INTERNET_V6};
 use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
@@ -12,11 +12,11 @@ use rustix::net::{
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
 
-/// The answer has one route.
+/// The response contains one route.
 const ANSWER_BYTES_MAX: usize = 4096;
 /// PCP and NAT-PMP.
 const PORT_CONTROL_PORT: u16 = 5351;
-/// The search of UPnP.
+/// UPnP discovery.
 const SEARCH_PORT: u16 = 1900;
 
 /// A route socket, which can only read (rtnetlink(7)).
@@ -49,9 +49,9 @@ impl Router {
         }
     }
 
-    /// The router's address in the home. A gateway with a public address is none of a home.
+    /// The router's LAN address. A gateway with a public address is not a home router.
     fn address(&self, towards: IpAddr, port: u16) -> Result<SocketAddr, Errno> {
-        // The answer to an earlier question would stand in the way.
+        // Discards any response to an earlier query.
         while self.receive().is_ok() {}
         let mut question = RouteMessage::default();
         (
@@ -73,7 +73,7 @@ impl Router {
         let mut no_descriptors = SendAncillaryBuffer::default();
         let sent = [IoSlice::new(&bytes)];
         sendmsg(&self.0, &sent, &mut no_descriptors, SendFlags::empty())?;
-        // The kernel answers before it returns from the call.
+        // The kernel responds before the call returns.
         let found = gateway(&self.receive()?, port);
         let found = found.filter(|at| is_home_address(at.ip()));
         found.ok_or(Errno::HOSTUNREACH)
@@ -89,7 +89,7 @@ impl Router {
     }
 }
 
-/// The gateway of the route in an answer.
+/// The gateway of the route in a response.
 fn gateway(answer: &[u8], port: u16) -> Option<SocketAddr> {
     let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(answer).ok()?;
     let NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) = message.payload else {

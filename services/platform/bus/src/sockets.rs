@@ -17,7 +17,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// Addresses that nobody has (RFC 5737, 3849). The routes to them are those to the internet.
+/// Documentation addresses that no host has (RFC 5737, 3849). Their routes are the routes to the
+/// internet.
 pub(crate) const INTERNET_V4: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 443);
 pub(crate) const INTERNET_V6: SocketAddr = SocketAddr::new(
@@ -31,7 +32,7 @@ const BACKLOG: i32 = 1_024;
 const SILENCE_MS: u32 = 20_000;
 /// The interval of keepalive probes on an idle connection.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
-/// The time limit of a loopback connection. It takes longer only if something is broken.
+/// The timeout for a loopback connection. It takes longer only if something is broken.
 const LOOPBACK_WITHIN: Timespec = Timespec {
     tv_sec: 5,
     tv_nsec: 0,
@@ -85,7 +86,7 @@ pub(crate) struct Sockets {
     outside: Destinations,
     /// The addresses that belong to one service alone, with the reason if there is no listener.
     of_services: BTreeMap<SocketAddr, Result<OwnedFd, String>>,
-    /// `None`: the operator lets nobody ask it.
+    /// `None`: the operator has not enabled access to it.
     pub(crate) router: Option<Router>,
 }
 
@@ -136,8 +137,8 @@ impl Sockets {
         })
     }
 
-    /// Opens the addresses that belong to one service alone. One that cannot be opened keeps its
-    /// service from starting, and nobody else.
+    /// Opens the addresses that belong to one service alone. One that cannot be opened prevents
+    /// only that service from starting.
     pub(crate) fn open_for_services(&mut self, policy: &Policy) {
         let services = policy.all().into_iter();
         for address in services.flat_map(Manifest::own_addresses) {
@@ -222,8 +223,8 @@ pub(crate) fn dial_datagram(address: SocketAddr) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
-/// Connects to `IP:PORT` of a web server in the internet. `source:4` and `source:6` are UDP sockets
-/// that lead to nobody, and have the address from which this host reaches the internet.
+/// Connects to `IP:PORT` of a web server on the internet. `source:4` and `source:6` are UDP sockets
+/// that reach no peer and are bound to the address from which this host reaches the internet.
 pub(crate) fn dial_public_web(name: &str) -> Result<OwnedFd, Errno> {
     let is_allowed = |at: &SocketAddr| is_public_address(at.ip()) && WEB_PORTS.contains(&at.port());
     match name {

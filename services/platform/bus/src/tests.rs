@@ -527,7 +527,7 @@ fn named_hosts_are_dialled_where_the_resolver_finds_them() {
             let sent = questions.send_message::<Names>(&answer, &[], SendFlags::empty());
             sent.unwrap();
         }
-        // The third question gets no answer, because the resolver ends.
+        // The third query gets no response, because the resolver exits.
         let last = questions.receive(&mut buffer, RecvFlags::empty());
         assert!(last.unwrap().is_some());
     });

@@ -1,11 +1,11 @@
-//! Entry points for the fuzzer: untrusted answers of time servers.
+//! Entry points for the fuzzer: untrusted responses from time servers.
 
 use crate::sntp::{
     Answer, Correction, Instant, MESSAGE_BYTES, Sample, TIME_MAX, TIME_MIN, correction,
     majority_offset, parse_answer, request,
 };
 
-/// The cookie of the request, which answers repeat.
+/// The cookie of the request, which responses echo.
 const COOKIE: u64 = 7;
 const SECOND: Instant = 1_000_000_000;
 const SENT: Instant = 1_800_000_000 * SECOND;

@@ -1,4 +1,4 @@
-//! clock: sets the machine's clock by SNTP, in one step at the start and gradually later.
+//! clock: sets the appliance's clock by SNTP, in one step at the start and gradually later.
 //!
 //! Given: `ntp` (a UDP socket). Serves and calls nobody. It is the only process besides `init` that
 //! has CAP_SYS_TIME, and the only one whose seccomp filter allows the calls that need it. Without a
@@ -26,9 +26,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The time limit for the answers of the servers.
+/// The timeout for the answers of the servers.
 const ROUND: Duration = Duration::from_secs(2);
-/// The most datagrams per turn of the loop, so that a flood does not delay heartbeats.
+/// The maximum number of datagrams per turn of the loop, so that a flood does not delay heartbeats.
 const DATAGRAMS_PER_TURN_MAX: usize = 64;
 
 /// Why the clock service exits.

@@ -1,5 +1,6 @@
-//! The audit log: who has changed what on this node. It keeps the last commands on the disk, in one
-//! ring for operators and one for other users, so that these cannot push out the former.
+//! The audit log: who changed what on this node. It keeps the last commands on the disk, in one
+//! ring for operators and one for other users, so that users cannot push out the operators'
+//! entries.
 
 use crate::report::{Report, format_date};
 use crate::slots::Slots;
@@ -8,7 +9,7 @@ use serde_json::json;
 use std::cell::Cell;
 use std::os::fd::OwnedFd;
 
-/// The most commands in a ring. The next one replaces the oldest.
+/// The maximum number of commands in a ring. The next one replaces the oldest.
 pub(crate) const ENTRIES_MAX: u32 = 4_096;
 /// One sector, so that a power cut tears no other entry.
 const ENTRY_BYTES: usize = 512;
@@ -32,7 +33,7 @@ pub(crate) struct Entry {
     at_ms: u64,
     caller: String,
     command: String,
-    /// `None`: it runs, or the console has ended meanwhile.
+    /// `None`: it is still running, or the `console` service exited before it finished.
     has_succeeded: Option<bool>,
 }
 
@@ -48,7 +49,7 @@ fn slot(of_user: bool, number: u64) -> u64 {
     2 * (number % u64::from(ENTRIES_MAX)) + u64::from(of_user)
 }
 
-/// At most `bytes` bytes, with a mark if something is missing.
+/// At most `bytes` bytes, with a marker if truncated.
 fn cut(text: &str, bytes: usize) -> String {
     match text.len() <= bytes {
         true => text.into(),
@@ -69,7 +70,7 @@ impl AuditLog {
         }
     }
 
-    /// The number of a ring's next entry, which then rises by `step`.
+    /// The number of a ring's next entry, which then increases by `step`.
     fn advance(&self, of_user: bool, step: u64) -> u64 {
         let known = if of_user { &self.next.1 } else { &self.next.0 };
         let next = known.get().unwrap_or_else(|| {
@@ -88,7 +89,7 @@ impl AuditLog {
         let of_user = matches!(caller, Caller::User(_));
         let mut command = words.join(" ");
         if command.len() > COMMAND_BYTES_MAX {
-            // Each word keeps its start, so that a long one cannot hide those behind it.
+            // Each word is truncated separately, so that a long one cannot hide those after it.
             let share = COMMAND_BYTES_MAX / words.len() - 1;
             command = words
                 .iter()

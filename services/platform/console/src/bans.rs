@@ -1,4 +1,4 @@
-//! `ban`: the addresses that a machine of its own blocks.
+//! `ban`: the addresses that an appliance blocks.
 
 use crate::report::{Answer, CommandError, Report, format_duration};
 use crate::{Console, no_answer};

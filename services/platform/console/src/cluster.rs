@@ -55,7 +55,7 @@ fn row(member: &Member, draining: &[String]) -> Value {
     })
 }
 
-/// `invite [--for 24h]`: makes a token, and shows the command for the new node.
+/// `invite [--for 24h]`: creates a token, and shows the command for the new node.
 pub(crate) async fn invite(console: &Console, words: &[&str]) -> Answer {
     let for_ms = match words {
         [] => INVITATION_MS,

@@ -1,4 +1,4 @@
-//! Runs commands: checks the operator's role, then asks the services that have the facts. Words
+//! Runs commands: checks the operator's role, then queries the services that have the data. Words
 //! from an operator are untrusted: their number and length are bounded, and only the forms below
 //! are accepted.
 
@@ -35,7 +35,7 @@ pub(crate) enum Supervisor {
     Orchestrator,
 }
 
-/// Links to the services that have the facts, and what the manifests declare.
+/// Links to the services that have the data, and what the manifests declare.
 pub struct Console {
     bus: Bus,
     init: Link<Inspect>,
@@ -45,7 +45,7 @@ pub struct Console {
     metadata: [(&'static str, Link<Metadata>); scope::OPERATOR.len()],
     /// The manifests of this node.
     pub policy: Policy,
-    /// Where processes may be connected to outside of the cluster.
+    /// The addresses outside the cluster to which processes may be connected.
     pub(crate) addresses: Destinations,
     pub(crate) audit: AuditLog,
     /// For logins that the application checks.
@@ -114,7 +114,7 @@ impl Console {
             .map_err(CommandError::Usage)?;
         // A system arrives in hundreds of pieces, and its last command has no input.
         let is_piece = form.words == ["install"] && input.is_some();
-        // The options of a server can contain passwords. Its command notes the rights itself.
+        // The options of a server can contain passwords. Its command logs the rights itself.
         let audited = words
             .get(..2)
             .filter(|_| form.words == ["server"])
@@ -163,12 +163,13 @@ impl Console {
         }
     }
 
-    /// A link to a service of the application, in the scope that the console's manifest is granted.
+    /// A link to a service of the application, in the scope that this service's manifest is
+    /// granted.
     pub fn link<C: Conversation>(&self, service: &'static str, scope: &'static str) -> Link<C> {
         Link::in_scope(self.bus.clone(), service, scope)
     }
 
-    /// Reads from metadata. Repeated if the answer is lost.
+    /// Reads from metadata. Retried if the response is lost.
     pub async fn read(&self, operation: Operation) -> Result<Reply, CommandError> {
         let call = Call::from(operation);
         let answered = self.metadata(&call)?.repeat(&call).await;
@@ -178,7 +179,7 @@ impl Console {
             .map_err(|error| CommandError::Failed(error.to_string()))
     }
 
-    /// Changes metadata. Never repeated: if the answer is lost, the change may have happened, and
+    /// Changes metadata. Never retried: if the response is lost, the change may have happened, and
     /// the error says so.
     pub async fn change(&self, operation: impl Into<Operation>) -> Result<Reply, CommandError> {
         let call = Call::from(operation.into());
@@ -199,7 +200,7 @@ impl Console {
         })
     }
 
-    /// Asks a supervisor for facts. Repeated if the answer is lost.
+    /// Queries a supervisor. Retried if the response is lost.
     pub(crate) async fn inspect(
         &self,
         supervisor: Supervisor,
@@ -209,7 +210,7 @@ impl Console {
         answer_of(name, link.repeat(&call).await)
     }
 
-    /// Has a supervisor do something that must not happen twice. Never repeated.
+    /// Has a supervisor do something that must not happen twice. Never retried.
     pub(crate) async fn order(
         &self,
         supervisor: Supervisor,
@@ -243,7 +244,7 @@ impl Console {
     }
 }
 
-/// The error for words that are not a command, or not all of one.
+/// The error for words that are not a command, or are an incomplete one.
 fn usage_error(words: &[&str]) -> CommandError {
     let mut known: Vec<&str> = verbs::VERBS
         .iter()
@@ -273,7 +274,7 @@ fn answer_of(
     }
 }
 
-/// The error for a service that did not answer.
+/// The error for a service that did not respond.
 pub fn no_answer(service: &str, error: &CallError) -> CommandError {
     let advice = match error {
         CallError::Lost => "; it may have happened: check, and repeat the command if it has not",
@@ -282,8 +283,8 @@ pub fn no_answer(service: &str, error: &CallError) -> CommandError {
     CommandError::Failed(format!("{service}: {error}{advice}"))
 }
 
-/// The error for an answer of another kind than the call has: the two programs are of different
-/// builds.
+/// The error for a response that does not match the call, which means that the two programs are
+/// from different builds.
 pub fn unexpected_answer(service: &str) -> CommandError {
     CommandError::Failed(format!(
         "unexpected answer from {service}: are all processes of the same build?"

@@ -1,5 +1,5 @@
 //! Checks the open descriptors of each process against the manifests. A descriptor that no manifest
-//! accounts for is an alarm.
+//! accounts for raises an alarm.
 
 use manifests::{Destination, Destinations, Kind, Manifest, Outside, Policy, WEB_PORTS};
 use protocol::addresses::{is_home_address, is_public_address};
@@ -57,7 +57,7 @@ pub(crate) fn is_declared(
     }
 }
 
-/// A service with a directory of its own, a service that gets descriptors of single blocks from the
+/// A service with its own directory, a service that gets descriptors of single blocks from the
 /// block-store, or a process with a record.
 fn handles_files(manifest: &Manifest) -> bool {
     let mut calls = manifest.calls.iter();
@@ -116,8 +116,8 @@ fn may_have_peer(
     }
 }
 
-/// Whether `peer` can be a configured address. Of a host that has a name, the console knows only
-/// the port.
+/// Whether `peer` can be a configured address. For a host given by name, the `console` service
+/// knows only the port.
 fn may_be(configured: &Destination, peer: SocketAddr) -> bool {
     match configured {
         Destination::Address(address) => *address == peer,

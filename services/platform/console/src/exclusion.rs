@@ -1,4 +1,4 @@
-//! Finds out whether this node belongs to a cluster. A node that does not runs its services and
+//! Determines whether this node belongs to a cluster. If it does not, it runs its services but
 //! serves no requests.
 
 use protocol::bus::BusError;
@@ -41,8 +41,8 @@ pub fn from_own_state(node: &Node, members: &[Member]) -> Option<Exclusion> {
     }
 }
 
-/// From the answers of the other nodes to the node with the key `own`: at least one does not know
-/// it or refuses it, and none answers it.
+/// From the responses of the other nodes to the node with the key `own`: at least one does not know
+/// it or refuses it, and none accepts it.
 pub fn from_other_nodes(own: &NodeKey, health: &Health) -> Option<Exclusion> {
     let others = health.nodes.iter().filter(|node| node.key != *own);
     let errors: Vec<Option<&String>> = others.map(|node| node.silent.as_ref()).collect();

@@ -1,5 +1,5 @@
-//! `install` and `server`: another system, and servers, for a machine of its own. debug-ssh sends
-//! files in pieces, as text, because it has no other way to init than the commands.
+//! `install` and `server`: installs a new system or servers on an appliance. debug-ssh sends files
+//! in pieces, as text, because commands are its only way to reach init.
 
 use crate::console::{Console, Supervisor};
 use crate::report::{Answer, CommandError, Report};

@@ -1,4 +1,4 @@
-//! console: answers the operator's commands with facts from the other services.
+//! console: executes the operator's commands, using data from the other services.
 //!
 //! Given: `control` (the listening control socket), `door`, `bus`. Serves:
 //! `protocol::inspect::Operator`, on the control socket to the node's owner (every process that may
@@ -44,19 +44,19 @@ use runtime::Given;
 use std::fmt;
 use std::rc::Rc;
 
-/// How long running commands may go on after the order to stop.
+/// How long running commands may continue after a stop order.
 const FINISH_WITHIN: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Why the console ends.
+/// Why the `console` service exits.
 #[derive(Debug)]
 pub enum Error {
-    /// A grant of its manifest is missing, or its supervisor has ended.
+    /// A grant of its manifest is missing, or its supervisor has exited.
     Runtime(runtime::Error),
     /// The manifests contradict each other.
     Manifest(ManifestError),
     /// The control socket or the door cannot be served.
     Socket(std::io::Error),
-    /// The door is closed: the bus has ended, or sent a message of another conversation.
+    /// The door is closed: the bus has exited, or sent a message of another conversation.
     Door(MessageError),
 }
 
@@ -79,8 +79,8 @@ impl From<runtime::Error> for Error {
     }
 }
 
-/// Takes the descriptors, prepares the application, then answers commands until the supervisor ends
-/// it. `prepare` runs before the node is reported as ready.
+/// Takes the descriptors, prepares the application, then executes commands until the supervisor
+/// stops it. `prepare` runs before the node is reported as ready.
 pub fn run(
     mut given: Given,
     application: Commands,
@@ -92,7 +92,7 @@ pub fn run(
     let audit = audit::AuditLog::new(given.descriptor("audit").ok());
     let mut addresses = Destinations::default();
     for kind in manifests::Outside::CONFIGURED {
-        // A damaged setting gives no address, so that every connection of its kind is an alarm.
+        // A damaged setting gives no address, so that every connection of its kind raises an alarm.
         addresses.add(kind, &given.setting(kind.setting())?);
     }
     let has_netfilter = given.is_set("netfilter")?;

@@ -12,7 +12,7 @@ use protocol::membership::{MembershipAnswer, MembershipCall};
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 
-/// So many grants of `caps` fit into 100 columns.
+/// This many grants fit into 100 columns of `caps`.
 const DECLARED_PER_LINE: usize = 3;
 
 /// What init knows of the node.
@@ -103,7 +103,7 @@ pub(crate) async fn services(console: &Console) -> Answer {
     Ok(Report::Table(columns, rows))
 }
 
-/// Whether a service is in order: it is ready, or runs on another node because the cluster has
+/// Whether a service is healthy: it is ready, or runs on another node because the cluster has
 /// placed it there.
 pub(crate) fn is_well(state: &str) -> bool {
     state == "ready" || state.starts_with(ELSEWHERE)
@@ -289,8 +289,8 @@ pub(crate) async fn caps(console: &Console) -> Answer {
     Ok(Report::Page(parts, rows.into()))
 }
 
-/// The addresses of the other nodes. Empty if membership does not answer: then every connection to
-/// another node is an alarm.
+/// The addresses of the other nodes. Empty if membership does not respond: then every connection to
+/// another node raises an alarm.
 async fn other_nodes(console: &Console) -> Vec<IpAddr> {
     let answer = console.membership.repeat(&MembershipCall::Members).await;
     let Ok((MembershipAnswer::Members(members), _)) = answer else {
@@ -304,7 +304,7 @@ async fn other_nodes(console: &Console) -> Vec<IpAddr> {
         .collect()
 }
 
-/// The grants of a manifest, and the conversations that lead out of the node.
+/// The grants of a manifest, and the conversations that leave the node.
 fn declared(manifest: &Manifest) -> Vec<String> {
     let grants = manifest.grants.iter();
     let dials = manifest.dials.iter();

@@ -15,7 +15,7 @@ pub enum Report {
     Lines(Vec<String>),
     /// Several reports in a row for people; one document for programs.
     Page(Vec<Report>, Value),
-    /// The command has changed something: a sentence for people, facts for programs.
+    /// The command has changed something: a message for people, structured data for programs.
     Done(String, Value),
 }
 
@@ -124,8 +124,8 @@ fn table(columns: &[&str], rows: &[Value]) -> String {
     text
 }
 
-/// One fact a line; lists of objects are left out, because they are long and have commands of their
-/// own.
+/// One field per line; lists of objects are left out, because they are long and have their own
+/// commands.
 fn describe(facts: &Map<String, Value>) -> String {
     let width = facts.keys().map(|name| heading(name).len()).max();
     let width = width.unwrap_or(0);
@@ -196,7 +196,7 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// A number of bytes for people, in the largest unit of which there is one.
+/// A number of bytes for people, in the largest unit that gives at least 1.
 pub fn format_bytes(bytes: u64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     let unit = units.iter().find(|(_, bits)| bytes >> bits > 0);
@@ -209,7 +209,7 @@ pub fn format_bytes(bytes: u64) -> String {
     }
 }
 
-/// A duration, or a time since 1970 as its distance from now.
+/// A duration, or a time since 1970 relative to now.
 fn format_time(ms: u64) -> String {
     const LONGEST_MS: u64 = 1_000_000_000_000; // 31 years
     let now = runtime::unix_ms();
@@ -220,7 +220,7 @@ fn format_time(ms: u64) -> String {
     }
 }
 
-/// A time since 1970 as the lines of the log begin with it: ISO 8601, in UTC.
+/// A time since 1970 in the format of log timestamps: ISO 8601, in UTC.
 pub fn format_date(at_ms: u64) -> String {
     let form = time::macros::format_description!(
         "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z"

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a command that has other facts, too, waits for the schedule. While shard 0 has no
-/// leader there is none, and the operator needs the other facts all the more.
+/// How long a command that also reports other information waits for the schedule. While shard 0 has
+/// no leader there is none, and the operator needs that information all the more.
 const WAIT_MAX: Duration = Duration::from_millis(1_500);
 
 const NOTHING_TO_UPGRADE: &str = "this node runs the installed program already: install the new release first, in a cluster on every node, on a machine of its own by `ssh root@ADDRESS install < BOOTX64.EFI`. Nodes of `up --nodes` are stopped and started by hand: see docs/operations/upgrade.md";
@@ -65,7 +65,7 @@ fn facts(schedule: &ScheduleReport) -> Value {
     })
 }
 
-/// `restart --rolling`: starts a rolling restart, or shows the state of the one that is under way.
+/// `restart --rolling`: starts a rolling restart, or shows the state of the one in progress.
 pub(crate) async fn restart(console: &Console) -> Answer {
     let Reply::Schedule(schedule) = console.change(Operation::RestartRolling).await? else {
         return Err(unexpected_answer("metadata"));
@@ -77,8 +77,8 @@ pub(crate) async fn restart(console: &Console) -> Answer {
     Ok(Report::Done(sentence, facts(&schedule)))
 }
 
-/// `upgrade`: a node alone starts the installed program. In a cluster, a rolling restart brings it
-/// to all nodes.
+/// `upgrade`: a standalone node starts the installed program. In a cluster, a rolling restart rolls
+/// it out to all nodes.
 pub(crate) async fn upgrade(console: &Console) -> Answer {
     let (node, members) = tokio::join!(node::node(console), status::members(console));
     let node = node?;

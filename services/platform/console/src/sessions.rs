@@ -1,5 +1,5 @@
-//! Connections of operators, from the control socket and from debug-ssh. Each sends commands, and
-//! gets each answer in pieces.
+//! Operators' connections, from the control socket and from debug-ssh. Each sends commands, and
+//! gets each response in pieces.
 
 use crate::console::Console;
 use protocol::Channel;
@@ -16,7 +16,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The most connections at a time, of each kind. The next one waits in the queue of the socket.
+/// The maximum number of connections at a time, of each kind. The next one waits in the queue of
+/// the socket.
 const SESSIONS_MAX: usize = 32;
 
 /// The listening control socket.
@@ -31,7 +32,7 @@ impl ControlSocket {
         })
     }
 
-    /// Accepts connections for ever. Only an error of the listener itself ends it.
+    /// Accepts connections forever. Only an error of the listener itself ends it.
     pub(crate) async fn serve(&self, console: Rc<Console>) -> io::Result<()> {
         let sessions = Arc::new(Semaphore::new(SESSIONS_MAX));
         loop {
@@ -52,7 +53,7 @@ impl ControlSocket {
     }
 }
 
-/// The door to which the bus brings connections of other services; of debug-ssh, one for each
+/// The door to which the bus delivers connections from other services; debug-ssh opens one for each
 /// login.
 pub(crate) struct Door {
     door: AsyncChannel,
@@ -65,9 +66,9 @@ impl Door {
         })
     }
 
-    /// Accepts connections for ever. Only an error of the door itself ends it. The limit is counted
-    /// apart from that of the control socket, so that connections from the network cannot lock out
-    /// the owner.
+    /// Accepts connections forever. Only an error of the door itself ends it. The limit is counted
+    /// separately from that of the control socket, so that connections from the network cannot lock
+    /// out the owner.
     pub(crate) async fn serve(&self, console: Rc<Console>) -> Result<(), MessageError> {
         let sessions = Arc::new(Semaphore::new(SESSIONS_MAX));
         loop {

@@ -36,7 +36,7 @@ impl<const BYTES: usize> Slots<BYTES> {
     /// Replaces the value in a slot.
     ///
     /// # Errors
-    /// Those of the disk; the value does not fit.
+    /// Disk errors, or the value does not fit.
     pub fn write(&self, slot: u64, value: &impl Serialize) -> io::Result<()> {
         let mut bytes = [0; BYTES];
         let (hash, rest) = bytes.split_at_mut(HASH_BYTES);

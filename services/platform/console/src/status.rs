@@ -15,7 +15,7 @@ const MEMBERSHIP_WITHIN: Duration = Duration::from_secs(1);
 /// What this node knows about itself.
 pub struct NodeStatus {
     facts: Value,
-    /// This node first; empty if membership does not answer.
+    /// This node first; empty if membership does not respond.
     pub members: Vec<Member>,
     /// Why this node belongs to no cluster; `None`: it belongs to one.
     pub exclusion: Option<Exclusion>,
@@ -32,7 +32,7 @@ pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
     })
 }
 
-/// The members of the cluster, this node first; empty if membership does not answer.
+/// The members of the cluster, this node first; empty if membership does not respond.
 pub async fn members(console: &Console) -> Vec<Member> {
     let call = MembershipCall::Members;
     match timeout(MEMBERSHIP_WITHIN, console.membership.repeat(&call)).await {
@@ -55,8 +55,8 @@ impl NodeStatus {
         }
     }
 
-    /// The facts about this node. If it belongs to no cluster, the reason stands first, and the
-    /// node is not ready, even if all of its services run.
+    /// The facts about this node. If it belongs to no cluster, the reason comes first, and the node
+    /// is not ready, even if all of its services run.
     pub fn report(mut self) -> Report {
         let Some(Exclusion { what, todo }) = self.exclusion.clone() else {
             return Report::Facts(self.facts);

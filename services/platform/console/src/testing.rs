@@ -1,5 +1,5 @@
-//! Stand-ins for the bus and for all services that the console calls, for tests of the console and
-//! of an application's commands.
+//! Stand-ins for the bus and for all services that the `console` service calls, for tests of the
+//! `console` service and of an application's commands.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -44,7 +44,7 @@ pub fn run(test: impl Future<Output = ()>) {
     tokio::task::LocalSet::new().block_on(&runtime, test);
 }
 
-/// A console with these commands, connected to the stand-ins.
+/// A `console` service with these commands, connected to the stand-ins.
 pub fn console(mock: &Rc<MockNode>, application: Commands) -> Rc<Console> {
     let policy = Policy::parse(BUILT_IN.iter().copied()).unwrap();
     let addresses = Destinations::default();
@@ -209,7 +209,7 @@ pub struct MockNode {
     services: RefCell<Vec<Service>>,
     /// The lines of the log.
     pub log: RefCell<Vec<String>>,
-    /// How often a supervisor was told to restart a service.
+    /// The number of restart requests that a supervisor has received.
     pub restarts: Cell<u32>,
     /// What metadata answers about placed services and restarts.
     pub schedule: RefCell<ScheduleReport>,
@@ -259,7 +259,7 @@ impl MockNode {
         of.copied().unwrap_or_default()
     }
 
-    /// A bus that connects the console to the stand-ins.
+    /// A bus that connects the `console` service to the stand-ins.
     fn bus(self: &Rc<Self>) -> Bus {
         let (ours, theirs) = Channel::pair().unwrap();
         let mock = self.clone();
@@ -608,7 +608,7 @@ fn process(pid: u32, name: &str) -> Process {
 }
 
 /// A connection on which `with` answers the calls; `None` closes it. Returns the end for the
-/// console.
+/// `console` service.
 fn serve_calls<C: Conversation>(
     mut with: impl FnMut(C::Call) -> Option<C::Answer> + 'static,
 ) -> Channel {

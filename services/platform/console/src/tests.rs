@@ -16,7 +16,7 @@ use protocol::verbs::Role;
 use serde_json::Value;
 use std::rc::Rc;
 
-/// A console without an application.
+/// A `console` service without an application.
 fn console(mock: &Rc<MockNode>) -> Rc<Console> {
     testing::console(mock, |_, _, _| Box::pin(async { None }))
 }

@@ -1,5 +1,5 @@
-//! Splits a typed line into the words of a verb. This is no shell: quotes keep blanks in a word,
-//! and no other character is special.
+//! Splits a typed line into the words of a command. This is not a shell: quotes keep spaces in a
+//! word, and no other character is special.
 
 use protocol::inspect::{WORD_BYTES_MAX, WORDS_MAX};
 
@@ -16,7 +16,7 @@ pub(crate) struct CommandLine {
 }
 
 impl CommandLine {
-    /// Splits `line` at blanks; `'…'` and `"…"` keep them. Errors are sentences for the user.
+    /// Splits `line` at blanks; `'…'` and `"…"` keep them. Errors are messages for the user.
     pub(crate) fn parse(line: &str) -> Result<Self, String> {
         if line.len() > LINE_BYTES_MAX {
             return Err(format!("a line has at most {LINE_BYTES_MAX} bytes"));

@@ -1,4 +1,4 @@
-//! One SSH connection. Login by key and sessions for verbs are supported; every other SSH feature
+//! One SSH connection. Public key login and command sessions are supported; every other SSH feature
 //! is refused and logged.
 
 use crate::Server;
@@ -21,9 +21,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 
-/// The most keys that a client may offer on one connection.
+/// The maximum number of keys that a client may offer on one connection.
 const KEYS_OFFERED_MAX: u32 = 8;
-/// The most sessions at a time on one connection (OpenSSH's ControlMaster opens several).
+/// The maximum number of sessions at a time on one connection (OpenSSH's ControlMaster opens
+/// several).
 const SESSIONS_MAX: usize = 4;
 /// After this many refusals the connection ends, so that a client cannot flood the log.
 const REFUSALS_MAX: u32 = 32;
@@ -333,7 +334,7 @@ impl Handler for SshConnection {
         _: &str,
         session: &mut Session,
     ) -> Result<(), Self::Error> {
-        // Clients send these by default. They are accepted without effect: verbs have one language.
+        // Clients send these by default. They are accepted and ignored: commands are not localised.
         if name == "LANG" || name.starts_with("LC_") || matches!(name, "TERM" | "COLORTERM") {
             return session.channel_success(channel);
         }

@@ -2,7 +2,7 @@
 //!
 //! A client that holds connections open or tries keys without logging in takes slots from other
 //! unauthenticated clients only, first from those of its own address. Each slot is free again when
-//! the time for a login is over. Clients that are logged in are not affected.
+//! the login timeout expires. Clients that are logged in are not affected.
 
 use protocol::addresses::subscriber;
 use protocol::bans::Reason;
@@ -12,20 +12,20 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The most connections, logged in or not.
+/// The maximum number of connections, logged in or not.
 pub(crate) const CONNECTIONS_MAX: usize = 24;
-/// The most connections before login. The other half of the slots is reserved for clients that are
-/// logged in.
+/// The maximum number of connections before login. The other half of the slots is reserved for
+/// clients that are logged in.
 pub(crate) const UNAUTHENTICATED_MAX: usize = 12;
 /// The same per address. For IPv6 that is a /64, because one home or one rented machine has a whole
 /// /64.
 pub(crate) const UNAUTHENTICATED_PER_ADDRESS_MAX: usize = 6;
-/// The most connections of one address that end without a login within [`WINDOW`]. Further ones are
-/// refused until the window is over.
+/// The maximum number of connections of one address that end without a login within [`WINDOW`].
+/// Further ones are refused until the window is over.
 pub(crate) const FAILURES_MAX: u32 = 20;
 /// See [`FAILURES_MAX`].
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
-/// The most addresses with a count; the one with the oldest window is dropped first.
+/// The maximum number of addresses with a count; the one with the oldest window is dropped first.
 const ADDRESSES_MAX: usize = 1_024;
 
 /// The counts of all connections.

@@ -1,4 +1,4 @@
-//! The client of the console: sends it verbs and receives the answers in pieces.
+//! The client of the `console` service: sends it commands and receives the responses in pieces.
 
 use protocol::Conversation;
 use protocol::inspect::{Operator, Outcome, Verb};
@@ -7,12 +7,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 
-/// The most verbs that run at a time; the next one waits.
+/// The maximum number of concurrent commands; further ones wait.
 const REQUESTS_MAX: usize = 16;
-/// The most pieces of an answer (64 KiB each) that wait for a slow reader; then the console waits.
+/// The maximum number of response pieces (64 KiB each) that wait for a slow reader; then the
+/// `console` service waits.
 const PIECES_MAX: usize = 2;
 
-/// Sends verbs from any task. One local task does the I/O, because the bus client stays on its
+/// Sends commands from any task. One local task does the I/O, because the bus client stays on its
 /// thread.
 #[derive(Clone)]
 pub(crate) struct Console {
@@ -25,7 +26,7 @@ struct Request {
 }
 
 impl Console {
-    /// Connects over the bus, once for each verb. Must run within a [`tokio::task::LocalSet`].
+    /// Connects over the bus, once for each command. Must run within a [`tokio::task::LocalSet`].
     pub(crate) fn new(bus: Bus) -> Self {
         let (requests, mut received) = mpsc::channel::<Request>(REQUESTS_MAX);
         let under_way = Arc::new(Semaphore::new(REQUESTS_MAX));
@@ -52,8 +53,8 @@ impl Console {
         Self { requests }
     }
 
-    /// Runs `verb` and returns the pieces of its answer; the last one has `more == false`. Dropping
-    /// the receiver ends the request.
+    /// Runs the command `verb` and returns the pieces of its response; the last one has
+    /// `more == false`. Dropping the receiver ends the request.
     pub(crate) async fn ask(&self, verb: Verb) -> mpsc::Receiver<Outcome> {
         let (answer, pieces) = mpsc::channel(PIECES_MAX);
         // The task lives as long as the process. Without it the answer would be cut off, which the

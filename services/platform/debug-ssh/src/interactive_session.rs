@@ -1,5 +1,5 @@
-//! A session without a command: runs one verb after the other, with line editing if there is a
-//! terminal. It is no shell.
+//! An interactive session: runs one command after another, with line editing if there is a
+//! terminal. It is not a shell.
 
 use crate::Server;
 use crate::command_line::{CommandLine, LINE_BYTES_MAX};
@@ -20,7 +20,7 @@ pub(crate) enum Input {
     End,
 }
 
-/// The most inputs that wait while a verb runs: more than a person types.
+/// The maximum number of inputs queued while a command runs: more than a person types.
 pub(crate) const INPUTS_MAX: usize = 32;
 
 /// The next line, or the end of the session.
@@ -29,8 +29,8 @@ enum Next {
     End,
 }
 
-/// Runs verbs until the client ends the session. `terminal` is the width of its terminal, if there
-/// is one. Returns the exit status of the last verb.
+/// Runs commands until the client ends the session. `terminal` is the width of its terminal, if
+/// there is one. Returns the exit status of the last command.
 pub(crate) async fn run(
     server: Arc<Server>,
     login: Login,
@@ -168,8 +168,8 @@ impl InteractiveSession {
         }
     }
 
-    /// Runs the verb in `line` and returns its exit status. Ctrl-C at a terminal ends the wait for
-    /// the answer, not the verb.
+    /// Runs the command in `line` and returns its exit status. Ctrl-C at a terminal stops waiting
+    /// for the response, but does not cancel the command.
     async fn run(&mut self, line: &str) -> u8 {
         let terminal = self.terminal.is_some();
         if line == "help" || line == "?" {
@@ -210,7 +210,7 @@ impl InteractiveSession {
     }
 }
 
-/// Follows the list of verbs in the output of `help`.
+/// Follows the list of commands in the output of `help`.
 const HELP: &str = "\
   help                                print these lines
   exit                                end the session

@@ -12,10 +12,10 @@ use russh::keys::{Algorithm, HashAlg, PrivateKey, PublicKey};
 
 /// The longest file of keys, in bytes.
 pub(crate) const FILE_BYTES_MAX: usize = 64 * 1024;
-/// The most keys.
+/// The maximum number of keys.
 const KEYS_MAX: usize = 256;
-/// The shortest RSA modulus, in bits, as of OpenSSH 9 on (`RequiredRSASize`, there 1024; NIST SP
-/// 800-57 says 2048).
+/// The shortest RSA modulus, in bits (`RequiredRSASize` since OpenSSH 9, where the default is 1024;
+/// NIST SP 800-57 says 2048).
 const RSA_BITS_MIN: u32 = 2_048;
 
 /// All authorised keys.

@@ -1,15 +1,16 @@
-//! debug-ssh: runs the operator's verbs over SSH for clients with an authorised key. No shell, no
-//! program, no forwarding, no file.
+//! debug-ssh: runs the operator's commands over SSH for clients with an authorised key. It offers
+//! no shell, program execution, forwarding or file access.
 //!
 //! Given: `bus`, `authorized-keys`, `host-key` (sealed memory files, read once); the listener `ssh`
-//! comes from the bus. Serves: SSH clients. Calls: the console, which executes every verb. An
-//! attacker who controls this process can send verbs to the console and reports to netfilter.
+//! comes from the bus. Serves: SSH clients. Calls: the `console` service, which executes every
+//! command. An attacker who controls this process can send commands to that service and reports to
+//! netfilter.
 //!
 //! One process serves all connections, for two reasons: the limits on unauthenticated connections
 //! need one common count, and with a process for each connection, clients without a key could make
 //! the supervisor start processes. Therefore the number of connections is limited
 //! ([`connection_limits`]), and so are the time and the bytes of each connection before its login
-//! ([`login_guard`]). A crash ends all connections, but nothing else: verbs are short, and init
+//! ([`login_guard`]). A crash ends all connections, but nothing else: commands are short, and init
 //! restarts this process.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -40,10 +41,10 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-/// Why debug-ssh ends.
+/// Why debug-ssh exits.
 #[derive(Debug)]
 pub enum Error {
-    /// Its descriptors or settings differ from its manifest, or its supervisor has ended.
+    /// Its descriptors or settings differ from its manifest, or its supervisor has exited.
     Runtime(runtime::Error),
     /// The listener failed.
     Listener(io::Error),
@@ -113,7 +114,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             ended = runtime::supervise(&supervisor, || true) => ended.map_err(Error::Runtime),
             ended = server::serve(listener, config, server) => ended.map_err(Error::Listener),
         }?;
-        // A session may have ordered this stop, and still waits for its answer.
+        // A session may have ordered this stop, and still waits for its response.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         Ok(())
     })

@@ -7,9 +7,9 @@
 use crate::command_line::LINE_BYTES_MAX;
 use std::collections::VecDeque;
 
-/// The most lines of the history.
+/// The maximum number of lines of the history.
 const HISTORY_MAX: usize = 50;
-/// The longest sequence of a key (`ESC [ … letter`), in bytes.
+/// The longest key escape sequence (`ESC [ … letter`), in bytes.
 const SEQUENCE_BYTES_MAX: usize = 16;
 /// The width of a terminal that does not report one.
 const COLUMNS: usize = 80;

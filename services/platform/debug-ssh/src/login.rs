@@ -1,5 +1,5 @@
-//! A logged-in client: sends its verbs to the console in the role of its key, and logs each with
-//! its exit status.
+//! A logged-in client: sends its commands to the `console` service with the role of its key, and
+//! logs each with its exit status.
 
 use crate::command_line::CommandLine;
 use crate::console::Console;
@@ -10,7 +10,7 @@ use runtime::trace::{self, CallInProgress};
 use std::net::SocketAddr;
 use tokio::sync::mpsc;
 
-/// The most characters of a client's text in a log line.
+/// The maximum number of characters of a client's text in a log line.
 const LOGGED_CHARS_MAX: usize = 120;
 
 /// The address, key and role of a client that has logged in.
@@ -22,8 +22,8 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Sends a verb to the console. Unknown verbs are sent too, because the console's answer
-    /// explains them; the log has them as refused.
+    /// Sends a command to the `console` service. Unknown commands are sent too, because the
+    /// service's response explains the error; they are logged as refused.
     pub(crate) async fn run(&self, console: &Console, command: CommandLine) -> Answer {
         let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
         let quoted = quoted(&words.join(" "));
@@ -31,7 +31,7 @@ impl Login {
         if known.is_none() {
             runtime::warn!("{self} refused: {quoted} is not a verb");
         }
-        // The trace counts by the verb's first word only: the other words may be any text.
+        // The trace counts by the command's first word only: the other words may be any text.
         let kind = known.map_or("refused", |form| form.words.first().copied().unwrap_or(""));
         let begun = trace::begin(Side::Served, "ssh", &kind);
         let verb = Verb {
@@ -62,7 +62,8 @@ impl std::fmt::Display for Login {
     }
 }
 
-/// The console's answer to one verb. Writes one log line when the answer is complete or dropped.
+/// The `console` service's response to one command. Writes one log line when the response is
+/// complete or dropped.
 pub(crate) struct Answer {
     pieces: mpsc::Receiver<Outcome>,
     login: Login,

@@ -11,8 +11,8 @@ use tokio::time::Sleep;
 
 /// The longest time from the connection to the login.
 pub(crate) const LOGIN_WITHIN: Duration = Duration::from_secs(20);
-/// The most bytes that a client may send before its login. A key exchange and a few offered keys
-/// usually take 6 KiB.
+/// The maximum number of bytes that a client may send before its login. A key exchange and a few
+/// offered keys usually take 6 KiB.
 pub(crate) const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 
 /// A stream that fails when the limits before login are exceeded.

@@ -16,14 +16,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
-/// A connection without traffic for this time ends. The longest verb, `trace`, takes a minute.
+/// A connection that is idle for this long is closed. The longest command, `trace`, takes a minute.
 const IDLE_AFTER: Duration = Duration::from_secs(600);
-/// The delay of the answer to a refused key: within the time for a login, a client can try at most
-/// sixty keys.
+/// The delay before a key is refused: within the login timeout, a client can try at most sixty
+/// keys.
 const REJECT_AFTER: Duration = Duration::from_millis(300);
 /// The pause after a failed accept, for example for lack of descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
-/// The most bytes that a client may send on a session before the server has read them.
+/// The maximum number of bytes that a client may send on a session before the server has read them.
 const WINDOW_BYTES: u32 = 64 * 1024;
 
 /// Key exchange: post-quantum first, then curve25519. The last two names are extensions; strict kex
@@ -92,7 +92,7 @@ pub(crate) fn config(host_key: PrivateKey) -> Config {
     }
 }
 
-/// Accepts connections without end. Errors only if the listener fails.
+/// Accepts connections forever. Errors only if the listener fails.
 pub(crate) async fn serve(
     listener: TcpListener,
     config: Arc<Config>,

@@ -1,5 +1,5 @@
-//! `install` and `server upload`: sends the client's standard input to the console in pieces.
-//! Every piece is a command, so this process needs no further right.
+//! `install` and `server upload`: sends the client's standard input to the `console` service in
+//! pieces. Every piece is a command, so this process needs no further right.
 
 use crate::command_line::CommandLine;
 use crate::console::Console;
@@ -15,7 +15,7 @@ const PIECE_BYTES: usize = 24_000;
 /// The pieces of input that wait while another one is sent. Then the client waits.
 pub(crate) const INPUTS_MAX: usize = 8;
 
-/// Reads `inputs` to their end. Returns the answer to the last command.
+/// Reads all of `inputs`. Returns the response to the last command.
 pub(crate) async fn run(
     console: &Console,
     login: &Login,
@@ -44,7 +44,7 @@ pub(crate) async fn run(
             Some(Input::Bytes(bytes)) => waiting.extend(bytes),
             Some(Input::Columns(_)) => {}
             Some(Input::End) => is_complete = true,
-            // The client has gone before the end of the file.
+            // The client has disconnected before the end of the file.
             None => return ended(),
         }
         while waiting.len() >= PIECE_BYTES || is_complete && !waiting.is_empty() {

@@ -1,5 +1,6 @@
 //! Logins that OpenSSH's client does not try, made with russh's client: passwords,
-//! keyboard-interactive, and too many keys. `qemu-tests/test_debug_ssh.py` has all other tests.
+//! keyboard-interactive, and too many keys. `qemu-tests/operations/test_debug_ssh.py` has all other
+//! tests.
 
 use crate::connection::SshConnection;
 use crate::connection_limits::ConnectionLimits;

@@ -19,7 +19,7 @@ use std::rc::Rc;
 pub(crate) enum InvalidMessage {
     /// The message cannot be decoded.
     Malformed(postcard::Error),
-    /// The sender in the header is not the node that has authenticated the message, or is no
+    /// The sender in the header is not the node that has authenticated the message, or is not a
     /// member.
     Forged,
     /// A field is longer than allowed.

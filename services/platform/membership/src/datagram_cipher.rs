@@ -89,7 +89,7 @@ impl DatagramCipher {
         Some(XChaCha20Poly1305::new(&key.into()))
     }
 
-    /// Encrypts a message for `to`. `None` if that node is no peer, or the message is too long.
+    /// Encrypts a message for `to`. `None` if that node is not a peer, or the message is too long.
     pub(crate) fn seal(&self, to: &NodeKey, message: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
         let peer = self.peers.get(&sender_of(to));
         let Some(peer) = peer.filter(|peer| peer.key == *to) else {

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-/// The time limit for the answer of a member, after which others are asked to probe it: twice the
+/// The timeout for the answer of a member, after which others are asked to probe it: twice the
 /// longest round trip between two sites.
 const PROBE_RTT: Duration = Duration::from_secs(1);
 /// The interval of probes. Each probes one member.
@@ -67,7 +67,7 @@ fn config() -> Config {
 }
 
 impl Gossip {
-    /// Starts without other members. The same seed, messages and times lead to the same behaviour.
+    /// Starts without other members. The same seed, messages and times produce the same behaviour.
     pub(crate) fn new(own: NodeId, seed: u64, now: Instant) -> Self {
         let codec = MembersOnly::default();
         Self {
@@ -199,7 +199,8 @@ impl Gossip {
         self.now = now;
         self.announce();
         while let Some(timer) = self.timers.take_due(now) {
-            // An error means that a probe cycle came too late. foca starts the next one by itself.
+            // An error means that a probe cycle came too late. foca starts the next one
+            // automatically.
             let _ = self.foca.handle_timer(timer, &mut self.runtime);
             self.set_timers();
         }

@@ -19,8 +19,8 @@ pub(crate) struct NodeId {
     pub(crate) gossip: Option<SocketAddr>,
     /// The address of its bus.
     pub(crate) mesh: Option<SocketAddr>,
-    /// Rises with each start, each change of address and each refuted declaration of death. Of two
-    /// lives of a node, the higher number is current.
+    /// Increases with each start, each change of address and each refuted declaration of death. Of
+    /// two lives of a node, the higher number is current.
     pub(crate) life: u64,
     pub(crate) version: String,
     /// The names of its services, separated by spaces.

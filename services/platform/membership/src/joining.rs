@@ -24,7 +24,7 @@ const WAIT_FIRST: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The interval after a refusal that an operator must resolve.
 const WAIT_REFUSED: Duration = Duration::from_secs(5 * 60);
-/// The time limit for the answer of the other node.
+/// The timeout for the answer of the other node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 /// Why an attempt failed.

@@ -45,7 +45,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// The most datagrams per turn of the loop, so that a flood does not delay calls and heartbeats.
+/// The maximum number of datagrams per turn of the loop, so that a flood does not delay calls and
+/// heartbeats.
 const DATAGRAMS_PER_TURN_MAX: usize = 64;
 
 /// Why membership exits.
@@ -61,7 +62,7 @@ pub enum Error {
     Roster(Errno),
     /// poll(2) failed.
     Poll(Errno),
-    /// The cluster has refused the node: a sentence.
+    /// The cluster has refused the node: the reason.
     NotAdmitted(String),
 }
 
@@ -121,8 +122,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             "the roster in the data directory is damaged; it will be restored from metadata"
         );
     }
-    // The number of starts rises even if the clock is set back. It also follows the clock, so that
-    // it rises even if an old copy of the file was restored.
+    // The number of starts increases even if the clock is set back. It also follows the clock, so
+    // that it increases even if an old copy of the file was restored.
     let seconds = runtime::unix_ms() / 1_000;
     let starts = saved.content().starts.saturating_add(1).max(seconds);
     let content = SavedState {
@@ -179,7 +180,7 @@ struct Node {
     local_node: LocalNode,
     /// Set while the node has an invitation and is not a member.
     joining: Option<Joining>,
-    /// The process ends if the cluster refuses the node.
+    /// The process exits if the cluster refuses the node.
     ends_if_refused: bool,
     saved: StateFile,
     /// The roster that was last sent to the bus.

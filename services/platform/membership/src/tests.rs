@@ -502,7 +502,7 @@ fn gossip_excludes_non_members_and_former_members() {
             MembershipAnswer::Learned
         );
     }
-    // The fourth node believes that it is a member, and contacts all others.
+    // The fourth node considers itself a member, and contacts all others.
     let four = roster(entries.clone());
     call(&nodes[3].metadata, update_roster(&four), &[]);
     for node in &nodes[..3] {

@@ -1,4 +1,4 @@
-//! The dyndns2 form: one GET sets the address of one name.
+//! The dyndns2 protocol: one GET sets the address of one name.
 //!
 //! Source: <https://help.dyn.com/remote-access-api/perform-update/>
 

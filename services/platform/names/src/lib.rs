@@ -1,9 +1,9 @@
-//! names: changes the records of the operator's domains, by RFC 2136 ([`update`]) or by the dyndns2
-//! form of providers ([`dyndns`]).
+//! names: changes the DNS records of the operator's domains, by RFC 2136 ([`update`]) or by the
+//! dyndns2 protocol ([`dyndns`]).
 //!
-//! Given: `door`, `bus` (restricted to the provider). Serves: `protocol::records`. It is a process
-//! of its own, because the login usually allows more than these records. Absent: any decision about
-//! addresses.
+//! Given: `door`, `bus` (restricted to the provider). Serves: `protocol::records`. It is a separate
+//! process because the credentials usually give access to more than these records. Absent: any
+//! decision about addresses.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -20,13 +20,13 @@ use std::rc::Rc;
 use std::time::Duration;
 use update::{Key, Update};
 
-/// The time limit for one change.
+/// The timeout for one change.
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// Takes the descriptors, and changes records until the supervisor ends the process.
+/// Takes the descriptors, and changes records until the supervisor stops the process.
 ///
 /// # Errors
-/// A grant or setting of its manifest is missing, or its supervisor or the bus has ended.
+/// A grant or setting of its manifest is missing, or its supervisor or the bus has exited.
 pub fn run(mut given: Given) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let (domains, hosts) = (given.words("domains")?, given.words("hosts")?);
@@ -142,8 +142,8 @@ impl Names {
             RecordsCall::Addresses { addresses, .. } => {
                 for name in self.names_of(domain) {
                     update.set_addresses(&format!("*.{name}"), addresses)?;
-                    // The domain itself often leads to another server. A host needs records of
-                    // its own, because a wildcard does not cover a name with names below it.
+                    // The domain itself often points to another server. A host needs records of its
+                    // own, because a wildcard does not cover a name with names below it.
                     if name != domain {
                         update.set_addresses(name, addresses)?;
                     }

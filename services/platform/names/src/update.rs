@@ -1,6 +1,6 @@
 //! A change of a zone (RFC 2136), with its signature (TSIG, RFC 8945). No I/O.
 //!
-//! The resolver's library knows neither; one that does is a whole implementation of DNS.
+//! The resolver's library supports neither, and those that do are complete DNS implementations.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::hmac;
@@ -16,9 +16,9 @@ const ANY: u16 = 255;
 /// The flags of a request with the operation UPDATE.
 const UPDATE: u16 = 5 << 11;
 const HEADER_BYTES: usize = 12;
-/// Visitors stop trying a lost home after this time.
+/// The TTL: clients stop trying an offline home after this time.
 const TTL_S: u32 = 60;
-/// The allowed difference between the two clocks.
+/// The allowed clock skew.
 const FUDGE_S: u16 = 300;
 const BAD_TIME: u16 = 18;
 
@@ -47,7 +47,7 @@ impl Key {
         })
     }
 
-    /// The bytes that are signed behind a message without an error (RFC 8945, 4.3.3).
+    /// The bytes that are signed after a message without an error (RFC 8945, 4.3.3).
     fn variables(&self, time: &[u8]) -> Vec<u8> {
         [
             &self.name,
@@ -60,7 +60,7 @@ impl Key {
     }
 }
 
-/// Changes that the server applies together. Errors are sentences.
+/// Changes that the server applies together. Errors are messages.
 pub(crate) struct Update {
     zone: Vec<u8>,
     records: Vec<Vec<u8>>,
@@ -104,7 +104,7 @@ impl Update {
         Ok(())
     }
 
-    /// The message has the number 0, because it is the only one of its connection.
+    /// The message has id 0, because it is the only one on its connection.
     pub(crate) fn sign(self, key: &Key, now_s: u64) -> Result<Signed, String> {
         let count = u16::try_from(self.records.len()).map_err(|_| "too many records")?;
         let header = |additional| numbers([0, UPDATE, 1, 0, count, additional]);
@@ -121,7 +121,7 @@ impl Update {
     }
 }
 
-/// A request, and its signature, which that of the answer covers.
+/// A request, and its signature, which the response's signature covers.
 pub(crate) struct Signed {
     pub(crate) message: Vec<u8>,
     mac: Vec<u8>,
@@ -156,9 +156,9 @@ impl Signed {
     }
 }
 
-/// The last record of an answer.
+/// The last record of a response.
 struct Signature<'a> {
-    /// The answer without this record.
+    /// The response without this record.
     message: Vec<u8>,
     time: &'a [u8],
     mac: &'a [u8],
@@ -271,7 +271,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// The request has the form of an answer, so changes of it reach all of the parser.
+        /// The request has the form of a response, so mutations of it cover the whole parser.
         #[test]
         fn no_answer_counts_without_the_key(changed in vec((0_usize..180, any::<u8>()), 0..6), length in 0_usize..400) {
             let key = Key::parse("hmac-sha256:home:c2VjcmV0").unwrap();

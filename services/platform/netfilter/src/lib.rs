@@ -1,9 +1,9 @@
-//! netfilter: blocks addresses that abuse a machine of its own.
+//! netfilter: blocks addresses that abuse an appliance.
 //!
 //! Given: `tables` (a netfilter socket), `door`, `bus`. Serves: `protocol::bans`. Calls:
-//! membership. [`list`] decides, and [`table`] tells the kernel, which ends each ban by itself.
-//! Absent: parsing of logs; bans that outlive this process, so that a restart always lets the
-//! operator in.
+//! membership. [`list`] decides, and [`table`] tells the kernel, which expires each ban
+//! automatically. Absent: parsing of logs; bans that outlive this process, so that a restart always
+//! lets the operator in.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -26,10 +26,10 @@ use table::Table;
 /// A member can move to an address that is blocked. Gossip is UDP, so it still arrives.
 const MEMBERS_EVERY: Duration = Duration::from_secs(10);
 
-/// Takes the descriptors, replaces the table, and answers until the supervisor ends the process.
+/// Takes the descriptors, replaces the table, and answers until the supervisor stops the process.
 ///
 /// # Errors
-/// A grant of its manifest is missing, or its supervisor or the bus has ended.
+/// A grant of its manifest is missing, or its supervisor or the bus has exited.
 pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let table = Table::replace(given.descriptor("tables")?);

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// The most bans; all fit one message.
+/// The maximum number of bans; all fit one message.
 const BANS_MAX: usize = 4_096;
-/// The most addresses of operators. The one with the oldest login is dropped.
+/// The maximum number of operator addresses. The one with the oldest login is dropped.
 const OPERATORS_MAX: usize = 256;
 /// The longest ban that a service can ask for.
 const REPORTED_S_MAX: u32 = 3_600;

@@ -1,4 +1,4 @@
-//! The table in the kernel. It drops TCP only: the time, DHCP and gossip go on.
+//! The table in the kernel. It drops TCP only: SNTP, DHCP and gossip are unaffected.
 //!
 //! ```text
 //! table inet trousseau {
@@ -46,7 +46,7 @@ const V6: Family = Family {
     bytes: 8,
 };
 
-/// The table, by its netfilter socket. Errors are sentences.
+/// The table, by its netfilter socket. Errors are messages.
 pub(crate) struct Table(OwnedFd);
 
 impl Table {
@@ -67,7 +67,8 @@ impl Table {
         ];
         let made = Self(socket);
         made.commit(vec![
-            // Creating what exists is no error, and deleting what does not exist is one.
+            // Creating a table that exists is not an error, but deleting one that does not exist
+            // is.
             NfTablesMessage::NewTable(table()),
             NfTablesMessage::DeleteTable(table()),
             NfTablesMessage::NewTable(table()),
@@ -80,7 +81,7 @@ impl Table {
         Ok(made)
     }
 
-    /// Blocks an address for this time from now; zero ends its ban.
+    /// Blocks an address for this time from now; zero lifts its ban.
     pub(crate) fn set(&self, address: IpAddr, seconds: u32) -> Result<(), String> {
         let (family, mut key) = match address {
             IpAddr::V4(v4) => (V4, v4.octets().to_vec()),

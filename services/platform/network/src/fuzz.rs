@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const OFFER: u8 = 2;
 const ACK: u8 = 5;
 const NAK: u8 = 6;
-/// The most turns between two requests.
+/// The maximum number of turns between two requests.
 const DUE_MAX: usize = 3;
 
 /// Delivers the datagrams to a client, each after a request. Returns whether it got an address.
@@ -29,7 +29,7 @@ pub fn receive(datagrams: &[&[u8]]) -> bool {
     configured
 }
 
-/// Sequences of datagrams that lead to a lease.
+/// Sequences of datagrams that result in a lease.
 pub fn seeds() -> Vec<Vec<Vec<u8>>> {
     let kinds: [&[u8]; 3] = [
         &[OFFER, ACK],

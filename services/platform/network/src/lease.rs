@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 /// The first wait for an answer. It doubles with each attempt, up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(32);
-/// The most requests for an offered address before the search starts again.
+/// The maximum number of requests for an offered address before the search starts again.
 const REQUESTS_MAX: u32 = 4;
-/// The most requests for the former address before the search starts. A server that does not know
-/// the client does not answer (RFC 2131, 4.3.2).
+/// The maximum number of requests for the former address before the search starts. A server that
+/// does not know the client does not answer (RFC 2131, 4.3.2).
 const REBOOTS_MAX: u32 = 2;
 /// The shortest wait before a renewal is repeated. Otherwise it is half of the remaining time.
 const RENEWAL_RETRY_MIN: Duration = Duration::from_secs(60);
@@ -123,8 +123,8 @@ impl Client {
             .map_or(self.next, |held| held.until.min(self.next))
     }
 
-    /// Handles a reconnected cable, which may lead to another network. The address is used until a
-    /// server refuses it (RFC 2131, 3.7).
+    /// Handles a reconnected cable, which may now be plugged into another network. The address is
+    /// used until a server refuses it (RFC 2131, 3.7).
     pub(crate) fn link_restored(&mut self, now: Instant) {
         match self.held {
             Some(HeldAddress { ip, until, .. }) if until > now => {

@@ -1,4 +1,4 @@
-//! network: configures the machine's addresses, by DHCP or with the fixed addresses in node.toml.
+//! network: configures the appliance's addresses, by DHCP or with the fixed addresses in node.toml.
 //!
 //! Given: `routes` (a route socket), `dhcp` (a UDP socket on the DHCP client port). Serves and
 //! calls nobody. A single-threaded poll loop. Like `netfilter`, it has
@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 
 /// The time after which the node starts without an address. The search for one continues.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
-/// The most datagrams per turn of the loop, so that a flood does not delay heartbeats.
+/// The maximum number of datagrams per turn of the loop, so that a flood does not delay heartbeats.
 const DATAGRAMS_PER_TURN_MAX: usize = 64;
 /// The kernel's value for an unlimited lifetime.
 const FOR_EVER: u32 = u32::MAX;

@@ -21,7 +21,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// The size of the receive buffer. Messages of the kernel fit.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// The most packets per turn of the loop.
+/// The maximum number of packets per turn of the loop.
 const PACKETS_PER_TURN_MAX: usize = 64;
 /// The base metric of default routes. The first interface has the lowest one, so it is preferred.
 const METRIC: u32 = 100;
@@ -42,7 +42,7 @@ pub(crate) struct NetworkLink {
 pub(crate) enum KernelEvent {
     Link(NetworkLink),
     Gone(u32),
-    /// An interface has this address, for this number of seconds (`u32::MAX`: for ever).
+    /// An interface has this address, for this number of seconds (`u32::MAX`: forever).
     Address {
         index: u32,
         ip: Ipv4Addr,

@@ -15,8 +15,8 @@ pub(crate) struct ClusterSchedule {
     restart: Option<RollingRestart>,
     /// The number of the last restart that is complete.
     restarted: u64,
-    /// The number of a restart that is not carried out, because the node did not serve with the
-    /// program that it brought.
+    /// The number of a restart that is not carried out, because the node did not become ready with
+    /// the program that it brought.
     refused: u64,
     /// The number of a restart that has begun since [`ClusterSchedule::take_begun`].
     begun: Option<u64>,
@@ -24,7 +24,7 @@ pub(crate) struct ClusterSchedule {
 
 impl ClusterSchedule {
     /// `restarted`, `refused`: the numbers of the restarts in which this node was started with
-    /// another program, and has returned to the former one; 0: there was none.
+    /// another program, and rolled back to the previous one; 0: there was none.
     pub(crate) fn new(restarted: u64, refused: u64) -> Self {
         Self {
             restart: (restarted > 0).then(|| RollingRestart::by_start(restarted)),

@@ -8,7 +8,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// The files are counted this often, and when the disk has lost as much as the service has left.
+/// The files are counted this often, and whenever the disk's free space has dropped by the
+/// service's remaining allowance.
 const COUNT_EVERY: Duration = Duration::from_secs(600);
 const FILES_PER_TURN: usize = 200;
 /// An empty file counts this much, because it takes an inode.
@@ -22,7 +23,7 @@ pub(crate) struct DiskUse {
     /// The directories that are being read, from the root.
     open: Vec<Dir>,
     used_bytes: u64,
-    /// The most that the disk had free since the last count began.
+    /// The highest free disk space since the last count began.
     free_bytes: u64,
     count_at: Instant,
     /// The time of the next turn.
@@ -43,7 +44,7 @@ impl DiskUse {
         }
     }
 
-    /// Goes on counting. Returns whether the data is too large.
+    /// Continues counting. Returns whether the data is too large.
     pub(crate) fn is_exceeded(&mut self, now: Instant) -> bool {
         let bytes_max = u64::from(self.mb_max) << 20;
         if now < self.deadline {

@@ -1,5 +1,5 @@
 //! orchestrator: starts each service in its sandbox with the descriptors that its manifest
-//! declares, and restarts it when it ends.
+//! declares, and restarts it when it exits.
 //!
 //! Given: `door`, `supply` (the bus), `program` (the sealed static program; `program:<name>` for a
 //! service with its own program), `data`, `empty` (directories), `cgroup…` (where the host has
@@ -27,16 +27,16 @@ use rustix::io::Errno;
 use service_loop::ServiceLoop;
 use std::fmt;
 
-/// Why the orchestrator ends.
+/// Why the orchestrator exits.
 #[derive(Debug)]
 pub enum Error {
-    /// Its descriptors or settings differ from its manifest, or its supervisor has ended.
+    /// Its descriptors or settings differ from its manifest, or its supervisor has exited.
     Runtime(runtime::Error),
     /// The manifests contradict each other.
     Manifest(ManifestError),
     /// A manifest names a setting that the node does not have.
     Setting(String),
-    /// The bus has ended. Init ends the orchestrator too, and restarts both.
+    /// The bus has exited. Init stops the orchestrator too, and restarts both.
     BusGone,
     /// The empty network namespace could not be created.
     Network(sandbox_profiles::Error),

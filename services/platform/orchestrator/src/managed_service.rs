@@ -8,7 +8,7 @@ use protocol::inspect::{ELSEWHERE, NOT_PLACED, Service};
 use std::time::Instant;
 use supervision::{Event, Reason, STOP_WITHIN, SupervisedProcess};
 
-/// This service carries the connections of all others to other nodes, so it ends after them.
+/// This service carries the connections of all others to other nodes, so it stops after them.
 const RELAY: &str = "relay";
 
 /// A service under the orchestrator's supervision.
@@ -43,8 +43,8 @@ impl ManagedService {
         self.lease.as_ref().is_none_or(Lease::is_held)
     }
 
-    /// Whether it serves if it is to run here, and has ended if not. The node does not wait for a
-    /// program of the operator's that fails, or for an installed server.
+    /// Whether it is ready if it should run here, and has exited if not. The node does not wait for
+    /// a failing operator-supplied program, or for an installed server.
     pub(crate) fn is_settled(&self) -> bool {
         let has_failed = self.process.restarts() > 0 || self.process.has_failed();
         match self.runs_here() {
@@ -90,7 +90,7 @@ impl ManagedService {
         .min()
     }
 
-    /// Handles the events of its process: forwards its log, and logs its starts and ends.
+    /// Handles the events of its process: forwards its log, and logs its starts and exits.
     pub(crate) fn turn(&mut self, buffer: &mut ReceiveBuffer) {
         let name = &self.manifest.name;
         if let Some(DiskUse { mb_max, .. }) =
@@ -112,7 +112,7 @@ impl ManagedService {
         }
     }
 
-    /// Its place in the order of stops, from high to low: each service outlives its clients.
+    /// Its position in the shutdown order, from high to low: each service outlives its clients.
     pub(crate) fn stop_rank(&self) -> u8 {
         match self.manifest.name.as_str() {
             RELAY => 0,

@@ -1,5 +1,5 @@
 //! The orchestrator's poll loop: starts every service of the policy in order of rank, restarts it
-//! when it ends, and stops all at the end.
+//! when it exits, and stops all of them at shutdown.
 
 use crate::Error;
 use crate::bus::BusClient;
@@ -81,7 +81,7 @@ impl ServiceLoop {
         }
     }
 
-    /// Reaps the sandboxes that have ended, and starts those that are asked for.
+    /// Reaps the sandboxes that have exited, and starts those that are asked for.
     fn serve_sandboxes(&mut self, buffer: &mut ReceiveBuffer) {
         for slot in &mut self.sandboxes {
             slot.take_if(Sandbox::turn);

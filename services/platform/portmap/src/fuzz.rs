@@ -1,4 +1,4 @@
-//! Entry points for the fuzzer: answers of routers.
+//! Entry points for the fuzzer: router responses.
 
 use crate::port_control::{NatPmp, Pcp};
 use crate::{Port, upnp};
@@ -14,7 +14,7 @@ const PCP: Pcp = Pcp {
     port: PORT,
 };
 
-/// Reads an answer of a router, as a datagram and as a document of UPnP. Returns whether it is one.
+/// Parses a router's response, as a datagram and as a UPnP document. Returns whether it is valid.
 pub fn answer(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let found = [
@@ -28,7 +28,7 @@ pub fn answer(bytes: &[u8]) -> bool {
     found.contains(&true)
 }
 
-/// One answer of each kind.
+/// One response of each kind.
 pub fn seeds() -> Vec<Vec<u8>> {
     let (inner, outer) = (PORT.inner.to_be_bytes(), PORT.outer.to_be_bytes());
     let seconds = 600_u32.to_be_bytes();

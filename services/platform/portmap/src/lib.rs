@@ -1,12 +1,12 @@
-//! portmap: asks the router of the home to lead the ports of https to this node, and keeps them
-//! open.
+//! portmap: sets up port forwarding for https from the home router to this node, and keeps it
+//! active.
 //!
-//! Given: `door` (the console asks what is open) and `bus` (restricted to sockets to the router).
-//! Serves: `protocol::ports`. It is a process of its own, because the router's answers come from
-//! outside. It speaks PCP, NAT-PMP and UPnP, in this order. Absent: a library for these, because
-//! each of them opens sockets itself; the firewall of IPv6 by UPnP, which takes calls over IPv6
-//! only; the removal of ports at the end, because a node that restarts needs them again, and the
-//! router forgets them by itself.
+//! Given: `door` (the `console` service asks what is open) and `bus` (restricted to sockets to the
+//! router). Serves: `protocol::ports`. It is a separate process because the router's responses are
+//! untrusted. It speaks PCP, NAT-PMP and UPnP, in this order. Absent: a library for these, because
+//! each of them opens sockets itself; IPv6 firewall control by UPnP, which accepts calls over IPv6
+//! only; removing port mappings at shutdown, because a node that restarts needs them again, and the
+//! router expires them automatically.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -29,14 +29,14 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-/// How long the router keeps a port without another request.
+/// The lifetime of a port mapping unless it is renewed.
 const LEASE_S: u32 = 600;
-/// The time between two requests. A router that was restarted has forgotten the ports.
+/// The interval between renewals. A router that has restarted has lost its mappings.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
 /// The time to the next attempt after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// A port of the router, and the port of this host to which it leads.
+/// A port of the router, and the port of this host to which it is forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Port {
     outer: u16,
@@ -47,31 +47,31 @@ struct Port {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Opened {
     outer: u16,
-    /// The router's address in the internet; unspecified if it has not told one.
+    /// The router's public address; unspecified if it has not reported one.
     public: IpAddr,
 }
 
 /// Why a port is not open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Refused {
-    /// This host has no router, or one with a public address of its own.
+    /// This host has no router, or its gateway has a public address.
     NoRouter,
-    /// There is no answer.
+    /// The router does not respond.
     Silent,
-    /// The router does not know the protocol.
+    /// The router does not support the protocol.
     Unknown,
-    /// Another device of the home has the port.
+    /// The port is forwarded to another device in the LAN.
     Taken,
-    /// Another router stands between this host and the one that has answered.
+    /// There is another router between this host and the one that responded.
     Behind,
-    /// What the router does, after "the router".
+    /// The router's behaviour, worded to follow "the router".
     Says(String),
 }
 
-/// Takes the descriptors, and keeps the ports open until the supervisor ends the process.
+/// Takes the descriptors, and keeps the ports open until the supervisor stops the process.
 ///
 /// # Errors
-/// A grant of its manifest is missing, or its supervisor or the bus has ended.
+/// A grant of its manifest is missing, or its supervisor or the bus has exited.
 pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
@@ -144,7 +144,8 @@ impl State {
             let mut opened = described(port.outer, router.open(port).await);
             opened.was_forgotten = opened.problem.is_none() && router.has_forgotten();
             all.push(opened);
-            // A firewall changes no port. Many routers have none, so a failure says nothing.
+            // A firewall does not translate ports. Many routers have none, so a failure is not
+            // significant.
             if listener.is_ipv6()
                 && port.outer == port.inner
                 && let Ok(opened) = router.open_firewall(port).await

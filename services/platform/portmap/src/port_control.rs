@@ -1,5 +1,5 @@
-//! The datagrams with which a host asks a router for a port: PCP (RFC 6887), and its predecessor
-//! NAT-PMP (RFC 6886). Both use the router's port 5351.
+//! The datagrams with which a host requests a port mapping from a router: PCP (RFC 6887), and its
+//! predecessor NAT-PMP (RFC 6886). Both use the router's port 5351.
 
 use crate::{Opened, Port, Refused};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,10 +11,10 @@ const PCP_MAP: u8 = 1;
 const NAT_PMP_VERSION: u8 = 0;
 const NAT_PMP_ADDRESS: u8 = 0;
 const NAT_PMP_MAP_TCP: u8 = 2;
-/// Set in the operation of an answer.
+/// Set in the opcode of a response.
 const ANSWER: u8 = 0x80;
 
-/// The seconds for which the router has kept its ports, from an answer of either protocol.
+/// The seconds for which the router has kept its mappings, from a response in either protocol.
 pub(crate) fn epoch_s(answer: &[u8]) -> Option<u32> {
     let at = if *answer.first()? == PCP_VERSION {
         8
@@ -24,19 +24,19 @@ pub(crate) fn epoch_s(answer: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(*answer.get(at..)?.first_chunk()?))
 }
 
-/// A request of PCP for one port.
+/// A PCP request for one port.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pcp {
     /// The address of this host in the router's network. The router compares it with the sender of
     /// the datagram, and so notices another router between the two.
     pub(crate) own: IpAddr,
-    /// Only who knows it can change the mapping.
+    /// Only a client that knows it can change the mapping.
     pub(crate) nonce: [u8; 12],
     pub(crate) port: Port,
 }
 
 impl Pcp {
-    /// Asks for the port for this time; zero returns it.
+    /// Requests the mapping for this lifetime; zero deletes it.
     pub(crate) fn encode(&self, seconds: u32) -> [u8; 60] {
         let mut datagram = [0; 60];
         let (own, any) = match self.own {
@@ -69,7 +69,7 @@ impl Pcp {
         if *operation & ANSWER == 0 {
             return None;
         }
-        // A router that knows only NAT-PMP answers in its format.
+        // A router that supports only NAT-PMP responds in its format.
         if *version != PCP_VERSION || *code == 1 {
             return Some(Err(Refused::Unknown));
         }
@@ -97,14 +97,14 @@ impl Pcp {
     }
 }
 
-/// A request of NAT-PMP for one port.
+/// A NAT-PMP request for one port.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NatPmp(pub(crate) Port);
 
 impl NatPmp {
-    /// Asks for the port for this time; zero returns it.
+    /// Requests the mapping for this lifetime; zero deletes it.
     pub(crate) fn encode(self, seconds: u32) -> Vec<u8> {
-        // RFC 6886, 3.4: who returns a port names none of the router.
+        // RFC 6886, 3.4: a request to delete a mapping has no external port.
         let outer = if seconds == 0 { 0 } else { self.0.outer };
         let head = [NAT_PMP_VERSION, NAT_PMP_MAP_TCP, 0, 0];
         let ports = [self.0.inner.to_be_bytes(), outer.to_be_bytes()].concat();
@@ -125,7 +125,7 @@ impl NatPmp {
     /// Asks for the router's public address.
     pub(crate) const ADDRESS: [u8; 2] = [NAT_PMP_VERSION, NAT_PMP_ADDRESS];
 
-    /// Reads the answer to [`NatPmp::ADDRESS`].
+    /// Reads the response to [`NatPmp::ADDRESS`].
     pub(crate) fn decode_address(datagram: &[u8]) -> Option<Result<Ipv4Addr, Refused>> {
         let result = Self::result(datagram, NAT_PMP_ADDRESS)?;
         if let Err(refused) = result {
@@ -135,7 +135,7 @@ impl NatPmp {
         Some(Ok(address.into()))
     }
 
-    /// The result in an answer to `operation`.
+    /// The result in a response to `operation`.
     fn result(datagram: &[u8], operation: u8) -> Option<Result<(), Refused>> {
         let [NAT_PMP_VERSION, answered, high, low, ..] = datagram else {
             return None;
@@ -184,7 +184,7 @@ mod tests {
         digits.chunks(2).map(pair).collect()
     }
 
-    /// An answer of MiniUPnPd 2.3.1.
+    /// A response from MiniUPnPd 2.3.1.
     const OPENED: &str = "028100000000025800000001000000000000000000000000bd359515f9c1a8274bcc54e3060000000050005000000000000000000000ffff09090007";
 
     #[test]
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(answer(12), Refused::Behind);
         assert_eq!(answer(11), Refused::Taken);
         assert!(matches!(answer(2), Refused::Says(why) if why.contains("does not allow")));
-        // RFC 6886, 3.5: the answer of a router that knows only NAT-PMP.
+        // RFC 6886, 3.5: the response of a router that supports only NAT-PMP.
         let old = [0, 0x81, 0, 1, 0, 0, 0, 9];
         assert_eq!(PCP.decode(&old), Some(Err(Refused::Unknown)));
         assert_eq!(PCP.decode(&PCP.encode(600)), None, "a request");

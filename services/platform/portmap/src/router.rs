@@ -22,19 +22,19 @@ const PORT_CONTROL: &str = "port-control";
 const PORT_CONTROL_V6: &str = "port-control:6";
 const SEARCH: &str = "search";
 const HTTP: &str = "http:";
-/// The time for an answer, which doubles with each repetition (RFC 6886, 3.1).
+/// The response timeout, which doubles with each retry (RFC 6886, 3.1).
 const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 const ATTEMPTS: u32 = 4;
-/// The time limit for one document.
+/// The timeout for one document.
 const DOCUMENT_WITHIN: Duration = Duration::from_secs(5);
-/// For this time the operator is told that the router has lost its ports.
+/// How long to report that the router has lost its port mappings.
 const FORGOTTEN_FOR: Duration = Duration::from_secs(3_600);
 /// The longest document.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 /// The longest datagram: PCP's limit is 1,100 bytes, and a search has one packet.
 const DATAGRAM_BYTES_MAX: usize = 1_500;
 
-/// The router of the home.
+/// The home router.
 pub(crate) struct Router {
     bus: Bus,
     /// Proves to PCP that a later request comes from the same process.
@@ -49,7 +49,7 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(bus: Bus) -> Self {
         let mut nonce = [0; 12];
-        // Without random numbers, other hosts of the home can guess it, and UPnP has none at all.
+        // Without random numbers, other hosts in the LAN can guess it, and UPnP has none at all.
         let _ = getrandom::fill(&mut nonce);
         Self {
             bus,
@@ -60,14 +60,14 @@ impl Router {
         }
     }
 
-    /// Whether the router has lost its ports lately, usually by a restart.
+    /// Whether the router has recently lost its port mappings, usually by a restart.
     pub(crate) fn has_forgotten(&self) -> bool {
         self.forgotten
             .get()
             .is_some_and(|at| at.elapsed() < FORGOTTEN_FOR)
     }
 
-    /// Notices an epoch that is behind the time, with the tolerance of RFC 6886, 3.6.
+    /// Detects an epoch that is lower than expected, with the tolerance of RFC 6886, 3.6.
     fn note_epoch(&self, answer: &[u8]) {
         let Some(epoch_s) = epoch_s(answer) else {
             return;
@@ -97,14 +97,14 @@ impl Router {
         })
     }
 
-    /// Opens a port for [`LEASE_S`], or prolongs it.
+    /// Opens a port for [`LEASE_S`], or renews it.
     pub(crate) async fn open(&self, port: Port) -> Result<Opened, Refused> {
         let first = match self.by_datagrams(port).await {
             Err(refused @ (Refused::Unknown | Refused::Silent | Refused::Says(_))) => refused,
             done => return done,
         };
         match self.by_upnp(port).await {
-            // A refusal says more than silence.
+            // A refusal is more informative than no response.
             Err(Refused::Silent | Refused::Unknown) => Err(first),
             done => done,
         }
@@ -146,7 +146,7 @@ impl Router {
                 Opened { outer, public }
             }
         };
-        // Another port than the usual one is of no use to browsers.
+        // A non-standard port is of no use to browsers.
         match opened.outer == port.outer {
             true => Ok(opened),
             false => Err(Refused::Taken),
@@ -194,13 +194,13 @@ impl Router {
                 })
             }
             Err(upnp::CONFLICT) => Err(Refused::Taken),
-            // MiniUPnPd opens nothing without a public address, and tells none then.
+            // MiniUPnPd opens nothing without a public address, and reports no address then.
             Err(_) if public.is_unspecified() => Err(Refused::Behind),
             Err(code) => Err(Refused::Says(format!("refuses (UPnP, code {code})"))),
         }
     }
 
-    /// Calls the router by UPnP. Returns its answer, or the code of its error.
+    /// Calls the router by UPnP. Returns its response or its error code.
     async fn call(
         &self,
         control: &Control,
@@ -215,7 +215,7 @@ impl Router {
         })
     }
 
-    /// Gets a document of the router, or the answer to a call.
+    /// Gets a document from the router, or the response to a call.
     async fn document(
         &self,
         url: &Url,
@@ -251,7 +251,8 @@ impl Router {
     }
 }
 
-/// A router without a public address may refuse for another reason, or open ports to nobody.
+/// A router without a public address may refuse for another reason, or open ports that nobody can
+/// reach.
 fn has_public_address(address: Ipv4Addr) -> Result<(), Refused> {
     match is_home_address(address.into()) {
         true => Err(Refused::Behind),
@@ -267,7 +268,7 @@ fn own_address(socket: &OutsideDatagrams) -> Result<Ipv4Addr, Refused> {
     }
 }
 
-/// Sends a question until an answer to it comes.
+/// Retries a request until its response arrives.
 async fn ask<T>(
     socket: &OutsideDatagrams,
     question: &[u8],
@@ -275,7 +276,7 @@ async fn ask<T>(
 ) -> Result<T, Refused> {
     let mut datagram = [0; DATAGRAM_BYTES_MAX];
     for attempt in 0..ATTEMPTS {
-        // A router without the service refuses, which the socket tells as an error.
+        // A router without the service refuses, which the socket reports as an error.
         socket.send(question).await.map_err(|_| Refused::Silent)?;
         let answer = async {
             loop {

@@ -6,22 +6,22 @@ use outside::xml::each_text;
 use quick_xml::escape::escape;
 use std::net::Ipv4Addr;
 
-/// The question for the address of the description. It goes to the router alone; every device also
-/// answers at its own address (1.3.2).
+/// The discovery request for the URL of the description. It goes to the router alone; every device
+/// also responds at its own address (1.3.2).
 pub(crate) const SEARCH: &str = "M-SEARCH * HTTP/1.1\r\nHOST: 239.255.255.250:1900\r\nMAN: \"ssdp:discover\"\r\nMX: 1\r\n\
                                  ST: urn:schemas-upnp-org:device:InternetGatewayDevice:1\r\n\r\n";
-/// The router does not have the port.
+/// The router has no mapping for the port.
 pub(crate) const NO_SUCH_PORT: u16 = 714;
-/// Another device of the home has the port.
+/// The port is forwarded to another device in the LAN.
 pub(crate) const CONFLICT: u16 = 718;
-/// The router keeps ports until they are removed.
+/// The router supports only permanent mappings.
 pub(crate) const ONLY_PERMANENT: u16 = 725;
 
 /// The address of a document.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Url {
     /// As the router writes it. The bus connects to the router only, whatever it is, but some
-    /// routers answer to their own name only.
+    /// routers respond to their own name only.
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) path: String,
@@ -44,7 +44,7 @@ impl Url {
         .with_path(path)
     }
 
-    /// Another document at the same place; `None` if its path cannot be one.
+    /// Another document on the same server; `None` if the path is invalid.
     fn with_path(self, path: &str) -> Option<Self> {
         let is_plain = self
             .host
@@ -56,7 +56,7 @@ impl Url {
     }
 }
 
-/// Reads the answer to [`SEARCH`]: the address of the description.
+/// Reads the response to [`SEARCH`]: the address of the description.
 pub(crate) fn read_search(answer: &str) -> Option<Url> {
     let headers = answer.lines().filter_map(|line| line.split_once(':'));
     let mut locations = headers.filter(|(name, _)| name.trim().eq_ignore_ascii_case("location"));
@@ -66,7 +66,7 @@ pub(crate) fn read_search(answer: &str) -> Option<Url> {
 /// The service of a router that opens ports.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Control {
-    /// Where it takes calls.
+    /// Its control URL.
     pub(crate) url: Url,
     service: String,
 }
@@ -75,7 +75,7 @@ impl Control {
     /// Finds it in the description that came from `at`.
     pub(crate) fn find(description: &[u8], at: &Url) -> Option<Self> {
         let (mut base, mut service, mut found) = (None, String::new(), None);
-        // Many routers send a document with a fault, behind what is needed.
+        // Many routers send a document that is malformed after the part that is needed.
         let _ = each_text(description, |name, text| match name {
             "URLBase" => base = Url::parse(text.trim()),
             "serviceType" => service = text.trim().to_owned(),
@@ -114,7 +114,7 @@ pub(crate) fn port(outer: u16) -> String {
     )
 }
 
-/// The arguments of `AddPortMapping`. A time of zero means for ever.
+/// The arguments of `AddPortMapping`. A duration of zero means permanent.
 pub(crate) fn mapping(port: Port, own: Ipv4Addr, seconds: u32) -> String {
     let (outer, inner) = (self::port(port.outer), port.inner);
     format!(
@@ -123,7 +123,7 @@ pub(crate) fn mapping(port: Port, own: Ipv4Addr, seconds: u32) -> String {
     )
 }
 
-/// The code in the answer to a failed call.
+/// The error code in the response to a failed call.
 pub(crate) fn error_code(answer: &[u8]) -> Option<u16> {
     text_of(answer, "errorCode")?.parse().ok()
 }

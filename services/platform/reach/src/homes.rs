@@ -28,7 +28,7 @@ impl Node {
     }
 }
 
-/// This node, and the others that answer.
+/// This node, and the others that respond.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Homes {
     pub(crate) own: Node,
@@ -63,8 +63,9 @@ impl Homes {
         self.is_majority && able.map(|node| &node.name).min() == Some(&self.own.name)
     }
 
-    /// Where a domain should lead: to the open addresses of its nodes. If these have no IPv4, to
-    /// the other homes, which pass visitors on. If nothing is open, the tests may be wrong.
+    /// The addresses that a domain should resolve to: the reachable addresses of its nodes. If
+    /// these include no IPv4 address, the other homes, which proxy the connections. If nothing is
+    /// reachable, the tests may be wrong.
     pub(crate) fn records(&self, domain: &String) -> Vec<IpAddr> {
         let serving = self.all().filter(|node| node.home.domains.contains(domain));
         let mut found: BTreeSet<IpAddr> = serving.clone().flat_map(Node::open).collect();
@@ -95,19 +96,19 @@ impl Homes {
         }
     }
 
-    /// Whether an address is certainly none of a home. A node does not know its IPv4 address if the
-    /// ports of its router were opened by hand.
+    /// Whether an address certainly belongs to no home. A node does not know its IPv4 address if
+    /// port forwarding was set up manually.
     pub(crate) fn is_foreign(&self, address: IpAddr) -> bool {
         let all_known = address.is_ipv6() || self.all().all(|node| node.has_family_of(address));
         self.owner(address).is_none() && (all_known || !is_public_address(address))
     }
 
-    /// What is in the way at one address. `visit`: `None` if nobody could try.
+    /// The problem with one address. `visit`: `None` if nobody could try.
     pub(crate) fn obstacle(&self, address: IpAddr, visit: Option<&Visit>) -> Option<Obstacle> {
         let is_own = self.own.home.addresses.contains(&address);
         let may_be_own = self.owner(address).is_none() && !self.own.has_family_of(address);
         match visit {
-            // A server that is none of the homes can have a certificate for the name, too.
+            // A server that is not one of the homes can have a certificate for the name, too.
             _ if self.is_foreign(address) => Some(Obstacle::WrongRecord(address)),
             Some(Visit::PageWithoutHttp) if is_own || may_be_own => {
                 Some(Obstacle::HttpClosed(address))

@@ -1,8 +1,8 @@
-//! reach: finds out whether the internet reaches this node, with the help of members in other
-//! zones, and lets the names of its domains lead to the homes that it reaches.
+//! reach: finds out whether this node is reachable from the internet, with the help of members in
+//! other zones, and points the DNS names of its domains at the reachable homes.
 //!
-//! Given: `door`, `bus`. Serves: `protocol::reach`. Absent: keys, objects, the login at the
-//! provider; anything on disk, because an old test proves nothing.
+//! Given: `door`, `bus`. Serves: `protocol::reach`. Absent: keys, objects, the DNS provider's
+//! credentials; anything on disk, because an old test proves nothing.
 //!
 //! How to read it: [`watch`] repeats the work, [`members`] asks other nodes and answers them,
 //! [`visitor`] requests a page, and [`homes`] draws the conclusions.
@@ -21,10 +21,10 @@ use std::rc::Rc;
 use visitor::Visitor;
 use watch::{Settings, Watch};
 
-/// Takes the descriptors, and tests until the supervisor ends the process.
+/// Takes the descriptors, and tests until the supervisor stops the process.
 ///
 /// # Errors
-/// A grant or setting of its manifest is missing, or its supervisor or the bus has ended.
+/// A grant or setting of its manifest is missing, or its supervisor or the bus has exited.
 pub fn run(mut given: Given) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let own = Home {

@@ -22,13 +22,14 @@ const SERVICE: &str = "reach";
 const HOME_WITHIN: Duration = Duration::from_secs(4);
 /// Longer than a visit.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-/// The most nodes that visit one address. One alone may have trouble with its own line.
+/// The maximum number of nodes that visit one address. One alone may have trouble with its own
+/// internet connection.
 const VISITORS_MAX: usize = 2;
-/// The most nodes that take part, so that the bus has connections left for visits.
+/// The maximum number of nodes that take part, so that the bus has connections left for visits.
 const NODES_MAX: usize = 32;
 
 pub(crate) struct Members {
-    /// This node, as the others are told.
+    /// This node, as reported to the others.
     pub(crate) own: RefCell<Home>,
     bus: Bus,
     membership: Link<Membership>,
@@ -50,7 +51,7 @@ impl Members {
         }
     }
 
-    /// Asks all nodes that have this service. `None` if membership does not answer.
+    /// Asks all nodes that have this service. `None` if membership does not respond.
     pub(crate) async fn homes(&self) -> Option<Homes> {
         let (MembershipAnswer::Members(mut members), _) = self
             .membership
@@ -91,8 +92,8 @@ impl Members {
         })
     }
 
-    /// The addresses of a host, and whether another zone has found them. The name server of a home
-    /// can give other answers than the internet gets.
+    /// The addresses of a host, and whether another zone has found them. A home's DNS server can
+    /// return different results than public DNS.
     pub(crate) async fn resolve(
         &self,
         homes: &Homes,

@@ -1,4 +1,4 @@
-//! Requests a page as a browser does, and tells how far it came.
+//! Requests a page as a browser does, and reports how far it got.
 
 use http::Request;
 use http::header::{HOST, USER_AGENT};
@@ -28,7 +28,8 @@ impl Visitor {
         }
     }
 
-    /// `None` if this node cannot try: it has no route to the address, or that is not public.
+    /// `None` if this node cannot try: it has no route to the address, or the address is not
+    /// public.
     pub(crate) async fn visit(&self, host: &str, address: IpAddr) -> Option<Visit> {
         let (https, http) = tokio::join!(self.connect(address, 443), self.connect(address, 80));
         let Some(https) = https.ok()? else {

@@ -1,4 +1,4 @@
-//! The repeated work: finds the addresses of the homes, changes the records, and tests the hosts.
+//! The periodic work: finds the addresses of the homes, changes the records, and tests the hosts.
 
 use crate::homes::Homes;
 use crate::members::Members;
@@ -20,14 +20,14 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Two tests fit the ten minutes for which one counts.
+/// Two tests fit into the ten minutes for which a result is valid.
 const TEST_EVERY: Duration = Duration::from_secs(240);
-/// After a test that has found an obstacle.
+/// After a test that has found a problem.
 const TEST_AGAIN_AFTER: Duration = Duration::from_secs(30);
 /// Providers block clients that repeat a change more often.
 const UPDATE_AGAIN_AFTER: Duration = Duration::from_secs(600);
 const UPDATE_EVERY: Duration = Duration::from_secs(24 * 3_600);
-/// The most addresses of this home that are remembered.
+/// The maximum number of addresses of this home that are remembered.
 const FORMER_MAX: usize = 8;
 
 /// The manifest explains them.
@@ -53,7 +53,7 @@ pub(crate) struct Watch {
     portmap: Link<Ports>,
     names: Link<Records>,
     homes: RefCell<Homes>,
-    /// By domain. Locked during a look, so that an older view never overwrites a newer one.
+    /// By domain. Locked during a check, so that an older view never overwrites a newer one.
     updates: Mutex<BTreeMap<String, Update>>,
     /// The addresses that this home has had, the newest first.
     former: RefCell<VecDeque<IpAddr>>,
@@ -95,7 +95,7 @@ impl Watch {
         }
     }
 
-    /// Finds the homes, and lets the names lead to them.
+    /// Finds the homes, and points the DNS names at them.
     async fn look(&self, ports: ListPorts) -> Homes {
         let mut updates = self.updates.lock().await;
         self.find_own_addresses(ports).await;
@@ -154,7 +154,7 @@ impl Watch {
         {
             let https = ports.iter().filter(|port| port.port == 443);
             found.extend(https.clone().filter_map(|port| port.public));
-            // A router that says nothing usually has its address still.
+            // A router that does not respond usually still has the same address.
             if ports.is_empty()
                 || https
                     .clone()
@@ -237,7 +237,8 @@ impl Watch {
         tests
     }
 
-    /// Visits the addresses of a host, and those of this node, to which it may not lead at present.
+    /// Visits the addresses of a host, and those of this node, to which the host may not currently
+    /// resolve.
     async fn test(&self, homes: &Homes, host: String) -> Test {
         let at_ms = runtime::since_boot_ms();
         let (found, is_from_outside) = self.members.resolve(homes, &host).await;
@@ -307,7 +308,7 @@ impl Watch {
                 .ok_or(format!("{host} is not an address of this node"));
         }
         let addresses = self.members.resolve(&homes, host).await.0?;
-        // An authority of the operator's own may reach a private address.
+        // The operator's own certificate authority may reach a private address.
         match addresses
             .iter()
             .all(|one| is_public_address(*one) && homes.is_foreign(*one))

@@ -1,4 +1,4 @@
-//! Entry points for the fuzzer, and datagrams for the tests: answers of name servers.
+//! Entry points for the fuzzer, and datagrams for the tests: DNS responses.
 #![allow(clippy::unwrap_used, reason = "only tests call it")]
 
 use crate::question::{Answer, Family, Question};
@@ -12,7 +12,7 @@ const QUESTION: Question<'static> = Question {
     id: 7,
 };
 
-/// Reads an answer of a name server. Returns whether it answers the question.
+/// Parses a DNS response. Returns whether it matches the query.
 pub fn answer(datagram: &[u8]) -> bool {
     let answer = QUESTION.decode(datagram);
     let too_many = |answer: &Answer| answer.as_ref().is_ok_and(|all| all.len() > ADDRESSES_MAX);
@@ -20,7 +20,7 @@ pub fn answer(datagram: &[u8]) -> bool {
     answer.is_some()
 }
 
-/// An answer with an alias and two addresses, and one without any address.
+/// A response with an alias and two addresses, and one without any address.
 pub fn seeds() -> Vec<Vec<u8>> {
     vec![
         reply(&QUESTION, RCODE::NoError, &[[10, 0, 0, 5], [10, 0, 0, 6]]),

@@ -1,10 +1,10 @@
-//! resolver: asks name servers for the addresses of the hosts that the operator has named.
+//! resolver: looks up the addresses of the hosts that the operator has configured, by DNS.
 //!
-//! Given: `door` (for questions) and `bus` (restricted to sockets to the configured name
-//! servers). Serves: `protocol::names`. It is a process of its own, because the answers of name
-//! servers come from outside, and the bus can reach everything. What it says decides only where the
-//! bus connects a service; a certificate proves who is there. Absent: a cache, because a service
-//! asks once for a connection that it keeps, and name servers have caches.
+//! Given: `door` (for queries) and `bus` (restricted to sockets to the configured name servers).
+//! Serves: `protocol::names`. It is a separate process because DNS responses are untrusted and the
+//! bus can reach everything. Its results determine only where the bus connects a service; a
+//! certificate authenticates the server. Absent: a cache, because a service asks once for a
+//! connection that it keeps, and name servers have caches.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -25,17 +25,17 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The kind of address in the manifest's `dials` section.
 const KIND: &str = "nameserver";
-/// The time limit for the answers of one server.
+/// The timeout for the answers of one server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How often all servers are asked.
+/// The number of rounds through all servers.
 const ROUNDS: usize = 2;
 /// A server sends at most 512 bytes to a client that does not ask for more (RFC 1035, 4.2.1).
 const DATAGRAM_BYTES_MAX: usize = 512;
 
-/// Takes the descriptors, and answers the bus until the supervisor ends the process.
+/// Takes the descriptors, and answers the bus until the supervisor stops the process.
 ///
 /// # Errors
-/// A grant of its manifest is missing, or its supervisor or the bus has ended.
+/// A grant of its manifest is missing, or its supervisor or the bus has exited.
 pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
@@ -97,8 +97,8 @@ impl Resolver {
         question.decode(&stream.ok()?.ask_dns(&question.encode()?).await.ok()?)
     }
 
-    /// Asks one server for the addresses of both families. IPv4 comes first, because it is missing
-    /// less often where the kernel has a route.
+    /// Queries one server for the addresses of both families. IPv4 comes first, because it is
+    /// missing less often where the kernel has a route.
     async fn ask(&self, server: &str, host: &str) -> Answer {
         let broken = |error: std::io::Error| format!("cannot be asked: {error}");
         let socket = OutsideDatagrams::connect(&self.bus, KIND, server).await;
@@ -148,7 +148,7 @@ fn combine(answers: impl Iterator<Item = (u16, Option<Answer>)>) -> Answer {
     for (id, answer) in answers {
         match answer {
             Some(Ok(mut addresses)) => {
-                // If the first one does not answer, the next question begins with another.
+                // If the first one does not respond, the next query begins with another.
                 let first = usize::from(id).checked_rem(addresses.len());
                 addresses.rotate_left(first.unwrap_or_default());
                 found.append(&mut addresses);

@@ -1,14 +1,14 @@
-//! A question to a name server, and its answer (RFC 1035).
+//! A DNS query and its response (RFC 1035).
 
 use protocol::names::ADDRESSES_MAX;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question as Wanted, RCODE, TYPE};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The error after which a question is repeated over TCP.
+/// The error after which a query is retried over TCP.
 pub(crate) const TRUNCATED: &str = "has an answer that is longer than a datagram";
 
-/// The type of the addresses that a question asks for.
+/// The type of the addresses that a query asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
     V4,
@@ -24,7 +24,7 @@ impl Family {
     }
 }
 
-/// One question. Only its server should know `id`.
+/// One query. Only its server should know `id`.
 #[derive(Debug)]
 pub(crate) struct Question<'a> {
     pub(crate) host: &'a str,
@@ -32,7 +32,7 @@ pub(crate) struct Question<'a> {
     pub(crate) id: u16,
 }
 
-/// The addresses, none if the host has none of this family, or a sentence about the server.
+/// The addresses, none if the host has none of this family, or an error message about the server.
 pub(crate) type Answer = Result<Vec<IpAddr>, String>;
 
 impl Question<'_> {
@@ -47,7 +47,7 @@ impl Question<'_> {
         packet.build_bytes_vec().ok()
     }
 
-    /// Reads a datagram. `None` if it does not answer this question.
+    /// Reads a datagram. `None` if it does not match this query.
     pub(crate) fn decode(&self, datagram: &[u8]) -> Option<Answer> {
         let packet = Packet::parse(datagram).ok()?;
         let is_answer = packet.id() == self.id && packet.has_flags(PacketFlag::RESPONSE);
@@ -121,7 +121,7 @@ mod tests {
             changed in proptest::collection::vec((0usize..80, any::<u8>()), 0..6),
         ) {
             fuzz::answer(&datagram);
-            // Bytes that differ from a valid answer reach further.
+            // Mutations of a valid response reach deeper into the parser.
             for seed in fuzz::seeds() {
                 datagram = seed;
                 for (at, byte) in &changed {

@@ -49,8 +49,8 @@ impl LoopbackClients {
         }
     }
 
-    /// The source addresses for a client, to be tried in this order. The last one is of IPv4,
-    /// because many programs listen only there.
+    /// The source addresses for a client, to be tried in this order. The last one is an IPv4
+    /// address, because many programs listen only there.
     pub(crate) fn sources(self, client: Client) -> Vec<IpAddr> {
         let address = match client {
             _ if self == Self::All => return vec![Ipv4Addr::LOCALHOST.into()],

@@ -1,5 +1,5 @@
-//! The name server of a server's network. Each name gets a loopback address of its own, so the
-//! address of a connection tells which host the program wants. No I/O.
+//! The name server of a server's network. Each name gets its own loopback address, so the address
+//! of a connection identifies which host the program wants. No I/O.
 
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Packet, PacketFlag, RCODE, ResourceRecord, TYPE};
@@ -8,19 +8,19 @@ use std::net::Ipv4Addr;
 
 const FIRST: Ipv4Addr = Ipv4Addr::new(127, 128, 0, 0);
 const ADDRESSES: u32 = 1 << 22;
-/// The most names. The one that was not used for the longest time loses its address.
+/// The maximum number of names. The least recently used one loses its address.
 const NAMES_MAX: usize = 4_096;
 const TTL_S: u32 = 60;
 
 #[derive(Default)]
 pub(crate) struct Hosts {
-    /// The last used first.
+    /// Most recently used first.
     names: VecDeque<(String, Ipv4Addr)>,
     last_number: u32,
 }
 
 impl Hosts {
-    /// Answers a question. `exists` tells whether the program may reach a name.
+    /// Answers a DNS query. `exists` tells whether the program may reach a name.
     pub(crate) fn answer(
         &mut self,
         question: &[u8],

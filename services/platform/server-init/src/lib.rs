@@ -4,11 +4,11 @@
 //! Given: `bus`, and if the manifest has them, `clients` (a listener) and `door`. Only this process
 //! holds them. The program shares its sandbox but cannot take them: this process is not dumpable,
 //! and the profile has no ptrace(2). Unlike other services it uses paths and addresses, because the
-//! server has a file system and a network of its own.
+//! server has its own file system and network.
 //!
-//! How to read it: [`program`] starts and ends the program, [`network`] finds the other end of each
-//! connection, [`hosts`] gives addresses to names and [`clients`] to clients, [`splice`] moves the
-//! bytes, and [`orders`] reads the operator's later decisions.
+//! How to read it: [`program`] starts and stops the program, [`network`] finds the other end of
+//! each connection, [`hosts`] gives addresses to names and [`clients`] to clients, [`splice`] moves
+//! the bytes, and [`orders`] reads the operator's later decisions.
 #![forbid(unsafe_code)]
 
 mod clients;
@@ -34,17 +34,17 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;
 
-/// A sentence for the log.
+/// A message for the log.
 pub type Error = Box<dyn std::error::Error>;
 
-/// The time between two looks at the program, and at the orders.
+/// The interval between checks of the program and the orders.
 pub const TICK: Duration = Duration::from_millis(100);
 
-/// Runs the program until it ends, or until the supervisor stops it. The kernel ends all its
-/// processes with this one.
+/// Runs the program until it exits, or until the supervisor stops it. The kernel kills all its
+/// processes when this one exits.
 ///
 /// # Errors
-/// The program cannot start, or has ended.
+/// The program cannot start, or has exited.
 pub fn run(mut given: Given) -> Result<(), Error> {
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     rustix::thread::set_name(&std::ffi::CString::new(given.service())?)?;

@@ -28,7 +28,8 @@ pub const S3_PORT: u16 = 3900;
 const DNS_PORT: u16 = 53;
 /// The interface of every address in this network. A link-local address needs one.
 const LOOPBACK_INDEX: u32 = 1;
-/// The most connections of one listener; each takes six descriptors. Further ones wait.
+/// The maximum number of connections of one listener; each takes six descriptors. Further ones
+/// wait.
 const CONNECTIONS_MAX: usize = 256;
 
 pub(crate) struct Network {
@@ -98,12 +99,12 @@ impl Network {
         socket.connect((program, self.port).into()).await
     }
 
-    /// Joins each client to the program, until this right is withdrawn. Clients wait while the
+    /// Connects each client to the program, until this right is withdrawn. Clients wait while the
     /// orders cannot be read.
     pub(crate) async fn serve_clients(self: &Rc<Self>, listener: TcpListener) {
         while self.orders.allow_when_readable(&Right::Listen).await {
             let served = self.accept(&listener, async |network, stream| {
-                // A client that has left already is not worth a line in the log.
+                // A client that has already disconnected is not worth a line in the log.
                 if let Ok(peer) = stream.peer_addr() {
                     let program = network.connect_to_program(Client::At(peer.ip())).await?;
                     splice::join(stream, program).await;

@@ -1,5 +1,5 @@
 //! What the operator's commands tell a running server, by files of its tree, which the program
-//! cannot change. They can only take rights away: the manifest stays the upper bound.
+//! cannot change. They can only revoke rights: the manifest stays the upper bound.
 
 use crate::TICK;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ pub const PAUSE_FILE: &str = ".orders/pause";
 /// The set of its [`Right`]s, in JSON. It appears when this version is committed.
 pub const RIGHTS_FILE: &str = ".orders/rights.json";
 
-/// A kind of connections.
+/// A kind of connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Right {
     /// From its listener.

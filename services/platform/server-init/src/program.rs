@@ -1,4 +1,4 @@
-//! The unmodified program: its start, its output and its end.
+//! The unmodified program: its start, its output and its exit.
 
 use crate::{Error, TICK};
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, setrlimit, wait};
@@ -17,12 +17,12 @@ use tokio::net::UnixDatagram;
 
 /// The file of the tree with a [`Start`] in JSON.
 pub const START_FILE: &str = "/.start.json";
-/// The directory of the tree with the first content of `/run` and of the kept directories.
+/// The directory of the tree with the initial content of `/run` and of the kept directories.
 pub const INITIAL: &str = "/.initial";
 /// The name under which this program executes a command that gets its listener.
 pub const ACTIVATE: &str = "activate-server";
 const NOTIFY_SOCKET: &str = "/run/.notify";
-/// A listener that was passed tells nothing about the program, which must run this long instead.
+/// A listener that was passed says nothing about the program, which must run this long instead.
 const SURVIVES: Duration = Duration::from_secs(1);
 
 /// How the program is started.
@@ -113,7 +113,7 @@ impl Program {
         })
     }
 
-    /// Returns when the program serves, as far as its port does not show that.
+    /// Returns when the program is ready, in the cases where its port does not show that.
     pub(crate) async fn started(&self) -> Result<(), Error> {
         match self.ready.clone() {
             Some(mut ready) => ready.changed().await?,
@@ -123,7 +123,7 @@ impl Program {
         Ok(())
     }
 
-    /// Reaps all processes, as PID 1 must, until the program ends. Returns a sentence.
+    /// Reaps all processes, as PID 1 must, until the program exits. Returns a message.
     pub(crate) async fn end(&self) -> String {
         let mut ended = None;
         loop {
@@ -174,7 +174,7 @@ fn notifications() -> io::Result<tokio::sync::watch::Receiver<()>> {
     Ok(ready)
 }
 
-/// Gives a kept directory its first content. It appears whole or not at all.
+/// Gives a kept directory its initial content. It appears atomically.
 fn prepare(kept: &Path) -> io::Result<()> {
     let (place, unfinished) = (
         Path::new("/data").join(kept),

@@ -15,7 +15,8 @@ const BULK_BYTES: usize = 32 << 10;
 const LARGE_PIPE_BYTES: usize = 1 << 20;
 /// The pipes of one user may have 64 MiB in all (pipe(7)), and the program has the same user.
 static LARGE_PIPES: Semaphore = Semaphore::const_new(8);
-/// The most empty pipes that are kept, because making one costs more than passing a request.
+/// The maximum number of empty pipes that are kept, because making one costs more than passing a
+/// request.
 const PIPES_MAX: usize = 32;
 
 thread_local! {
@@ -61,7 +62,7 @@ impl Pipe {
     }
 }
 
-/// Shut down at its end, because the bus holds a duplicate of a connection that it has dialled.
+/// Shut down when finished, because the bus holds a duplicate of a connection that it has dialled.
 struct Opened(TcpStream);
 
 impl Drop for Opened {

@@ -14,15 +14,15 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// The most incoming sessions in progress.
+/// The maximum number of incoming sessions in progress.
 const INCOMING_MAX: usize = 64;
-/// The most of them from one address.
+/// The limit on those from one address.
 const PER_ADDRESS_MAX: usize = 24;
-/// The most of them from addresses that no member has.
+/// The limit on those from addresses that no member has.
 const UNKNOWN_MAX: usize = 16;
-/// The most of them from one address that no member has.
+/// The limit on those from one address that no member has.
 const PER_UNKNOWN_ADDRESS_MAX: usize = 4;
-/// The most connections accepted per turn of the loop.
+/// The maximum number of connections accepted per turn of the loop.
 const ACCEPTED_PER_TURN_MAX: usize = 16;
 /// How long a session waits for a restarting service. It is shorter than [`REACH_WITHIN_MS`], so
 /// that the peer gets the reason.

@@ -1,7 +1,7 @@
-//! Checks whether the kernel does the records of TLS.
+//! Checks whether the kernel can handle TLS records.
 //!
 //! A socket on which only a part of the setup has succeeded is unusable. So the bus tests the whole
-//! setup once, at its start, on a connection of its own.
+//! setup once, at its start, on a dedicated connection.
 
 use crate::sockets;
 use protocol::health::Sealing;

@@ -31,10 +31,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// The most nodes and addresses whose last problem is remembered, so that it is not logged twice.
+/// The maximum number of nodes and addresses whose last problem is remembered, so that it is not
+/// logged twice.
 const PROBLEMS_MAX: usize = 256;
-/// The most log lines about non-members per interval. It keeps peers with random keys or addresses
-/// from filling the log.
+/// The maximum number of log lines about non-members per interval. It keeps peers with random keys
+/// or addresses from filling the log.
 const UNKNOWN_LINES_MAX: u32 = 20;
 const UNKNOWN_LINES_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -51,7 +52,7 @@ pub(crate) enum MeshError {
     Tls(rustls::Error),
     /// An invalid message, more than one message, or too many bytes.
     InvalidMessage,
-    /// The time limit was exceeded: [`protocol::bus::REACH_WITHIN_MS`] or less.
+    /// The session timed out: [`protocol::bus::REACH_WITHIN_MS`] or less.
     Late,
     /// The address in the roster is invalid.
     Address(String),

@@ -27,8 +27,8 @@ const HEADER_BYTES: usize = 5;
 const RECORD_KINDS: std::ops::RangeInclusive<u8> = 20..=23;
 /// The longest body of a record: 2^14 bytes and the overhead of the encryption (RFC 8446, 5.2).
 const BODY_BYTES_MAX: usize = 16_384 + 256;
-/// The most bytes that a peer may send before the hand-over. A handshake with raw public keys needs
-/// less than 1 KiB.
+/// The maximum number of bytes that a peer may send before the hand-over. A handshake with raw
+/// public keys needs less than 1 KiB.
 const SESSION_BYTES_MAX: usize = 16 * 1024;
 
 /// A session in progress.

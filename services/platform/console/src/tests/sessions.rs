@@ -17,7 +17,7 @@ fn socket(flags: SocketFlags) -> std::os::fd::OwnedFd {
     socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None).unwrap()
 }
 
-/// A console that listens at `path`.
+/// A `console` service that listens at `path`.
 fn open(mock: &Rc<MockNode>, path: &Path) {
     let listener = socket(SocketFlags::CLOEXEC | SocketFlags::NONBLOCK);
     bind(&listener, &SocketAddrUnix::new(path).unwrap()).unwrap();
@@ -49,7 +49,7 @@ fn send(client: &Channel, words: &[&str], json: bool) {
         .unwrap();
 }
 
-/// The pieces of one answer; `None`: the console has closed the connection.
+/// The pieces of one answer; `None`: the `console` service has closed the connection.
 async fn receive(client: &Channel) -> Option<Vec<Outcome>> {
     let mut pieces = Vec::new();
     let mut buffer = ReceiveBuffer::new();

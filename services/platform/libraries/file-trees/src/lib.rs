@@ -32,11 +32,11 @@ enum Kind {
     /// The time of its last change, since 1970.
     File(Duration),
     Symlink(OsString),
-    /// A further name of an earlier entry.
+    /// A hard link to an earlier entry.
     HardLink(OsString),
 }
 
-/// Visits each entry after its directory; a file comes opened.
+/// Visits each entry after its directory; files are passed already open.
 pub fn walk(root: &Path, mut visit: impl FnMut(Entry, Option<File>) -> Result<()>) -> Result<()> {
     let (mut waiting, mut linked) = (vec![PathBuf::new()], BTreeMap::new());
     while let Some(path) = waiting.pop() {

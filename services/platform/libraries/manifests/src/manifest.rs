@@ -1,5 +1,5 @@
-//! Parses and checks one manifest. Unknown keys are refused. An error names all mistakes, each with
-//! its line.
+//! Parses and checks one manifest. Unknown keys are refused. All errors are reported, each with its
+//! line.
 
 mod rules;
 
@@ -22,8 +22,8 @@ pub struct Manifest {
     pub about: String,
     /// A process calls only services of a lower rank.
     pub rank: u8,
-    /// The number of its user id, unique. Absent: the rank. Built-in services that operators'
-    /// manifests did not know have one above all ranks, so that these manifests stay valid.
+    /// The number of its user id, unique. Absent: the rank. Built-in services that were added later
+    /// have one above all ranks, so that operators' existing manifests stay valid.
     #[serde(default)]
     pub user: Option<u16>,
     /// Its seccomp profile in `sandbox-profiles/`.
@@ -108,7 +108,7 @@ pub struct Limits {
     pub cpu_weight: u32,
     /// The size of its `root` in MiB; it is stopped beyond it.
     pub disk_mb: Option<NonZeroU32>,
-    /// MiB a second that it may read from the disk, and as many that it may write (cgroup).
+    /// The disk bandwidth limit in MiB per second, for reads and for writes separately (cgroup).
     pub disk_mb_per_s: Option<NonZeroU32>,
     /// Its share of a busy disk, as `cpu_weight`, where the disk's scheduler has weights.
     #[serde(default = "one_share")]
@@ -127,7 +127,7 @@ pub struct Grant {
     pub name: String,
     /// Its kind.
     pub kind: Kind,
-    /// For a listener: the node's setting with the address, or an address of its own, such as
+    /// For a listener: the node's setting with the address, or a literal address, such as
     /// `127.0.0.1:8080`.
     #[serde(default)]
     pub listen: Option<String>,
@@ -263,19 +263,19 @@ pub struct Dial {
     pub why: String,
 }
 
-/// All mistakes of one manifest, or of several that are checked together.
+/// All errors of one manifest, or of several that are checked together.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ManifestError {
     /// At least one.
     pub mistakes: Vec<Mistake>,
 }
 
-/// A mistake in a manifest.
+/// An error in a manifest.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Mistake {
     /// The file.
     pub file: String,
-    /// The line, from 1; 0 if the mistake concerns the whole file.
+    /// The line, from 1; 0 if the error concerns the whole file.
     pub line: usize,
     /// The broken rule.
     pub what: String,
@@ -405,8 +405,8 @@ impl Manifest {
     }
 }
 
-/// The manifest in `text` as far as it can be read, and the mistakes of its format, each with its
-/// line. After a mistake in a key with its value on one line, it reads on without that line.
+/// The manifest in `text` as far as it can be read, and its format errors, each with its line.
+/// After an error in a key with its value on one line, it continues without that line.
 fn read(text: &str) -> (Option<Manifest>, Vec<(usize, String)>) {
     let (mut rest, mut left_out) = (text.to_owned(), Vec::new());
     let mut mistakes = Vec::new();
@@ -430,7 +430,7 @@ fn read(text: &str) -> (Option<Manifest>, Vec<(usize, String)>) {
             return (None, mistakes);
         };
         left_out.push(key);
-        // Blanks keep the place of everything behind them.
+        // Blanks preserve the position of everything after them.
         let blank = " ".repeat(line.len());
         rest.replace_range(line, &blank);
     }

@@ -12,21 +12,22 @@ use std::net::{Ipv4Addr, SocketAddr};
 pub enum Outside {
     /// The receivers of events and alerts: `--webhook`, or `[webhooks]` in node.toml.
     Webhook,
-    /// The servers that know the addresses of hosts: `--nameserver`, or `nameservers` in node.toml.
+    /// The DNS servers: `--nameserver`, or `nameservers` in node.toml.
     Nameserver,
-    /// The authority that certifies host names: `--acme`, or `acme` in node.toml.
+    /// The certificate authority (CA): `--acme`, or `acme` in node.toml.
     Authority,
-    /// The router of the home, which the kernel's default route names: `--open-ports`, or
-    /// `open_ports` in node.toml.
+    /// The home router, which the kernel's default route names: `--open-ports`, or `open_ports` in
+    /// node.toml.
     Router,
-    /// The S3 of this node. The service is a client like any other: its access key decides.
+    /// The S3 endpoint of this node. The service is a client like any other: its access key
+    /// determines its rights.
     S3,
-    /// The server that changes the records of the operator's domains: `[dns]` in node.toml.
+    /// The server that changes the DNS records of the operator's domains: `[dns]` in node.toml.
     DnsProvider,
     /// The ports [`WEB_PORTS`] of any public address.
     PublicWeb,
     /// The same ports of any host by its name, at public IPv4 addresses that no member has. IPv6
-    /// would include the devices of the home.
+    /// would include the devices in the LAN.
     Internet,
 }
 
@@ -41,7 +42,7 @@ pub const OWN_S3: &str = "node";
 pub enum Destination {
     /// A numeric address.
     Address(SocketAddr),
-    /// A host whose address a name server knows.
+    /// A host name that must be resolved by DNS.
     Host {
         /// Its name.
         name: String,
@@ -65,7 +66,7 @@ impl Destination {
 }
 
 impl Outside {
-    /// The kinds whose addresses stand in a setting.
+    /// The kinds whose addresses are given in a setting.
     pub const CONFIGURED: [Self; 5] = [
         Self::Webhook,
         Self::Nameserver,

@@ -114,7 +114,8 @@ impl Policy {
     }
 
     /// Removes a built-in service of a later release if one of the operator's has its name, so that
-    /// manifests for the first release stay valid. The node then lacks what that service does.
+    /// manifests for the first release stay valid. The node then runs without that service's
+    /// features.
     fn give_way_to(&mut self, own: &Manifest) {
         let name = &own.name;
         let is_later = |one: &Manifest| one.is_built_in() && one.user_number() > u8::MAX.into();
@@ -135,7 +136,7 @@ impl Policy {
         }
     }
 
-    /// The built-in services that do not run, because services of the operator's have their names.
+    /// The built-in services that do not run, because the operator's services have their names.
     pub fn replaced(&self) -> &[String] {
         &self.replaced
     }
@@ -334,7 +335,7 @@ fn taken_by(other: &Manifest, manifest: &Manifest) -> impl Iterator<Item = Strin
     taken.into_iter().flatten().chain(addresses)
 }
 
-/// A mistake that concerns a whole file.
+/// An error that concerns a whole file.
 fn of_whole(file: &str, what: String) -> Mistake {
     Mistake {
         file: file.into(),

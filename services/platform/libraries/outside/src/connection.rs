@@ -36,13 +36,13 @@ impl OutsideStream {
     /// Connects to the address with this name. `kind` is that of the manifest's `dials` section.
     ///
     /// # Errors
-    /// A sentence for the log if the bus refuses or the connection fails.
+    /// A message for the log if the bus refuses or the connection fails.
     pub async fn connect(bus: &Bus, kind: &str, name: &str) -> Result<Self, String> {
         let failed = |error: io::Error| format!("no connection: {error}");
         let dialled = bus.dial(kind, name).await;
         let socket = dialled.map_err(|error| match error {
             CallError::Bus(BusError::System(errno)) => failed(io::Error::from_raw_os_error(errno)),
-            // The name of the host has no address.
+            // The host name does not resolve.
             CallError::Bus(BusError::Unreachable(why)) => format!("no connection: {why}"),
             error => format!("no connection: {error}"),
         })?;
@@ -52,7 +52,7 @@ impl OutsideStream {
     /// Waits until a socket from [`Bus::dial`] is connected.
     ///
     /// # Errors
-    /// That of connect(2).
+    /// The error of connect(2).
     pub async fn connected(socket: OwnedFd) -> io::Result<Self> {
         let dialled = Self(Layer::Tcp(TcpStream::from_std(socket.into())?));
         // connect(2): a nonblocking connect has finished when the socket is writable; SO_ERROR
@@ -61,7 +61,7 @@ impl OutsideStream {
         dialled.socket().take_error()?.map_or(Ok(dialled), Err)
     }
 
-    /// Sends one message of DNS, and returns the answer (RFC 1035, 4.2.2).
+    /// Sends one DNS message and returns the response (RFC 1035, 4.2.2).
     ///
     /// # Errors
     /// The connection has ended.
@@ -74,10 +74,10 @@ impl OutsideStream {
         Ok(answer)
     }
 
-    /// Sends one request of HTTP, and returns the status and the body of its answer.
+    /// Sends one HTTP request, and returns the status and the body of its response.
     ///
     /// # Errors
-    /// A sentence, also for a body of more than `bytes_max`.
+    /// An error message, also for a body of more than `bytes_max`.
     pub async fn ask_http(
         self,
         request: Request<Full<Bytes>>,

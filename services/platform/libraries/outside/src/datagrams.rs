@@ -33,7 +33,7 @@ impl Deref for OutsideDatagrams {
 
 impl Drop for OutsideDatagrams {
     fn drop(&mut self) {
-        // An error means that the network has gone.
+        // An error means that the network is down.
         let _ = shutdown(&self.0, Shutdown::Both);
     }
 }

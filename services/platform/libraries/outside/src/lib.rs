@@ -1,7 +1,7 @@
-//! Connections to servers outside of the cluster: opened by the bus, which knows the configured
-//! addresses, and with TLS, whose certificate proves who is there; and their documents.
+//! Connections to servers outside the cluster, and parsing of their documents. The bus, which knows
+//! the configured addresses, opens the connections, and TLS certificates authenticate the servers.
 //!
-//! Absent: sockets, addresses, and the decision whom to reach.
+//! Absent: sockets, addresses, and the decision which server to contact.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -12,8 +12,7 @@ use tokio_rustls::TlsConnector;
 pub struct Tls(TlsConnector);
 
 impl Tls {
-    /// Accepts certificates of the authorities that Mozilla accepts, and of those in `authorities`
-    /// (PEM).
+    /// Trusts the certificate authorities that Mozilla trusts, and those in `authorities` (PEM).
     ///
     /// # Errors
     /// None in practice: the versions and ciphers fit.
@@ -40,7 +39,7 @@ impl Tls {
     /// Performs the handshake.
     ///
     /// # Errors
-    /// A sentence for the log.
+    /// A message for the log.
     pub async fn connect(
         &self,
         server: &ServerName<'static>,

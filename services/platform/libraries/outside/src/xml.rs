@@ -7,7 +7,7 @@ use quick_xml::{Error, Reader};
 /// Calls `visit` with the name and the text of each element that has only text.
 ///
 /// # Errors
-/// The document is no XML from some place on. `visit` has seen what is before it.
+/// The document is not well-formed XML. `visit` has seen everything before the error.
 pub fn each_text(xml: &[u8], mut visit: impl FnMut(&str, String)) -> Result<(), Error> {
     let mut reader = Reader::from_reader(xml);
     let mut text = String::new();

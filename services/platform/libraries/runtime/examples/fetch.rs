@@ -1,4 +1,4 @@
-//! A service that reads one public object from the S3 of its node, and logs the answer. Its
+//! A service that reads one public object from its node's S3 endpoint and logs the response. Its
 //! manifest has a grant `bus`, a dial of the kind `s3`, and the setting `object = "BUCKET/KEY"`.
 
 use runtime::Given;

@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Takes what the manifest gives, and serves until the node ends.
+/// Takes what the manifest gives, and serves until the node stops.
 fn run() -> Result<(), Box<dyn Error>> {
     let mut given = Given::receive()?;
     let listener = given.listener("http")?;

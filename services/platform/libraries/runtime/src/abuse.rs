@@ -8,10 +8,10 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// The counts begin again after this time, or when there are too many.
+/// The counts are reset after this time, or when there are too many.
 const WINDOW: Duration = Duration::from_secs(60);
 const COUNTS_MAX: usize = 4_096;
-/// The most events that wait. Further ones are not counted.
+/// The maximum number of events that wait. Further ones are not counted.
 const QUEUE_MAX: usize = 1_024;
 /// Short, because a ban of a shared address also blocks its other users.
 const BAN_S: u32 = 600;
@@ -59,7 +59,7 @@ impl AbuseReports {
     }
 }
 
-/// The number of events within [`WINDOW`] that leads to a ban.
+/// The number of events within [`WINDOW`] that triggers a ban.
 fn limit(reason: Reason) -> u32 {
     match reason {
         Reason::Operator => 1,

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 /// A batch takes no further message that would make it longer.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
-/// The most messages in a batch. sendmsg(2) takes up to 1,024 slices.
+/// The maximum number of messages in a batch. sendmsg(2) takes up to 1,024 slices.
 pub(crate) const BATCH_MESSAGES_MAX: usize = 256;
 /// Gathering ends after this many turns of the event loop in a row without a new message …
 const GATHER_IDLE_TURNS: u32 = 2;

@@ -78,7 +78,7 @@ impl AsyncChannel {
         &self.shared.socket.get_ref().0
     }
 
-    /// Whether the connection leads to another node, so that it cannot carry descriptors.
+    /// Whether the connection goes to another node, so that it cannot carry descriptors.
     pub(crate) fn leads_to_another_node(&self) -> bool {
         matches!(self.transport(), Transport::Frames(_))
     }

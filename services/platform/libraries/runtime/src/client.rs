@@ -82,7 +82,7 @@ impl<C: Conversation> Client<C> {
     }
 
     /// Creates a client over a connection from the bus ([`Bus::open`], [`Bus::open_on`]). If it
-    /// leads to another node, calls cannot carry descriptors ([`CallError::Descriptors`]). Needs a
+    /// goes to another node, calls cannot carry descriptors ([`CallError::Descriptors`]). Needs a
     /// tokio context, as [`Client::new`].
     pub fn over(channel: AsyncChannel) -> Self {
         let shared = Rc::new(Shared {
@@ -354,7 +354,7 @@ pub struct Link<C: Conversation> {
     current: Mutex<Option<Client<C>>>,
 }
 
-/// The most attempts of a call that is harmless to repeat.
+/// The maximum number of attempts of a call that is harmless to repeat.
 const REPEATS_MAX: u32 = 5;
 
 impl<C: Conversation> Link<C> {

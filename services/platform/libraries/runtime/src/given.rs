@@ -251,7 +251,7 @@ impl Supervisor {
         )
     }
 
-    /// Reports that all services are to start anew ([`ProcessMessage::Renew`]).
+    /// Reports that all services are about to restart ([`ProcessMessage::Renew`]).
     pub fn renew(&self, number: u64) -> Result<(), Error> {
         self.send(&ProcessMessage::Renew { number }, SendFlags::empty())
     }

@@ -1,14 +1,14 @@
-//! The client of the console, whose answers come in pieces.
+//! The client of the `console` service, whose responses arrive in pieces.
 
 use crate::Bus;
 use protocol::inspect::{Operator, Outcome, Verb};
 use protocol::wire::{self, Numbered};
 
-/// The longest answer, in bytes; a longer one is cut off.
+/// The longest response, in bytes; a longer one is truncated.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Runs one verb on a connection of its own, so that a slow verb does not block others.
-/// `granted` is the conversation or its scope; `take` gets each piece of the answer.
+/// Runs one command on its own connection, so that a slow command does not block others. `granted`
+/// is the conversation or its scope; `take` gets each piece of the response.
 pub async fn ask_console(
     bus: &Bus,
     granted: &str,

@@ -11,7 +11,8 @@ use protocol::{Channel, wire};
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The most calls of one connection per turn of the loop, so that every client is served.
+/// The maximum number of calls of one connection per turn of the loop, so that every client is
+/// served.
 const CALLS_PER_TURN_MAX: usize = 16;
 
 /// A door and its connections in conversation `C`.

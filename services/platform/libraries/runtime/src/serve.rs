@@ -21,14 +21,14 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::LocalSet;
 
-/// The most calls of one connection that are processed at the same time. Further calls wait in the
-/// socket.
+/// The maximum number of calls of one connection that are processed at the same time. Further calls
+/// wait in the socket.
 pub const CALLS_MAX: usize = 256;
 
-/// The most calls of all connections that are processed at the same time.
+/// The maximum number of calls of all connections that are processed at the same time.
 const CALLS_TOTAL_MAX: u32 = 1 << 16;
-/// The most threads for blocking work. A job often starts just before a thread is idle again, so
-/// without this limit the threads would reach the service's limit of processes.
+/// The maximum number of threads for blocking work. A job often starts just before a thread is idle
+/// again, so without this limit the threads would reach the service's limit of processes.
 const BLOCKING_THREADS_MAX: usize = 5;
 
 /// A service that answers calls of one conversation.
@@ -60,7 +60,7 @@ pub fn event_loop() -> std::io::Result<tokio::runtime::Runtime> {
 /// Runs a service with its connection to the bus, on the event loop of this thread.
 ///
 /// # Errors
-/// Those of `service`; [`Error::Loop`] if there is no event loop.
+/// The errors of `service`; [`Error::Loop`] if there is no event loop.
 pub fn run<E: From<Error>>(
     bus: Channel,
     service: impl AsyncFnOnce(Bus) -> Result<(), E>,
@@ -80,7 +80,7 @@ pub struct Conversations {
 /// Whether a grant with this name belongs to the conversation.
 type IsGranted = fn(&str) -> bool;
 
-/// Serves one new connection, in a task of its own.
+/// Serves one new connection, in its own task.
 type Handler = Box<dyn Fn(OwnedFd, Accept, Arc<Semaphore>)>;
 
 impl Conversations {
@@ -113,7 +113,7 @@ impl Conversations {
 /// Accepts connections from `door` and answers their calls, until the supervisor sends a stop order
 /// or hangs up. After a stop order it finishes the current calls.
 ///
-/// Closes connections that send anything else than conversation `C`. Runs on one thread, in a
+/// Closes connections that send anything other than conversation `C`. Runs on one thread, in a
 /// context that allows local tasks.
 pub async fn serve<C: Conversation, S: Serve<C>>(
     door: Channel,
@@ -312,8 +312,8 @@ impl<C: Conversation, S: Serve<C>> Connection<C, S> {
             Ok(bytes) if descriptors.is_empty() && self.reads_batches.get() => {
                 self.unsent.add(bytes, [permit, counted]);
             }
-            // If the answer cannot be sent (the client has died, or the kernel has no room for its
-            // descriptors), the caller must not wait for ever. So the connection ends.
+            // If the response cannot be sent (the client has died, or the kernel has no room for
+            // its descriptors), the caller must not wait forever, so the connection is closed.
             Ok(bytes) => {
                 let lent: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
                 if self.channel.send(&bytes, &lent).await.is_err() {

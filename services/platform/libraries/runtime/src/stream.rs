@@ -36,7 +36,7 @@ thread_local! {
 
 /// A TLS record other than application data.
 pub(crate) enum Control {
-    /// The alert close_notify, which ends a stream in order.
+    /// The alert close_notify, which ends a stream cleanly.
     CloseNotify,
     /// Any other record. No peer may send one here.
     Other,
@@ -74,7 +74,7 @@ impl Stream {
         }
     }
 
-    /// The next message in conversation `C`, or `None` when the peer has ended the stream in order.
+    /// The next message in conversation `C`, or `None` when the peer has ended the stream cleanly.
     ///
     /// # Errors
     ///

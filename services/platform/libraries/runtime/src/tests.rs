@@ -216,7 +216,7 @@ fn cancelled_call_does_not_disturb_the_next() {
     });
 }
 
-/// The result of reading a stream with these bytes until its end.
+/// The result of reading a stream with these bytes to EOF.
 fn read_all(bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReceiveError> {
     let (ours, theirs) = UnixStream::pair().unwrap();
     let reader = Stream::new(ours.into());

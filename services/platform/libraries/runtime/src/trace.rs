@@ -2,7 +2,7 @@
 //!
 //! Without a trace, the cost per call is one load of a flag. During a trace, it is one short lock.
 //! The supervisor starts a trace ([`protocol::start::SupervisorMessage::Trace`]). The counts are
-//! sent to it with each heartbeat. A trace ends by itself after its duration.
+//! sent to it with each heartbeat. A trace stops automatically after its duration.
 
 use protocol::start::ProcessMessage;
 use protocol::trace::{Row, Side, TRACE_MS_MAX};

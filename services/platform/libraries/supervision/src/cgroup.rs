@@ -30,7 +30,7 @@ pub(crate) struct Cgroup {
     /// The directory and the file in which the kernel counts the processes that it killed at the
     /// memory limit.
     kills: Option<(OwnedFd, &'static str)>,
-    /// The limits that could not be set, one sentence each.
+    /// The limits that could not be set, one message each.
     missing: Vec<String>,
 }
 
@@ -155,7 +155,7 @@ impl Cgroup {
         self.controllers.iter().map(AsFd::as_fd).collect()
     }
 
-    /// The limits that could not be set, one sentence each.
+    /// The limits that could not be set, one message each.
     pub(crate) fn missing(&self) -> &[String] {
         &self.missing
     }

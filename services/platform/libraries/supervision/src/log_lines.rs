@@ -5,8 +5,8 @@ use std::os::fd::OwnedFd;
 
 /// A longer line is split here.
 const LINE_BYTES_MAX: usize = 4_096;
-/// The most bytes read in a turn, so that a process that floods its log does not block its
-/// supervisor.
+/// The maximum number of bytes read in a turn, so that a process that floods its log does not block
+/// its supervisor.
 const TURN_BYTES_MAX: usize = 64 * 1024;
 
 /// The bytes of the incomplete last line.

@@ -55,12 +55,12 @@ impl SupervisedProcess {
         self.running.is_some()
     }
 
-    /// Whether it serves.
+    /// Whether it is ready.
     pub fn is_ready(&self) -> bool {
         self.running.as_ref().is_some_and(Running::is_ready)
     }
 
-    /// Whether it has ended and will not be started again, without having been stopped.
+    /// Whether it has exited and will not be started again, without having been stopped.
     pub fn has_failed(&self) -> bool {
         !self.is_running() && self.starts.next().is_none() && !self.starts.is_stopped()
     }
@@ -93,8 +93,8 @@ impl SupervisedProcess {
         }
     }
 
-    /// The isolation and limits that the host could not give to the running process, one sentence
-    /// each.
+    /// The isolation and limits that the host could not provide for the running process, one
+    /// message each.
     pub fn missing(&self) -> Vec<String> {
         let running = self.running.as_ref();
         running.map_or_else(Vec::new, |running| running.missing(&self.name))

@@ -1,5 +1,5 @@
-//! Why a process ended. Each cause that needs a different reaction of the operator is a variant of
-//! its own.
+//! Why a process exited. Each cause that needs a different reaction from the operator is a separate
+//! variant.
 
 use crate::cgroup::Cgroup;
 use rustix::process::{WaitId, WaitIdOptions, waitid};
@@ -7,12 +7,12 @@ use sandbox_profiles::Child;
 use std::fmt;
 use std::os::fd::AsFd;
 
-/// Why a process ended, or was not started.
+/// Why a process exited, or was not started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
     /// It exited with this status.
     Exit(i32),
-    /// A signal ended it that its supervisor did not send: a crash, or a kill from outside.
+    /// It was killed by a signal that its supervisor did not send: a crash, or a kill from outside.
     Crash(i32),
     /// It made a system call that its profile does not allow.
     FilterViolation(String),
@@ -35,7 +35,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Reaps a child that has ended. `memory_kills`: the count of its cgroup before its start.
+    /// Reaps a child that has exited. `memory_kills`: the count of its cgroup before its start.
     pub(crate) fn reap(child: &Child, cgroup: &Cgroup, memory_kills: u64) -> Option<Self> {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
         let status = waitid(WaitId::PidFd(child.pidfd.as_fd()), options).ok()??;

@@ -1,5 +1,5 @@
-//! A process between its start and its end: reads its messages, its log and its trapped system
-//! calls, and kills it when it hangs.
+//! A running process: reads its messages, its log and its trapped system calls, and kills it when
+//! it hangs.
 
 use crate::Reason;
 use crate::cgroup::Cgroup;
@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 
 /// A process that is not ready after this time is killed.
 const READY_WITHIN: Duration = Duration::from_secs(120);
-/// A process that reports a failure has this long to end by itself.
+/// A process that reports a failure has this long to exit before it is killed.
 const FAILED_WITHIN: Duration = Duration::from_secs(1);
-/// The most messages and trapped calls of one process in a turn, so that a flood does not keep the
-/// supervisor from other processes.
+/// The maximum number of messages and trapped calls of one process in a turn, so that a flood does
+/// not keep the supervisor from other processes.
 const PER_TURN_MAX: usize = 256;
 
 /// An event in the life of a process.
@@ -28,11 +28,11 @@ const PER_TURN_MAX: usize = 256;
 pub enum Event {
     /// It wrote a line to its log.
     Line(String),
-    /// It serves. The text is for the operator.
+    /// It is ready. The text is for the operator.
     Ready(String),
-    /// It reports that all services are to start anew; only the orchestrator may.
+    /// It reports that all services are about to restart; only the orchestrator may.
     Renew(u64),
-    /// It has ended and is reaped.
+    /// It has exited and is reaped.
     Ended(Reason),
 }
 
@@ -83,7 +83,7 @@ impl Running {
         self.ready
     }
 
-    /// For how long it has served.
+    /// How long it has been ready.
     pub(crate) fn served(&self, now: Instant) -> Duration {
         match self.ready {
             true => now - self.since,
@@ -91,7 +91,7 @@ impl Running {
         }
     }
 
-    /// The isolation and limits that the host could not give to it, one sentence each.
+    /// The isolation and limits that the host could not provide for it, one message each.
     pub(crate) fn missing(&self, name: &str) -> Vec<String> {
         let isolation = self.child.missing.iter();
         let isolation = isolation.map(|what| format!("{name}: {what}"));
@@ -99,7 +99,7 @@ impl Running {
         limits.chain(isolation).collect()
     }
 
-    /// Never blocks: a process that does not read its start channel is found to hang.
+    /// Never blocks: a process that does not read its start channel is detected as hung.
     pub(crate) fn send(
         &self,
         order: &SupervisorMessage,
@@ -109,14 +109,14 @@ impl Running {
             .send_message::<Start>(order, descriptors, SendFlags::DONTWAIT)
     }
 
-    /// Asks it to end, and kills it at `kill_at`. A second call may only bring that time forward.
+    /// Asks it to exit, and kills it at `kill_at`. A second call may only bring that time forward.
     pub(crate) fn stop(&mut self, reason: Reason, kill_at: Instant) {
         self.ending.get_or_insert(reason);
         self.kill_at = Some(self.kill_at.map_or(kill_at, |at| at.min(kill_at)));
         let _ = self.send(&SupervisorMessage::Stop, &[]);
     }
 
-    /// Asks it to end, and kills it at `kill_at`, or at the time that an earlier call has set.
+    /// Asks it to exit, and kills it at `kill_at`, or at the time that an earlier call has set.
     pub(crate) fn restart(&mut self, kill_at: Instant) {
         self.ending.get_or_insert(Reason::Restarted);
         self.kill_at.get_or_insert(kill_at);
@@ -156,7 +156,7 @@ impl Running {
     }
 
     /// Handles everything that has happened since the last turn. Returns the reason once the
-    /// process has ended and is reaped.
+    /// process has exited and is reaped.
     pub(crate) fn turn(
         &mut self,
         now: Instant,
@@ -245,8 +245,8 @@ impl Running {
                 Ok(Some((ProcessMessage::Renew { number }, _))) => {
                     events.push(Event::Renew(number))
                 }
-                // A hang-up: the process ends or has ended. A process that only closed its channel
-                // sends no heartbeat and is found to hang.
+                // A hang-up: the process is exiting or has exited. A process that only closed its
+                // channel sends no heartbeat and is detected as hung.
                 Ok(None) => return,
                 Err(error) if error.would_block() => return,
                 Err(error) => {

@@ -65,7 +65,7 @@ impl Sandbox {
         control.into_iter().chain([self.child.pidfd.as_fd()])
     }
 
-    /// Kills the process if it is no longer wanted. Returns whether it has ended.
+    /// Kills the process if it is no longer wanted. Returns whether it has exited.
     pub fn turn(&mut self) -> bool {
         if !self.is_killed && is_readable(self.control.as_fd()) {
             self.is_killed = true;

@@ -34,7 +34,7 @@ pub struct Spawner {
 /// How far a process is separated from the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// Namespaces and a user of its own, in the empty network.
+    /// Its own namespaces and user, in the empty network.
     Full,
     /// The same, but in the host's network: for the bus, the only process that makes sockets.
     HostNetwork,
@@ -110,7 +110,7 @@ impl Spawner {
         let StartOptions { manifest, .. } = options;
         let profile = sandbox_profiles::profile(&manifest.profile)
             .ok_or_else(|| format!("no profile {:?} in sandbox-profiles/", manifest.profile))?;
-        // The programs of strangers need limits even where the host has no cgroups for the node.
+        // Third-party programs need limits even where the host has no cgroups for the node.
         let fallback = (manifest.on_demand && !cgroup.limits_memory()).then_some(manifest.limits);
         let separate = options.isolation != Isolation::ProfileOnly;
         sandbox_profiles::spawn(Spawn {

@@ -3,25 +3,26 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The most starts within [`MINUTE`]; the next one waits until the first of them is older.
+/// The maximum number of starts within [`MINUTE`]; the next one waits until the first of them is
+/// older.
 const STARTS_PER_MINUTE_MAX: usize = 40;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Doubled with each failure in a row.
 const BACK_OFF_MIN: Duration = Duration::from_millis(10);
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
-/// A process that served for this long resets the back-off. The time is short so that an occasional
-/// kill from outside does not count as a failure; a process that fails at every start ends within
-/// milliseconds.
+/// A process that was ready for this long resets the back-off. The time is short so that an
+/// occasional kill from outside does not count as a failure; a process that fails at every start
+/// exits within milliseconds.
 const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 
 /// The history of one process's starts, and the time of the next one.
 pub(crate) struct StartSchedule {
-    /// `None` while the process runs, after it was stopped, and after it failed for good.
+    /// `None` while the process runs, after it was stopped, and after it failed permanently.
     next: Option<Instant>,
     /// The starts of the last minute.
     recent: VecDeque<Instant>,
     restarts: u32,
-    /// Failures since the process last served for [`HEALTHY_AFTER`].
+    /// Failures since the process was last ready for [`HEALTHY_AFTER`].
     failures: u32,
     stopped: bool,
 }
@@ -68,8 +69,8 @@ impl StartSchedule {
         self.next = None;
     }
 
-    /// The process has ended after it served for `served`: sets the next start, unless the process
-    /// was stopped.
+    /// The process has exited after being ready for `served`: sets the next start, unless the
+    /// process was stopped.
     pub(crate) fn ended(&mut self, now: Instant, served: Duration) {
         if self.stopped {
             self.next = None;
@@ -96,7 +97,7 @@ impl StartSchedule {
     }
 
     /// Undoes [`StartSchedule::stop`]: a process that still runs is started again once it has
-    /// ended.
+    /// exited.
     pub(crate) fn resume(&mut self, now: Instant, is_running: bool) {
         self.stopped = false;
         if !is_running {

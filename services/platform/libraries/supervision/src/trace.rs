@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The process reports its last counts with a heartbeat. After this time the trace is over without
 /// them.
 const LAST_REPORT_WITHIN: Duration = Duration::from_millis(3 * HEARTBEAT_MS);
-/// The most exits that a trace lists.
+/// The maximum number of exits that a trace lists.
 const ENDED_MAX: usize = 16;
 
 /// The current trace, or the last one.

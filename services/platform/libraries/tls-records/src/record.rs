@@ -1,8 +1,8 @@
 //! The record layer of TLS (RFC 8446, 5; RFC 5246, 6.2) for one direction, with the keys of a
 //! completed handshake. Without I/O: bytes in, bytes out.
 //!
-//! Keys never change: a peer that wants to change them (`KeyUpdate`) or to negotiate again loses
-//! its connection.
+//! Keys never change: a peer that wants to change them (`KeyUpdate`) or to renegotiate loses its
+//! connection.
 
 use protocol::tls::{Cipher, RecordKeys, TlsVersion};
 use ring::aead::{
@@ -12,15 +12,15 @@ use std::fmt;
 
 /// The header: type, version, length.
 pub(crate) const HEADER_BYTES: usize = 5;
-/// The most plaintext bytes in a record (RFC 8446, 5.1).
+/// The maximum number of plaintext bytes in a record (RFC 8446, 5.1).
 pub const PLAIN_BYTES_MAX: usize = 16 * 1024;
 /// The longest body: the plaintext and at most 2 KiB of overhead (RFC 5246, 6.2.3).
 const BODY_BYTES_MAX: usize = PLAIN_BYTES_MAX + 2_048;
 const TAG_BYTES: usize = 16;
 /// The part of a nonce that TLS 1.2 writes into each record with AES-GCM (RFC 5288, 3).
 const EXPLICIT_BYTES: usize = 8;
-/// The most full records that one key may encrypt, with a margin to its limit (RFC 8446, 5.5:
-/// 2^24.5). Smaller records are counted by their bytes.
+/// The maximum number of full records that one key may encrypt, with a margin to its limit (RFC
+/// 8446, 5.5: 2^24.5). Smaller records are counted by their bytes.
 const RECORDS_MAX: u64 = 1 << 24;
 
 /// The version in each header (RFC 8446, 5.2).

@@ -35,7 +35,7 @@ fn run(
     here
 }
 
-/// Whether each service has a start ahead.
+/// Whether each service is scheduled to start.
 fn due(services: &[ManagedService]) -> Vec<bool> {
     let later = Instant::now() + Duration::from_secs(1);
     let due = |service: &ManagedService| service.process.due(later);

@@ -1,4 +1,4 @@
-//! The rules that one manifest follows by itself. All broken ones are found at once.
+//! The rules that apply to a single manifest. All violations are reported at once.
 
 use super::{Call, Dial, Grant, Kind, Manifest, Serve};
 use protocol::bus::NAME_BYTES_MAX;
@@ -202,7 +202,7 @@ fn broken_name(name: &String) -> Option<Broken<'_>> {
     (!is_name).then_some((name.as_str(), what))
 }
 
-/// The rule that `to`, `across` and `strangers` break together.
+/// The rule that the combination of `to`, `across` and `strangers` violates.
 fn broken_serve(serve: &Serve) -> Option<Broken<'_>> {
     let conversation = serve.conversation.as_str();
     let what = match (serve.strangers, serve.across, serve.to.is_empty()) {
