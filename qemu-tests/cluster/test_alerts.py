@@ -13,7 +13,7 @@ from outside import MailRelay, Outside
 from webhook import Receiver, notification_to
 
 TOLD_WITHIN = 150
-"""Seconds. A finding must last for 30 s before it is told."""
+"""Seconds. A finding must last for 30 s before it is reported."""
 
 
 @pytest.fixture(scope="module")

@@ -37,7 +37,7 @@ FAULTS = os.environ.get("FAULTS", ",".join(KINDS + harm.KINDS)).split(",")
 ROUND_S = 45
 CLIENTS = 6
 WELL_WITHIN = 300
-"""After a node was away, an additional block there can be one that was deleted meanwhile. `status`
+"""After a node was offline, an extra block there can be one that was deleted meanwhile. `status`
 decides that after three minutes, and compares the nodes every half minute."""
 NOTICED_WITHIN = 45
 """`status` has to report a node that is down within this time."""

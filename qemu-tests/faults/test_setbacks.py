@@ -19,7 +19,7 @@ from small_disk import small_disk
 
 AGAIN_WITHIN = 120
 LOG_KEPT = 2_048
-"""The entries of a shard's log that are kept for absent nodes
+"""The entries of a shard's log that are kept for offline nodes
 (services/store/libraries/metadata-raft/src/group.rs)."""
 
 

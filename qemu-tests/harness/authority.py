@@ -56,9 +56,9 @@ class Authority:
         self.refuse = lambda order: None
         """Returns the status, the type and the headers of a refusal."""
         self.renew_now = 0
-        """So many times, it advises to replace a certificate at once."""
+        """How many times it suggests an immediate renewal."""
         self.root = own / "root.pem"
-        """The root of the certificates that it makes."""
+        """The root of the certificates that it issues."""
 
     def __enter__(self):
         with self._log.open("wb") as log:

@@ -18,7 +18,7 @@ ALONE_S = 8
 """The time for which only two of three nodes run: enough for the election of a new leader."""
 STARTED_WITHIN_S = 180
 HEARD_WITHIN_S = 3
-"""The time after which the nodes have told each other their progress, and have written it down."""
+"""The time after which the nodes have exchanged their progress and stored it on disk."""
 LEFT_BYTES = [0, 64 * KIB, 8 * MIB]
 
 

@@ -34,7 +34,7 @@ SECRET_KEY = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 
 BOOT_WITHIN = 240
 OFF_WITHIN = 120
-"""Seconds, for an emulated processor on a busy machine; the measured times are printed."""
+"""Seconds, for an emulated CPU on a busy machine; the measured times are printed."""
 
 READY = re.compile(r"trousseau: ready name=(\S+) s3=(\S+)")
 SERVES = re.compile(r"trousseau: serves (\d+) ms after the kernel began, (\d+) ms after init did")

@@ -20,7 +20,7 @@ addresses = ["10.0.2.15/24", "fd00:5::15/64"]
 gateways = ["10.0.2.2"]
 """
 OLD_PROCESSOR = "IvyBridge"
-"""Of 2012: it has no SHA instructions, AVX2 or AVX-512, so every hash takes another path."""
+"""A 2012 CPU without SHA instructions, AVX2 or AVX-512, so every hash takes another path."""
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ GREEDY = {
     "forker": ("fork", "filter violation fork"),
     "spinner": ("processor-flood", "hang"),
 }
-"""Service → what it attempts after each start, and the reason for its end."""
+"""Service → what it attempts after each start, and why it is terminated."""
 
 
 def manifest(directory, name, number):

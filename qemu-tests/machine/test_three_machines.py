@@ -14,7 +14,7 @@ from machine import BOOT_WITHIN, Image, Machine, node_toml, public, ssh_key
 from time_server import TimeServer
 
 KNOWN_WITHIN = 300
-"""Seconds; three emulated computers share the processors."""
+"""Seconds; three emulated computers share the CPUs."""
 MARK = b"never in the clear between two nodes"
 BODIES = {f"size/{len(body)}": body for body in (MARK, MARK * 2_000, MARK * 60_000)}
 """Inline, packed, and in separate blocks."""

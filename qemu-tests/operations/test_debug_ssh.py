@@ -22,9 +22,9 @@ INSPECT = [
     "fds debug-ssh", "logs", "logs debug-ssh --lines 3", "metrics", "trace s3-frontend --seconds 1",
     "layout show", "shards", "bucket list",
 ]
-"""The verbs of both roles."""
+"""The commands of both roles."""
 ADMIN = ["key list", "sweep", "restart metadata"]
-"""The verbs of the role admin only (besides `reboot` and `poweroff`)."""
+"""The admin-only commands (besides `reboot` and `poweroff`)."""
 
 
 @pytest.fixture(scope="module")
