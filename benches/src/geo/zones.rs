@@ -15,7 +15,10 @@ pub(crate) const DELAY_MS: u64 = 50;
 /// The maximum deviation from the delay, uniformly distributed per packet. Packets between the same
 /// two zones keep their order.
 pub(crate) const JITTER_MS: u64 = 10;
-const EMULATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../qemu-tests/harness/wires.py");
+const EMULATOR: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../qemu-tests/harness/wires.py"
+);
 
 /// The zones. They disappear with the emulator's process.
 pub(crate) struct Zones {

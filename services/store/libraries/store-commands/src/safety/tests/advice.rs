@@ -85,6 +85,14 @@ impl ModelCluster {
                 let sites: Vec<StorageNode> = self.kept.values().cloned().collect();
                 check(&sites, self.copies).map_err(|error| error.to_string())?;
             }
+            ["trousseau", "cluster", "recover", lost @ ..] => {
+                for name in lost {
+                    self.members.remove(*name).ok_or("no such node")?;
+                }
+                if lost.is_empty() || self.members.is_empty() {
+                    return Err("a recovery needs a lost node and a survivor".into());
+                }
+            }
             ["trousseau", "layout", "preview" | "revert"]
             | ["trousseau", "layout" | "services" | "status"]
             | ["trousseau", "logs", ..] => {}
