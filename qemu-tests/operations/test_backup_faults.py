@@ -254,8 +254,10 @@ def test_unmounted_target_is_refused(node, tmp_path):
     assert "own file system" in backup(disk / "backup").stdout
     assert "Warning" not in backup(disk / "backup").stdout
     (disk / "backup").rename(tmp_path / "elsewhere")
-    refused = backup(f"{disk}/backup/")
-    assert refused.returncode == 1 and "mounted" in refused.stderr and list(disk.iterdir()) == []
+    (tmp_path / "link").symlink_to(disk)
+    for spelling in (f"{disk}/backup/", f"{disk}/../usb/./backup", tmp_path / "link/backup"):
+        refused = backup(spelling)
+        assert refused.returncode == 1 and "mounted" in refused.stderr and list(disk.iterdir()) == []
     assert backup(disk / "backup", "--new").returncode == 0
 
 

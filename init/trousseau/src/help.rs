@@ -56,7 +56,7 @@ const OPTIONS: &str = "
   --zones Z              distribute these nodes over Z zones (default: one zone each)
   --name NAME            name of the node, at its first start (default: generated)
   --zone ZONE            zone of the node; the nodes of one zone can fail together (default: home, or as before)
-  --capacity SIZE        the most disk space for blocks, for example 500GB; 0: a gateway, which stores nothing (default: the whole disk)
+  --capacity SIZE        the most disk space for blocks, for example 500GB; 0: a gateway, which stores nothing (default: the last value, or the whole disk)
   --mesh ADDRESS:PORT    address of this node for other nodes (default: none, a single node)
   --gossip ADDRESS:PORT  address of its gossip for other nodes (default: as --mesh)
   --join TOKEN           join the cluster that created TOKEN (`trousseau invite`), at the first start; @FILE reads the token from a file

@@ -256,6 +256,9 @@ impl Node {
                     repeats += 1;
                     tokio::time::sleep(AGAIN_AFTER).await;
                 }
+                Err(BlockError::Full) => {
+                    return Err(Failure("the node's disk is full, or it has reached its --capacity. Free some space, then repeat this command".into()));
+                }
                 Err(error) => return Err(fails("block-store")(error)),
             }
         }

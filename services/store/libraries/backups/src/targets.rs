@@ -33,8 +33,7 @@ impl Target {
                 false,
             ),
             Storage::Directory(directory) => {
-                let path = std::path::absolute(directory).map_err(fails(directory.display()))?;
-                let path: PathBuf = path.components().collect();
+                let path = resolve(directory)?;
                 (path.display().to_string(), is_local(data, &path)?)
             }
         };
@@ -101,16 +100,29 @@ impl Target {
     }
 }
 
-/// Whether `path` shares a file system with the node. Fails if its parent directory is missing.
+/// The one spelling of a target, without links and `..`. Fails if its parent directory is missing.
+fn resolve(directory: &Path) -> Result<PathBuf> {
+    let path = std::path::absolute(directory).map_err(fails(directory.display()))?;
+    let parent = path.parent().unwrap_or(&path);
+    let in_parent = |_| {
+        Ok(parent
+            .canonicalize()?
+            .join(path.file_name().unwrap_or_default()))
+    };
+    path.canonicalize()
+        .or_else(in_parent)
+        .map_err(|error: std::io::Error| {
+            Failure(format!(
+                "{}: {error}. Is its disk mounted? Otherwise create this directory first",
+                parent.display()
+            ))
+        })
+}
+
+/// Whether `path` shares a file system with the node.
 fn is_local(data: &Path, path: &Path) -> Result<bool> {
-    let parent = path.parent().unwrap_or(path);
-    let target = fs::metadata(path).or_else(|_| fs::metadata(parent));
-    let target = target.map_err(|error| {
-        Failure(format!(
-            "{}: {error}. Is its disk mounted? Otherwise create this directory first",
-            parent.display()
-        ))
-    })?;
+    let target = fs::metadata(path).or_else(|_| fs::metadata(path.parent().unwrap_or(path)));
+    let target = target.map_err(fails(path.display()))?;
     let own = [
         "/".into(),
         data.into(),

@@ -42,7 +42,7 @@ impl Assessor<'_> {
         let away = self.names(away.map(|node| &node.key).filter(|key| self.is_member(key)));
         let todo = match (away.is_empty(), named.is_empty()) {
             (false, _) => format!("Bring back {away}."),
-            (true, false) => "Upload them again, restore them from a backup, or delete them. `trousseau logs block-store` shows the cause.".into(),
+            (true, false) => "Upload them again, or delete them. To restore them from a backup, delete these versions first: a restore replaces nothing. `trousseau logs block-store` shows the cause.".into(),
             (true, true) => "`trousseau logs block-store` shows the cause.".into(),
         };
         let level = match (named.is_empty(), damage.versions) {
