@@ -11,7 +11,7 @@ pub const HELP: &str = "  backup TARGET [--bucket B]... [--keep N] [--new]
   backup check TARGET                 read everything, and report what is damaged or missing
   backup delete TARGET --backup NAME  remove a backup, and what only it needs
   restore TARGET [--backup NAME] [--bucket B]... [--as NAME] [--with-keys] [--dry-run]
-                                      bring back what the node lacks, from the newest backup or that of
+                                      bring back what is missing, from the newest backup or that of
                                       a time (2027-01-15); --as: a bucket under another name;
                                       --with-keys: also keys and rights, on a node that is in use
   backup --server NAME [--keep N [--former-nodes]]

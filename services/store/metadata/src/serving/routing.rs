@@ -41,7 +41,7 @@ impl Service {
             _ => {}
         }
         if is_unknown_to_first(&call.operation)
-            && let Err(error) = self.check_releases().await
+            && let Err(error) = self.check_releases(&call.operation).await
         {
             return self.answer_with(Err(error));
         }
@@ -86,12 +86,21 @@ impl Service {
 
     /// Checks that every member knows the messages of this release. The registry remembers it from
     /// the first time on, because gossip says nothing about a node that is down.
-    async fn check_releases(&self) -> Result<(), MetadataError> {
+    async fn check_releases(&self, operation: &Operation) -> Result<(), MetadataError> {
         let registry = self.proposer.registry();
         if metadata_state::has_kms_keys(registry.rows()).unwrap_or(false) {
             return Ok(());
         }
-        if self.proposer.release() == release::FIRST {
+        // Every node reads the vault at its start. That must leave no row in the registry, because
+        // a node of the first release that joins later could not read it.
+        let reads_vault = matches!(
+            operation,
+            Operation::ListVault { .. } | Operation::VaultEntry { .. }
+        );
+        if reads_vault && self.proposer.all_know(release::V0_2) {
+            return Ok(());
+        }
+        if reads_vault || self.proposer.release() == release::FIRST {
             let why = "nodes of release 0.1 do not know this request: upgrade them first";
             return Err(MetadataError::Unavailable(why.into()));
         }
