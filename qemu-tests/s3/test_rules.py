@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from botocore.exceptions import ClientError
 
-from home import DidNotStart, Home, program, wait_until
+from home import Home, program, wait_until
 from mixture import Mixture
 from samples import MIB, keys_of, refused
 from stored import released_program
@@ -99,10 +99,10 @@ def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
 
 
 def test_release_0_2_opens_the_data_until_uploads_are_counted(release_0_2):
-    def switch(home, built):
+    def switch(home, built, await_ready=True):
         assert home.stop() == 0
         home.program = built
-        home.run()
+        home.run(await_ready)
 
     with Home.start() as home:
         home.put("large", bytes(MIB))
@@ -111,8 +111,9 @@ def test_release_0_2_opens_the_data_until_uploads_are_counted(release_0_2):
         switch(home, program())
         home.ask("bucket", "quota", "home", "--max-size", "5MiB")
         home.s3.upload_part(**upload_of(home.s3, "home"), PartNumber=1, Body=b"part")
-        with pytest.raises(DidNotStart, match="is of form 8"):
-            switch(home, release_0_2)
+        switch(home, release_0_2, await_ready=False)
+        wait_until(lambda: "is of form 8" in home.log(), 30, home.log)
+        home.kill_tree()
         home.program = program()
         assert home.run().get("large") == bytes(MIB)
 
