@@ -56,6 +56,9 @@ struct Destination {
 struct Log {
     text: String,
     since: Instant,
+    /// The key of a delivery that failed. The object may exist all the same, so the next attempt
+    /// replaces it instead of storing its lines a second time.
+    attempted_key: Option<String>,
 }
 
 impl AccessLog {
@@ -64,7 +67,7 @@ impl AccessLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add(&self, destination: Destination, lines: &str) {
+    fn add(&self, destination: Destination, lines: &str, attempted_key: Option<String>) {
         let mut waiting = self.lock();
         if waiting.bytes.saturating_add(lines.len()) > WAITING_BYTES_MAX {
             waiting.lost = waiting.lost.saturating_add(1);
@@ -74,12 +77,14 @@ impl AccessLog {
         let log = waiting.logs.entry(destination).or_insert_with(|| Log {
             text: String::new(),
             since: Instant::now(),
+            attempted_key: None,
         });
         log.text.push_str(lines);
+        log.attempted_key = log.attempted_key.take().or(attempted_key);
     }
 
     /// Takes the logs that are due, or all of them.
-    fn take(&self, all: bool) -> Vec<(Destination, String)> {
+    fn take(&self, all: bool) -> Vec<(Destination, Log)> {
         let mut waiting = self.lock();
         let lost = std::mem::take(&mut waiting.lost);
         if lost > 0 {
@@ -91,9 +96,7 @@ impl AccessLog {
         let due: Vec<_> = waiting.logs.extract_if(.., is_due).collect();
         let bytes: usize = due.iter().map(|(_, log)| log.text.len()).sum();
         waiting.bytes = waiting.bytes.saturating_sub(bytes);
-        due.into_iter()
-            .map(|(destination, log)| (destination, log.text))
-            .collect()
+        due
     }
 
     /// Begins to deliver the logs that are due.
@@ -110,8 +113,16 @@ impl AccessLog {
         self.deliver(worker, self.take(true)).await;
     }
 
-    async fn deliver(&self, worker: &Rc<Worker>, logs: Vec<(Destination, String)>) {
-        for (destination, text) in logs {
+    async fn deliver(&self, worker: &Rc<Worker>, logs: Vec<(Destination, Log)>) {
+        for (
+            destination,
+            Log {
+                text,
+                attempted_key,
+                ..
+            },
+        ) in logs
+        {
             let Destination {
                 bucket,
                 logging,
@@ -123,7 +134,8 @@ impl AccessLog {
                 bucket,
             };
             let (now_s, id) = (worker.now_s(), worker.request_id());
-            let key = logging.target.key(source, *day_s, now_s, &id);
+            let key =
+                attempted_key.unwrap_or_else(|| logging.target.key(source, *day_s, now_s, &id));
             let Err(error) = deliver_log(worker, logging, &key, &text).await else {
                 continue;
             };
@@ -132,7 +144,7 @@ impl AccessLog {
                 runtime::warn!(
                     "the access log of {bucket} cannot be written to {target} now, and waits: {error}"
                 );
-                self.add(destination.clone(), &text);
+                self.add(destination.clone(), &text, Some(key));
             } else {
                 let lines = text.lines().count();
                 runtime::error!(
@@ -222,7 +234,7 @@ pub(crate) async fn add(
     };
     answer.body_mut().when_sent(move |bytes| {
         let line = line.finish(bytes, elapsed_ms(began));
-        s3.access_log.add(destination, &(line + &deleted));
+        s3.access_log.add(destination, &(line + &deleted), None);
     });
 }
 
