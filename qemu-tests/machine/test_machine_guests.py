@@ -14,6 +14,9 @@ from machine import ACCESS_KEY, SECRET_KEY, Image, Machine, copy_disk, node_toml
 from power_cut import CutDisk, WriteLog
 from test_power_cut import DATA_AT
 
+HOST_AS_SEEN_BY_GUESTS = "10.0.2.2"
+"""QEMU's address for forwarded connections. A server must see it, and not 127.0.0.1."""
+
 
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory):
@@ -97,6 +100,7 @@ def test_postgresql_keeps_its_rows_after_a_power_cut(machine, tmp_path):
     programs = f"/{next(tree.glob('usr/lib/postgresql/*/bin')).relative_to(tree)}"
     prepare = f"""mkdir -m 777 db dev dev/shm; touch dev/null; chmod 666 dev/null; echo db:x:1:1::/: >etc/passwd
 chroot --userspec 1 . {programs}/initdb -NU postgres --no-locale --wal-segsize 1 /db/main
+echo "host all all {HOST_AS_SEEN_BY_GUESTS}/32 trust" >db/main/pg_hba.conf
 tar c $(printf " --exclude %s" bitcode gconv usr/share/[dlm]* usr/bin bin/pg* base/[14]) . | gzip -1 >../db.tar"""
     subprocess.run(["sh", "-fec", prepare], cwd=tree, check=True)
     start = f"{programs}/postgres -D /db/main -k /tmp -c shared_buffers=8MB"
