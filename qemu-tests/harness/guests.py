@@ -14,6 +14,7 @@ import urllib.request
 from pathlib import Path
 
 from home import REPOSITORY, TARGET, free_port
+from internet import host_network
 
 POSTGRES = (
     "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; test -d /data/db || initdb -U postgres /data/db; "
@@ -33,7 +34,8 @@ def cached(name, fill):
     if not directory.exists():
         own = CACHE / f"{name}.{os.getpid()}"  # another worker may want the same
         own.mkdir(parents=True, exist_ok=True)
-        fill(own)
+        with host_network():  # the test may have entered a network without a route to the registries
+            fill(own)
         subprocess.run(["mv", "-nT", own, directory])
     return directory
 

@@ -7,6 +7,7 @@ connection to the host's network.
 """
 
 import ctypes
+import os
 import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
@@ -19,6 +20,26 @@ KNOT = TARGET / "qemu-tests" / "knot" / "usr" / "sbin" / "knotd"
 SERVERS, SERVERS_V6 = "9.9.0.1", "2a01:9::1"
 SECRET = "c2VjcmV0IG9mIHRoZSB0ZXN0cw=="
 KEY = f"hmac-sha256:homes:{SECRET}"
+HOST_NETWORK = os.open("/proc/self/ns/net", os.O_RDONLY)
+
+
+@contextmanager
+def _entered(namespace):
+    setns = ctypes.CDLL(None).setns
+    with open("/proc/thread-self/ns/net") as before:
+        if os.path.sameopenfile(before.fileno(), namespace):  # setns needs root
+            yield
+            return
+        assert setns(namespace, 0) == 0
+        try:
+            yield
+        finally:
+            assert setns(before.fileno(), 0) == 0
+
+
+def host_network():
+    """Returns this thread to the network in which the tests were started, for a block."""
+    return _entered(HOST_NETWORK)
 
 
 class Network(ExitStack):
@@ -63,13 +84,8 @@ class Network(ExitStack):
     def entered(self):
         """The sockets, threads and processes that this thread makes in the block are in this
         network."""
-        setns = ctypes.CDLL(None).setns
-        with open("/proc/thread-self/ns/net") as before, open(f"/proc/{self.pid}/ns/net") as here:
-            assert setns(here.fileno(), 0) == 0
-            try:
-                yield
-            finally:
-                assert setns(before.fileno(), 0) == 0
+        with open(f"/proc/{self.pid}/ns/net") as here, _entered(here.fileno()):
+            yield
 
 
 class Internet(Network):
