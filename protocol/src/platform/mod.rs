@@ -1,6 +1,7 @@
 //! The conversations of the platform, which knows nothing about S3.
 
 pub mod addresses;
+pub mod applications;
 pub mod bans;
 pub mod bus;
 pub mod cluster;
@@ -20,3 +21,4 @@ pub mod start;
 pub mod tls;
 pub mod token;
 pub mod trace;
+pub mod tunnel;

@@ -13,3 +13,7 @@ impl Conversation for Port {
     const NUMBER: u8 = 37;
     const VERSION: u8 = 1;
 }
+
+/// The setting that makes the init of a replicated server a proxy to the node with this name. It is
+/// empty while no node runs the server, and is updated while the process runs.
+pub const RUNS_ON: &str = "runs_on";

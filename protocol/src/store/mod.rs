@@ -13,3 +13,4 @@ pub mod peers;
 pub mod placement;
 pub mod recovery;
 pub mod traffic;
+pub mod volumes;

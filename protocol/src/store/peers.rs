@@ -188,6 +188,8 @@ pub enum PeersCall {
     Recovery(RecoveryStep),
     /// The receiver's clock → [`PeersAnswer::Clock`]. Since release 0.3.
     Clock,
+    /// Like [`PeersCall::Report`], from a node with replicated applications. Since release 0.3.
+    ReportApplications(Report, crate::applications::LocalApplications),
 }
 
 /// A Raft message of openraft, in postcard.

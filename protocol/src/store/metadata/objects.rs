@@ -138,6 +138,9 @@ pub enum Precondition {
     /// `If-Match: "etag"`, without quotes. An absent object is
     /// [`MetadataError::NoSuchKey`](super::MetadataError::NoSuchKey).
     Etag(String),
+    /// The object [`OWNER_KEY`](crate::volumes::OWNER_KEY) of the same bucket has this ETag. This
+    /// fences the former writers of a volume. For puts and deletions only. Since release 0.3.
+    Owner(String),
 }
 
 /// An entry of a listing of uploads.

@@ -271,6 +271,10 @@ replies!(
         },
         /// The clock reports by node name, this node first.
         Clocks(Vec<(String, ClockReport)>),
+        /// The volume of the caller.
+        Volume(crate::volumes::VolumeAccess),
+        /// The replicated applications, ordered by name.
+        Applications(Vec<crate::applications::ApplicationStatus>),
     }
 );
 

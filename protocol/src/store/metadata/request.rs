@@ -462,5 +462,20 @@ requests!(
             /// the jump count towards the age of objects.
             is_downtime: bool,
         },
+        /// The volume of the calling service. Never forwarded. Read.
+        #[reply(crate::volumes::VolumeAccess)]
+        OpenVolume,
+        /// The state of the replicated applications. Read. Since release 0.3.
+        #[reply(Vec<crate::applications::ApplicationStatus>)]
+        Applications,
+        /// Begins to move a replicated application. `Refused` if the node cannot run it. Harmless
+        /// to repeat. Since release 0.3.
+        #[reply(())]
+        MoveApplication {
+            /// The application.
+            name: String,
+            /// The key of its next node.
+            key: NodeKey,
+        },
     }
 );

@@ -3,6 +3,7 @@
 use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX};
 use crate::bucket_settings::SettingKind;
 use crate::functions::QUEUE;
+use crate::volumes::VAULT_PREFIX;
 
 /// Everything that the S3 API needs.
 pub const OBJECTS: &str = "objects";
@@ -22,6 +23,9 @@ pub const BACKUP: &str = "backup";
 pub const VAULT: &str = "vault";
 /// Which buckets may have functions, and the access keys and events of those functions.
 pub const FUNCTIONS: &str = "functions";
+/// The objects and snapshots of one volume. Metadata derives its bucket from the caller's name.
+pub const VOLUME: &str = "volume";
+
 /// The calls that a node without a metadata replica makes to another node on its own behalf. No
 /// manifest grants it.
 pub const NODE: &str = "node";
@@ -37,6 +41,7 @@ pub const ALL: &[&str] = &[
     BACKUP,
     VAULT,
     FUNCTIONS,
+    VOLUME,
 ];
 /// The scopes that serve the operator.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
@@ -56,7 +61,10 @@ impl Operation {
                 kind: SettingKind::Website | SettingKind::Cors,
                 ..
             } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP],
-            Self::GetObject { .. } | Self::GetPart { .. } => &[OBJECTS, PUBLIC_OBJECTS],
+            Self::GetObject { .. } => &[OBJECTS, PUBLIC_OBJECTS, VOLUME],
+            Self::GetPart { .. } => &[OBJECTS, PUBLIC_OBJECTS],
+            Self::OpenVolume => &[VOLUME],
+            Self::ListObjects { .. } => &[OBJECTS, VOLUME],
             Self::GetBucketSetting { .. } | Self::CreateBucket { .. } => {
                 &[OBJECTS, BUCKETS, BACKUP]
             }
@@ -64,19 +72,21 @@ impl Operation {
             Self::DeleteBucket { .. } => &[OBJECTS, BUCKETS],
             Self::KmsKeys => &[OBJECTS, KEYS, BACKUP],
             Self::Duties => &[OBJECTS],
-            Self::GetUsage { .. } | Self::Snapshots { .. } => &[BUCKETS, BACKUP],
+            Self::GetUsage { .. } => &[BUCKETS, BACKUP],
+            Self::Snapshots { .. } => &[BUCKETS, BACKUP, VOLUME],
             Self::RevertBucket { .. } | Self::GetUploadUsage { .. } => &[BUCKETS],
             Self::ListPolicies { .. } => &[KEYS],
             Self::Clocks | Self::AcceptClock { .. } => &[CLUSTER],
+            Self::VaultEntry { name } if name.starts_with(VAULT_PREFIX) => &[KEYS, BACKUP],
             Self::VaultEntry { .. } | Self::ListVault { .. } => &[VAULT, BACKUP],
-            Self::SnapshotVersions { .. } | Self::SnapshotParts { .. } => &[BACKUP],
+            Self::SnapshotVersions { .. } => &[BACKUP, VOLUME],
+            Self::SnapshotParts { .. } => &[BACKUP],
             // The reply includes the key's secret, which the caller needs to verify signatures.
             Self::Authorize { .. } => &[OBJECTS, KEYS, BACKUP],
             Self::GetVersioning { .. }
             | Self::PutVersioning { .. }
             | Self::GetNotification { .. } => &[OBJECTS, BACKUP],
-            Self::ListObjects { .. }
-            | Self::GetUpload { .. }
+            Self::GetUpload { .. }
             | Self::ListUploads { .. }
             | Self::ListUploadEntries { .. }
             | Self::ListParts { .. }
@@ -112,9 +122,16 @@ impl Operation {
             | Self::Drain { .. }
             | Self::Recover { .. }
             | Self::Contact { .. }
+            | Self::Applications
+            | Self::MoveApplication { .. }
             | Self::RestartRolling => &[CLUSTER],
         }
     }
+}
+
+/// Whether this vault entry grants rights, so that the scope `vault` must not change it.
+fn grants_rights(name: &str) -> bool {
+    name.starts_with(ROLE_PREFIX) || name.starts_with(VAULT_PREFIX)
 }
 
 impl Change {
@@ -131,12 +148,10 @@ impl Change {
                 ..
             } => &[KEYS, BACKUP],
             Self::SetBucketSetting { .. } => &[OBJECTS, BUCKETS, BACKUP],
-            Self::AddAlias { .. }
-            | Self::SetQuota { .. }
-            | Self::TakeSnapshot { .. }
-            | Self::DropSnapshot { .. } => &[BUCKETS, BACKUP],
-            Self::PutVaultEntry(entry) if entry.name.starts_with(ROLE_PREFIX) => &[KEYS, BACKUP],
-            Self::DeleteVaultEntry { name, .. } if name.starts_with(ROLE_PREFIX) => &[KEYS],
+            Self::AddAlias { .. } | Self::SetQuota { .. } => &[BUCKETS, BACKUP],
+            Self::TakeSnapshot { .. } | Self::DropSnapshot { .. } => &[BUCKETS, BACKUP, VOLUME],
+            Self::PutVaultEntry(entry) if grants_rights(&entry.name) => &[KEYS, BACKUP],
+            Self::DeleteVaultEntry { name, .. } if grants_rights(name) => &[KEYS],
             Self::PutVaultEntry(_) => &[VAULT, BACKUP],
             Self::DeleteVaultEntry { .. } => &[VAULT],
             Self::RemoveAlias { .. } => &[BUCKETS],
@@ -146,9 +161,8 @@ impl Change {
             | Self::AbortUpload { .. }
             | Self::PutObjectLock { .. }
             | Self::PutNotification { .. } => &[OBJECTS, BACKUP],
-            Self::PutObject { .. }
-            | Self::DeleteObject { .. }
-            | Self::CompleteUpload { .. }
+            Self::PutObject { .. } | Self::DeleteObject { .. } => &[OBJECTS, VOLUME],
+            Self::CompleteUpload { .. }
             | Self::ChangeAttributes { .. }
             | Self::RenameObject { .. } => &[OBJECTS],
         }

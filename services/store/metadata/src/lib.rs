@@ -46,7 +46,7 @@ use cluster::disk_rollback::RollbackDetector;
 use cluster::duties::Duties;
 use cluster::recovery::Exclusions;
 use cluster::roster::Cluster;
-use cluster::service_schedule::ServiceSchedule;
+use cluster::service_schedule::{AppSpawner, ServiceSchedule};
 use cluster::{health, voter_changes};
 use garbage::fence::Fence;
 use garbage::space::Space;
@@ -215,7 +215,12 @@ impl Parts {
         let membership = Link::in_scope(bus.clone(), "membership", ROSTER);
         let cluster = Cluster::new(proposer.clone(), membership, key, is_founder);
         let orchestrator = Link::new(bus.clone(), "orchestrator");
-        let service_schedule = ServiceSchedule::new(proposer.clone(), orchestrator, blocks())?;
+        let service_schedule = ServiceSchedule::new(
+            proposer.clone(),
+            orchestrator,
+            AppSpawner::new(bus.clone()),
+            blocks(),
+        )?;
         let initial_copies = initial_copies.filter(|_| is_founder);
         let block_layout = BlockLayout::new(proposer.clone(), blocks(), key, initial_copies);
         let space = Rc::new(Space::of(root));
@@ -267,6 +272,7 @@ impl Parts {
         self.spawn(async |service| service.cluster.follow_releases().await);
         self.spawn(async |service| service.block_layout.run().await);
         self.spawn(async |service| service.service_schedule.run().await);
+        self.spawn(async |service| service.service_schedule.app_spawner.connect().await);
         self.spawn(async |service| service.health.run().await);
         self.spawn(async |service| service.health.damage.run().await);
         self.spawn(async |service| service.sweep.clone().answer_inquiries().await);

@@ -239,6 +239,12 @@ impl AsyncChannel {
     }
 }
 
+impl AsFd for AsyncChannel {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.transport().as_fd()
+    }
+}
+
 /// Retries every [`FULL_RETRY_DELAY`] while the send queue is full, instead of polling for
 /// writability. The kernel would signal writability after each packet that the peer reads, which
 /// would wake this thread for every call. Full queues are rare.

@@ -93,7 +93,7 @@ impl<C: Conversation> Client<C> {
 
     /// Whether a new connection should replace this one, because its keys are old. Calls on it
     /// still work.
-    fn needs_replacement(&self) -> bool {
+    pub fn needs_replacement(&self) -> bool {
         self.shared.channel.needs_replacement()
     }
 

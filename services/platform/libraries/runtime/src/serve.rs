@@ -46,6 +46,9 @@ pub trait Serve<C: Conversation>: 'static {
         call: C::Call,
         descriptors: Vec<OwnedFd>,
     ) -> impl Future<Output = (C::Answer, Vec<OwnedFd>)>;
+
+    /// Called when the connection has ended, for a service whose calls could otherwise wait forever.
+    fn disconnected(&self, _session: &Self::Session) {}
 }
 
 /// Creates the event loop, which runs all async code of this thread.
@@ -218,6 +221,7 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
     }
     // Shuts the socket down, because the bus holds a duplicate of it.
     channel.hang_up();
+    connection.service.disconnected(&connection.session);
 }
 
 /// Sends a heartbeat every second as long as `is_healthy()` is true, until the supervisor sends

@@ -312,7 +312,9 @@ fn upload_name(upload: &str) -> Result<(), MetadataError> {
 
 fn precondition(precondition: &Precondition) -> Result<(), MetadataError> {
     match precondition {
-        Precondition::Etag(etag) => bound(etag.len() <= KEY_BYTES_MAX, "ETag of the precondition"),
+        Precondition::Etag(etag) | Precondition::Owner(etag) => {
+            bound(etag.len() <= KEY_BYTES_MAX, "ETag of the precondition")
+        }
         _ => Ok(()),
     }
 }

@@ -78,7 +78,7 @@ pub use upload_listing::Page as UploadPage;
 pub use upload_quota::{bucket_with_byte_quota, has_upload_count};
 
 use protocol::block::{BlockRef, Epoch, HashKey};
-use protocol::metadata::{BucketId, Change, MetadataError, Reply, Versioning};
+use protocol::metadata::{BucketId, Change, MetadataError, Precondition, Reply, Versioning};
 use serde::{Deserialize, Serialize};
 
 /// The format version of commands and rows on disk. Raise it with each change that makes existing
@@ -193,9 +193,26 @@ impl AnyChange {
     pub fn format(&self) -> u32 {
         match self {
             Self::CountUploads { .. } | Self::Counted { .. } => FORMAT_MAX,
+            Self::Client(change) | Self::Witnessed { change, .. } if is_fenced(change) => {
+                FORMAT_MAX
+            }
             _ => FORMAT,
         }
     }
+}
+
+/// Whether the change takes effect only while its sender owns a volume.
+pub fn is_fenced(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::PutObject {
+            precondition: Precondition::Owner(_),
+            ..
+        } | Change::DeleteObject {
+            precondition: Precondition::Owner(_),
+            ..
+        }
+    )
 }
 
 impl From<Change> for AnyChange {

@@ -16,6 +16,7 @@ use protocol::metadata::{
     BucketId, Content, EventKind, INLINE_BYTES_MAX, MetadataError, NewObject, Object, Precondition,
     Reply, VersionId, Versioning,
 };
+use protocol::volumes::OWNER_KEY;
 
 /// The key of an object, with the row of its open bucket. Each change writes this row back.
 pub(super) struct ObjectKey<'k> {
@@ -117,7 +118,7 @@ pub(super) fn put<R: Rows>(
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     let old = head(changes.rows, bucket, key)?;
-    if let Err(error) = check_precondition(precondition, old.as_ref()) {
+    if let Err(error) = check_write(changes.rows, bucket, precondition, old.as_ref())? {
         return Ok(Err(error));
     }
     if let Content::Blocks(blocks) = &object.content {
@@ -160,7 +161,12 @@ pub(super) fn delete<R: Rows>(
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     let current = head(changes.rows, bucket, key)?;
-    if let Err(error) = check_precondition(deletion.precondition, current.as_ref()) {
+    if let Err(error) = check_write(
+        changes.rows,
+        bucket,
+        deletion.precondition,
+        current.as_ref(),
+    )? {
         return Ok(Err(error));
     }
     let bypass = deletion.bypass;
@@ -312,6 +318,20 @@ fn release_content<R: Rows>(
         }
         Content::Parts { upload, .. } => changes.drop_parts(bucket, &upload, &[]),
     }
+}
+
+/// Checks the precondition of a put or a deletion, which can also concern the owner of a volume.
+fn check_write<R: Rows>(
+    rows: &R,
+    bucket: BucketId,
+    precondition: &Precondition,
+    current: Option<&ObjectHead>,
+) -> Result<Result<(), MetadataError>, Error> {
+    let Precondition::Owner(etag) = precondition else {
+        return Ok(check_precondition(precondition, current));
+    };
+    let owner = head(rows, bucket, OWNER_KEY)?.filter(|owner| owner.etag == *etag);
+    Ok(owner.map(drop).ok_or(MetadataError::PreconditionFailed))
 }
 
 /// Checks a precondition against the current object, at the moment of the write.

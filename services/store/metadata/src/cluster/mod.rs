@@ -7,6 +7,7 @@
 //! - `voter_changes.rs`: how the leader of a shard changes its voters
 //! - `block_layout.rs`: which nodes store which blocks, and how the operator changes that
 //! - `service_plan.rs`: which nodes run a placed service
+//! - `application_plan.rs`: which node runs a replicated application
 //! - `service_schedule.rs`: how nodes learn which services to run, drains, and the start of rolling
 //!   restarts
 //! - `rolling_restart.rs`: which node restarts next
@@ -16,6 +17,7 @@
 //! - `disk_rollback.rs`: how a node detects that its disk was replaced by an earlier copy
 //! - `recovery.rs`: how the survivors continue after a majority is permanently lost
 
+pub(crate) mod application_plan;
 pub(crate) mod block_layout;
 pub(crate) mod damage;
 pub(crate) mod disk_rollback;

@@ -19,6 +19,7 @@ use board::NodeTable;
 use metadata_raft::Error;
 use metadata_raft::{Consensus, Group, number_of};
 use metadata_state::{ABORT_REASON_BYTES_MAX, AnyChange, RollingRestart, ScheduleChange};
+use protocol::applications::{Assignment, LocalApplications};
 use protocol::block::Blocks;
 use protocol::cluster::{NodeKey, Roster};
 use protocol::metadata::{MetadataError, Reply};
@@ -34,10 +35,18 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
+mod applications;
 mod board;
+
+pub(crate) use applications::AppSpawner;
 
 /// The interval at which this node reports, and at which the leader plans.
 const REPORT_INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL_MS);
+/// The interval for [`HANDOVER_TIME`] after a change of the schedule. A handover takes several
+/// reports, and its clients wait meanwhile.
+const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
+const HANDOVER_TIME: Duration = Duration::from_secs(5);
+
 /// The leader discovery timeout for one report.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for calls to local services.
@@ -57,7 +66,10 @@ type Stored = metadata_state::Schedule;
 pub(crate) struct ServiceSchedule {
     proposer: Rc<Proposer>,
     orchestrator: Link<protocol::schedule::Schedule>,
+    pub(crate) app_spawner: AppSpawner,
     blocks: Link<Blocks>,
+    /// The last assignment, and when it changed.
+    assignment: RefCell<Option<(ServiceAssignment, Instant)>>,
     /// A random ID of this process, which distinguishes its reports from those before a restart.
     life: u64,
     reports: Cell<u64>,
@@ -69,12 +81,15 @@ impl ServiceSchedule {
     pub(crate) fn new(
         proposer: Rc<Proposer>,
         orchestrator: Link<protocol::schedule::Schedule>,
+        app_spawner: AppSpawner,
         blocks: Link<Blocks>,
     ) -> Result<Self, Error> {
         Ok(Self {
             proposer,
             orchestrator,
+            app_spawner,
             blocks,
+            assignment: RefCell::default(),
             life: metadata_raft::random_number()?,
             reports: Cell::new(0),
             board: RefCell::default(),
@@ -87,8 +102,8 @@ impl ServiceSchedule {
         // The orchestrator's offers are fixed for its lifetime, and this process exits with it.
         let mut has_no_offers = false;
         loop {
-            tokio::time::sleep(REPORT_INTERVAL).await;
-            if has_no_offers && self.proposer.is_alone() {
+            tokio::time::sleep(self.interval()).await;
+            if has_no_offers && self.proposer.is_alone() && !self.app_spawner.has_offers().await {
                 continue;
             }
             if self.proposer.registry().leads()
@@ -111,7 +126,23 @@ impl ServiceSchedule {
         }
     }
 
-    /// Sends one report, and passes the answer to the orchestrator.
+    fn interval(&self) -> Duration {
+        let changed = self.assignment.borrow().as_ref().map(|(_, at)| *at);
+        match changed.is_some_and(|at| at.elapsed() < HANDOVER_TIME) {
+            true => HANDOVER_INTERVAL,
+            false => REPORT_INTERVAL,
+        }
+    }
+
+    fn note_assignment(&self, new: &ServiceAssignment) {
+        let mut last = self.assignment.borrow_mut();
+        let has_services = !new.services.is_empty() || !new.elsewhere.is_empty();
+        if last.as_ref().map_or(has_services, |(old, _)| old != new) {
+            *last = Some((new.clone(), Instant::now()));
+        }
+    }
+
+    /// Sends one report, and passes the answer to the orchestrator and to `app-spawner`.
     async fn report(&self) -> Result<LocalServices, String> {
         let requested_ms = runtime::since_boot_ms();
         let here = self.orchestrate(&ScheduleCall::Look).await?;
@@ -122,7 +153,16 @@ impl ServiceSchedule {
             leads: self.leads(),
             behind: self.behind().await,
         };
-        let assignment = self.ask(report).await?;
+        let applications = self.app_spawner.call(None).await?;
+        let assignment = self.ask(report, applications).await?;
+        self.note_assignment(&assignment);
+        self.app_spawner
+            .call(Some(Assignment {
+                here: assignment.services.clone(),
+                elsewhere: assignment.elsewhere.clone(),
+                until_ms: requested_ms + LEASE_MS,
+            }))
+            .await?;
         let call = ScheduleCall::Run {
             services: assignment.services,
             elsewhere: assignment.elsewhere,
@@ -143,15 +183,24 @@ impl ServiceSchedule {
         }
     }
 
-    async fn ask(&self, report: Report) -> Result<ServiceAssignment, String> {
+    async fn ask(
+        &self,
+        report: Report,
+        applications: LocalApplications,
+    ) -> Result<ServiceAssignment, String> {
         let registry = self.proposer.registry();
         let until = Instant::now() + SEARCH_TIMEOUT;
-        let call = PeersCall::Report(report.clone());
+        let call = match applications.offers.is_empty()
+            || !self.proposer.all_support(protocol::release::V0_3)
+        {
+            true => PeersCall::Report(report.clone()),
+            false => PeersCall::ReportApplications(report.clone(), applications.clone()),
+        };
         let found = self.proposer.ask_leader(registry, &call, true, until);
         let answer = match timeout(2 * SEARCH_TIMEOUT, found).await {
             Ok(Ok(Leader::Here)) => {
                 let own = self.proposer.store().number();
-                self.handle_report(own, report).await
+                self.handle_report(own, report, applications).await
             }
             Ok(Ok(Leader::Answer(answer))) => answer,
             Ok(Err(error)) => return Err(error.to_string()),
@@ -187,7 +236,12 @@ impl ServiceSchedule {
 
     /// On the leader: receives the report of a node, and answers with the services that the node
     /// must run.
-    pub(crate) async fn handle_report(&self, node: u64, report: Report) -> PeersAnswer {
+    pub(crate) async fn handle_report(
+        &self,
+        node: u64,
+        report: Report,
+        applications: LocalApplications,
+    ) -> PeersAnswer {
         let registry = self.proposer.registry();
         // Confirms that this node still leads, after the report was sent.
         let Ok(rows) = registry.read().await else {
@@ -213,7 +267,8 @@ impl ServiceSchedule {
         let (mut services, mut elsewhere) = (Vec::new(), Vec::new());
         for (service, nodes) in &stored.services {
             let mut offers = report.here.offers.iter();
-            let is_offered = offers.any(|offer| offer.service == *service);
+            let is_offered = offers.any(|offer| offer.service == *service)
+                || applications.offer(service).is_some();
             match is_offered && nodes.contains(&entry.key) {
                 true => services.push(service.clone()),
                 // Includes services that this node does not offer, because their clients may be
@@ -222,7 +277,7 @@ impl ServiceSchedule {
             }
         }
         let restarted = report.here.restarted;
-        if !board.record_report(entry.key, report, &services) {
+        if !board.record_report(entry.key, report, applications, &services) {
             return refused("a later report has already arrived");
         }
         PeersAnswer::Orders(ServiceAssignment {
@@ -265,12 +320,22 @@ impl ServiceSchedule {
             .retain(|key| roster.members().any(|node| node.key == *key));
         if let Some(nodes) = board.nodes(roster, &next.draining) {
             next.services = service_plan::next(&stored.services, &nodes);
+            let leaving = stored.rolling.as_ref().and_then(|rolling| rolling.now);
+            board.plan_applications(&stored.services, &nodes, leaving, &mut next.services);
         }
         let Some(rolling) = &stored.rolling else {
             board.record_wait(None, "");
             return next;
         };
-        let step = self.situation(board, stored, roster).next(rolling);
+        let must_hand_over =
+            |key: &NodeKey| !rolling.is_ordered && board.can_hand_over(key, &stored.draining);
+        let step = match rolling.now.filter(must_hand_over) {
+            Some(key) => Step::Wait(format!(
+                "the applications of {} are moving",
+                roster.name_of(&key)
+            )),
+            None => self.situation(board, stored, roster).next(rolling),
+        };
         match step {
             Step::Advance(rolling) => next.rolling = Some(rolling),
             Step::Finish => next.rolling = None,

@@ -19,3 +19,4 @@ pub(crate) mod routing;
 pub(crate) mod service;
 pub(crate) mod snapshots;
 pub(crate) mod upload_entries;
+pub(crate) mod volumes;

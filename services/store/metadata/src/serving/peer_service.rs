@@ -134,7 +134,15 @@ impl PeerService {
             }
             PeersCall::Report(report) => {
                 let service_schedule = &self.service.service_schedule;
-                service_schedule.handle_report(member.number, report).await
+                service_schedule
+                    .handle_report(member.number, report, Default::default())
+                    .await
+            }
+            PeersCall::ReportApplications(report, applications) => {
+                let service_schedule = &self.service.service_schedule;
+                service_schedule
+                    .handle_report(member.number, report, applications)
+                    .await
             }
             PeersCall::Health { layout } => {
                 PeersAnswer::Health(self.service.health.local_health(layout).await)

@@ -20,6 +20,7 @@ use protocol::metadata::{
 };
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
+use protocol::volumes::VAULT_PREFIX;
 use std::rc::Rc;
 
 /// The maximum number of attempts for a write whose blocks were confirmed before a sweep began.
@@ -44,8 +45,12 @@ impl Service {
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
         }
-        if matches!(call.operation, Operation::GetUploadUsage { .. })
-            && !self.proposer.all_support(release::V0_3)
+        if matches!(
+            call.operation,
+            Operation::GetUploadUsage { .. }
+                | Operation::Applications
+                | Operation::MoveApplication { .. }
+        ) && !self.proposer.all_support(release::V0_3)
         {
             let why = "nodes before release 0.3 do not support this request: upgrade them first";
             return Err(unavailable(why));
@@ -241,6 +246,8 @@ impl Service {
                 | Operation::Schedule
                 | Operation::Drain { .. }
                 | Operation::RestartRolling
+                | Operation::Applications
+                | Operation::MoveApplication { .. }
                 | Operation::TakeDuty { .. }
                 | Operation::Duties,
             ) => registry,
@@ -282,10 +289,15 @@ impl Service {
     }
 }
 
-/// Whether this is one of the once-a-second polls from nodes without a replica. Polls do not affect
+/// Whether this is one of the regular polls between nodes. Polls do not affect
 /// leader placement, because no client would benefit from a closer leader of shard 0.
 fn is_poll(operation: &Operation) -> bool {
-    matches!(operation, Operation::Roster | Operation::PlacementOf { .. })
+    match operation {
+        Operation::ListVault { prefix, .. } => prefix.starts_with(VAULT_PREFIX),
+        Operation::VaultEntry { name } => name.starts_with(VAULT_PREFIX),
+        Operation::Applications | Operation::MoveApplication { .. } => true,
+        _ => matches!(operation, Operation::Roster | Operation::PlacementOf { .. }),
+    }
 }
 
 /// Whether nodes of the first release cannot read the operation, or what it stores.

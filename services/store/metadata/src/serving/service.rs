@@ -19,6 +19,7 @@ use crate::serving::events;
 use crate::serving::keyring::Keyring;
 use crate::serving::registry_lease::RegistryLease;
 use crate::serving::snapshots;
+use crate::serving::volumes::VolumeSession;
 use metadata_raft::Consensus;
 use metadata_state::{AnyChange, Outcome};
 use protocol::block::{BlockRef, Epoch};
@@ -52,16 +53,18 @@ pub(crate) struct Service {
 }
 
 impl Serve<Metadata> for Service {
-    /// The granted scope.
-    type Session = String;
+    /// The granted scope, and the caller's volume if that scope is `volume`.
+    type Session = (String, Option<VolumeSession>);
 
-    fn connected(&self, accept: Accept) -> String {
-        accept.conversation
+    fn connected(&self, accept: Accept) -> Self::Session {
+        let volume =
+            (accept.conversation == scope::VOLUME).then(|| VolumeSession::new(accept.client));
+        (accept.conversation, volume)
     }
 
     async fn answer(
         &self,
-        scope: &String,
+        (scope, volume): &Self::Session,
         call: Call,
         _descriptors: Vec<OwnedFd>,
     ) -> (Answer, Vec<OwnedFd>) {
@@ -70,6 +73,10 @@ impl Serve<Metadata> for Service {
         if !is_operator && !self.proposer.is_alone() && !self.block_layout.has_placement().await {
             let why = "this node has not received the layout yet; try again";
             return (self.answer_with(Err(unavailable(why))), Vec::new());
+        }
+        if let Some(volume) = volume {
+            let outcome = Box::pin(volume.answer(self, call.operation)).await;
+            return (self.answer_with(outcome), Vec::new());
         }
         (self.answer_in(scope, call).await, Vec::new())
     }
@@ -164,6 +171,9 @@ impl Service {
             other => return Box::pin(self.administer(other)).await,
         };
         self.keyring.wrap(&mut change)?;
+        if let Change::RestoreVersion { bucket, version } = &change {
+            Box::pin(self.check_restore(*bucket, &version.key)).await?;
+        }
         match change.bucket() {
             Some(bucket) => self.write(bucket, change, revision, guard).await,
             None => Box::pin(self.register(change, revision)).await,
@@ -216,6 +226,10 @@ impl Service {
                 self.service_schedule.drain(key, draining).await?
             }
             Operation::RestartRolling => self.service_schedule.restart().await?,
+            Operation::Applications => self.service_schedule.applications().await?,
+            Operation::MoveApplication { name, key } => {
+                self.service_schedule.move_application(name, key).await?
+            }
             Operation::TakeDuty { duty, holder, note } => {
                 self.duties.take(duty, holder, note).await?
             }

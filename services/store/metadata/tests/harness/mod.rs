@@ -250,7 +250,7 @@ fn serve_bus(bus: &Channel, store: &Arc<FakeBlocks>, members: &Arc<FakeMembershi
             }
             other => panic!("metadata has no business with {other:?}"),
         };
-        if service == "orchestrator" {
+        if service == "orchestrator" || service == "app-spawner" {
             let body: <Connect as Conversation>::Answer = Err(BusError::Unavailable);
             let answer = Numbered { id, body };
             let sent = bus.send_message::<Connect>(&answer, &[], SendFlags::empty());

@@ -1,11 +1,13 @@
 //! What the leader of shard 0 knows about the nodes: the last report of each, and the services that
 //! each may run. It is discarded when the node loses leadership.
 
+use crate::cluster::application_plan::Plan;
 use crate::cluster::rolling_restart::Member;
-use crate::cluster::service_plan::Node;
+use crate::cluster::service_plan::{Node, Services};
 use metadata_state::RollingRestart;
+use protocol::applications::{Activity, ApplicationStatus, LocalApplications};
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
-use protocol::schedule::{LEASE_MS, MARGIN_PERCENT, Report};
+use protocol::schedule::{LEASE_MS, MARGIN_PERCENT, PLACED_MAX, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,6 +16,9 @@ use tokio::time::Instant;
 const LEASE_WITH_MARGIN: Duration = Duration::from_millis(LEASE_MS * (100 + MARGIN_PERCENT) / 100);
 /// How long a report stays valid. Allows for a few lost reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A request to move an application lapses after this time, which covers its longest stop.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The reports and leases of all nodes.
 #[derive(Default)]
@@ -25,13 +30,25 @@ pub(super) struct NodeTable {
     nodes: BTreeMap<NodeKey, NodeState>,
     /// The rolling restart, the time of its last progress, and what it is waiting for.
     waits: Option<(RollingRestart, Instant, String)>,
+    /// The requested next node of applications, and the time of each request.
+    moves: BTreeMap<String, (NodeKey, Instant)>,
+    /// The node that each application has last lost, and when, in milliseconds since 1970.
+    failovers: BTreeMap<String, (NodeKey, u64)>,
 }
 
 struct NodeState {
     at: Instant,
     report: Report,
+    applications: LocalApplications,
     /// The services that it runs, and those that were assigned to it.
     may_run: BTreeSet<String>,
+}
+
+impl NodeState {
+    /// Whether the node responds, and has this application.
+    fn offers(&self, application: &str) -> bool {
+        self.at.elapsed() < REPORT_TIMEOUT && self.applications.offer(application).is_some()
+    }
 }
 
 impl NodeTable {
@@ -54,6 +71,7 @@ impl NodeTable {
         &mut self,
         key: NodeKey,
         report: Report,
+        applications: LocalApplications,
         services: &[String],
     ) -> bool {
         if let Some(last) = self.nodes.get(&key)
@@ -62,11 +80,20 @@ impl NodeTable {
         {
             return false;
         }
-        let running = report.here.running.iter();
+        let active = applications
+            .offers
+            .iter()
+            .filter(|one| one.activity != Activity::Standby);
+        let running = report
+            .here
+            .running
+            .iter()
+            .chain(active.map(|one| &one.name));
         let state = NodeState {
             at: Instant::now(),
             may_run: running.chain(services).cloned().collect(),
             report,
+            applications,
         };
         self.nodes.insert(key, state);
         true
@@ -76,9 +103,17 @@ impl NodeTable {
     /// valid.
     pub(super) fn nodes(&self, roster: &Roster, draining: &BTreeSet<NodeKey>) -> Option<Vec<Node>> {
         let now = Instant::now();
-        if self.unknown_until.is_some_and(|until| now < until) {
-            return None;
-        }
+        let is_known = self.unknown_until.is_none_or(|until| until <= now);
+        is_known.then(|| self.reported_nodes(roster, draining))
+    }
+
+    /// The nodes whose lease from this leader may be valid.
+    pub(super) fn reported_nodes(
+        &self,
+        roster: &Roster,
+        draining: &BTreeSet<NodeKey>,
+    ) -> Vec<Node> {
+        let now = Instant::now();
         let node = |(key, state): (&NodeKey, &NodeState)| {
             let report_age = now - state.at;
             // A node that no longer belongs to the cluster may still run the services of its last
@@ -93,7 +128,97 @@ impl NodeTable {
                 may_run: state.may_run.clone(),
             })
         };
-        Some(self.nodes.iter().filter_map(node).collect())
+        self.nodes.iter().filter_map(node).collect()
+    }
+
+    fn plan<'a>(
+        &'a self,
+        present: &'a Services,
+        nodes: &'a [Node],
+        leaving: Option<NodeKey>,
+    ) -> Plan<'a> {
+        let with_offers = |node: &'a Node| Some((node, &self.nodes.get(&node.key)?.applications));
+        Plan {
+            present,
+            nodes: nodes.iter().filter_map(with_offers).collect(),
+            leaving,
+        }
+    }
+
+    /// Adds the replicated applications to the schedule `next`. `leaving`: the node that a rolling
+    /// restart is about to restart.
+    pub(super) fn plan_applications(
+        &mut self,
+        present: &Services,
+        nodes: &[Node],
+        leaving: Option<NodeKey>,
+        next: &mut Services,
+    ) {
+        let requests = self
+            .moves
+            .iter()
+            .map(|(name, (key, _))| (name.clone(), *key));
+        let planned = self.plan(present, nodes, leaving).next(&requests.collect());
+        self.moves.retain(|name, (key, at)| {
+            at.elapsed() < MOVE_TIMEOUT
+                && planned.get(name).is_none_or(|nodes| !nodes.contains(key))
+        });
+        self.failovers.retain(|name, _| planned.contains_key(name));
+        for (name, chosen) in planned {
+            let is_lost = |key: &&NodeKey| nodes.iter().all(|node| node.key != **key);
+            if let Some(lost) = present.get(&name).and_then(BTreeSet::first).filter(is_lost) {
+                self.failovers
+                    .insert(name.clone(), (*lost, runtime::unix_ms()));
+            }
+            if next.len() < PLACED_MAX {
+                next.entry(name).or_insert(chosen);
+            }
+        }
+    }
+
+    /// Records a request to move an application. Returns false if the node does not offer it.
+    pub(super) fn request_move(&mut self, name: String, key: NodeKey) -> bool {
+        let is_offered = self
+            .nodes
+            .get(&key)
+            .is_some_and(|state| state.offers(&name));
+        self.moves
+            .extend(is_offered.then(|| (name, (key, Instant::now()))));
+        is_offered
+    }
+
+    /// Whether a node runs an application that another node could take over.
+    pub(super) fn can_hand_over(&self, key: &NodeKey, draining: &BTreeSet<NodeKey>) -> bool {
+        let offers = self
+            .nodes
+            .get(key)
+            .into_iter()
+            .flat_map(|state| &state.applications.offers);
+        let others = || {
+            self.nodes
+                .iter()
+                .filter(|(other, _)| *other != key && !draining.contains(other))
+        };
+        offers
+            .filter(|offer| offer.activity != Activity::Standby)
+            .any(|offer| others().any(|(_, state)| state.offers(&offer.name)))
+    }
+
+    /// The state of the applications that some node offers.
+    pub(super) fn applications(
+        &self,
+        present: &Services,
+        nodes: &[Node],
+        roster: &Roster,
+    ) -> Vec<ApplicationStatus> {
+        let mut all = self
+            .plan(present, nodes, None)
+            .status(|key| roster.name_of(key));
+        for status in &mut all {
+            let failover = self.failovers.get(&status.name);
+            status.last_failover = failover.map(|(key, at_ms)| (roster.name_of(key), *at_ms));
+        }
+        all
     }
 
     /// All members, with their current reports.

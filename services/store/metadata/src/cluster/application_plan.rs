@@ -1,0 +1,166 @@
+//! Plans which node runs each replicated application. Pure.
+//!
+//! An application stays on its node until that node's lease expires, the operator moves it, or the
+//! node is drained, restarted or unfit. It gets its next node only when no node may still run it.
+
+use crate::cluster::service_plan::{Node, Services};
+use protocol::applications::{Activity, ApplicationOffer, ApplicationStatus, LocalApplications};
+use protocol::cluster::NodeKey;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The inputs of one round of planning.
+pub(crate) struct Plan<'a> {
+    /// The current schedule.
+    pub(crate) present: &'a Services,
+    /// The nodes whose lease may be valid. Any other node runs nothing.
+    pub(crate) nodes: Vec<(&'a Node, &'a LocalApplications)>,
+    /// The node that a rolling restart is about to restart.
+    pub(crate) leaving: Option<NodeKey>,
+}
+
+/// A node that has installed an application.
+#[derive(Clone, Copy)]
+struct Host<'a> {
+    node: &'a Node,
+    all: &'a LocalApplications,
+    offer: &'a ApplicationOffer,
+}
+
+impl Host<'_> {
+    /// The other applications that `schedule` assigns to this node.
+    fn neighbours(&self, schedule: &Services) -> impl Iterator<Item = &ApplicationOffer> {
+        let is_here = |name| {
+            schedule
+                .get(name)
+                .is_some_and(|nodes| nodes.contains(&self.node.key))
+        };
+        self.all
+            .offers
+            .iter()
+            .filter(move |other| other.name != self.offer.name && is_here(&other.name))
+    }
+
+    fn used_mb(&self, schedule: &Services) -> u64 {
+        self.neighbours(schedule)
+            .map(|other| u64::from(other.memory_mb))
+            .sum()
+    }
+
+    fn has_room(&self, schedule: &Services) -> bool {
+        self.used_mb(schedule) + u64::from(self.offer.memory_mb) <= self.all.memory_mb
+    }
+
+    fn has_partner(&self, schedule: &Services) -> bool {
+        self.neighbours(schedule).any(|other| {
+            other.uses.contains(&self.offer.name) || self.offer.uses.contains(&other.name)
+        })
+    }
+}
+
+impl<'a> Plan<'a> {
+    /// The next node of each application: at most one. `requests` are the operator's moves.
+    pub(crate) fn next(&self, requests: &BTreeMap<String, NodeKey>) -> Services {
+        let (names, mut schedule) = (self.names(), self.present.clone());
+        for name in &names {
+            let chosen = self.choose(name, requests.get(*name), &schedule);
+            schedule.insert((*name).into(), BTreeSet::from_iter(chosen));
+        }
+        schedule.retain(|name, _| names.contains(name.as_str()));
+        schedule
+    }
+
+    fn choose(
+        &self,
+        name: &str,
+        request: Option<&NodeKey>,
+        schedule: &Services,
+    ) -> Option<NodeKey> {
+        let hosts = self.hosts(name);
+        let alive = || hosts.iter().filter(|host| host.node.alive);
+        let requested = alive().find(|host| Some(&host.node.key) == request);
+        if let Some(current) = hosts.iter().find(|host| self.is_assigned(host)) {
+            let stays = match requested {
+                Some(requested) => requested.node.key == current.node.key,
+                None => self.is_fit(current) || !alive().any(|host| self.is_fit(host)),
+            };
+            if stays {
+                return Some(current.node.key);
+            }
+        }
+        if self
+            .nodes
+            .iter()
+            .any(|(node, _)| node.may_run.contains(name))
+        {
+            return None;
+        }
+        // Memory limits are upper bounds, so a node without room is better than none.
+        let best = alive().min_by_key(|host| {
+            (
+                !self.is_fit(host),
+                Reverse(host.offer.serial),
+                !host.has_room(schedule),
+                !host.has_partner(schedule),
+                host.used_mb(schedule),
+                host.node.key,
+            )
+        });
+        requested.or(best).map(|host| host.node.key)
+    }
+
+    /// The state of each application, without its last failover.
+    pub(crate) fn status(&self, name_of: impl Fn(&NodeKey) -> String) -> Vec<ApplicationStatus> {
+        let status = |name: &str| {
+            let hosts = self.hosts(name);
+            let alive = || hosts.iter().filter(|host| host.node.alive);
+            let newest = hosts.iter().map(|host| host.offer.serial).max();
+            let standbys =
+                alive().filter(|host| !self.is_assigned(host) && Some(host.offer.serial) == newest);
+            ApplicationStatus {
+                name: name.into(),
+                node: self
+                    .present
+                    .get(name)
+                    .and_then(BTreeSet::first)
+                    .map(&name_of),
+                is_serving: alive()
+                    .any(|host| self.is_assigned(host) && host.offer.activity == Activity::Serving),
+                standbys: standbys
+                    .map(|host| (name_of(&host.node.key), host.has_room(self.present)))
+                    .collect(),
+                last_failover: None,
+            }
+        };
+        self.names().into_iter().map(status).collect()
+    }
+
+    fn names(&self) -> BTreeSet<&'a str> {
+        let offers = self.nodes.iter().flat_map(|(_, all)| &all.offers);
+        offers.map(|offer| offer.name.as_str()).collect()
+    }
+
+    fn hosts(&self, name: &str) -> Vec<Host<'a>> {
+        let host = |&(node, all): &(&'a Node, &'a LocalApplications)| {
+            Some(Host {
+                node,
+                all,
+                offer: all.offer(name)?,
+            })
+        };
+        self.nodes.iter().filter_map(host).collect()
+    }
+
+    fn is_assigned(&self, host: &Host<'_>) -> bool {
+        self.present
+            .get(&host.offer.name)
+            .is_some_and(|nodes| nodes.contains(&host.node.key))
+    }
+
+    fn is_fit(&self, host: &Host<'_>) -> bool {
+        host.offer.is_fit && !host.node.draining && Some(host.node.key) != self.leaving
+    }
+}
+
+#[cfg(test)]
+mod tests;

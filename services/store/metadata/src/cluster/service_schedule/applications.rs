@@ -1,0 +1,104 @@
+//! The scheduler's part for replicated applications: the link to `app-spawner`, and the operator's
+//! calls.
+
+use super::{LOCAL_TIMEOUT, ServiceSchedule};
+use crate::error::refused;
+use crate::proposer::Failure;
+use protocol::Conversation;
+use protocol::applications::{Applications, Assignment, LocalApplications};
+use protocol::cluster::NodeKey;
+use protocol::metadata::{MetadataError, Reply};
+use runtime::{Bus, Client};
+use std::cell::RefCell;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The interval between checks of the connection.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The connection to `app-spawner`, which runs only on a node with installed servers.
+pub(crate) struct AppSpawner {
+    bus: Bus,
+    client: RefCell<Option<Client<Applications>>>,
+}
+
+impl AppSpawner {
+    pub(crate) fn new(bus: Bus) -> Self {
+        Self {
+            bus,
+            client: RefCell::default(),
+        }
+    }
+
+    /// Stays connected until the service ends. The bus holds each request for some seconds while
+    /// `app-spawner` does not run, so reports cannot wait for this.
+    pub(crate) async fn connect(&self) {
+        loop {
+            if self.client().is_none() {
+                let channel = self.bus.open("app-spawner", Applications::NAME).await;
+                self.client.replace(channel.ok().map(Client::over));
+            }
+            sleep(RECONNECT_INTERVAL).await;
+        }
+    }
+
+    fn client(&self) -> Option<Client<Applications>> {
+        self.client
+            .borrow()
+            .clone()
+            .filter(|client| !client.ended())
+    }
+
+    /// Without `app-spawner`, the node has no applications: they exit with it.
+    pub(super) async fn call(&self, call: Option<Assignment>) -> Result<LocalApplications, String> {
+        let Some(client) = self.client() else {
+            return Ok(LocalApplications::default());
+        };
+        match timeout(LOCAL_TIMEOUT, client.call(&call, &[])).await {
+            Ok(Ok((applications, _))) => Ok(applications),
+            Ok(Err(error)) => Err(format!("app-spawner: {error}")),
+            Err(_) => Err("app-spawner is not responding".into()),
+        }
+    }
+
+    pub(super) async fn has_offers(&self) -> bool {
+        self.call(None)
+            .await
+            .is_ok_and(|here| !here.offers.is_empty())
+    }
+}
+
+impl ServiceSchedule {
+    /// See [`protocol::metadata::Operation::Applications`].
+    pub(crate) async fn applications(&self) -> Result<Reply, Failure> {
+        let rows = self.proposer.read(self.proposer.registry()).await?;
+        let stored = metadata_state::schedule(rows)?;
+        let roster = metadata_state::roster(rows)?.ok_or(MetadataError::NoSuchNode)?;
+        let board = self.board.borrow();
+        let nodes = board.reported_nodes(&roster, &stored.draining);
+        Ok(Reply::Applications(board.applications(
+            &stored.services,
+            &nodes,
+            &roster,
+        )))
+    }
+
+    /// See [`protocol::metadata::Operation::MoveApplication`].
+    pub(crate) async fn move_application(
+        &self,
+        name: String,
+        key: NodeKey,
+    ) -> Result<Reply, Failure> {
+        let registry = self.proposer.registry();
+        let rows = self.proposer.read(registry).await?;
+        if metadata_state::schedule(rows)?.draining.contains(&key) {
+            return Err(refused("the node is drained").into());
+        }
+        let mut board = self.board.borrow_mut();
+        board.observe(registry.term(), self.proposer.is_alone());
+        match board.request_move(name, key) {
+            true => Ok(Reply::Done),
+            false => Err(refused("the node does not respond, or has not installed this application; see `trousseau status` there").into()),
+        }
+    }
+}
