@@ -1,0 +1,146 @@
+//! Changes of a volume in memory, and their encoding as a log record. No I/O.
+//!
+//! A record has one entry for each changed chunk: its number (u32), a bit mask of the changed blocks
+//! (u64), a mask of those that are not all zeros (u64), and the bytes of the latter. Numbers are
+//! little-endian. An entry without changed blocks says that the chunk's object was replaced, so that
+//! all earlier entries for this chunk are obsolete.
+
+use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// The number of blocks in a chunk: one for each bit of a mask.
+pub(crate) const CHUNK_BLOCKS: usize = 64;
+pub(crate) const CHUNK_BYTES: usize = CHUNK_BLOCKS * BLOCK_BYTES;
+
+/// The memory of a patch without its blocks, roughly.
+const PATCH_BYTES: usize = 128;
+
+const ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+
+/// The changed blocks of one chunk.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Patch {
+    changed: u64,
+    /// The changed blocks that are not all zeros.
+    blocks: BTreeMap<u8, Rc<[u8]>>,
+}
+
+impl Patch {
+    /// Sets `count` blocks from `first` on to `bytes`. Missing bytes are zeros.
+    pub(crate) fn new(first: usize, count: usize, bytes: &[u8]) -> Self {
+        let blocks = (first as u8..).zip(bytes.chunks_exact(BLOCK_BYTES));
+        Self {
+            changed: mask(first, count),
+            blocks: blocks
+                .filter(|(_, block)| **block != ZEROS)
+                .map(|(at, block)| (at, block.into()))
+                .collect(),
+        }
+    }
+
+    /// Whether it determines all these blocks.
+    pub(crate) fn covers(&self, first: usize, count: usize) -> bool {
+        !self.changed & mask(first, count) == 0
+    }
+
+    /// Whether it sets the whole chunk to zeros.
+    pub(crate) fn is_hole(&self) -> bool {
+        self.covers(0, CHUNK_BLOCKS) && self.blocks.is_empty()
+    }
+
+    /// Whether it replaces the whole chunk, mostly with data. Logging it would double the traffic.
+    pub(crate) fn is_bulk(&self) -> bool {
+        self.covers(0, CHUNK_BLOCKS) && self.blocks.len() > CHUNK_BLOCKS / 2
+    }
+
+    pub(crate) fn merge(&mut self, newer: &Self) {
+        self.blocks.retain(|at, _| newer.changed >> at & 1 == 0);
+        self.blocks
+            .extend(newer.blocks.iter().map(|(at, block)| (*at, block.clone())));
+        self.changed |= newer.changed;
+    }
+
+    /// Applies it to `bytes`, which begin at the chunk's block `first`.
+    pub(crate) fn apply(&self, first: usize, bytes: &mut [u8]) {
+        for (at, target) in (first as u8..).zip(bytes.chunks_exact_mut(BLOCK_BYTES)) {
+            if self.changed >> at & 1 == 1 {
+                target.copy_from_slice(self.blocks.get(&at).map_or(&ZEROS, |block| block));
+            }
+        }
+    }
+
+    /// Appends its entry to a record.
+    pub(crate) fn encode(&self, chunk: u32, record: &mut Vec<u8>) {
+        let with_data = self.blocks.keys().fold(0_u64, |all, at| all | 1 << at);
+        record.extend(chunk.to_le_bytes());
+        record.extend(self.changed.to_le_bytes());
+        record.extend(with_data.to_le_bytes());
+        self.blocks
+            .values()
+            .for_each(|block| record.extend_from_slice(block));
+    }
+
+    /// Takes the first entry of a record.
+    fn decode(record: &mut &[u8]) -> Option<(u32, Self)> {
+        let chunk = u32::from_le_bytes(take(record)?);
+        let [changed, with_data] = [take(record)?, take(record)?].map(u64::from_le_bytes);
+        let numbers = (0..CHUNK_BLOCKS as u8).filter(|at| with_data >> at & 1 == 1);
+        let blocks = numbers.map(|at| Some((at, record.split_off(..BLOCK_BYTES)?.into())));
+        let blocks = blocks.collect::<Option<_>>()?;
+        (with_data & !changed == 0).then_some((chunk, Self { changed, blocks }))
+    }
+
+    fn memory_bytes(&self) -> usize {
+        PATCH_BYTES + self.blocks.len() * BLOCK_BYTES
+    }
+}
+
+/// The patches of several chunks.
+#[derive(Debug, Default)]
+pub(crate) struct Layer {
+    patches: BTreeMap<u32, Patch>,
+    memory_bytes: usize,
+}
+
+impl Layer {
+    pub(crate) fn patches(&self) -> &BTreeMap<u32, Patch> {
+        &self.patches
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    pub(crate) fn merge(&mut self, chunk: u32, newer: &Patch) {
+        let mut patch = self.remove(chunk).unwrap_or_default();
+        patch.merge(newer);
+        self.memory_bytes += patch.memory_bytes();
+        self.patches.insert(chunk, patch);
+    }
+
+    pub(crate) fn remove(&mut self, chunk: u32) -> Option<Patch> {
+        let patch = self.patches.remove(&chunk)?;
+        self.memory_bytes -= patch.memory_bytes();
+        Some(patch)
+    }
+
+    /// Applies a record. `None` if it is malformed.
+    pub(crate) fn replay(&mut self, mut record: &[u8]) -> Option<()> {
+        while !record.is_empty() {
+            match Patch::decode(&mut record)? {
+                (chunk, patch) if patch.changed == 0 => drop(self.remove(chunk)),
+                (chunk, patch) => self.merge(chunk, &patch),
+            }
+        }
+        Some(())
+    }
+}
+
+fn mask(first: usize, count: usize) -> u64 {
+    (((1_u128 << count) - 1) << first) as u64
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
+}

@@ -1,0 +1,274 @@
+//! Snapshots of the volume's bucket: on a schedule, and around each deployment.
+//!
+//! The object `deployment` says which deployment has last opened the volume, and names a snapshot
+//! from just before. If that deployment was never committed, the next writer restores the snapshot.
+//! So a failed or interrupted update is undone on whichever node the application runs next.
+
+use crate::Error;
+use crate::bucket::Bucket;
+use crate::disk::{CALLS_MAX, DATA_PREFIX, Objects, each};
+use crate::retry::{Failure, retry};
+use protocol::applications::{VolumeSettings, VolumeSpec};
+use protocol::metadata::request::{DropSnapshot, SnapshotVersions, Snapshots, TakeSnapshot};
+use protocol::metadata::{MetadataError, NewObject, SNAPSHOTS_MAX, Snapshot};
+use protocol::volumes::{SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const DEPLOYMENT_KEY: &str = "deployment";
+
+/// The number of scheduled snapshots that are kept.
+const SCHEDULED_KEPT: usize = 7;
+
+/// The number of snapshots from before deployments that are kept, in addition to the newest.
+const UNDO_KEPT: usize = 3;
+
+/// The longest pause between two checks of the schedule.
+const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The content of [`DEPLOYMENT_KEY`], in JSON.
+#[derive(Default, Serialize, Deserialize)]
+struct Deployment {
+    number: u64,
+    /// The name of the snapshot to restore if this deployment is not committed. It is missing in a
+    /// bucket that comes from a backup.
+    undo: Option<String>,
+    /// The snapshot that this deployment has not finished restoring.
+    restoring: Option<u64>,
+}
+
+/// Prepares the data for the deployment in `spec`. Can be repeated after a crash at any point.
+pub(crate) async fn deploy(
+    bucket: &Bucket,
+    spec: &VolumeSpec,
+    committed: u64,
+) -> Result<(), Error> {
+    let save = async |deployment: &Deployment| {
+        bucket
+            .put(
+                DEPLOYMENT_KEY,
+                &serde_json::to_vec(deployment).unwrap_or_default(),
+            )
+            .await
+    };
+    let mut last: Deployment = match bucket.get(DEPLOYMENT_KEY).await? {
+        Some(bytes) => {
+            serde_json::from_slice(&bytes).map_err(|_| Error::Damaged(DEPLOYMENT_KEY.into()))?
+        }
+        None if committed == 0 || spec.deployment != committed => Deployment::default(),
+        None => return Err(Error::Damaged(DEPLOYMENT_KEY.into())),
+    };
+    let is_abandoned = ![spec.deployment, committed].contains(&last.number);
+    if is_abandoned
+        && let Some(undo) = list(bucket)
+            .await?
+            .iter()
+            .find(|one| Some(&one.name) == last.undo.as_ref())
+    {
+        runtime::info!("undoing a change that was not committed");
+        revert(bucket, undo.number).await?;
+        last = Deployment {
+            number: committed,
+            ..Deployment::default()
+        };
+        save(&last).await?;
+        // Otherwise failed attempts would displace the snapshots of successful changes.
+        drop_snapshot(bucket, undo.number).await?;
+    }
+    if last.number != spec.deployment {
+        let undo = if committed == 0 {
+            // The data is that of a failed first installation, or of an interrupted deletion.
+            each(bucket.list(DATA_PREFIX).await?, CALLS_MAX, async |key| {
+                bucket.delete(&key).await
+            })
+            .await?;
+            None
+        } else {
+            prune(bucket, UNDO_SNAPSHOT, UNDO_KEPT, spec.restore_from).await?;
+            Some(take(bucket, UNDO_SNAPSHOT).await?)
+        };
+        last = Deployment {
+            number: spec.deployment,
+            undo,
+            restoring: spec.restore_from,
+        };
+        save(&last).await?;
+    }
+    if let Some(snapshot) = last.restoring.take() {
+        revert(bucket, snapshot).await?;
+        save(&last).await?;
+    }
+    Ok(())
+}
+
+/// Takes a snapshot whenever the last one is older than the interval, which is 0 for never.
+pub(crate) async fn take_regularly(bucket: &Bucket, settings: &VolumeSettings) -> Infallible {
+    let interval_ms = settings.spec.snapshot_interval_ms;
+    if interval_ms == 0 {
+        return std::future::pending().await;
+    }
+    let check = async || {
+        let all = list(bucket).await?;
+        let last = all
+            .iter()
+            .rfind(|one| one.name.starts_with(SCHEDULED_SNAPSHOT))
+            .or(all.last());
+        if last.is_none_or(|last| runtime::unix_ms().abs_diff(last.at_ms) >= interval_ms) {
+            take(bucket, SCHEDULED_SNAPSHOT).await?;
+            prune(bucket, SCHEDULED_SNAPSHOT, SCHEDULED_KEPT, None).await?;
+        }
+        Ok::<_, Error>(())
+    };
+    let pause = CHECK_INTERVAL.min(Duration::from_millis(interval_ms) / 10);
+    // Other starts check at once, because an application with `--idle` may run only briefly.
+    if settings.is_trial {
+        sleep(pause).await;
+    }
+    loop {
+        if let Err(error) = check().await {
+            runtime::warn!("cannot take the scheduled snapshot: {error}");
+        }
+        sleep(pause).await;
+    }
+}
+
+async fn list(bucket: &Bucket) -> Result<Vec<Snapshot>, Error> {
+    retry(async |_| {
+        Ok(bucket
+            .call(Snapshots {
+                bucket: bucket.id(),
+            })
+            .await?)
+    })
+    .await
+}
+
+/// Returns the name of a new snapshot.
+async fn take(bucket: &Bucket, prefix: &str) -> Result<String, Error> {
+    retry(async |_| {
+        let name = format!("{prefix}{}", runtime::unix_ms());
+        match bucket
+            .call(TakeSnapshot {
+                bucket: bucket.id(),
+                name,
+                until_ms: None,
+            })
+            .await
+        {
+            Err(MetadataError::Refused(why)) => Err(Failure::Fatal(Error::Store(format!(
+                "cannot take a snapshot, of which a volume can have {SNAPSHOTS_MAX}: {why}"
+            )))),
+            taken => Ok(taken?.name),
+        }
+    })
+    .await
+}
+
+/// Removes the snapshots with this prefix, except the newest `kept` and the `needed` one.
+async fn prune(
+    bucket: &Bucket,
+    prefix: &str,
+    kept: usize,
+    needed: Option<u64>,
+) -> Result<(), Error> {
+    let newest_first = list(bucket).await?.into_iter().rev();
+    let old = newest_first
+        .filter(|one| one.name.starts_with(prefix))
+        .skip(kept);
+    for snapshot in old.filter(|one| Some(one.number) != needed) {
+        drop_snapshot(bucket, snapshot.number).await?;
+    }
+    Ok(())
+}
+
+async fn drop_snapshot(bucket: &Bucket, snapshot: u64) -> Result<(), Error> {
+    retry(async |_| {
+        Ok(bucket
+            .call(DropSnapshot {
+                bucket: bucket.id(),
+                snapshot,
+            })
+            .await?)
+    })
+    .await
+}
+
+/// Makes the device's objects equal to those of a snapshot, by merging the two listings. It uses
+/// fenced writes, which `RevertBucket` does not.
+async fn revert(bucket: &Bucket, snapshot: u64) -> Result<(), Error> {
+    let mut current = Listing {
+        page: VecDeque::new(),
+        last: None,
+        has_more: true,
+    };
+    let mut after = None;
+    loop {
+        let request = || SnapshotVersions {
+            bucket: bucket.id(),
+            snapshot,
+            after: after.clone(),
+        };
+        let page = retry(async |_| Ok(bucket.call(request()).await?)).await?;
+        let mut changes: Vec<(String, Option<NewObject>)> = Vec::new();
+        let versions = page
+            .versions
+            .into_iter()
+            .filter(|one| one.key.starts_with(DATA_PREFIX));
+        for (key, object) in versions.filter_map(|one| Some((one.key, one.object?))) {
+            let mut is_unchanged = false;
+            while let Some((found, etag)) = current.next_up_to(bucket, Some(&key)).await? {
+                is_unchanged = found == key && etag == object.etag;
+                changes.extend((found != key).then_some((found, None)));
+            }
+            changes.extend((!is_unchanged).then_some((key, Some(object))));
+        }
+        after = page.next;
+        while after.is_none()
+            && let Some((found, _)) = current.next_up_to(bucket, None).await?
+        {
+            changes.push((found, None));
+        }
+        each(changes, CALLS_MAX, async |(key, object)| match object {
+            Some(object) => bucket.restore(&key, &object).await,
+            None => bucket.delete(&key).await,
+        })
+        .await?;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// The keys and ETags of the device's current objects, read one page at a time.
+struct Listing {
+    page: VecDeque<(String, String)>,
+    last: Option<String>,
+    has_more: bool,
+}
+
+impl Listing {
+    /// The next object, unless its key is after `bound`.
+    async fn next_up_to(
+        &mut self,
+        bucket: &Bucket,
+        bound: Option<&String>,
+    ) -> Result<Option<(String, String)>, Error> {
+        if self.page.is_empty() && self.has_more {
+            let (page, has_more) = bucket.page(DATA_PREFIX, self.last.as_deref()).await?;
+            self.last = page.last().map(|(key, _)| key.clone());
+            (self.page, self.has_more) = (page.into(), has_more);
+        }
+        let is_within = self
+            .page
+            .front()
+            .is_some_and(|(key, _)| bound.is_none_or(|bound| key <= bound));
+        Ok(if is_within {
+            self.page.pop_front()
+        } else {
+            None
+        })
+    }
+}
