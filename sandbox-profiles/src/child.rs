@@ -235,19 +235,27 @@ fn change_root(plan: &Plan<'_>) -> StepResult {
             data,
             is_data_read_only,
             folder,
+            volume,
         } => {
             let folder = folder
                 .map(|one| copy_mount(one, MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY))
                 .transpose()?;
-            let data = copy_mount(
-                data,
-                if is_data_read_only {
-                    MOUNT_ATTR_RDONLY
-                } else {
-                    0
-                },
-            )?;
-            let inner = Mounts::make(data, folder, plan.has_id_range());
+            let volume = volume
+                .map(|one| rustix::io::fcntl_dupfd_cloexec(one, 0))
+                .transpose();
+            let mut volume = volume.at(Step::RootTree)?;
+            let data = match volume.take_if(|_| !plan.has_id_range()) {
+                Some(volume) => volume,
+                None => copy_mount(
+                    data,
+                    if is_data_read_only {
+                        MOUNT_ATTR_RDONLY
+                    } else {
+                        0
+                    },
+                )?,
+            };
+            let inner = Mounts::make(data, [folder, volume], plan.has_id_range());
             let inner = inner.at(Step::RootTree)?;
             (copy_mount(tree, MOUNT_ATTR_RDONLY)?, Some(inner))
         }

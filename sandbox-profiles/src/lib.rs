@@ -39,6 +39,6 @@ pub use profile::{
     profiles, syscall_name,
 };
 pub use program::{empty_program, program, seal_program};
-pub use server::{IDS_PER_RANGE, SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER};
+pub use server::{IDS_PER_RANGE, SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER, SERVER_VOLUME};
 pub use spawn::{Child, Limits, Root, Spawn, empty_network, spawn};
 pub use watch::{Verdict, Watch};

@@ -24,6 +24,9 @@ pub const SERVER_DEVICES: [&CStr; 4] =
 /// The mount point of a server's read-only host directory.
 pub const SERVER_FOLDER: &CStr = c"/folder";
 
+/// The mount point of the replicated volume of an application with containers.
+pub const SERVER_VOLUME: &CStr = c"/volume";
+
 /// The size of a containerized application's uid and gid range.
 pub const IDS_PER_RANGE: u32 = 1 << 16;
 
@@ -35,15 +38,15 @@ const LOOPBACK_INDEX: u32 = 1;
 const ETHERNET_INDEX: u32 = 100;
 
 /// Detached mounts for [`SERVER_DIRECTORIES`] and [`SERVER_DEVICES`], in that order, and the
-/// optional folder.
-pub(crate) struct Mounts([OwnedFd; 9], Option<OwnedFd>);
+/// optional ones for [`SERVER_FOLDER`] and [`SERVER_VOLUME`].
+pub(crate) struct Mounts([OwnedFd; 9], [Option<OwnedFd>; 2]);
 
 impl Mounts {
     /// Creates the mounts. Must run before the root changes: the kernel mounts a new /proc only for
     /// a process that can see one. For the same reason, the init of containers gets all of /proc.
     pub(crate) fn make(
         data: OwnedFd,
-        folder: Option<OwnedFd>,
+        optional: [Option<OwnedFd>; 2],
         has_containers: bool,
     ) -> Result<Self, Errno> {
         let memory = || new_mount(c"tmpfs", c"mode", c"1777");
@@ -65,19 +68,20 @@ impl Mounts {
                 random?,
                 urandom?,
             ],
-            folder,
+            optional,
         ))
     }
 
     /// Attaches the mounts. Must run after the root changes, so that no symbolic link can escape
     /// the new root.
     pub(crate) fn attach(self) -> Result<(), Errno> {
-        for (mount, mount_point) in self.0.iter().chain(&self.1).zip(
-            SERVER_DIRECTORIES
-                .into_iter()
-                .chain(SERVER_DEVICES)
-                .chain([SERVER_FOLDER]),
-        ) {
+        let required = self
+            .0
+            .iter()
+            .zip(SERVER_DIRECTORIES.into_iter().chain(SERVER_DEVICES));
+        let optional = self.1.iter().zip([SERVER_FOLDER, SERVER_VOLUME]);
+        let optional = optional.filter_map(|(mount, at)| Some((mount.as_ref()?, at)));
+        for (mount, mount_point) in required.chain(optional) {
             move_mount(
                 mount,
                 c"",

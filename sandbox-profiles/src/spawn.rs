@@ -43,6 +43,9 @@ pub enum Root<'a> {
         is_data_read_only: bool,
         /// Mounted read-only at [`crate::SERVER_FOLDER`].
         folder: Option<BorrowedFd<'a>>,
+        /// A detached mount, which the process attaches: at [`crate::SERVER_VOLUME`] if it has a
+        /// range of ids, otherwise in place of `data`.
+        volume: Option<BorrowedFd<'a>>,
     },
 }
 

@@ -125,6 +125,7 @@ pub(crate) fn run(profile: &'static Profile, attempts: &str, settings: &Settings
                     is_data_read_only: false,
                     data: root.as_fd(),
                     folder: None,
+                    volume: None,
                 }
             }
             _ => Root::Directory(root.as_fd()),

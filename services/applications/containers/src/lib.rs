@@ -11,6 +11,7 @@
 //! | `/images/N` | an unpacked image, read-only |
 //! | `/project` | the files from beside the Compose file, read-only |
 //! | `/data/volumes` | everything that persists |
+//! | `/volume/volumes` | the same, for a replicated application |
 //! | `/data/scratch` | the writable layers, emptied at each start |
 //! | `/data/control.sock` | for the [`requests`] of the command line |
 //!

@@ -16,10 +16,20 @@ const COPIES: &str = ".project";
 /// The subdirectory that holds each project file as it was when it was copied.
 const ORIGINALS: &str = ".originals";
 /// A new volume is filled here, so that it can be renamed into place atomically.
-const STAGING: &str = "/data/unfinished";
+const STAGING: &str = "unfinished";
+
+/// The file system that persists: the replicated volume if the root filesystem has its mount point.
+fn storage() -> PathBuf {
+    let volume = PathBuf::from(sandbox_profiles::SERVER_VOLUME.to_string_lossy().as_ref());
+    if volume.is_dir() {
+        volume
+    } else {
+        "/data".into()
+    }
+}
 
 fn volumes() -> PathBuf {
-    Path::new("/data").join(VOLUMES)
+    storage().join(VOLUMES)
 }
 
 /// Joins a possibly empty `path`. Omits the trailing slash, which is invalid for a regular file.
@@ -123,13 +133,13 @@ fn create_atomically(
     destination: &Path,
     make: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
-    let staging = Path::new(STAGING);
+    let staging = &storage().join(STAGING);
     file_trees::remove(staging)?;
     make(staging)?;
     let parent = destination.parent().unwrap_or(destination);
     fs::create_dir_all(parent)?;
     refuse_links(parent)?;
-    let data = fs::File::open("/data")?;
+    let data = fs::File::open(storage())?;
     rustix::fs::syncfs(&data)?;
     fs::rename(staging, destination)?;
     Ok(rustix::fs::syncfs(&data)?)

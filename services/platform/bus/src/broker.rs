@@ -337,8 +337,8 @@ impl Broker {
         span.over(0, 0);
     }
 
-    /// Returns the listener that the manifest grants to a daemon. Services get their listeners at
-    /// startup.
+    /// Returns a listener of the caller's manifest: for a daemon, and for a server whose address was
+    /// in use at its start.
     fn listen(&mut self, client: &str, id: u32, name: &str) -> Result<(), BusError> {
         let manifest = self.policy.get(client);
         let mut grants = manifest.iter().flat_map(|manifest| &manifest.grants);
@@ -347,7 +347,10 @@ impl Broker {
             return Err(BusError::Denied);
         };
         let name = grant.listen.as_deref().unwrap_or_default();
-        let listener = self.sockets.listener(name).ok_or(BusError::Unknown)?;
+        let listener = match grant.own_address() {
+            Some(address) => self.sockets.service_listener(address)?,
+            None => self.sockets.listener(name).ok_or(BusError::Unknown)?,
+        };
         let end = rustix::io::fcntl_dupfd_cloexec(listener, 0).map_err(system_error)?;
         self.answer(client, id, Ok(ConnectAnswer::Opened), Some(&end.into()));
         Ok(())

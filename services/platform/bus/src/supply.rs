@@ -94,7 +94,11 @@ impl Broker {
         starter: Starter,
         call: SupplyCall,
     ) -> Result<(SupplyAnswer, Vec<OwnedFd>), BusError> {
-        let is_server = |name| self.policy.get(name).is_some_and(|one| one.tree.is_some());
+        let is_server = |name| {
+            self.policy
+                .get(name)
+                .is_some_and(|one| one.tree.is_some() || one.helper)
+        };
         let is_for_server = matches!(&call, SupplyCall::Pack { service } if is_server(service));
         match call {
             _ if starter == Starter::Spawner && !is_for_server => Err(BusError::Denied),

@@ -34,7 +34,9 @@ pub(crate) fn is_declared(
     };
     // Init creates all descriptors that it grants, and the other supervisors hold the descriptors
     // from which they derive grants.
-    if is_supervisor(&manifest.name) {
+    if is_supervisor(&manifest.name)
+        || (manifest.helper && manifest.name == manifests::VOLUME_MOUNT)
+    {
         return true;
     }
     let profile = sandbox_profiles::profile(&manifest.profile);
@@ -50,6 +52,7 @@ pub(crate) fn is_declared(
         (_, "anon_inode:[eventpoll]" | "anon_inode:[eventfd]") => true,
         (_, "anon_inode:[io_uring]") => profile.is_some_and(|profile| profile.ring.is_some()),
         (_, "/memfd:health-check (deleted)" | "/dev/null") => manifest.has_containers(),
+        (_, "/dev/fuse") => manifest.grants.iter().any(|one| one.kind == Kind::Device),
         (_, "/memfd:function (deleted)") => manifest.calls("orchestrator", "sandboxes"),
         (_, path) => {
             path.starts_with('/')

@@ -13,12 +13,14 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod assignment;
+mod attached_volume;
 mod bus;
 mod cluster_schedule;
 mod disk_use;
 mod lease;
 mod managed_service;
 mod node_resources;
+mod replica;
 mod rolling_restart;
 mod service_loop;
 mod services;

@@ -1,8 +1,10 @@
 //! One service of this node: its manifest, its process, and its lease if the cluster places it.
 
 use crate::assignment::Definition;
+use crate::attached_volume::AttachedVolume;
 use crate::disk_use::DiskUse;
 use crate::lease::{Lease, Renewal};
+use crate::replica::{NextStep, Replica};
 use manifests::Manifest;
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{ELSEWHERE, NOT_PLACED, STOPPING, Service};
@@ -19,6 +21,8 @@ pub(crate) struct ManagedService {
     pub(crate) process: SupervisedProcess,
     /// For a service with a placement. `None`: it runs on every node.
     pub(crate) lease: Option<Lease>,
+    /// For a server with a replicated volume.
+    pub(crate) replica: Option<Replica>,
     /// The names and kinds of the descriptors that the last process got.
     pub(crate) grants: Vec<(String, String)>,
     /// The descriptors reserved for an idle service's next start. A client that connects to one of
@@ -37,6 +41,7 @@ impl ManagedService {
         let mut service = Self {
             process: SupervisedProcess::new(&manifest.name),
             lease: Lease::of(manifest),
+            replica: manifest.volume.map(|_| Replica::default()),
             definition,
             successor: None,
             grants: Vec::new(),
@@ -83,13 +88,16 @@ impl ManagedService {
     /// Switches to the new definition once the old process has exited. Returns whether the service
     /// still exists.
     pub(crate) fn finish_replacement(&mut self) -> bool {
-        let has_exited = !self.process.is_running();
+        let has_exited = !self.is_active();
         match self.successor.take_if(|_| has_exited) {
             None => true,
             Some(None) => false,
             Some(Some(definition)) => {
                 let is_same_placement = definition.manifest.placement == self.manifest().placement;
-                let previous = std::mem::replace(self, Self::new(definition));
+                let mut previous = std::mem::replace(self, Self::new(definition));
+                if self.replica.is_some() && previous.replica.is_some() {
+                    self.replica = previous.replica.take();
+                }
                 if is_same_placement && previous.runs_here() {
                     self.lease = previous.lease;
                     self.process.resume();
@@ -101,7 +109,30 @@ impl ManagedService {
 
     /// The descriptors that become readable when [`ManagedService::turn`] has something to do.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.process.descriptors().chain(self.wake_descriptors())
+        let volume = self
+            .volume()
+            .into_iter()
+            .flat_map(AttachedVolume::descriptors);
+        self.process
+            .descriptors()
+            .chain(self.wake_descriptors())
+            .chain(volume)
+    }
+
+    pub(crate) fn volume(&self) -> Option<&AttachedVolume> {
+        self.replica.as_ref()?.volume.as_ref()
+    }
+
+    /// Whether its process runs, or its volume is still attached.
+    pub(crate) fn is_active(&self) -> bool {
+        self.process.is_running() || self.volume().is_some()
+    }
+
+    /// What must be done when a start is due.
+    pub(crate) fn next_step(&self) -> NextStep {
+        self.replica
+            .as_ref()
+            .map_or(NextStep::Start, Replica::next_step)
     }
 
     fn wake_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -160,7 +191,17 @@ impl ManagedService {
             .and_then(|lease| lease.time_to_expiry(now_ms));
         let lease = lease.map(|left| now + left);
         let disk = self.disk.as_ref().map(|disk| disk.deadline);
-        let deadlines = [self.process.deadline(), lease, disk];
+        let is_waiting = !self.process.is_running() && self.next_step() == NextStep::Wait;
+        let replica = self
+            .replica
+            .as_ref()
+            .and_then(|replica| replica.deadline(now, now_ms));
+        let deadlines = [
+            self.process.deadline().filter(|_| !is_waiting),
+            lease,
+            disk,
+            replica,
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -188,8 +229,19 @@ impl ManagedService {
                     self.disk = None;
                     runtime::info!("{name} is idle; its next client starts it");
                 }
+                Event::Ended(Reason::Restarted) if self.replica.is_some() => {
+                    runtime::info!("{name} has stopped on this node");
+                }
                 Event::Ended(reason) => runtime::error!("{name} ended: {reason}"),
             }
+        }
+        self.turn_replica(buffer);
+    }
+
+    /// See [`Replica::turn`].
+    pub(crate) fn turn_replica(&mut self, buffer: &mut ReceiveBuffer) {
+        if let Some(replica) = &mut self.replica {
+            replica.turn(&mut self.process, buffer, runtime::since_boot_ms());
         }
     }
 
@@ -221,6 +273,15 @@ impl ManagedService {
         let mut service = self.process.describe(self.grants.clone());
         if self.successor.is_some() {
             (service.state, service.last_reason) = (STOPPING.into(), String::new());
+        } else if let Some(replica) = &self.replica {
+            match (&replica.node, replica.is_here()) {
+                (_, true) if replica.volume.is_none() && self.process.is_running() => {
+                    service.state = "waiting".into()
+                }
+                (_, true) => {}
+                (Some(node), false) => service.state = format!("{ELSEWHERE}{node}"),
+                (None, false) => service.state = NOT_PLACED.into(),
+            }
         } else if !self.runs_here() && !self.process.is_running() {
             service.state = match nodes {
                 [] => NOT_PLACED.to_owned(),

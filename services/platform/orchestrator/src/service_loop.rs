@@ -3,13 +3,16 @@
 
 use crate::Error;
 use crate::assignment::Assignment;
+use crate::attached_volume::AttachedVolume;
 use crate::bus::BusClient;
 use crate::cluster_schedule::ClusterSchedule;
 use crate::disk_use::DiskUse;
 use crate::managed_service::ManagedService;
 use crate::node_resources::NodeResources;
+use crate::replica::NextStep;
 use crate::services::Services;
 use manifests::BuiltIn;
+use protocol::applications::{self, Applications, LocalApplications};
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{Inspect, InspectAnswer, InspectCall};
 use protocol::sandboxes::{SANDBOXES_MAX, Sandboxes};
@@ -26,7 +29,7 @@ pub(crate) struct ServiceLoop<'a> {
     pub(crate) services: Services,
     pub(crate) resources: NodeResources,
     pub(crate) bus: BusClient,
-    /// Also serves the conversations [`Schedule`] and [`Sandboxes`].
+    /// Also serves the conversations [`Schedule`], [`Applications`] and [`Sandboxes`].
     pub(crate) server: PollServer<Inspect>,
     pub(crate) sandboxes: [Option<Sandbox>; SANDBOXES_MAX],
 }
@@ -77,6 +80,7 @@ impl ServiceLoop<'_> {
                 return Ok(());
             }
             self.serve_sandboxes(&mut buffer);
+            self.serve_applications(&mut buffer, stopping);
             self.apply_schedule(&mut schedule, &mut buffer, stopping)?;
             if let Some(number) = schedule.take_new_restart() {
                 supervisor.renew(number)?;
@@ -119,6 +123,18 @@ impl ServiceLoop<'_> {
         });
     }
 
+    /// Applies the assignment of replicated applications. Their leases are renewed during shutdown,
+    /// too, so that they can write their volumes back.
+    fn serve_applications(&mut self, buffer: &mut ReceiveBuffer, stopping: bool) {
+        let services = &mut self.services.all;
+        self.server.answer::<Applications>(buffer, |_, call, _| {
+            answer_applications(services, call, stopping)
+        });
+        services
+            .iter_mut()
+            .for_each(|service| service.turn_replica(buffer));
+    }
+
     /// Applies scheduling commands and ends expired leases. During shutdown, no commands are read,
     /// but leases still expire.
     ///
@@ -155,10 +171,15 @@ impl ServiceLoop<'_> {
     ) -> Result<(), Error> {
         let services = &self.services.all;
         let sandboxes = self.sandboxes.iter().flatten();
+        let has_replicas = services.iter().any(|service| service.replica.is_some());
         let descriptors = [supervisor.as_fd(), self.bus.as_fd()]
             .into_iter()
             // Scheduling commands stay unread during shutdown, so polling for them would spin.
-            .chain(self.server.descriptors().filter(|_| !stopping))
+            .chain(
+                self.server
+                    .descriptors()
+                    .filter(|_| !stopping || has_replicas),
+            )
             .chain(sandboxes.flat_map(Sandbox::descriptors))
             .chain(services.iter().flat_map(ManagedService::descriptors));
         let (now, now_ms) = (Instant::now(), runtime::since_boot_ms());
@@ -180,6 +201,14 @@ impl ServiceLoop<'_> {
             if !is_idle && !service.process.due(now) {
                 continue;
             }
+            match service.next_step() {
+                NextStep::Wait if !is_idle => continue,
+                NextStep::AttachVolume if !is_idle => {
+                    attach_volume(service, &mut self.bus, &self.resources, assignment)?;
+                    continue;
+                }
+                _ => {}
+            }
             let granted = match service.reserved.take() {
                 Some(reserved) => Ok(reserved),
                 None => self.bus.create_grants(service.process.name())?,
@@ -195,6 +224,60 @@ impl ServiceLoop<'_> {
         }
         Ok(())
     }
+}
+
+/// Starts the helpers of a replicated server.
+///
+/// Errors: the bus has exited.
+fn attach_volume(
+    service: &mut ManagedService,
+    bus: &mut BusClient,
+    resources: &NodeResources,
+    assignment: &Assignment,
+) -> Result<(), Error> {
+    let manifest = &service.definition.manifest;
+    let (Some(replica), Some(name)) = (&mut service.replica, manifest.volume_service()) else {
+        return Ok(());
+    };
+    let granted = bus.create_grants(&name)?.map_err(|error| error.to_string());
+    match granted.and_then(|granted| {
+        AttachedVolume::start(manifest, &assignment.policy, &resources.spawner, &granted)
+    }) {
+        Ok(volume) => replica.volume = Some(volume),
+        Err(why) => replica.fail(&mut service.process, why),
+    }
+    Ok(())
+}
+
+fn answer_applications(
+    services: &mut [ManagedService],
+    call: Option<applications::Assignment>,
+    stopping: bool,
+) -> LocalApplications {
+    let machine = rustix::system::sysinfo();
+    let mut here = LocalApplications {
+        memory_mb: (machine.totalram * u64::from(machine.mem_unit)) >> 20,
+        offers: Vec::new(),
+    };
+    for ManagedService {
+        definition,
+        process,
+        replica,
+        ..
+    } in services
+    {
+        let manifest = &definition.manifest;
+        let Some(replica) = replica else {
+            here.memory_mb = here
+                .memory_mb
+                .saturating_sub(manifest.limits.memory_mb.into());
+            continue;
+        };
+        call.iter()
+            .for_each(|assignment| replica.assign(process, assignment));
+        here.offers.push(replica.offer(manifest, process, stopping));
+    }
+    here
 }
 
 /// Starts one service with the descriptors and settings of its manifest.
@@ -213,7 +296,27 @@ fn start(
         return;
     }
     granted.extend(resources.records_of(manifest));
-    let settings = service.definition.settings.clone();
+    let mut settings = service.definition.settings.clone();
+    settings.extend(
+        service
+            .replica
+            .as_ref()
+            .and_then(|replica| replica.proxy_setting()),
+    );
+    let volume = service
+        .replica
+        .as_mut()
+        .and_then(|replica| replica.volume.as_mut());
+    let volume = match volume.map(AttachedVolume::take_mount) {
+        Some(None) => {
+            return drop(
+                service
+                    .process
+                    .not_started("its volume was not mounted".into()),
+            );
+        }
+        volume => volume.flatten(),
+    };
     let started = match [&manifest.root, &manifest.tree, &manifest.folder]
         .map(|name| resources.directory(name.as_ref()))
     {
@@ -226,6 +329,7 @@ fn start(
                 root: root.as_ref().map(AsFd::as_fd),
                 tree: tree.as_ref().map(AsFd::as_fd),
                 folder: folder.as_ref().map(AsFd::as_fd),
+                volume: volume.as_ref().map(AsFd::as_fd),
                 grants: granted
                     .iter()
                     .map(|(name, descriptor)| (name.clone(), descriptor.as_fd()))
@@ -251,9 +355,7 @@ fn start(
 /// Stops the running services of the highest rank, so that each service outlives its clients.
 /// Returns `true` once all have exited.
 fn stop_highest_rank(services: &mut [ManagedService]) -> bool {
-    let running = services
-        .iter()
-        .filter(|service| service.process.is_running());
+    let running = services.iter().filter(|service| service.is_active());
     let highest = running.map(ManagedService::stop_rank).max();
     for service in services.iter_mut() {
         if Some(service.stop_rank()) >= highest {
@@ -274,10 +376,21 @@ fn answer(
             let describe = |service: &ManagedService| {
                 service.describe(schedule.nodes_of(&service.manifest().name))
             };
-            InspectAnswer::Services(services.map(describe).collect())
+            let volumes = services.clone().filter_map(ManagedService::volume);
+            let volumes = volumes.map(|volume| volume.service.describe(Vec::new()));
+            InspectAnswer::Services(services.map(describe).chain(volumes).collect())
         }
         call => {
-            let processes = services.iter_mut().map(|service| &mut service.process);
+            let processes = services.iter_mut().flat_map(|service| {
+                let volume = service
+                    .replica
+                    .as_mut()
+                    .and_then(|replica| replica.volume.as_mut());
+                volume
+                    .map(|volume| &mut volume.service)
+                    .into_iter()
+                    .chain([&mut service.process])
+            });
             supervision::answer(processes, &call).unwrap_or_else(|| {
                 let why = "the orchestrator does not handle this request; send it to init";
                 InspectAnswer::Refused(why.into())

@@ -4,6 +4,7 @@
 mod rules;
 
 use crate::{Destination, Endpoint, Outside};
+use protocol::applications::VolumeSpec;
 use protocol::schedule::ZoneRule;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -55,6 +56,9 @@ pub struct Manifest {
     /// with `tree`, for script runtimes.
     #[serde(default)]
     pub on_demand: bool,
+    /// `app-spawner` starts it beside a server with a `volume`. For built-in manifests only.
+    #[serde(default)]
+    pub helper: bool,
     /// The service reloads its settings without a restart when an operator changes the guests. For
     /// built-in manifests only.
     #[serde(default)]
@@ -81,6 +85,9 @@ pub struct Manifest {
     /// With `tree`: after an exit with status 0, the server starts again only for its next client.
     #[serde(default)]
     pub stops_when_idle: bool,
+    /// With `tree`: the server's data is a replicated volume, and it runs on one node at a time.
+    #[serde(default)]
+    pub volume: Option<VolumeSpec>,
     /// Restricts the service to nodes that the cluster chooses. By default it runs on every node
     /// that has this manifest.
     #[serde(default)]
@@ -211,6 +218,8 @@ pub enum Kind {
     Netfilter,
     /// A UDP socket in the appliance's network namespace, created by init.
     Datagram,
+    /// A FUSE connection, opened by `app-spawner`.
+    Device,
 }
 
 impl Kind {
@@ -235,6 +244,7 @@ impl Kind {
             Self::Routes => "routes",
             Self::Netfilter => "netfilter",
             Self::Datagram => "datagram",
+            Self::Device => "device",
         }
     }
 }
@@ -377,6 +387,12 @@ impl Manifest {
     /// The offset of its uid from the node's first uid.
     pub fn user_number(&self) -> u32 {
         self.user.map_or_else(|| self.rank.into(), u32::from)
+    }
+
+    /// The name of its volume service, if it is a replicated server.
+    pub fn volume_service(&self) -> Option<String> {
+        self.volume
+            .map(|_| protocol::applications::volume_service(self.user_number()))
     }
 
     /// Whether it is an installed server that consists of containers.

@@ -6,6 +6,7 @@ pub use graph::Reach;
 
 use crate::{Call, Diagnostic, Endpoint, Grant, Manifest, ManifestError, Outside, Serve};
 use protocol::Conversation;
+use protocol::applications::VOLUME_SERVICE;
 use protocol::server_connections::Port;
 use std::collections::BTreeMap;
 
@@ -25,6 +26,12 @@ pub const UNAVAILABLE_PREFIX: &str = "unavailable:";
 
 /// The daemon that spawns installed servers. It starts when the first server is installed.
 pub const APP_SPAWNER: &str = "app-spawner";
+
+/// The helper that mounts a volume.
+pub const VOLUME_MOUNT: &str = "volume-mount";
+
+/// A volume service has the user number of its server plus this.
+const VOLUME_USER_OFFSET: u16 = 10_000;
 
 /// The bus creates every door and holds its other end, so that it can reach a service without a
 /// declared call.
@@ -74,6 +81,7 @@ impl Policy {
             policy.manifests.insert(manifest.name.clone(), manifest);
         }
         policy.extend_for_servers();
+        policy.add_volume_services();
         // Skip the cross-checks after an error: a missing manifest would cause spurious ones.
         if diagnostics.is_empty() {
             for (name, manifest) in &policy.manifests {
@@ -142,6 +150,30 @@ impl Policy {
                     .filter(|one| one.calls(&callee.name, &serve.conversation));
                 serve.to.extend(clients.map(|one| one.name.clone()));
             }
+        }
+    }
+
+    /// Gives each replicated server its own copy of the manifest [`VOLUME_SERVICE`].
+    fn add_volume_services(&mut self) {
+        let Some(template) = self.get(VOLUME_SERVICE).filter(|one| one.helper).cloned() else {
+            return;
+        };
+        let instance = |server: &Manifest| {
+            Some(Manifest {
+                name: server
+                    .volume_service()
+                    .filter(|name| self.get(name).is_none())?,
+                user: Some(server.user?.checked_add(VOLUME_USER_OFFSET)?),
+                ..template.clone()
+            })
+        };
+        for instance in Vec::from_iter(self.manifests.values().filter_map(instance)) {
+            let built_in = self.manifests.values_mut().filter(|one| one.is_built_in());
+            let serves = built_in.flat_map(|one| &mut one.serves);
+            for serve in serves.filter(|serve| serve.to.contains(&template.name)) {
+                serve.to.push(instance.name.clone());
+            }
+            self.manifests.insert(instance.name.clone(), instance);
         }
     }
 
@@ -270,7 +302,10 @@ impl Policy {
         self.all()
             .into_iter()
             .filter(|manifest| {
-                manifest.rank >= SERVICE_RANK_MIN && !manifest.daemon && !manifest.on_demand
+                manifest.rank >= SERVICE_RANK_MIN
+                    && !manifest.daemon
+                    && !manifest.on_demand
+                    && !manifest.helper
             })
             .collect()
     }

@@ -75,8 +75,18 @@ impl SupervisedProcess {
         self.stays_down() && self.last_reason == Some(Reason::Idle)
     }
 
+    /// Whether [`SupervisedProcess::stop`] is in effect.
+    pub fn is_stopped(&self) -> bool {
+        self.starts.is_stopped()
+    }
+
     fn stays_down(&self) -> bool {
         !self.is_running() && self.starts.next().is_none() && !self.starts.is_stopped()
+    }
+
+    /// Makes the last exit not appear as a failure.
+    pub fn forget_exit(&mut self) {
+        self.last_reason = None;
     }
 
     /// Schedules an idle process to start now.

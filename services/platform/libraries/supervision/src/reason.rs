@@ -32,6 +32,8 @@ pub enum Reason {
     Failed(String),
     /// It sent an invalid message.
     InvalidMessage(String),
+    /// It was killed, because it has lost its replicated volume for this reason.
+    VolumeLost(String),
     /// It could not be spawned.
     NotStarted(String),
 }
@@ -58,6 +60,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exit(code) => write!(f, "exit {code}"),
+            Self::VolumeLost(why) => write!(f, "killed to protect its volume: {why}"),
             Self::Crash(signal) => write!(f, "crash {}", signal_name(*signal)),
             Self::FilterViolation(call) => write!(f, "filter violation {call}"),
             Self::Hang => write!(f, "hang"),

@@ -56,6 +56,7 @@ impl Sandbox {
             root: None,
             tree,
             folder: None,
+            volume: None,
             grants: Vec::new(),
             settings: Vec::new(),
         };

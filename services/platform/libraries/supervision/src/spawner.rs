@@ -58,6 +58,8 @@ pub struct StartOptions<'a> {
     pub tree: Option<BorrowedFd<'a>>,
     /// The directory of the host that an installed server may read.
     pub folder: Option<BorrowedFd<'a>>,
+    /// The mounted replicated volume of an installed server.
+    pub volume: Option<BorrowedFd<'a>>,
     /// The descriptors that it gets, by name. It gets no others.
     pub grants: Vec<(String, BorrowedFd<'a>)>,
     /// Its settings.
@@ -107,6 +109,7 @@ impl Spawner {
         let separate = options.isolation != Isolation::ProfileOnly;
         sandbox_profiles::spawn(Spawn {
             name: match options.tree {
+                None if manifest.helper => &manifest.profile,
                 None => &manifest.name,
                 Some(_) if manifest.on_demand => "script-init",
                 Some(_) => "server-init",
@@ -121,6 +124,7 @@ impl Spawner {
                     data: data.unwrap_or(self.empty.as_fd()),
                     is_data_read_only: data.is_none(),
                     folder: options.folder,
+                    volume: options.volume,
                 },
                 (Some(root), None) => Root::Directory(root),
                 (None, None) => Root::Empty(self.empty.as_fd()),

@@ -144,6 +144,7 @@ impl Manifest {
             || self.site.is_some()
             || self.tls_site.is_some()
             || self.stops_when_idle
+            || self.volume.is_some()
             || self.has_containers()
             || ["server", crate::SCRIPT_PROFILE, crate::APP_SPAWNER]
                 .contains(&self.profile.as_str());
@@ -155,6 +156,9 @@ impl Manifest {
         }
         if self.on_demand && self.program.is_some() {
             return Some("`on_demand` is reserved for `trousseau function deploy`".into());
+        }
+        if self.helper && !self.is_built_in() {
+            return Some("only a built-in service can be a `helper`".into());
         }
         if self.live_settings && !self.is_built_in() {
             return Some("only a built-in service can have `live_settings`".into());

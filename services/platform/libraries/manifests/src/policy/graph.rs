@@ -52,6 +52,10 @@ impl Policy {
             let how = format!("{from} has the directory {root} as its whole file system");
             steps.push((format!("directory:{root}"), how));
         }
+        if let Some(volume) = manifest.volume_service() {
+            let how = format!("{from} has the file system on the volume that {volume} serves");
+            steps.push((format!("filesystem:{volume}"), how));
+        }
         if let Some(path) = &manifest.folder {
             let how = format!("{from} may read the directory {path} of the host");
             steps.push((format!("folder:{path}"), how));
@@ -62,7 +66,7 @@ impl Policy {
                 Kind::Listener => format!("listener:{}", grant.listen.as_deref().unwrap_or("")),
                 Kind::Edge => grant.peer.clone().unwrap_or_default(),
                 Kind::Program | Kind::Namespace => "spawn".into(),
-                Kind::Directory | Kind::File | Kind::Record | Kind::Datagram => {
+                Kind::Directory | Kind::File | Kind::Record | Kind::Datagram | Kind::Device => {
                     format!("{}:{name}", grant.kind.as_str())
                 }
                 Kind::Netlink => "interfaces".into(),

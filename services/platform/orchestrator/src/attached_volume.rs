@@ -1,0 +1,237 @@
+//! A replicated volume on this node: its two helper processes, from the mount to the unmount.
+//!
+//! The order of a stop is application, mount, volume service. This process keeps the FUSE connection
+//! open, so when the volume service dies, the application's I/O blocks instead of failing. Closing
+//! the connection then releases processes that blocked I/O keeps from dying.
+
+use manifests::{Manifest, Policy, VOLUME_MOUNT};
+use protocol::Channel;
+use protocol::applications::{VOLUME_STEP_BYTES, VolumeSettings};
+use protocol::channel::ReceiveBuffer;
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::io::Errno;
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_string, fsmount,
+    fsopen,
+};
+use rustix::net::RecvFlags;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::time::{Duration, Instant};
+use supervision::{Event, Isolation, Reason, Spawner, StartOptions, SupervisedProcess};
+
+/// The time for writing the file system back, and again for replicating the last writes.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a killed application may take to exit before its I/O is aborted. By then, each of its
+/// processes has a pending SIGKILL, so none can see the error.
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct AttachedVolume {
+    pub(crate) service: SupervisedProcess,
+    mounter: SupervisedProcess,
+    fuse: Option<OwnedFd>,
+    /// The mounter sends the mount here.
+    mounts: Channel,
+    pub(crate) stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Mounting,
+    /// The application has the mount.
+    InUse,
+    Unmounting,
+    /// The volume is given up as in a power cut, at the latest at this time.
+    Aborting(Instant),
+}
+
+impl AttachedVolume {
+    /// Starts the helpers of `server`. `granted` are the bus's grants for its volume service.
+    pub(crate) fn start(
+        server: &Manifest,
+        policy: &Policy,
+        spawner: &Spawner,
+        granted: &[(String, OwnedFd)],
+    ) -> Result<Self, String> {
+        let helper = |name: &str| {
+            policy
+                .get(name)
+                .filter(|one| one.helper)
+                .ok_or(format!("one of your services has the name {name}"))
+        };
+        let (service, mounter) = (
+            helper(&server.volume_service().unwrap_or_default())?,
+            helper(VOLUME_MOUNT)?,
+        );
+        let (fuse, directory) =
+            mount_fuse().map_err(|errno| format!("cannot use /dev/fuse: {errno}"))?;
+        let (mounts, theirs) = Channel::pair().map_err(|errno| errno.to_string())?;
+        let settings = VolumeSettings {
+            spec: server.volume.unwrap_or_default(),
+            is_trial: server
+                .settings
+                .get("trial")
+                .is_some_and(|value| value == "true"),
+            bytes: (server.limits.disk_mb.map_or(1, |mb| u64::from(mb.get())) << 20)
+                .next_multiple_of(VOLUME_STEP_BYTES),
+            owner: server.host_user(spawner.first_user),
+        };
+        let settings = vec![(
+            "volume".to_owned(),
+            serde_json::to_string(&settings).unwrap_or_default(),
+        )];
+        let start = |manifest: &Manifest, isolation, grants: Vec<(&str, BorrowedFd<'_>)>| {
+            let mut process = SupervisedProcess::new(&manifest.name);
+            let grants = grants
+                .into_iter()
+                .map(|(name, one)| (name.to_owned(), one))
+                .collect();
+            let options = StartOptions {
+                manifest,
+                isolation,
+                program: None,
+                root: None,
+                tree: None,
+                folder: None,
+                volume: None,
+                grants,
+                settings: settings.clone(),
+            };
+            // `turn` reports a process that does not run.
+            if let Err(error) = process.start(spawner, options) {
+                runtime::error!("{} {error}", manifest.name);
+            }
+            process
+        };
+        let granted = granted
+            .iter()
+            .map(|(name, one)| (name.as_str(), one.as_fd()));
+        Ok(Self {
+            service: start(
+                service,
+                Isolation::Full,
+                granted.chain([("fuse", fuse.as_fd())]).collect(),
+            ),
+            mounter: start(
+                mounter,
+                Isolation::ProfileOnly,
+                vec![("fuse", directory.as_fd()), ("spawner", theirs.as_fd())],
+            ),
+            fuse: Some(fuse),
+            mounts,
+            stage: Stage::Mounting,
+        })
+    }
+
+    /// Whether [`AttachedVolume::take_mount`] can be called.
+    pub(crate) fn is_mounted(&self) -> bool {
+        self.stage == Stage::Mounting && self.mounter.is_ready()
+    }
+
+    /// The mount, for one start of the application.
+    pub(crate) fn take_mount(&mut self) -> Option<OwnedFd> {
+        self.stage = Stage::InUse;
+        let mut buffer = ReceiveBuffer::new();
+        self.mounts
+            .receive_into(&mut buffer, RecvFlags::DONTWAIT)
+            .ok()??
+            .1
+            .pop()
+    }
+
+    /// The caller has killed the application.
+    pub(crate) fn abort(&mut self) {
+        if !matches!(self.stage, Stage::Aborting(_)) {
+            self.stage = Stage::Aborting(Instant::now() + KILL_TIMEOUT);
+        }
+    }
+
+    /// Handles the helpers' events, and logs them for the application `name`. Returns the reason if
+    /// one of them has exited unexpectedly.
+    pub(crate) fn turn(&mut self, name: &str, buffer: &mut ReceiveBuffer) -> Option<String> {
+        let mut failure = None;
+        for helper in [&mut self.service, &mut self.mounter] {
+            let mut why = "cannot start".to_owned();
+            for event in helper.turn(Instant::now(), buffer) {
+                match event {
+                    Event::Line(line) => {
+                        runtime::log::line(name, format_args!("{line} ({})", helper.name()))
+                    }
+                    Event::Ended(reason) => why = reason.to_string(),
+                    Event::Ready(_) | Event::Renew(_) => {}
+                }
+            }
+            if !helper.is_running() && !helper.is_stopped() {
+                helper.stop(Duration::ZERO);
+                failure.get_or_insert(format!("{}: {why}", helper.name()));
+            }
+        }
+        failure
+    }
+
+    /// Takes the next step of a stop. Returns whether it is complete.
+    pub(crate) fn advance(&mut self, is_in_use: bool) -> bool {
+        match self.stage {
+            Stage::InUse if !is_in_use => {
+                self.stage = Stage::Unmounting;
+                self.mounter.stop(FLUSH_TIMEOUT);
+            }
+            Stage::Unmounting if !self.mounter.is_running() && !self.service.is_stopped() => {
+                self.service.stop(FLUSH_TIMEOUT)
+            }
+            Stage::Aborting(at) if self.fuse.is_some() && (!is_in_use || at <= Instant::now()) => {
+                self.fuse = None;
+                for helper in [&mut self.service, &mut self.mounter] {
+                    helper.stop(FLUSH_TIMEOUT);
+                    helper.kill(Reason::Stopped);
+                }
+            }
+            _ => {}
+        }
+        !is_in_use && !self.service.is_running() && !self.mounter.is_running()
+    }
+
+    pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.service.descriptors().chain(self.mounter.descriptors())
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let abort = match self.stage {
+            Stage::Aborting(at) if self.fuse.is_some() => Some(at),
+            _ => None,
+        };
+        [self.service.deadline(), self.mounter.deadline(), abort]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}
+
+/// Returns a new FUSE connection and its detached mount. Neither step waits for the volume service.
+fn mount_fuse() -> Result<(OwnedFd, OwnedFd), Errno> {
+    let fuse = openat(
+        CWD,
+        "/dev/fuse",
+        OFlags::RDWR | OFlags::CLOEXEC | OFlags::NONBLOCK,
+        Mode::empty(),
+    )?;
+    let context = fsopen("fuse", FsOpenFlags::FSOPEN_CLOEXEC)?;
+    let number = fuse.as_raw_fd().to_string();
+    for (option, value) in [
+        ("fd", number.as_str()),
+        ("rootmode", "40700"),
+        ("user_id", "0"),
+        ("group_id", "0"),
+    ] {
+        fsconfig_set_string(&context, option, value)?;
+    }
+    fsconfig_create(&context)?;
+    Ok((
+        fuse,
+        fsmount(
+            &context,
+            FsMountFlags::FSMOUNT_CLOEXEC,
+            MountAttrFlags::empty(),
+        )?,
+    ))
+}

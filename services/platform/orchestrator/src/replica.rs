@@ -1,0 +1,165 @@
+//! This node's part of a replicated application.
+//!
+//! With the lease, the node attaches the volume and runs the application on it. Without the lease,
+//! it runs the same first process as a proxy to the node that has it. A change between the two is a
+//! restart of that process.
+
+use crate::attached_volume::{AttachedVolume, Stage};
+use manifests::Manifest;
+use protocol::applications::{Activity, ApplicationOffer, Assignment};
+use protocol::channel::ReceiveBuffer;
+use protocol::server_connections::{Port, RUNS_ON};
+use protocol::wire::Conversation;
+use std::time::{Duration, Instant};
+use supervision::{Reason, SupervisedProcess};
+
+/// For this long after a failure of its volume, the node asks that another one runs the application.
+const UNFIT_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct Replica {
+    is_assigned: bool,
+    /// The expiry of the lease, in milliseconds since boot.
+    until_ms: u64,
+    /// The node that runs the application, if that is another one.
+    pub(crate) node: Option<String>,
+    pub(crate) volume: Option<AttachedVolume>,
+    /// The running process was asked to make way for the other role.
+    is_switching: bool,
+    failed_at: Option<Instant>,
+}
+
+/// What must be done when a start of the application's process is due.
+#[derive(PartialEq, Eq)]
+pub(crate) enum NextStep {
+    Wait,
+    AttachVolume,
+    Start,
+}
+
+impl Replica {
+    pub(crate) fn assign(&mut self, process: &mut SupervisedProcess, assignment: &Assignment) {
+        let name = process.name();
+        let is_assigned = assignment.here.iter().any(|one| one == name);
+        let mut elsewhere = assignment.elsewhere.iter();
+        let node = elsewhere
+            .find(|(one, _)| one == name)
+            .and_then(|(_, nodes)| nodes.first().cloned());
+        if is_assigned && !self.is_assigned {
+            self.failed_at = None;
+        }
+        (self.is_assigned, self.until_ms) = (is_assigned, self.until_ms.max(assignment.until_ms));
+        if node != self.node {
+            self.node = node;
+            if self.volume.is_none() {
+                process.update(Vec::from_iter(self.proxy_setting()), Vec::new());
+            }
+        }
+    }
+
+    /// The setting that makes the process a proxy; `None` if it is to run the application.
+    pub(crate) fn proxy_setting(&self) -> Option<(String, String)> {
+        self.volume
+            .is_none()
+            .then(|| (RUNS_ON.into(), self.node.clone().unwrap_or_default()))
+    }
+
+    pub(crate) fn next_step(&self) -> NextStep {
+        match &self.volume {
+            Some(volume) if volume.is_mounted() && self.is_assigned => NextStep::Start,
+            None if self.is_assigned => NextStep::AttachVolume,
+            None if self.node.is_some() => NextStep::Start,
+            _ => NextStep::Wait,
+        }
+    }
+
+    /// Whether the application is assigned to this node, or has not finished stopping here.
+    pub(crate) fn is_here(&self) -> bool {
+        self.is_assigned || self.volume.is_some()
+    }
+
+    /// Records that the volume cannot be attached.
+    pub(crate) fn fail(&mut self, process: &mut SupervisedProcess, why: String) {
+        runtime::error!("cannot use the volume of {}: {why}", process.name());
+        self.failed_at = Some(Instant::now());
+        match process.is_running() {
+            true => process.kill(Reason::VolumeLost(why)),
+            false => drop(process.not_started(why)),
+        }
+    }
+
+    /// Enforces the lease, and moves the process and the volume towards this node's role.
+    pub(crate) fn turn(
+        &mut self,
+        process: &mut SupervisedProcess,
+        buffer: &mut ReceiveBuffer,
+        now_ms: u64,
+    ) {
+        let has_lease = now_ms < self.until_ms;
+        self.is_assigned &= has_lease;
+        if self.is_switching && !process.is_running() {
+            self.is_switching = false;
+            process.forget_exit();
+        }
+        if let Some(mut volume) = self.volume.take() {
+            let failure = volume.turn(process.name(), buffer);
+            match (volume.stage, failure) {
+                (Stage::Aborting(_), _) => {}
+                (_, Some(why)) => {
+                    self.fail(process, why);
+                    volume.abort();
+                }
+                _ if !has_lease => {
+                    runtime::warn!("the lease of {} has expired", process.name());
+                    process.kill(Reason::VolumeLost(
+                        "this node has no contact with a majority".into(),
+                    ));
+                    volume.abort();
+                }
+                (Stage::Mounting, _) if !self.is_assigned || process.is_stopped() => volume.abort(),
+                _ => {}
+            }
+            self.volume = (!volume.advance(process.is_running())).then_some(volume);
+        }
+        if process.is_running() && self.is_assigned != self.volume.is_some() && !self.is_switching {
+            self.is_switching = true;
+            process.restart(process.stop_timeout());
+        }
+        if !self.is_assigned {
+            // An idle application has left, and its proxy must run.
+            process.wake();
+        }
+    }
+
+    pub(crate) fn deadline(&self, now: Instant, now_ms: u64) -> Option<Instant> {
+        let left_ms = self.until_ms.checked_sub(now_ms).filter(|_| self.is_here());
+        let expiry = left_ms.map(|ms| now + Duration::from_millis(ms));
+        let volume = self.volume.as_ref().and_then(AttachedVolume::deadline);
+        [expiry, volume].into_iter().flatten().min()
+    }
+
+    pub(crate) fn offer(
+        &self,
+        manifest: &Manifest,
+        process: &SupervisedProcess,
+        is_stopping: bool,
+    ) -> ApplicationOffer {
+        let is_serving = (process.is_ready() && self.volume.is_some()) || process.is_idle();
+        let uses = manifest
+            .calls
+            .iter()
+            .filter(|call| call.conversation == Port::NAME);
+        ApplicationOffer {
+            name: manifest.name.clone(),
+            serial: manifest.volume.map_or(0, |volume| volume.serial),
+            memory_mb: manifest.limits.memory_mb,
+            uses: uses.map(|call| call.service.clone()).collect(),
+            activity: match self.is_here() {
+                true if self.is_assigned && is_serving => Activity::Serving,
+                true => Activity::Changing,
+                false => Activity::Standby,
+            },
+            is_fit: !is_stopping && self.failed_at.is_none_or(|at| at.elapsed() > UNFIT_TIME),
+        }
+    }
+}
