@@ -3,6 +3,7 @@
 //! Programs trust loopback addresses, and many trust private networks. So a client that cannot keep
 //! its own address gets a substitute from 240.0.0.0/7, which is reserved (RFC 1112, 4).
 
+use protocol::tunnel::Client;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
@@ -26,17 +27,6 @@ pub enum LoopbackClients {
     Host,
     /// All clients, as in release 0.2.
     All,
-}
-
-/// The origin of a connection to the program.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Client {
-    /// `--listen`.
-    At(IpAddr),
-    /// `--site`.
-    Web,
-    /// `--use`.
-    Server,
 }
 
 impl LoopbackClients {

@@ -2,8 +2,8 @@
 //! in the server's network namespace, so that the program sees its address and responses reach the
 //! right client.
 
-use crate::clients::Client;
 use crate::network::Network;
+use protocol::tunnel::Client;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;

@@ -10,7 +10,8 @@
 //! finds the other end of each connection and [`datagrams`] of each UDP packet, [`name_server`]
 //! answers DNS, [`hosts`] gives addresses to names and [`clients`] to clients, [`splice`] moves the
 //! bytes and [`tls`] encrypts them, [`idle`] detects inactivity, and [`control`] reads the
-//! operator's changes at run time.
+//! operator's changes at run time. For a replicated server that runs on another node, this process
+//! is only a [`proxy`] to the [`tunnel_server`] there.
 #![deny(unsafe_code)]
 
 mod clients;
@@ -21,9 +22,11 @@ mod idle;
 mod name_server;
 mod network;
 mod program;
+mod proxy;
 mod splice;
 mod sys;
 mod tls;
+mod tunnel_server;
 mod workload;
 
 pub use clients::LoopbackClients;
@@ -32,13 +35,15 @@ pub use network::{Connectivity, S3_HOST, S3_PORT};
 pub use program::{ACTIVATE, INITIAL, START_FILE, Start};
 
 use network::Network;
-use protocol::server_connections::Port;
+use protocol::server_connections::{Port, RUNS_ON};
+use protocol::tunnel::Tunnel;
+use proxy::Proxy;
 use runtime::{Conversations, Given};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
 use std::os::fd::AsFd;
 use std::time::Duration;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::spawn_local;
 use workload::Workload;
 
 /// A message for the log.
@@ -84,6 +89,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         true => containers::Application::read()?,
         false => None,
     };
+    let (service, runs_on) = (given.service().to_owned(), given.setting(RUNS_ON).ok());
     let supervisor = given.finish()?;
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
     // No file can grow beyond the server's disk limit.
@@ -91,7 +97,25 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     setrlimit(Resource::Fsize, Rlimit { current, maximum })?;
     runtime::run(bus, async |bus| {
         let port = connectivity.port;
-        let network = Network::new(bus, connectivity, loopback_clients, application.as_ref());
+        let proxy = runs_on.map(|node| Proxy::new(bus.clone(), service, node));
+        let network = Network::new(
+            bus,
+            connectivity,
+            loopback_clients,
+            application.as_ref(),
+            proxy,
+        );
+        if let Some(proxy) = &network.proxy {
+            supervisor.ready("as a proxy")?;
+            spawn_local(runtime::answer_door(
+                door,
+                Conversations::of::<Port, _>(network.clone()),
+            ));
+            let _listeners = network.serve_listeners(listeners);
+            let follow =
+                |mut update: Given| update.setting(RUNS_ON).map(|node| proxy.set_node(node));
+            return Ok(runtime::supervise_with_updates(&supervisor, || true, follow).await?);
+        }
         network.open_egress().await?;
         let start = async {
             control::wait_while_paused().await;
@@ -101,6 +125,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             started = start => started?,
             stopped = runtime::supervise(&supervisor, || true) => return Ok(stopped?),
         };
+        // Outlives `serve`, so that open connections last until the program has stopped.
+        let tasks = &mut tokio::task::JoinSet::new();
         let serve = async {
             workload.wait_started(port.is_some()).await?;
             network.wait_until_listening().await;
@@ -114,13 +140,9 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             }
             spawn_local(runtime::answer_door(
                 door,
-                Conversations::of::<Port, _>(network.clone()),
+                Conversations::of::<Port, _>(network.clone()).and::<Tunnel, _>(network.clone()),
             ));
-            let serve = |(name, listener): (String, _)| network.serve_listener(&name, listener);
-            let tasks = listeners
-                .into_iter()
-                .map(serve)
-                .collect::<Result<Vec<_>, _>>()?;
+            *tasks = network.serve_listeners(listeners);
             if idle_s == 0 {
                 std::future::pending::<()>().await;
             }
@@ -128,7 +150,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
                 .wait_idle(Duration::from_secs(idle_s), || workload.runs_commands())
                 .await;
             // New clients wait in the listen backlog, and trigger the next start.
-            tasks.iter().for_each(JoinHandle::abort);
+            tasks.abort_all();
             Ok(())
         };
         let result = tokio::select! {

@@ -1,10 +1,11 @@
 //! The connections into and out of a server's network namespace.
 
-use crate::clients::{Client, LoopbackClients};
+use crate::clients::LoopbackClients;
 use crate::control::{LiveRights, Right};
 use crate::hosts::Hosts;
 use crate::idle::Activity;
 use crate::name_server::{DNS_PORT, NameServer};
+use crate::proxy::Proxy;
 use crate::{Error, POLL_INTERVAL, datagrams, splice, tls};
 use containers::Application;
 use manifests::{OWN_S3, Outside, WEB_PORTS, port_of, port_of_any_host};
@@ -13,6 +14,7 @@ use protocol::Conversation;
 use protocol::bus::Accept;
 use protocol::handshakes::Handshakes;
 use protocol::server_connections::Port;
+use protocol::tunnel::Client;
 use runtime::log::LimitWarning;
 use runtime::{Bus, CallError, Link, Serve};
 use rustix::process::{Resource, getrlimit};
@@ -28,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::{JoinSet, spawn_local};
 
 /// The S3 host name for servers that have bucket access.
 pub const S3_HOST: &str = "s3";
@@ -41,6 +43,9 @@ const LOOPBACK_INDEX: u32 = 1;
 const RESERVED_DESCRIPTORS: u64 = 400;
 /// The maximum number of attempts to connect to another server while it restarts or wakes up.
 const ATTEMPTS_MAX: u32 = 3;
+
+/// The pause between requests for a listener whose address is in use.
+const LISTENER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The ports of a server, and the hosts that it may reach.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -77,6 +82,8 @@ pub(crate) struct Network {
     slots_max: usize,
     warning: LimitWarning,
     pub(crate) activity: Activity,
+    /// Set if the program runs on another node.
+    pub(crate) proxy: Option<Proxy>,
 }
 
 impl Network {
@@ -85,6 +92,7 @@ impl Network {
         granted: Connectivity,
         loopback_clients: LoopbackClients,
         application: Option<&Application>,
+        proxy: Option<Proxy>,
     ) -> Rc<Self> {
         let mut hosts = Hosts::default();
         hosts.own = application.map(Application::hosts).unwrap_or_default();
@@ -106,6 +114,7 @@ impl Network {
             slots_max,
             activity: Activity::new(),
             warning: LimitWarning::new(),
+            proxy,
         })
     }
 
@@ -129,7 +138,29 @@ impl Network {
             .await;
     }
 
-    async fn connect_to_program(&self, client: Client, port: u16) -> io::Result<TcpStream> {
+    /// Whether the program may get this client of another node at this port.
+    pub(crate) fn accepts(&self, client: Client, port: u16) -> bool {
+        let is_listener = || {
+            self.granted
+                .listeners
+                .values()
+                .any(|one| one.number == port && !one.is_udp)
+        };
+        !self.activity.is_stopping()
+            && match client {
+                Client::At(_) => is_listener() && self.rights.allow(&Right::Listen),
+                Client::Web | Client::Server => self.granted.port == Some(port),
+            }
+    }
+
+    pub(crate) async fn connect_to_program(
+        &self,
+        client: Client,
+        port: u16,
+    ) -> io::Result<TcpStream> {
+        if let Some(proxy) = &self.proxy {
+            return proxy.connect(client, port).await;
+        }
         self.activity.record();
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
         for source in self.loopback_clients.sources(client) {
@@ -167,40 +198,65 @@ impl Network {
         connected
     }
 
+    /// Serves all listeners of the manifest. One that is not among `given` had its address in use,
+    /// and is served once the node has opened it.
+    pub(crate) fn serve_listeners(self: &Rc<Self>, given: Vec<(String, OwnedFd)>) -> JoinSet<()> {
+        let (mut given, mut tasks) = (BTreeMap::from_iter(given), JoinSet::new());
+        // Tunnels carry no UDP.
+        let is_served =
+            |(_, inner): &(_, &container_spec::Port)| !inner.is_udp || self.proxy.is_none();
+        for (name, inner) in self.granted.listeners.iter().filter(is_served) {
+            let (network, name, inner, socket) =
+                (self.clone(), name.clone(), *inner, given.remove(name));
+            tasks.spawn_local(async move {
+                let socket = match socket {
+                    Some(socket) => socket,
+                    None => network.wait_for_listener(&name).await,
+                };
+                if let Err(error) = network.serve_listener(&name, inner, socket).await {
+                    runtime::error!("cannot serve port {}: {error}", inner.number);
+                }
+            });
+        }
+        tasks
+    }
+
+    async fn wait_for_listener(&self, name: &str) -> OwnedFd {
+        loop {
+            if let Ok(socket) = self.bus.listen(name).await {
+                return socket;
+            }
+            tokio::time::sleep(LISTENER_RETRY_DELAY).await;
+        }
+    }
+
     /// Passes the clients of the listener with this grant name to the program, until access is
     /// withdrawn. Clients wait while the rights cannot be read.
-    pub(crate) fn serve_listener(
+    async fn serve_listener(
         self: &Rc<Self>,
         name: &str,
+        inner: container_spec::Port,
         socket: OwnedFd,
-    ) -> Result<JoinHandle<()>, Error> {
-        let inner = *self
-            .granted
-            .listeners
-            .get(name)
-            .ok_or("a listener has no port")?;
-        let (network, port) = (self.clone(), inner.number);
+    ) -> io::Result<()> {
+        let port = inner.number;
         if inner.is_udp {
             let listener = Rc::new(UdpSocket::from_std(socket.into())?);
-            return Ok(spawn_local(async move {
-                let serve = async || {
-                    if let Err(error) = datagrams::serve(&network, &listener, port).await {
-                        runtime::warn!("UDP port {port}: {error}");
-                        tokio::time::sleep(POLL_INTERVAL).await;
-                    }
-                };
-                network.while_listening(serve).await;
-            }));
+            let serve = async || {
+                if let Err(error) = datagrams::serve(self, &listener, port).await {
+                    runtime::warn!("UDP port {port}: {error}");
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            };
+            self.while_listening(serve).await;
+            return Ok(());
         }
         let listener = TcpListener::from_std(socket.into())?;
         let has_tls = self.granted.tls_listeners.contains(name);
         let join =
             async move |network: &Self, stream| network.serve_client(stream, port, has_tls).await;
-        Ok(spawn_local(async move {
-            network
-                .while_listening(async || network.accept(&listener, true, join).await)
-                .await;
-        }))
+        self.while_listening(async || self.accept(&listener, true, join).await)
+            .await;
+        Ok(())
     }
 
     async fn serve_client(&self, client: TcpStream, port: u16, has_tls: bool) -> Result<(), Error> {
@@ -250,7 +306,7 @@ impl Network {
     }
 
     /// Waits until another client may connect.
-    async fn take_slot(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn take_slot(&self) -> Option<OwnedSemaphorePermit> {
         if self.slots.available_permits() == 0 {
             self.warning.log(format_args!(
                 "too many connections for its limit of open files; new clients wait"
@@ -268,7 +324,7 @@ impl Network {
         is_client: bool,
         serve: impl AsyncFn(&Self, TcpStream) -> Result<(), Error> + Copy + 'static,
     ) {
-        let mut tasks = tokio::task::JoinSet::new();
+        let mut tasks = JoinSet::new();
         loop {
             while tasks.try_join_next().is_some() {}
             let Ok((stream, _)) = listener.accept().await else {

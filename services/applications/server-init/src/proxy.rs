@@ -1,0 +1,160 @@
+//! Stands in for a replicated application that runs on another node. Each client gets a local
+//! socket, as it would from the program, and its bytes travel through a tunnel.
+
+use crate::POLL_INTERVAL;
+use crate::tunnel_server::{read, write};
+use protocol::Conversation;
+use protocol::tunnel::{Client, Tunnel, TunnelAnswer, TunnelCall};
+use runtime::{AsyncChannel, Bus, CALLS_MAX};
+use std::io;
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{sleep, timeout};
+
+/// How long a client waits for the application, which covers a failover.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// A stream can have a read, a write and its close in progress, and a connection carries a limited
+/// number of calls.
+const STREAMS_PER_LINK_MAX: usize = CALLS_MAX / 3;
+
+pub(crate) struct Proxy {
+    bus: Bus,
+    service: String,
+    /// The node that runs the application; empty while there is none.
+    node: watch::Sender<String>,
+    links: Mutex<Vec<Rc<Link>>>,
+}
+
+/// A connection to the application's init. Each stream holds a reference.
+struct Link {
+    node: String,
+    client: runtime::Client<Tunnel>,
+    channel: AsyncChannel,
+}
+
+impl Proxy {
+    pub(crate) fn new(bus: Bus, service: String, node: String) -> Self {
+        Self {
+            bus,
+            service,
+            node: watch::Sender::new(node),
+            links: Mutex::default(),
+        }
+    }
+
+    /// Follows the application to another node.
+    pub(crate) fn set_node(&self, node: String) {
+        self.node.send_replace(node);
+    }
+
+    pub(crate) async fn connect(&self, client: Client, port: u16) -> io::Result<TcpStream> {
+        let (ours, theirs) = socket_pair().await?;
+        let mut node = self.node.subscribe();
+        let open = async {
+            loop {
+                let name = node.borrow_and_update().clone();
+                tokio::select! {
+                    opened = self.open(&name, client, port), if !name.is_empty() => return opened,
+                    _ = node.changed() => {}
+                }
+            }
+        };
+        let (link, stream) = timeout(CONNECT_TIMEOUT, open).await?;
+        tokio::task::spawn_local(async move {
+            // A node that has lost the application may never answer. One that hands it over is given
+            // the time to finish its responses.
+            let has_moved = node.wait_for(|node| !node.is_empty() && *node != link.node);
+            tokio::select! {
+                _ = link.carry(stream, &ours) => {}
+                _ = has_moved => return link.channel.hang_up(),
+            }
+            drop(ours);
+            let _ = link.call(TunnelCall::Close(stream)).await;
+        });
+        Ok(theirs)
+    }
+
+    /// Tries until the application on `node` accepts the stream.
+    async fn open(&self, node: &str, client: Client, port: u16) -> (Rc<Link>, u64) {
+        loop {
+            if let Some(link) = self.link(node).await
+                && let Ok(TunnelAnswer::Opened(stream)) =
+                    link.call(TunnelCall::Open { client, port }).await
+            {
+                return (link, stream);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// A connection to `node` with room for another stream.
+    async fn link(&self, node: &str) -> Option<Rc<Link>> {
+        let mut links = self.links.lock().await;
+        links.retain(|link| {
+            link.node == node && !link.client.ended() && !link.client.needs_replacement()
+        });
+        if let Some(link) = links
+            .iter()
+            .find(|link| Rc::strong_count(link) <= STREAMS_PER_LINK_MAX)
+        {
+            return Some(link.clone());
+        }
+        let channel = self
+            .bus
+            .open_on(&self.service, Tunnel::NAME, node)
+            .await
+            .ok()?;
+        let client = runtime::Client::over(channel.clone());
+        links.push(Rc::new(Link {
+            node: node.into(),
+            client,
+            channel,
+        }));
+        links.last().cloned()
+    }
+}
+
+impl Link {
+    async fn call(&self, call: TunnelCall) -> io::Result<TunnelAnswer> {
+        match self.client.call(&call, &[]).await {
+            Ok((TunnelAnswer::Failed, _)) | Err(_) => Err(io::ErrorKind::ConnectionReset.into()),
+            Ok((answer, _)) => Ok(answer),
+        }
+    }
+
+    /// Returns when both directions have ended, or one has failed.
+    async fn carry(&self, stream: u64, socket: &TcpStream) -> io::Result<()> {
+        let requests = async {
+            loop {
+                let bytes = read(socket).await?;
+                let is_last = bytes.is_empty();
+                // An application that stops reading may still send its response.
+                if self.call(TunnelCall::Write(stream, bytes)).await.is_err() || is_last {
+                    return Ok::<_, io::Error>(());
+                }
+            }
+        };
+        let responses = async {
+            while let TunnelAnswer::Bytes(bytes) = self.call(TunnelCall::Read(stream)).await? {
+                write(socket, &bytes).await?;
+                if bytes.is_empty() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        tokio::try_join!(requests, responses).map(drop)
+    }
+}
+
+/// Two connected TCP sockets. No program runs in this network namespace, so nobody else connects.
+async fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let theirs = TcpStream::connect(listener.local_addr()?).await?;
+    let (ours, _) = listener.accept().await?;
+    ours.set_nodelay(true).map(|()| (ours, theirs))
+}
