@@ -1,9 +1,10 @@
 //! Init's responses to the `console` service.
 
-use crate::{Init, appliance_facts, server_command, upgrade};
+use crate::{Init, appliance_facts, server_command, trust, upgrade};
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
 use protocol::text::os_error;
+use std::os::fd::AsFd;
 use std::{fs, io};
 
 /// The response to `reboot` on a host.
@@ -107,7 +108,19 @@ impl Init {
             | InspectCall::ServerResult => {
                 let answered = self.administer(call);
                 self.upload.clean_up();
-                answered.unwrap_or_else(|why| InspectAnswer::Refused(os_error(&why)))
+                or_refused(answered)
+            }
+            InspectCall::SyncApplications => {
+                let started = server_command::start(server_command::SYNC, Vec::new(), config);
+                or_refused(started.map(|()| InspectAnswer::Done))
+            }
+            InspectCall::SyncResult => or_refused(server_command::result(
+                server_command::SYNC,
+                config.data.path(),
+            )),
+            InspectCall::Trust { nodes, is_initial } => {
+                let added = trust::add(config.data.as_fd(), &nodes, is_initial);
+                or_refused(added.map(|()| InspectAnswer::Done).map_err(Into::into))
             }
             InspectCall::Power(then) => {
                 log.info(format!("an operator requested {then:?}"));
@@ -140,9 +153,15 @@ impl Init {
                     data.join(server_command::UPLOAD),
                 )?;
             }
-            InspectCall::ServerCommand(words) => server_command::start(words, config)?,
-            _ => return server_command::result(data),
+            InspectCall::ServerCommand(words) => {
+                server_command::start(server_command::COMMAND, words, config)?
+            }
+            _ => return server_command::result(server_command::COMMAND, data),
         }
         Ok(InspectAnswer::Done)
     }
+}
+
+fn or_refused(result: io::Result<InspectAnswer>) -> InspectAnswer {
+    result.unwrap_or_else(|why| InspectAnswer::Refused(os_error(&why)))
 }

@@ -47,6 +47,9 @@ const START_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// The pause before the bus retries opening its sockets.
 const BUS_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The pause between attempts to open a listener whose address is in use.
+const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// The daemons and the resources needed to start them.
 pub(crate) struct Daemons {
     daemons: Vec<SupervisedProcess>,
@@ -57,6 +60,8 @@ pub(crate) struct Daemons {
     resources: DaemonResources,
     processes: Processes,
     stopping: bool,
+    /// When [`Daemons::retry_listeners`] has work.
+    listeners_due: Option<Instant>,
 }
 
 /// The events of one event loop iteration.
@@ -99,6 +104,7 @@ impl Daemons {
             resources,
             processes: Processes::new()?,
             stopping: false,
+            listeners_due: Some(Instant::now()),
         })
     }
 
@@ -106,6 +112,7 @@ impl Daemons {
     /// starting with the bus.
     pub(crate) fn reload(&mut self, config: &Config, identity: &Identity) -> Result<(), Error> {
         self.resources.load(config, identity)?;
+        self.listeners_due = Some(Instant::now());
         self.policy = config.guests.policy.clone();
         let position = |name| self.daemons.iter().position(|one| one.name() == name);
         if let (None, Some(at)) = (position(APP_SPAWNER), position("orchestrator"))
@@ -129,6 +136,27 @@ impl Daemons {
             }
         }
         Ok(())
+    }
+
+    /// Gives the bus those listeners of replicated servers whose address has become free.
+    pub(crate) fn retry_listeners(&mut self, config: &Config) {
+        if self
+            .listeners_due
+            .take_if(|due| *due <= Instant::now())
+            .is_none()
+        {
+            return;
+        }
+        let listeners = &mut self.resources.guest_listeners;
+        let (opened, is_incomplete) =
+            listeners.retry(&self.policy, |at| (config.listen)(at, &config.node));
+        self.listeners_due = is_incomplete.then(|| Instant::now() + LISTEN_RETRY_DELAY);
+        if let Some(bus) = self.daemons.iter().find(|one| one.name() == "bus") {
+            attach(
+                bus,
+                listeners.open().filter(|(name, _)| opened.contains(name)),
+            );
+        }
     }
 
     /// Restarts all installed servers, as part of a rolling restart.
@@ -210,6 +238,7 @@ impl Daemons {
             root: self.resources.root_of(name),
             tree: None,
             folder: None,
+            volume: None,
             grants: opened.chain(self.resources.shared_with(name)).collect(),
             settings: self.resources.settings_of(name),
         };
@@ -251,7 +280,10 @@ impl Daemons {
     /// When [`Daemons::turn`] must next run, even if no descriptor becomes readable.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let daemons = self.daemons.iter();
-        daemons.filter_map(SupervisedProcess::deadline).min()
+        daemons
+            .filter_map(SupervisedProcess::deadline)
+            .chain(self.listeners_due)
+            .min()
     }
 
     /// Handles the events of all daemons since the last turn: collects their logs, and logs their

@@ -55,6 +55,25 @@ impl GuestListeners {
         }
     }
 
+    /// Tries again to open the listeners of replicated servers. Nodes that share a host take turns
+    /// with such an address. Returns the new listeners, and whether any is still missing.
+    pub(crate) fn retry(
+        &mut self,
+        policy: &Policy,
+        listen: impl Fn(Endpoint) -> Result<OwnedFd, String>,
+    ) -> (Vec<String>, bool) {
+        let replicated = policy.all().into_iter().filter(|one| one.volume.is_some());
+        let (mut opened, mut is_incomplete) = (Vec::new(), false);
+        for at in replicated.flat_map(Manifest::own_addresses) {
+            if let Some(slot @ Err(_)) = self.0.get_mut(&at) {
+                *slot = listen(at);
+                is_incomplete |= slot.is_err();
+                opened.extend(slot.is_ok().then(|| format!("listener:{at}")));
+            }
+        }
+        (opened, is_incomplete)
+    }
+
     /// The open listeners, under the names that the bus uses.
     pub(crate) fn open(&self) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
         let all = self.0.iter();

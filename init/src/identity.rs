@@ -1,6 +1,6 @@
 //! The keys of the node, derived from a seed that init generates at the first start and keeps.
 //!
-//! The seed leaves this module only as a hash. Only the bus gets the Ed25519 seed, with which it
+//! The seed leaves this module only as a hash. Of the daemons, only the bus gets the Ed25519 seed, with which it
 //! authenticates the node to other buses. Only membership gets the X25519 secret, which encrypts
 //! datagrams. Neither secret reveals anything about the other.
 
@@ -54,6 +54,11 @@ impl Keys {
             identity,
             gossip: blake3::derive_key(GOSSIP_CONTEXT, seed),
         }
+    }
+
+    /// For [`crate::trust`].
+    pub(crate) fn signing_key(&self) -> SigningKey {
+        SigningKey::from_bytes(&self.identity)
     }
 
     /// The secrets that a daemon gets at its start, by name, each in a sealed memory file of 32

@@ -25,6 +25,7 @@ pub mod server_command;
 mod settings;
 mod sockets;
 mod ssh;
+pub mod trust;
 mod upload;
 
 pub use appliance::Devices;
@@ -262,6 +263,7 @@ impl Init {
         let mut buffer = ReceiveBuffer::new();
         loop {
             self.daemons.start_due(&mut self.log);
+            self.daemons.retry_listeners(&self.config);
             self.wait()?;
             self.read_signals();
             self.serve_devices();

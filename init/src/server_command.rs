@@ -22,16 +22,34 @@ pub const UPLOAD: &str = "server.upload";
 pub const SUCCEEDED: &str = "Done.";
 /// The environment variable that passes the `authorities` of node.toml.
 pub const AUTHORITIES: &str = "TROUSSEAU_AUTHORITIES";
-/// The command's output file, locked while the command runs.
-const OUTPUT: &str = "server.output";
+/// The `argv[0]` of the process that installs the cluster's replicated applications on this node.
+/// Its argument is the data directory.
+pub const SYNC_ROLE: &str = "sync-apps";
 
-pub(crate) fn start(arguments: Vec<String>, config: &Config) -> io::Result<()> {
+/// A kind of process, of which one runs at a time.
+#[derive(Clone, Copy)]
+pub(crate) struct Job {
+    role: &'static str,
+    /// Its output file, locked while it runs.
+    output: &'static str,
+}
+
+pub(crate) const COMMAND: Job = Job {
+    role: ROLE,
+    output: "server.output",
+};
+pub(crate) const SYNC: Job = Job {
+    role: SYNC_ROLE,
+    output: "sync.output",
+};
+
+pub(crate) fn start(job: Job, arguments: Vec<String>, config: &Config) -> io::Result<()> {
     let (data, node) = (config.data.path(), &config.node);
     let output = File::options()
         .create(true)
         .append(true)
         .mode(0o600)
-        .open(data.join(OUTPUT))?;
+        .open(data.join(job.output))?;
     output
         .try_lock()
         .map_err(|_| io::Error::other("another command is still running; see `server result`"))?;
@@ -46,7 +64,7 @@ pub(crate) fn start(arguments: Vec<String>, config: &Config) -> io::Result<()> {
     }
     // Init reaps the process like any orphan.
     Command::new("/proc/self/exe")
-        .arg0(ROLE)
+        .arg0(job.role)
         .arg(data)
         .args(arguments)
         .envs(
@@ -61,9 +79,9 @@ pub(crate) fn start(arguments: Vec<String>, config: &Config) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn result(data: &Path) -> io::Result<InspectAnswer> {
-    let mut output =
-        File::open(data.join(OUTPUT)).map_err(|_| io::Error::other("no command has run yet"))?;
+pub(crate) fn result(job: Job, data: &Path) -> io::Result<InspectAnswer> {
+    let mut output = File::open(data.join(job.output))
+        .map_err(|_| io::Error::other("no command has run yet"))?;
     if output.try_lock().is_err() {
         return Ok(InspectAnswer::Done);
     }

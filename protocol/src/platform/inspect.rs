@@ -178,6 +178,19 @@ pub enum InspectCall {
     /// To `init`: reads the installed servers and the operator's services again, and sends the new
     /// policy to the daemons → [`InspectAnswer::Done`]. Repeating it is harmless.
     ReloadGuests,
+    /// To `init`: starts the process that installs and removes the cluster's replicated
+    /// applications on this node → [`InspectAnswer::Done`]. That process verifies their signatures.
+    SyncApplications,
+    /// The outcome of that process, as for [`InspectCall::ServerResult`].
+    SyncResult,
+    /// To `init`: accepts applications that these nodes have signed → [`InspectAnswer::Done`].
+    /// Harmless to repeat.
+    Trust {
+        /// Their keys.
+        nodes: Vec<crate::cluster::NodeKey>,
+        /// Do nothing if this node has a list of trusted nodes already.
+        is_initial: bool,
+    },
 }
 
 /// A program that has been installed in place of the running one.

@@ -204,6 +204,11 @@ impl Console {
         link.ok_or_else(|| CommandError::Failed("operators may not make this call".into()))
     }
 
+    /// Calls init. Never retried.
+    pub async fn call_init(&self, call: InspectCall) -> Result<InspectAnswer, CommandError> {
+        self.call_once(Supervisor::Init, call).await
+    }
+
     /// Queries a supervisor. Retried if the response is lost.
     pub(crate) async fn inspect(
         &self,
@@ -238,7 +243,7 @@ impl Console {
         let is_server = grants
             .policy
             .get(service)
-            .is_some_and(|one| one.tree.is_some());
+            .is_some_and(|one| one.tree.is_some() || one.helper);
         Ok(match daemons.iter().any(|daemon| daemon.name == service) {
             true => Supervisor::Init,
             false if is_server => Supervisor::AppSpawner,

@@ -83,6 +83,9 @@ pub(crate) enum ServerCommand {
     /// Over ssh: begin `uninstall`.
     #[command(add = admin("server uninstall wiki"))]
     Uninstall(Arguments),
+    /// Over ssh: begin `volume replicate` or `volume delete`.
+    #[command(add = admin("server volume replicate wiki --yes"))]
+    Volume(Arguments),
     /// Over ssh: begin `backup --server`.
     #[command(add = admin("server backup --server wiki"))]
     Backup(Arguments),
@@ -138,6 +141,7 @@ impl ServerCommand {
             Self::Update(arguments) => ("update", arguments),
             Self::Withdraw(arguments) => ("withdraw", arguments),
             Self::Uninstall(arguments) => ("uninstall", arguments),
+            Self::Volume(arguments) => ("volume", arguments),
             Self::Backup(arguments) => ("backup", arguments),
             Self::Restore(arguments) => ("restore", arguments),
             Self::Run(arguments) => ("run", arguments),

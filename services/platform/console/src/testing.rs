@@ -219,6 +219,8 @@ pub struct MockNode {
     pub upgrade: RefCell<Option<Upgrade>>,
     /// The orders to stop that init got.
     pub powers: RefCell<Vec<Power>>,
+    /// The arguments of each [`InspectCall::Trust`].
+    pub trusted: RefCell<Vec<(Vec<NodeKey>, bool)>>,
     /// The number of calls to all services.
     pub asked: Cell<u32>,
     /// The error for all further changes.
@@ -369,6 +371,10 @@ impl MockNode {
             }
             (true, InspectCall::Restart { .. }) => {
                 self.restarts.set(self.restarts.get() + 1);
+                InspectAnswer::Done
+            }
+            (true, InspectCall::Trust { nodes, is_initial }) => {
+                self.trusted.borrow_mut().push((nodes, is_initial));
                 InspectAnswer::Done
             }
             (true, InspectCall::Power(then)) => {

@@ -2,8 +2,8 @@
 
 use crate::buckets::functions::FunctionCommand;
 use crate::{
-    access_keys, buckets, certificates, clock, disk, explain, history, kms, layout, leaving,
-    prometheus, publish, reach, recovery, requests, signed, snapshots, status, upkeep,
+    access_keys, applications, buckets, certificates, clock, disk, explain, history, kms, layout,
+    leaving, prometheus, publish, reach, recovery, requests, signed, snapshots, status, upkeep,
 };
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{admin, admin_unaudited, inspect};
@@ -102,6 +102,27 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<layout::Command>,
     },
+    /// Move a replicated application to another node.
+    ///
+    /// The command returns when the application serves there. See docs/operations/failover.md.
+    #[command(add = admin("move db attic"))]
+    Move {
+        /// The application.
+        application: String,
+        /// Its next node.
+        node: String,
+        /// Return as soon as the application is assigned to the node.
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Let applications that are installed on another node run on this one.
+    ///
+    /// `layout assign` does this, too. See docs/operations/failover.md#trust.
+    #[command(add = admin("trust attic"))]
+    Trust {
+        /// The other node.
+        node: String,
+    },
     /// Drain or remove a node.
     #[command(subcommand)]
     Node(NodeCommand),
@@ -123,6 +144,9 @@ pub(crate) enum Command {
     /// For `install` and `apps`: where this node serves a web site.
     #[command(hide = true, add = inspect(""))]
     SiteUrl { site: String },
+    /// For `install` and `apps`: where the replicated applications run.
+    #[command(hide = true, add = inspect(""))]
+    Placement,
     /// For the notifier: the conditions that alerts report.
     #[command(hide = true, add = inspect(""))]
     Findings,
@@ -172,6 +196,13 @@ impl Command {
             }
             Self::Node(_) => return None,
             Self::Cluster(command) => command.run(console).await,
+            Self::Move {
+                application,
+                node,
+                no_wait,
+            } => applications::move_to(console, &application, &node, !no_wait).await,
+            Self::Trust { node } => applications::trust(console, &node).await,
+            Self::Placement => applications::placement(console).await,
             Self::Shards => upkeep::shards(console).await,
             Self::Sweep => upkeep::sweep(console).await,
             Self::Lifecycle => upkeep::lifecycle(console).await,

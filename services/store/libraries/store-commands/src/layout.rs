@@ -178,6 +178,7 @@ async fn assign(
         zone: zone.unwrap_or_else(|| entry.zone.clone()),
         capacity_bytes: capacity.unwrap_or(entry.capacity_bytes),
     };
+    crate::applications::trust_key(console, role.key).await?;
     edit(console, LayoutEdit::Assign(role), &roster).await
 }
 

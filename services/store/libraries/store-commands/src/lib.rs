@@ -8,6 +8,7 @@
 
 mod access_keys;
 
+mod applications;
 mod backup_times;
 mod buckets;
 mod certificate_status;
@@ -80,6 +81,7 @@ pub fn run(
     history::open(given.descriptor("history").ok());
     let prepare = async |console: &Rc<Console>| {
         tokio::task::spawn_local(history::record(console.clone()));
+        tokio::task::spawn_local(applications::follow(console.clone()));
         tokio::task::spawn_local(servers::inventory::publish(console.clone()));
         if has_https {
             tokio::task::spawn_local(certificate_status::Survey::repeat(console.clone()));

@@ -165,6 +165,11 @@ async fn take(
 
 async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> Answer {
     let (bucket, snapshot) = find_snapshot(console, bucket, name).await?;
+    if let Some(application) = protocol::volumes::application_of(&bucket.name) {
+        return Err(CommandError::Failed(format!(
+            "this would damage the volume of {application}; use `trousseau restore {application} --at TIME`"
+        )));
+    }
     let before = format!("before-restore-{}", time_as_name());
     let before = take(console, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
     let start = Instant::now();

@@ -1,6 +1,7 @@
 //! `status`: the cluster's data safety with advice, a table of all nodes, and this node's details.
 
 use crate::QUERY_TIMEOUT;
+use crate::applications::findings::Applications;
 use crate::backup_times;
 use crate::buckets;
 use crate::certificate_status::Survey;
@@ -132,13 +133,21 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))
     };
-    let (store, (fields, notes), servers) =
-        tokio::join!(store, auxiliary_checks(console), Servers::read(console));
+    let (store, (fields, notes), servers, applications) = tokio::join!(
+        store,
+        auxiliary_checks(console),
+        Servers::read(console),
+        Applications::read(console)
+    );
     let (membership, mut node) = store?;
-    for (name, value) in fields {
+    for (name, value) in fields
+        .into_iter()
+        .chain(applications.to_json().map(|all| ("applications", all)))
+    {
         node.add(name, value);
     }
-    let mut assessment = servers.amend(membership.assess(node.name(), servers.noun()));
+    let mut assessment =
+        applications.amend(servers.amend(membership.assess(node.name(), servers.noun())));
     assessment.findings.extend(notes);
     Ok((node, membership, assessment))
 }

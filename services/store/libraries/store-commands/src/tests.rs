@@ -125,6 +125,19 @@ fn layout_labels_the_current_and_the_new_one() {
 }
 
 #[test]
+fn assigned_node_is_trusted() {
+    run(async {
+        let mock = MockNode::new();
+        text(&console(&mock), &["layout", "assign", "cellar"]).await;
+        let trusted = mock.trusted.borrow();
+        assert_eq!(
+            trusted.last(),
+            Some(&(vec![protocol::cluster::NodeKey([3; 32])], false))
+        );
+    });
+}
+
+#[test]
 fn first_key_is_the_same_each_time() {
     run(async {
         let mock = MockNode::new();

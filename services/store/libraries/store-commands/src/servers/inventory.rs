@@ -37,7 +37,9 @@ pub(super) struct Installed {
 pub(super) fn own(console: &Console) -> Vec<Installed> {
     let grants = console.grants();
     let manifests = grants.policy.all().into_iter();
-    let servers = manifests.filter(|manifest| manifest.tree.is_some() && !manifest.on_demand);
+    let servers = manifests.filter(|manifest| {
+        manifest.tree.is_some() && !manifest.on_demand && manifest.volume.is_none()
+    });
     let installed = servers.map(|manifest| {
         let setting = |name: &str| manifest.settings.get(name);
         Installed {

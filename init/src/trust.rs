@@ -1,0 +1,136 @@
+//! The nodes whose signatures on applications this node accepts, and its own signing key.
+//!
+//! The list is a file that no service can write. It begins with the members at the time when this
+//! node joins its cluster, or first runs a release with replicated applications. After that, only an
+//! operator's command extends it.
+
+use crate::files;
+use crate::identity::Keys;
+use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
+use protocol::cluster::NodeKey;
+use rustix::io::Errno;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+
+/// One key on each line.
+const FILE: &str = "trusted.nodes";
+
+/// The node's key also signs TLS handshakes, whose messages never begin like this.
+const CONTEXT: &str = "trousseau signed statement";
+
+/// See [`protocol::inspect::InspectCall::Trust`].
+pub(crate) fn add(data: BorrowedFd<'_>, nodes: &[NodeKey], is_initial: bool) -> Result<(), Errno> {
+    let mut all = match read(data) {
+        Ok(_) if is_initial => return Ok(()),
+        Err(Errno::NOENT) => BTreeSet::new(),
+        other => other?,
+    };
+    all.extend(nodes);
+    files::replace(
+        data,
+        FILE,
+        String::from_iter(all.iter().map(|key| format!("{key}\n"))).as_bytes(),
+    )
+}
+
+fn read(data: BorrowedFd<'_>) -> Result<BTreeSet<NodeKey>, Errno> {
+    let text = files::read(data, FILE)?;
+    Ok(String::from_utf8_lossy(&text)
+        .lines()
+        .filter_map(|line| line.trim().parse().ok())
+        .collect())
+}
+
+/// The signing key and the trusted nodes of one node. Only its owner can read them.
+pub struct Identity {
+    key: SigningKey,
+    /// Includes the node itself.
+    pub trusted: BTreeSet<NodeKey>,
+}
+
+impl Identity {
+    /// Reads them from the data directory of a node that has run.
+    pub fn read(data: &Path) -> io::Result<Self> {
+        let data = File::open(data)?;
+        let keys = Keys::of(data.as_fd()).map_err(|error| io::Error::other(error.to_string()))?;
+        let mut trusted = match read(data.as_fd()) {
+            Err(Errno::NOENT) => BTreeSet::new(),
+            other => other?,
+        };
+        trusted.insert(keys.node_key);
+        Ok(Self {
+            key: keys.signing_key(),
+            trusted,
+        })
+    }
+
+    /// The node's public key.
+    pub fn node(&self) -> NodeKey {
+        NodeKey(self.key.verifying_key().to_bytes())
+    }
+
+    /// The node's key, its signature, and `content`. The signature is valid only for `subject`.
+    pub fn sign(&self, subject: &str, content: &[u8]) -> Vec<u8> {
+        let signature = self.key.sign(&message(subject, content));
+        [&self.node().0[..], &signature.to_bytes(), content].concat()
+    }
+}
+
+/// The signer and the content of the result of [`Identity::sign`], if its signature is valid.
+pub fn verify<'a>(subject: &str, signed: &'a [u8]) -> Option<(NodeKey, &'a [u8])> {
+    let (key, rest) = signed.split_first_chunk()?;
+    let (signature, content) = rest.split_first_chunk()?;
+    let verifier = VerifyingKey::from_bytes(key).ok()?;
+    verifier
+        .verify_strict(
+            &message(subject, content),
+            &Signature::from_bytes(signature),
+        )
+        .ok()?;
+    Some((NodeKey(*key), content))
+}
+
+fn message(subject: &str, content: &[u8]) -> Vec<u8> {
+    [CONTEXT.as_bytes(), subject.as_bytes(), content].join(&0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signature_covers_the_subject_and_every_byte() {
+        let data = tempfile::tempdir().unwrap();
+        let identity = Identity::read(data.path()).unwrap();
+        let signed = identity.sign("a", b"rights");
+        assert_eq!(
+            verify("a", &signed),
+            Some((identity.node(), &b"rights"[..]))
+        );
+        assert_eq!(verify("b", &signed), None);
+        for at in 0..signed.len() {
+            let mut changed = signed.clone();
+            changed[at] ^= 1;
+            assert_eq!(
+                (verify("a", &changed), verify("a", &signed[..at])),
+                (None, None)
+            );
+        }
+    }
+
+    #[test]
+    fn later_members_are_trusted_only_by_a_command() {
+        let data = tempfile::tempdir().unwrap();
+        let directory = File::open(data.path()).unwrap();
+        for (number, is_initial) in [(1, true), (2, true), (3, false)] {
+            add(directory.as_fd(), &[NodeKey([number; 32])], is_initial).unwrap();
+        }
+        assert_eq!(
+            read(directory.as_fd()).unwrap(),
+            [NodeKey([1; 32]), NodeKey([3; 32])].into()
+        );
+    }
+}

@@ -1,0 +1,207 @@
+//! Replicated applications: `move`, `trust`, and keeping this node's copies of them current.
+
+pub(crate) mod findings;
+
+use crate::vault;
+use console::cluster::roster_entry;
+use console::report::{Answer, CommandError, Report, done};
+use console::{Console, node, status};
+use protocol::applications::ApplicationStatus;
+use protocol::cluster::NodeKey;
+use protocol::inspect::{InspectAnswer, InspectCall};
+use protocol::metadata::request;
+use protocol::volumes::VAULT_PREFIX;
+use serde_json::json;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The interval between checks for changed applications.
+const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The pause after this node has failed to install one.
+const SYNC_RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// How long `move` waits. The command line waits for a response only a little longer.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(110);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+thread_local! {
+    /// The sum of the revisions of the vault entries that the last run has seen, and when that run
+    /// must be repeated. The entries are never deleted, so each change raises the sum.
+    static SYNCED: Cell<(u64, Option<Instant>)> = const { Cell::new((0, None)) };
+    /// Why that run has failed.
+    static PROBLEM: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// Has init install the cluster's applications on this node whenever they change.
+pub(crate) async fn follow(console: Rc<Console>) {
+    while record_initial_trust(&console).await.is_none() {
+        sleep(SYNC_INTERVAL).await;
+    }
+    // On a standalone node, only an interrupted command can have left something to do.
+    while sync_if_changed(&console).await.is_err() || SYNCED.get().1.is_some() {
+        sleep(SYNC_INTERVAL).await;
+    }
+    while status::members(&console).await.len() < 2 {
+        sleep(SYNC_INTERVAL).await;
+    }
+    loop {
+        let _ = sync_if_changed(&console).await;
+        sleep(SYNC_INTERVAL).await;
+    }
+}
+
+/// `None` until this node knows its cluster.
+async fn record_initial_trust(console: &Console) -> Option<()> {
+    let nodes = Vec::from_iter(
+        status::members(console)
+            .await
+            .iter()
+            .map(|member| member.key),
+    );
+    let count_min = if node::node(console).await.ok()?.founder {
+        1
+    } else {
+        2
+    };
+    (nodes.len() >= count_min).then_some(())?;
+    console
+        .call_init(InspectCall::Trust {
+            nodes,
+            is_initial: true,
+        })
+        .await
+        .ok()
+        .map(drop)
+}
+
+async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
+    let mut sum = 0;
+    vault::each(console, VAULT_PREFIX, |entry| sum += entry.revision).await?;
+    let (synced, retry_at) = SYNCED.get();
+    if sum == 0 || (sum == synced && retry_at.is_none_or(|at| Instant::now() < at)) {
+        return Ok(());
+    }
+    console.call_init(InspectCall::SyncApplications).await?;
+    let problem = loop {
+        sleep(POLL_INTERVAL).await;
+        match console.call_init(InspectCall::SyncResult).await {
+            Ok(InspectAnswer::Done) => {}
+            Ok(_) => break None,
+            Err(error) => {
+                break Some(
+                    error
+                        .to_string()
+                        .lines()
+                        .skip(1)
+                        .map(|line| line.trim_start_matches("trousseau: "))
+                        .collect::<Vec<_>>()
+                        .join(" "),
+                );
+            }
+        }
+    };
+    SYNCED.set((
+        sum,
+        problem.as_ref().map(|_| Instant::now() + SYNC_RETRY_DELAY),
+    ));
+    if let Some(why) = problem
+        .as_ref()
+        .filter(|_| PROBLEM.with_borrow(|last| *last != problem))
+    {
+        runtime::warn!("cannot install the cluster's applications: {why}");
+    }
+    PROBLEM.set(problem);
+    Ok(())
+}
+
+/// Makes this node accept the applications that another one has signed.
+pub(crate) async fn trust_key(console: &Console, key: NodeKey) -> Result<(), CommandError> {
+    record_initial_trust(console).await;
+    console
+        .call_init(InspectCall::Trust {
+            nodes: vec![key],
+            is_initial: false,
+        })
+        .await?;
+    SYNCED.set((0, None));
+    Ok(())
+}
+
+/// `trust NODE`.
+pub(crate) async fn trust(console: &Console, node: &str) -> Answer {
+    let key = roster_entry(console, node).await?.key;
+    trust_key(console, key).await?;
+    let message = format!(
+        "Applications that are installed on {node} (key {key}) may now run on this node, and on the nodes that trust it."
+    );
+    done(message, json!({"node": node, "key": key.to_string()}))
+}
+
+/// `move APP NODE`.
+pub(crate) async fn move_to(
+    console: &Console,
+    name: &str,
+    node: &str,
+    waits_for_start: bool,
+) -> Answer {
+    let find = async || {
+        let mut all = console.read(request::Applications).await?.into_iter();
+        all.find(|one| one.name == name).ok_or_else(|| {
+            CommandError::Failed(format!(
+                "there is no replicated application {name:?}; see `trousseau apps`"
+            ))
+        })
+    };
+    let key = roster_entry(console, node).await?.key;
+    find().await?;
+    let request = || {
+        console.change(request::MoveApplication {
+            name: name.into(),
+            key,
+        })
+    };
+    request().await?;
+    let is_there = |found: ApplicationStatus| {
+        found.node.as_deref() == Some(node) && (found.is_serving || !waits_for_start)
+    };
+    let until = Instant::now() + MOVE_TIMEOUT;
+    while !find().await.is_ok_and(is_there) {
+        if Instant::now() > until {
+            let advice = format!("see `trousseau apps`, and `trousseau logs {name}` on {node}");
+            return Err(CommandError::Failed(format!(
+                "{name} has not started on {node} yet; {advice}"
+            )));
+        }
+        sleep(POLL_INTERVAL).await;
+        // A new leader does not know the request.
+        let _ = request().await;
+    }
+    done(
+        format!("{name} runs on {node}."),
+        json!({"name": name, "node": node}),
+    )
+}
+
+/// For the command line: where the applications run, and whether new ones should be replicated.
+pub(crate) async fn placement(console: &Console) -> Answer {
+    let applications = console.read(request::Applications).await?;
+    let layout = match status::members(console).await.len() {
+        0 | 1 => None,
+        _ => Some(console.read(request::Layout).await?),
+    };
+    let newest = layout.as_ref().map(|layout| layout.newest());
+    let storing = newest
+        .iter()
+        .flat_map(|one| &one.nodes)
+        .filter(|share| share.role.capacity_bytes > 0);
+    let zones = std::collections::BTreeSet::from_iter(storing.map(|share| &share.role.zone));
+    Ok(Report::Facts(json!({
+        "applications": applications,
+        "copies": newest.map_or(1, |one| one.copies),
+        "zones": zones.len(),
+    })))
+}

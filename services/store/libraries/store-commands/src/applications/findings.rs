@@ -1,0 +1,190 @@
+//! `status` findings about replicated applications: where each runs, and what it survives.
+
+use super::PROBLEM;
+use crate::safety::{Assessment, Finding, Level};
+use crate::{QUERY_TIMEOUT, vault};
+use console::report::format_past;
+use console::{Console, within};
+use protocol::applications::ApplicationStatus;
+use protocol::metadata::request;
+use protocol::volumes::{Header, RECORD_PREFIX};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// A failover is reported for this long.
+const FAILOVER_REPORT_MS: u64 = 24 * 3_600_000;
+
+/// The installed applications of the cluster.
+#[derive(Default)]
+pub(crate) struct Applications {
+    all: Vec<(ApplicationStatus, Header)>,
+    /// The zone of each node.
+    zones: BTreeMap<String, String>,
+}
+
+impl Applications {
+    /// Empty if the cluster has no majority, which `status` reports itself.
+    pub(crate) async fn read(console: &Console) -> Self {
+        let read = async {
+            let records = vault::list(console, RECORD_PREFIX).await?;
+            if records.is_empty() {
+                return Ok(Self::default());
+            }
+            let placed = console.read(request::Applications).await?;
+            let installed = records.iter().filter_map(|entry| {
+                let header = serde_json::from_slice::<Header>(&entry.value)
+                    .ok()
+                    .filter(|one| one.is_installed)?;
+                let name = entry.name.strip_prefix(RECORD_PREFIX)?.to_owned();
+                let found = placed.iter().find(|one| one.name == name).cloned();
+                let unplaced = ApplicationStatus {
+                    name,
+                    node: None,
+                    is_serving: false,
+                    standbys: Vec::new(),
+                    last_failover: None,
+                };
+                Some((found.unwrap_or(unplaced), header))
+            });
+            let members = console::status::members(console).await.into_iter();
+            Ok(Self {
+                all: installed.collect(),
+                zones: members.map(|one| (one.name, one.zone)).collect(),
+            })
+        };
+        within(QUERY_TIMEOUT, read).await.unwrap_or_default()
+    }
+
+    /// The field `applications` of `status`; `None` without any.
+    pub(crate) fn to_json(&self) -> Option<Value> {
+        let row = |(status, _): &(ApplicationStatus, Header)| {
+            json!({
+                "name": status.name,
+                "node": status.node,
+                "serving": status.is_serving,
+                "can_restart_on": Vec::from_iter(self.standbys(status).map(|(node, _)| node)),
+            })
+        };
+        (!self.all.is_empty()).then(|| self.all.iter().map(row).collect())
+    }
+
+    pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
+        let problem = PROBLEM.with_borrow(Clone::clone).map(|why| Finding {
+            level: Level::Note,
+            subject: "installation of applications".into(),
+            what: format!("This node cannot run all applications of the cluster: {why}"),
+            todo: String::new(),
+        });
+        for finding in self
+            .all
+            .iter()
+            .flat_map(|(status, header)| self.findings(status, header))
+            .chain(problem)
+        {
+            assessment.level = assessment.level.max(finding.level);
+            assessment.findings.push(finding);
+        }
+        assessment
+            .findings
+            .sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        assessment
+    }
+
+    /// The nodes that could take over if the application's zone is lost, and whether each has room.
+    fn standbys<'a>(
+        &'a self,
+        status: &'a ApplicationStatus,
+    ) -> impl Iterator<Item = &'a (String, bool)> {
+        let zone = status.node.as_ref().and_then(|node| self.zones.get(node));
+        status
+            .standbys
+            .iter()
+            .filter(move |(node, _)| self.zones.get(node) != zone)
+    }
+
+    fn findings(
+        &self,
+        status: &ApplicationStatus,
+        header: &Header,
+    ) -> impl Iterator<Item = Finding> + use<> {
+        let name = &status.name;
+        let finding = |level, subject: &str, what: String, todo: String| Finding {
+            level,
+            subject: if subject.is_empty() {
+                String::new()
+            } else {
+                format!("{subject} of {name}")
+            },
+            what,
+            todo,
+        };
+        let standbys =
+            Vec::from_iter(self.standbys(status).map(|(node, _)| node.as_str())).join(" or ");
+        let place = match &status.node {
+            None => finding(
+                Level::Degraded,
+                "start",
+                format!("No node runs the application {name}."),
+                format!(
+                    "If this lasts, see `trousseau status` on the other nodes. After a restore from a backup, run `trousseau restore {name} --at latest`."
+                ),
+            ),
+            Some(node) if !status.is_serving => finding(
+                Level::Degraded,
+                "start",
+                format!("The application {name} is assigned to {node}, and is not serving."),
+                format!("If this lasts, run on {node}: `trousseau logs {name}`."),
+            ),
+            Some(node) if standbys.is_empty() => finding(
+                if self.zones.len() > 1 {
+                    Level::Degraded
+                } else {
+                    Level::Note
+                },
+                "standby",
+                format!(
+                    "The application {name} runs on {node}, and no node in another zone can take it over."
+                ),
+                "See `trousseau status` on the other nodes.".into(),
+            ),
+            Some(node) if self.standbys(status).all(|(_, has_room)| !has_room) => finding(
+                Level::Note,
+                "memory",
+                format!(
+                    "The application {name} runs on {node}. It can restart on {standbys}, but the memory limits there would exceed the node's memory."
+                ),
+                "Add memory, or lower `--memory`.".into(),
+            ),
+            Some(node) => finding(
+                Level::Note,
+                "",
+                format!("The application {name} runs on {node}, and can restart on {standbys}."),
+                String::new(),
+            ),
+        };
+        let is_recent = |(_, at_ms): &&(String, u64)| {
+            runtime::unix_ms().saturating_sub(*at_ms) < FAILOVER_REPORT_MS
+        };
+        let failover = status
+            .last_failover
+            .as_ref()
+            .filter(is_recent)
+            .map(|(node, at_ms)| {
+                let what = format!(
+                    "The application {name} failed over from {node} {}.",
+                    format_past(*at_ms)
+                );
+                finding(
+                    Level::Note,
+                    &format!("failover {at_ms}"),
+                    what,
+                    String::new(),
+                )
+            });
+        let lag = header.lag_ms.map(|ms| {
+            let what = format!("If its node is lost, the application {name} can lose {ms} ms of acknowledged writes (--write-lag).");
+            finding(Level::Note, "", what, String::new())
+        });
+        [Some(place), failover, lag].into_iter().flatten()
+    }
+}
