@@ -3,6 +3,7 @@
 mod backup;
 mod plan;
 mod pull;
+pub(crate) mod replicated;
 mod sources;
 pub(crate) mod unpack;
 
@@ -13,11 +14,12 @@ use crate::cli::remote;
 use crate::cli::services::report_running;
 use crate::output::Output;
 use crate::running_node::{
-    self, READY_TIMEOUT, ServiceList, allow, field, query, reload, wait_ready,
+    self, READY_TIMEOUT, ServiceList, allow, field, query, reload, wait_ready_here,
 };
 use crate::stored_services::StoredServices;
 use crate::{extra_services, output, up};
 use pull::Downloads;
+use replicated::Import;
 use serde_json::json;
 use servers::{Blueprint, Catalog, Change, Installation, Listen, Secrets, Server, State};
 use std::collections::BTreeMap;
@@ -32,6 +34,9 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(7);
 /// are reported immediately.
 pub(crate) const APPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// How long a command waits for the cluster's definitions before it works with those of this node.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// For each image: its files, and its name within a multi-image archive.
 type ImageFiles = BTreeMap<String, (Vec<PathBuf>, Option<String>)>;
 
@@ -41,6 +46,19 @@ struct Prepared {
     _pause: Option<File>,
     /// The readiness timeout, unless the operator overrides it.
     timeout: Duration,
+    /// Files for its replicated volume.
+    import: Option<Import>,
+}
+
+impl Prepared {
+    /// A version that may take minutes to start.
+    fn slow() -> Self {
+        Self {
+            _pause: None,
+            timeout: APPLICATION_TIMEOUT,
+            import: None,
+        }
+    }
 }
 
 /// A running node whose servers this process may change.
@@ -54,6 +72,14 @@ impl<'a> Installer<'a> {
     /// Blocks while another command is modifying the servers. Fails if no node is running in
     /// `data`.
     pub(crate) fn open(data: &'a Path) -> Result<Self, String> {
+        let mut installer = Self::open_local(data)?;
+        // Local servers do not depend on the cluster, and an outdated definition cannot be published.
+        let _ = installer.sync(SYNC_TIMEOUT);
+        Ok(installer)
+    }
+
+    /// Like [`Installer::open`], without fetching the cluster's definitions.
+    fn open_local(data: &'a Path) -> Result<Self, String> {
         ServiceList::fetch(data)?;
         let (change, servers) = (Catalog(data).change()?, Catalog(data).all()?);
         // An interrupted command may have left a version on trial, or a commit unannounced.
@@ -73,8 +99,11 @@ impl<'a> Installer<'a> {
         let Plan {
             mut installation,
             sources,
+            storage,
         } = plan;
+        self.choose_storage(&mut installation, storage)?;
         self.confirm(&installation)?;
+        self.begin_deployment(&mut installation.server)?;
         // Rebuild the blueprint, because the site's URL is known only now.
         let blueprint = plan::blueprint(self.data, &sources, &mut installation.server)?;
         let mut downloads = Downloads::new(self.data, self.change.downloads());
@@ -103,10 +132,13 @@ impl<'a> Installer<'a> {
             drop(downloads);
             self.check_policy(server)?;
             Ok(Prepared {
-                _pause: previous.map_or(Ok(None), |previous| self.snapshot(previous))?,
+                import: None,
+                _pause: previous
+                    .filter(|one| one.volume.is_none())
+                    .map_or(Ok(None), |previous| self.snapshot(previous))?,
                 timeout: match previous.map(|previous| previous.state) {
                     _ if is_slow => APPLICATION_TIMEOUT,
-                    Some(State::Serves) => UPDATE_TIMEOUT,
+                    Some(State::Serves) if server.volume.is_none() => UPDATE_TIMEOUT,
                     _ => READY_TIMEOUT,
                 },
             })
@@ -124,7 +156,7 @@ impl<'a> Installer<'a> {
             server.name,
             server.rights()
         ));
-        if !options.is_confirmed && !ask() {
+        if !options.is_confirmed && !ask("Install it?") {
             return Err("installation cancelled; --yes skips the confirmation".into());
         }
         match server.site {
@@ -144,28 +176,38 @@ impl<'a> Installer<'a> {
         // From here on, Ctrl-C would leave the previous version stopped.
         let _signals = up::catch_signals();
         self.change.discard(&server)?; // left by an interrupted command
+        let mut filled = None;
         let result = self.make_key(&mut server).and_then(|()| {
             let prepared = make(&mut server)?;
-            if server.runtime.is_some() {
-                return self.commit(&server);
+            if server.runtime.is_none() {
+                filled = self.run_trial(&mut server, &prepared, options.wait)?;
             }
-            self.change
-                .propose(Some(&server.in_state(State::OnTrial)))?;
-            let timeout = options.wait.unwrap_or(prepared.timeout);
-            let ready = wait_ready(self.data, &reload(self.data)?, &server.name, timeout);
-            ready.map_err(|why| {
-                format!("{why}\nIf it needs more time to start, use --wait SECONDS.")
-            })?;
-            self.commit(&server)
+            // A replicated version may be in effect even if publishing it fails, so it is not undone.
+            server
+                .volume
+                .map_or_else(|| self.commit(&server), |_| Ok(()))
         });
         if let Err(why) = result {
             self.undo(&server)
                 .map_err(|second| format!("{why}\n{second}"))?;
+            self.delete_files(&server, |_, is_own| is_own);
             return Err(format!("{why}\nNothing has changed."));
+        }
+        if server.volume.is_some()
+            && let Err(why) = self.commit_replicated(&server)
+        {
+            let _ = self.change.propose(None).and_then(|()| reload(self.data));
+            return Err(format!(
+                "{why}\nThe change may still take effect; see `trousseau apps`, and repeat the command if necessary."
+            ));
         }
         self.apply(&server)?;
         self.previous(&server.name)
             .map_or(Ok(()), |previous| self.delete_key(previous))?;
+        self.delete_files(&server, |version, is_own| {
+            version <= server.version && !is_own
+        });
+        filled.map_or(Ok(()), replicated::confirm_import)?;
         if server.runtime.is_some() {
             let text = format!(
                 "Installed the runtime. `trousseau function deploy` now takes {} scripts.\n",
@@ -179,12 +221,51 @@ impl<'a> Installer<'a> {
             let found = query(self.data, &["site-url", site]).unwrap_or_default();
             text += &format!("Its site is {}\n", field(&found, "url"));
         }
+        if server.volume.is_some() {
+            text += self.wait_for_standby(&server.name);
+        }
         if server.idle_s > 0 {
             let time = protocol::text::count(server.idle_s as usize, "second");
             text +=
                 &format!("It stops after {time} without a client, and the next one starts it.\n");
         }
         Ok((text, fields))
+    }
+
+    /// Runs a new version until it is ready. Returns the volume that it has imported files into.
+    fn run_trial(
+        &self,
+        server: &mut Server,
+        prepared: &Prepared,
+        wait: Option<Duration>,
+    ) -> Result<Option<File>, String> {
+        if server.volume.is_some() {
+            self.upload_files(server)?;
+        }
+        let pause = prepared
+            .import
+            .as_ref()
+            .map(|_| self.change.pause(server))
+            .transpose()?;
+        self.change
+            .propose(Some(&server.in_state(State::OnTrial)))?;
+        let services = reload(self.data)?;
+        self.move_here(&server.name)?;
+        let filled = prepared
+            .import
+            .as_ref()
+            .map(|import| self.fill_volume(server, import))
+            .transpose()?;
+        drop(pause);
+        let ready = wait_ready_here(
+            self.data,
+            &services,
+            &server.name,
+            wait.unwrap_or(prepared.timeout),
+        );
+        ready
+            .map(|()| filled)
+            .map_err(|why| format!("{why}\nIf it needs more time to start, use --wait SECONDS."))
     }
 
     fn previous(&self, name: &str) -> Option<&Server> {
@@ -242,7 +323,11 @@ impl<'a> Installer<'a> {
         {
             bus::guest_listener(listen.endpoint).map_err(|why| format!("--listen: {why}"))?;
         }
-        match previous.is_none() && data.exists() && !self.change.was_never_committed(server) {
+        match previous.is_none()
+            && server.volume.is_none()
+            && data.exists()
+            && !self.change.was_never_committed(server)
+        {
             true => Err(format!(
                 "{} does not belong to an installed server; move or remove it first",
                 data.display()
@@ -268,7 +353,10 @@ impl<'a> Installer<'a> {
     /// Rolls back to the committed version. The new one is removed first, because it may fill the
     /// disk.
     fn undo(&self, server: &Server) -> Result<(), String> {
-        let _ = self.change.discard(server);
+        // A replicated server needs its files until its volume is unmounted.
+        if server.volume.is_none() {
+            let _ = self.change.discard(server);
+        }
         if Catalog(self.data).all()? != self.servers {
             self.change.propose(None)?;
             reload(self.data)?;
@@ -279,7 +367,7 @@ impl<'a> Installer<'a> {
     /// Revokes a right. `right` is the `install` option that granted it, followed by its value if
     /// the option is repeatable.
     pub(crate) fn withdraw(&self, name: &str, right: &[&str]) -> Result<Output, String> {
-        let mut server = self.find(name)?;
+        let mut server = self.find(name)?.revised();
         if !server.withdraw(right) {
             let (right, rights) = (right.join(" "), server.rights());
             return Err(format!(
@@ -290,6 +378,7 @@ impl<'a> Installer<'a> {
             let words = ["key", "deny", key, "--bucket", bucket, "--read", "--write"];
             query(self.data, &words)?;
         }
+        self.publish(&server, true)?;
         self.commit(&server)?;
         self.apply(&server)?;
         let text = format!("{name} is now allowed to:\n{}", server.rights());
@@ -297,7 +386,7 @@ impl<'a> Installer<'a> {
     }
 
     pub(crate) fn uninstall(&self, name: &str) -> Result<Output, String> {
-        let server = self.find(name)?;
+        let server = self.find(name)?.revised();
         if let Some(Server { name: client, .. }) =
             self.servers.iter().find(|other| other.uses.contains(name))
         {
@@ -305,6 +394,7 @@ impl<'a> Installer<'a> {
                 "{client} uses {name}; run `trousseau withdraw {client} --use {name}` first"
             ));
         }
+        self.publish(&server, false)?;
         self.commit(&server.clone().uninstalled())?;
         reload(self.data)?;
         self.change
@@ -314,6 +404,17 @@ impl<'a> Installer<'a> {
             return Ok((
                 format!("Removed the runtime. Functions in {name} no longer run on this node.\n"),
                 json!({"name": name}),
+            ));
+        }
+        if server.volume.is_some() {
+            self.change.remove_files(&server)?;
+            let bucket = protocol::volumes::bucket_of(name);
+            let text = format!(
+                "Removed {name} from all nodes. Its data is kept in the bucket {bucket}; `trousseau volume delete {name}` deletes it.\n"
+            );
+            return Ok((
+                text,
+                json!({"name": name, "data": format!("s3://{bucket}")}),
             ));
         }
         self.change.remove_scratch(&server)?;
@@ -409,8 +510,8 @@ fn find_images(
         .collect()
 }
 
-fn ask() -> bool {
-    eprint!("Install it? [y/N] ");
+fn ask(question: &str) -> bool {
+    eprint!("{question} [y/N] ");
     let mut answer = String::new();
     let _ = std::io::stdin().read_line(&mut answer);
     matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes")

@@ -46,6 +46,9 @@ fn main() -> ExitCode {
         }
         containers::LAUNCH => return containers::launch(&arguments.next().unwrap_or_default()),
         init::server_command::ROLE => return cli::remote::run(arguments),
+        init::server_command::SYNC_ROLE => {
+            return installer::replicated::sync::run(arguments.next().unwrap_or_default().as_ref());
+        }
         installer::unpack::ROLE => return installer::unpack::run(),
         _ => {}
     }

@@ -114,6 +114,26 @@ pub(crate) fn wait_ready(
     name: &str,
     timeout: Duration,
 ) -> Result<(), String> {
+    wait(data, node, name, timeout, true)
+}
+
+/// Like [`wait_ready`], but the service must run on this node.
+pub(crate) fn wait_ready_here(
+    data: &Path,
+    node: &ServiceList,
+    name: &str,
+    timeout: Duration,
+) -> Result<(), String> {
+    wait(data, node, name, timeout, false)
+}
+
+fn wait(
+    data: &Path,
+    node: &ServiceList,
+    name: &str,
+    timeout: Duration,
+    may_run_elsewhere: bool,
+) -> Result<(), String> {
     if node.get(name).is_none() {
         let about = |line: &String| line.contains(&format!("service {name} "));
         let why = log(data, &["init"]).into_iter().rev().find(about);
@@ -125,7 +145,7 @@ pub(crate) fn wait_ready(
         let why = field(row, "last_reason");
         match field(row, "state") {
             "ready" | IDLE => Some(Ok(())),
-            state if state.starts_with(ELSEWHERE) => Some(Ok(())),
+            state if may_run_elsewhere && state.starts_with(ELSEWHERE) => Some(Ok(())),
             _ if !why.is_empty() => Some(Err(why.to_owned())),
             _ => None,
         }

@@ -1,5 +1,6 @@
 //! `trousseau apps`: the installed servers of this node.
 
+use crate::installer::replicated::Placement;
 use crate::output::Output;
 use crate::running_node::{ServiceList, field, query};
 use console::report::Report;
@@ -24,7 +25,13 @@ pub(super) fn list(data: &Path) -> Result<Output, String> {
     let node = members.get(0).map_or("", |own| field(own, "name"));
     let mut servers = Catalog(data).all()?;
     servers.retain(|server| server.state != servers::State::Stopped);
+    let is_replicated = servers.iter().any(|server| server.volume.is_some());
+    let placement = is_replicated.then(|| Placement::fetch(data).ok()).flatten();
     let describe = |server: &Server| {
+        let placed = placement
+            .as_ref()
+            .and_then(|all| all.of(&server.name)?.node.as_deref());
+        let node = server.volume.map_or(Some(node), |_| placed);
         let service = services.get(&server.name).unwrap_or(&Value::Null);
         let site = server
             .site
@@ -41,7 +48,7 @@ pub(super) fn list(data: &Path) -> Result<Output, String> {
             "name": server.name, "state": service.get("state").unwrap_or(&json!(server.runtime.map_or("not started", |_| "runtime"))),
             "node": node, "addresses": Vec::from_iter(site.into_iter().chain(listeners)),
             "health": health(&states), "memory_kb": service.get("memory_kb"),
-            "version": server.version, "sources": server.sources,
+            "version": server.version, "sources": server.sources, "replicated": server.volume.is_some(),
             "containers": BTreeMap::from_iter(states.iter().map(|(name, state)| (name, state_name(state)))),
         })
     };

@@ -4,8 +4,9 @@
 //! or open a redirected file again for writing. It gets pipes or a new pseudoterminal instead.
 
 use crate::installer::APPLICATION_TIMEOUT;
-use crate::running_node::{query, wake};
+use crate::running_node::{ServiceList, field, query, wake};
 use containers::requests::{self, Exec};
+use protocol::inspect::ELSEWHERE;
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr, tcsetwinsize};
 use servers::{Catalog, State};
@@ -63,6 +64,15 @@ impl Options {
                 ));
             }
         };
+        let services = ServiceList::fetch(data)?;
+        if let Some(node) = services
+            .get(name)
+            .and_then(|row| field(row, "state").strip_prefix(ELSEWHERE))
+        {
+            return Err(format!(
+                "{name} runs on {node}; run this command there, or use `trousseau move`"
+            ));
+        }
         // The audit log omits the arguments, which can contain passwords.
         let program = self.command.first().map_or("", String::as_str);
         query(data, &["note", "exec", name, &container, program])?;

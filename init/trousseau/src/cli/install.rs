@@ -31,11 +31,14 @@ pub(super) struct InstallOptions {
     pub(super) dry_run: bool,
     #[command(flatten)]
     server: servers::Options,
+    #[command(flatten)]
+    storage: servers::StorageOptions,
 }
 
 impl InstallOptions {
     pub(super) fn run(mut self, data: &Path) -> Result<Output, Error> {
         (self.server.buckets, self.server.runtime) = (self.buckets, self.runtime);
+        self.server.storage = self.storage;
         self.name = self.name.or(self.runtime.map(|one| one.as_str().into()));
         let sources = Sources::parse(&self.sources)?;
         if self.dry_run {

@@ -21,6 +21,7 @@ mod shared_options;
 #[cfg(test)]
 mod tests;
 mod up;
+mod volume;
 
 use crate::control;
 use crate::output::{Error, Output, print, show_output};
@@ -70,7 +71,7 @@ enum Command {
     /// Install a server again from its sources, and roll back if the new version fails.
     #[command(add = local("update wiki"))]
     Update(install::UpdateOptions),
-    /// List the installed servers of this node: state, addresses, health, memory and version.
+    /// List the installed servers of this node: state, node, addresses, health, memory and version.
     #[command(add = local("apps"))]
     Apps,
     /// Run a command in a container of an application. The exit status is the command's.
@@ -85,6 +86,11 @@ enum Command {
         /// The server.
         name: String,
     },
+    /// Convert, copy and delete the replicated volumes of applications.
+    ///
+    /// See docs/operations/failover.md.
+    #[command(subcommand)]
+    Volume(volume::Command),
     /// Deploy and manage functions.
     #[command(subcommand)]
     Function(function::Command),
@@ -220,6 +226,7 @@ fn dispatch(
         Command::Exec(options) => return Ok(options.run(data)?.into()),
         Command::Withdraw(options) => options.run(data)?,
         Command::Uninstall { name } => install::uninstall(data, &name)?,
+        Command::Volume(command) => command.run(data)?,
         Command::New(options) => options.run()?,
         Command::Run { manifests } => services::run(data, &manifests)?,
         Command::Stop { names } => services::stop(data, &names)?,

@@ -94,6 +94,10 @@ fn run_command(data: &Path, mut cli_args: Vec<String>) -> Result<Output, Error> 
         }
         Ok(Command::Withdraw(options)) => options.run(data),
         Ok(Command::Uninstall { name }) => install::uninstall(data, &name),
+        Ok(Command::Volume(command)) if command.uses_host_files() => Err(Error::Usage(
+            "`volume import` and `volume export` need a shell on the node's host".into(),
+        )),
+        Ok(Command::Volume(command)) => command.run(data),
         Ok(Command::Backup(options)) => options.back_up_server(data),
         Ok(Command::Restore(options)) => options.restore_server(data),
         _ => Err(Error::Usage("not a server command".into())),

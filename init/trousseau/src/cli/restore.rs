@@ -12,8 +12,19 @@ use std::process::ExitCode;
 /// The options that apply only to object store backups.
 const STORE_OPTIONS: [&str; 5] = ["backup", "name", "with_keys", "dry_run", "passphrase_file"];
 
+fn only_with_at(group: clap::ArgGroup) -> clap::ArgGroup {
+    group.requires("at").conflicts_with_all(STORE_OPTIONS)
+}
+
 #[derive(clap::Args)]
-#[command(mut_group("server_options", |group| group.requires("at").conflicts_with_all(STORE_OPTIONS)))]
+#[allow(
+    clippy::duplicated_attributes,
+    reason = "one function applies to two groups"
+)]
+#[command(
+    mut_group("server_options", only_with_at),
+    mut_group("storage_options", only_with_at)
+)]
 pub(super) struct Options {
     /// A directory, or s3://BUCKET/PREFIX. With --at: the name of a server.
     target: String,
@@ -36,6 +47,7 @@ pub(super) struct Options {
     #[command(flatten)]
     passphrase: Passphrase,
     /// Run a server on this node as it was at this time: now, 2027-01-15 or 2027-01-15T03:00, in UTC.
+    /// `latest` keeps the data of a replicated volume as it is.
     #[arg(long, value_name = "TIME", conflicts_with_all = STORE_OPTIONS)]
     at: Option<String>,
     #[command(
@@ -43,6 +55,8 @@ pub(super) struct Options {
         next_help_heading = "With --at, the rights and limits of `install`"
     )]
     server: servers::Options,
+    #[command(flatten)]
+    storage: servers::StorageOptions,
 }
 
 impl Options {
@@ -68,7 +82,7 @@ impl Options {
         let time = self
             .at
             .ok_or(Error::Usage("--at TIME is required".into()))?;
-        self.server.buckets = self.buckets;
+        (self.server.buckets, self.server.storage) = (self.buckets, self.storage);
         Ok(Installer::open(data)?.restore(&self.target, &time, self.server)?)
     }
 }

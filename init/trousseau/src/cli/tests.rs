@@ -127,6 +127,7 @@ fn options_that_would_have_no_effect_are_refused() {
         "backup --server db --former-nodes",
         "backup list t --keep 1",
         "restore t --yes",
+        "restore t --local",
         "restore t --dry-run --internet",
         "restore db --at now --dry-run",
         "logs --bucket b",

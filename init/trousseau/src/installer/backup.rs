@@ -9,7 +9,7 @@ use backup_repository::DirectoryBackups;
 use s3_wire::dates::{iso8601, parse_iso8601};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use servers::{Options, Origin, Retention, Server};
+use servers::{Options, Origin, Retention, Server, Storage};
 use std::num::NonZeroUsize;
 use store_commands::server_backups::{BUCKET, marker};
 
@@ -29,6 +29,9 @@ impl Installer<'_> {
             return Err(format!(
                 "{name} is a runtime, and has no data; functions are part of the store's backup"
             ));
+        }
+        if server.volume.is_some() {
+            return self.take_snapshot(&server, retention.keep.get());
         }
         let (copy, s3) = (server.next(), LocalS3::open(self.data)?);
         let backups = self.backups(&s3, name, true)?;
@@ -93,9 +96,15 @@ impl Installer<'_> {
         time: &str,
         options: Options,
     ) -> Result<Output, String> {
-        let until = parse_time_prefix(time).ok_or(format!(
-            "--at {time}: expected now, 2027-01-15 or 2027-01-15T03:00, in UTC"
-        ))?;
+        if !options.storage.local && self.has_volume(name)? {
+            return self.restore_volume(name, time, options);
+        }
+        if options.storage.demand(self.previous(name))? == Storage::Replicated {
+            return Err(format!(
+                "a backup of a directory is restored with --local; `trousseau volume replicate {name}` can follow"
+            ));
+        }
+        let until = parse_time_prefix(time)?;
         let s3 = LocalS3::open(self.data)?;
         let mut backups = self.backups(&s3, name, false)?;
         let (time, backup) = backups.at(&until)?;
@@ -112,10 +121,10 @@ impl Installer<'_> {
             )?;
             servers::adopt(&self.change.tree(server), server)?;
             Ok(Prepared {
-                _pause: None,
                 timeout: server
                     .container_names()
                     .map_or(READY_TIMEOUT, |_| super::APPLICATION_TIMEOUT),
+                ..Prepared::slow()
             })
         })?;
         text += &format!("Restored its files and data from {time}.\n");
@@ -171,11 +180,17 @@ fn origins(backups: &DirectoryBackups) -> Vec<(String, Option<Origin>)> {
 }
 
 /// Parses a prefix of an ISO 8601 timestamp that includes at least the date; empty for `now`.
-fn parse_time_prefix(text: &str) -> Option<String> {
-    if text == "now" {
-        return Some(String::new());
+pub(super) fn parse_time_prefix(time: &str) -> Result<String, String> {
+    if time == "now" {
+        return Ok(String::new());
     }
-    let text = text.trim_end_matches('Z').replace(' ', "T");
-    let rest = "T00:00:00.000Z".get(text.len().checked_sub("2027-01-15".len())?..)?;
-    parse_iso8601(&format!("{text}{rest}")).map(|_| text)
+    let text = time.trim_end_matches('Z').replace(' ', "T");
+    let rest = text
+        .len()
+        .checked_sub("2027-01-15".len())
+        .and_then(|at| "T00:00:00.000Z".get(at..));
+    let parsed = rest.and_then(|rest| parse_iso8601(&format!("{text}{rest}")));
+    parsed.map(|_| text).ok_or(format!(
+        "--at {time}: expected now, 2027-01-15 or 2027-01-15T03:00, in UTC"
+    ))
 }

@@ -3,13 +3,14 @@
 use super::sources::Sources;
 use crate::output::{Error, warn};
 use crate::running_node::{field, query};
-use servers::{Blueprint, Installation, Options, Secrets, Server, State};
+use servers::{Blueprint, Installation, Options, Secrets, Server, State, Storage};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 pub(crate) struct Plan {
     pub(crate) installation: Installation,
     pub(super) sources: Sources,
+    pub(super) storage: Storage,
 }
 
 impl Plan {
@@ -30,9 +31,17 @@ impl Plan {
         let (has_image, is_compose) = (sources.has_image(), sources.compose.is_some());
         let warning = installation.choose_sandbox(has_image, is_compose, is_run_by_root(data))?;
         warning.into_iter().for_each(warn);
+        let previous = installed.iter().find(|one| one.name == name);
+        let storage = installation.storage.demand(previous)?;
+        if storage == Storage::Replicated {
+            installation
+                .storage
+                .apply(&mut installation.server, previous)?;
+        }
         let mut plan = Self {
             installation,
             sources,
+            storage,
         };
         if let Some(blueprint) = blueprint(data, &plan.sources, &mut plan.installation.server)? {
             blueprint.warnings().iter().for_each(|text| warn(text));
@@ -88,7 +97,7 @@ fn default_name(
 
 /// Whether the node runs as root, judging by the owner of `empty`, which init sets at each start.
 /// True for a node that has never run, since it can still be started as root.
-fn is_run_by_root(data: &Path) -> bool {
+pub(super) fn is_run_by_root(data: &Path) -> bool {
     // A `server` command runs in the node's user namespace, where the only mapped uid is 0.
     let users = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     let is_single_user = matches!(Vec::from_iter(users.split_whitespace())[..], [_, _, "1"]);

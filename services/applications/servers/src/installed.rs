@@ -5,6 +5,7 @@
 //! | `servers.d/NAME.json` | the [`Server`] with its version, replaced atomically |
 //! | `servers.d/NAME.VERSION` | its tree |
 //! | `server:NAME:VERSION` | its data |
+//! | `scratch:NAME:VERSION` | with a replicated volume instead: the data that does not persist |
 //! | `servers.d/change` | a [`Server`] that overrides it, but only while this file is locked |
 //!
 //! If power fails during a change, the previous version and its data stay intact.
@@ -24,7 +25,12 @@ pub(crate) fn tree_of(server: &Server) -> String {
 }
 
 pub(crate) fn data_of(server: &Server) -> String {
-    format!("server:{}:{}", server.name, server.version)
+    let kind = if server.volume.is_some() {
+        "scratch"
+    } else {
+        "server"
+    };
+    format!("{kind}:{}:{}", server.name, server.version)
 }
 
 /// The servers of the node with this data directory.
@@ -69,6 +75,12 @@ impl<'a> Catalog<'a> {
     /// The directory with the data of this version.
     pub fn data(self, server: &Server) -> PathBuf {
         self.0.join(data_of(server))
+    }
+
+    /// Whether a server's name has data on this node that a replicated server must not replace.
+    pub fn has_local_data(self, server: &Server) -> bool {
+        server.volume.is_none()
+            && (server.state != crate::State::Stopped || self.data(server).exists())
     }
 
     /// Begins a change, after waiting for any other to finish.
@@ -238,10 +250,16 @@ impl Change<'_> {
 
     /// Removes a version's root filesystem and data, unless it is the committed one.
     pub fn discard(&self, server: &Server) -> Result<(), String> {
-        let (record_path, data) = (self.record_path(server), self.data(server));
+        let record_path = self.record_path(server);
         if record_path.exists() && read(&record_path)?.version == server.version {
             return Ok(());
         }
+        self.remove_files(server)
+    }
+
+    /// Removes a version's root filesystem and its data directory.
+    pub fn remove_files(&self, server: &Server) -> Result<(), String> {
+        let data = self.data(server);
         self.remove_tree(server)
             .and(file_trees::remove(&data).map_err(at(&data)))
     }

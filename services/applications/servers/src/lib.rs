@@ -17,6 +17,7 @@ mod options;
 mod retention;
 mod script_runtime;
 mod server;
+mod storage;
 mod tree;
 
 pub use archives::{compose_file_in, image_names};
@@ -28,5 +29,6 @@ pub use listen::Listen;
 pub use manifest::manifests;
 pub use options::{Installation, Options};
 pub use retention::{Origin, Retention};
-pub use server::{Server, State};
-pub use tree::{adopt, unpack, unpack_project};
+pub use server::{REPLICATED_USERS, Server, State};
+pub use storage::{Storage, StorageOptions};
+pub use tree::{add_volume_mount_point, adopt, unpack, unpack_project};

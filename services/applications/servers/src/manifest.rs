@@ -8,6 +8,7 @@ use protocol::Conversation;
 use protocol::handshakes::Handshakes;
 use protocol::resolver::Lookups;
 use protocol::server_connections::Port;
+use protocol::tunnel::Tunnel;
 use serde_json::{Value, json};
 use server_init::{Connectivity, LISTENER_PREFIX, S3_HOST, S3_PORT};
 
@@ -164,7 +165,9 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
     let (mut serves, mut dials) = (Vec::new(), Vec::new());
     for (number, listen) in server.listen.iter().enumerate() {
         let (name, address) = (listener_name(number), listen.endpoint.to_string());
-        grants.push(json!({"name": name, "kind": "listener", "listen": address, "why": WHY}));
+        // An address of a replicated server need not be available on every node.
+        let optional = server.volume.is_some();
+        grants.push(json!({"name": name, "kind": "listener", "listen": address, "optional": optional, "why": WHY}));
     }
     grants.push(json!({"name": "door", "kind": "door", "why": WHY}));
     if !clients.is_empty() {
@@ -182,12 +185,23 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
     let containers = server.containers.as_ref();
     let stop_timeout_s = containers.map_or(STOP_TIMEOUT_S, |all| all.stop_timeout_s);
     let has_egress = server.internet || !server.hosts.is_empty();
-    let calls: Value = used
+    let mut calls: Vec<Value> = used
         .map(|other| (other.name.as_str(), Port::NAME))
         .chain(server.tls_site().map(|_| ("https", Handshakes::NAME)))
         .chain(has_egress.then_some(("resolver", Lookups::NAME)))
         .map(|(service, name)| json!({"service": service, "conversation": name, "why": WHY}))
         .collect();
+    if server.volume.is_some() {
+        let (name, why) = (
+            &server.name,
+            "Clients of other nodes reach it where it runs.",
+        );
+        serves
+            .push(json!({"conversation": Tunnel::NAME, "to": [name], "across": true, "why": why}));
+        calls.push(
+            json!({"service": name, "conversation": Tunnel::NAME, "across": true, "why": why}),
+        );
+    }
     let (folder, refused_folder) = match server.folder.as_ref().map(|path| secrets.check(path)) {
         Some(Err(why)) => (None, Some(why)),
         checked => (checked.and_then(Result::ok), None),
@@ -196,7 +210,8 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         "name": server.name, "about": "An installed server.",
         "profile": containers.map_or("server", |_| CONTAINER_PROFILE),
         "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
-        "folder": folder, "site": server.site, "tls_site": server.tls_site(),
+        "folder": folder,
+        "volume": server.volume, "site": server.site, "tls_site": server.tls_site(),
         "stops_when_idle": (server.idle_s > 0).then_some(true),
         "limits": {
             "memory_mb": server.memory_mb, "processes": server.processes.unwrap_or(PROCESSES),

@@ -1,7 +1,7 @@
 //! The options of `trousseau install`, and the version of a server that they describe.
 
 use crate::server::{Chosen, Containers};
-use crate::{Listen, Server, State};
+use crate::{Listen, REPLICATED_USERS, Server, State, StorageOptions};
 use clap::Args;
 use command_syntax::{VARIABLE, number, variable};
 use protocol::functions::Language;
@@ -78,14 +78,14 @@ pub struct Options {
     stop: Option<i32>,
     /// Stop it after this time without a client, such as 90s, 5m or 2h. The next connection starts
     /// it. `never` turns this off.
-    #[arg(long, value_name = "DURATION", value_parser = idle_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = seconds_or_never)]
     idle: Option<u32>,
     /// Its memory limit. The default is 512 for each container.
     #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
     memory: Option<u32>,
-    /// Its limit on disk space. The default is 10240.
+    /// Its limit on disk space, or the size of its volume. The default is 10240.
     #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
-    disk: Option<u32>,
+    pub disk: Option<u32>,
     /// Its limit on disk reads, and on disk writes, per second.
     #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
     disk_rate: Option<u32>,
@@ -95,6 +95,10 @@ pub struct Options {
     /// Its limit on processes and threads. The default is 512 for each container.
     #[arg(long, value_name = "N", value_parser = number(1..=u32::MAX))]
     processes: Option<u32>,
+    /// Where its data is stored. Each command defines these options itself, because clap drops the group
+    /// of a struct that flattens another.
+    #[arg(skip)]
+    pub storage: StorageOptions,
     /// How long to wait until it is ready. The default is 60, 7 for an update, and 300 for a
     /// Compose file or an image with a health check.
     #[arg(long, value_name = "SECONDS", value_parser = number(1..=u32::MAX))]
@@ -116,6 +120,8 @@ pub struct Installation {
     pub is_confirmed: bool,
     /// `--wait`: the time in which the new version must become ready.
     pub wait: Option<Duration>,
+    /// Where its data is to be stored.
+    pub storage: StorageOptions,
     /// Whether the server has no data yet.
     pub(crate) is_first: bool,
     /// The options that this command set explicitly.
@@ -217,6 +223,7 @@ impl Options {
                 name: next.name,
                 version: next.version,
                 user: next.user,
+                volume: next.volume,
                 ..saved.next()
             },
         };
@@ -229,7 +236,9 @@ impl Options {
     }
 
     fn apply(self, mut server: Server, installed: &[Server]) -> Result<Installation, String> {
-        let is_first = !installed.iter().any(|one| one.name == server.name);
+        let is_first = !installed
+            .iter()
+            .any(|one| one.name == server.name && !one.is_deleted());
         if self.runtime.is_some() && server.runtime.is_none() {
             if is_installed(&server.name, installed) {
                 return Err(format!(
@@ -278,8 +287,12 @@ impl Options {
             return Err(format!("--use {name}: install this server first"));
         }
         server.check_runtime()?;
+        if self.storage.local && server.volume.take().is_some() {
+            (server.user, server.files_hash) = (next_user(installed), None);
+        }
         Ok(Installation {
             is_first,
+            storage: self.storage,
             chosen: Chosen {
                 memory: self.memory.is_some(),
                 processes: self.processes.is_some(),
@@ -303,19 +316,30 @@ fn is_installed(name: &str, installed: &[Server]) -> bool {
     installed.any(|one| one.name == name && one.state == State::Serves)
 }
 
+pub(crate) fn is_server_name(name: &str) -> bool {
+    protocol::functions::is_function_name(name)
+        && name.len() <= NAME_BYTES_MAX
+        && ![server_init::S3_HOST, "localhost"].contains(&name)
+}
+
+/// The user number of a new server whose data is on this node.
+fn next_user(installed: &[Server]) -> u16 {
+    let users = installed
+        .iter()
+        .map(|one| one.user)
+        .filter(|user| !REPLICATED_USERS.contains(user));
+    users
+        .map(|user| user.saturating_add(1))
+        .fold(FIRST_USER, u16::max)
+}
+
 fn next_version(name: &str, installed: &[Server]) -> Result<Server, String> {
-    if !protocol::functions::is_function_name(name)
-        || name.len() > NAME_BYTES_MAX
-        || [server_init::S3_HOST, "localhost"].contains(&name)
-    {
+    if !is_server_name(name) {
         return Err(format!(
             "--name {name}: use up to {NAME_BYTES_MAX} of a-z, 0-9 and '-', beginning with a letter; s3 and localhost are reserved"
         ));
     }
-    let user = installed
-        .iter()
-        .map(|one| one.user.saturating_add(1))
-        .fold(FIRST_USER, u16::max);
+    let user = next_user(installed);
     let new = Server {
         name: name.into(),
         user,
@@ -328,7 +352,14 @@ fn next_version(name: &str, installed: &[Server]) -> Result<Server, String> {
         .cloned()
         .unwrap_or(new);
     if server.state == State::Stopped {
-        (server.memory_mb, server.disk_mb) = (MEMORY_MB, DISK_MB);
+        // A volume keeps its size.
+        (server.memory_mb, server.disk_mb) = (
+            MEMORY_MB,
+            server
+                .volume
+                .filter(|_| !server.is_deleted())
+                .map_or(DISK_MB, |_| server.disk_mb),
+        );
         server.loopback_clients = false;
     }
     Ok(server.next())
@@ -341,7 +372,7 @@ fn folder(text: &str) -> Result<String, String> {
     path.ok_or_else(|| format!("{text:?}: expected a directory"))
 }
 
-fn idle_seconds(text: &str) -> Result<u32, &'static str> {
+pub(crate) fn seconds_or_never(text: &str) -> Result<u32, &'static str> {
     let seconds = match text.strip_suffix('s') {
         _ if text == "never" => return Ok(0),
         Some(number) => number.parse().ok(),

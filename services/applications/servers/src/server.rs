@@ -3,10 +3,14 @@
 use crate::Listen;
 use container_spec::PublishedPort;
 use file_trees::Owners;
+use protocol::applications::VolumeSpec;
 use protocol::functions::Language;
 use serde::{Deserialize, Serialize};
 use server_init::{LoopbackClients, Right, S3_HOST, S3_PORT, Start};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The user numbers of replicated servers, which are the same on all nodes.
+pub const REPLICATED_USERS: std::ops::Range<u16> = 3_000..4_096;
 
 /// One version of a server. Stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +23,7 @@ pub struct Server {
     /// Whether it runs.
     pub state: State,
     /// Its user number, which determines the user id that owns its data.
-    pub(crate) user: u16,
+    pub user: u16,
     /// Its main port. Containers may have none.
     pub(crate) port: Option<u16>,
     /// Where clients reach it.
@@ -67,6 +71,12 @@ pub struct Server {
     /// because the two modes use different owners and paths.
     #[serde(default)]
     pub(crate) containers: Option<Containers>,
+    /// Set if its data is a replicated volume, so that any node can run it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<VolumeSpec>,
+    /// With a replicated volume: the hash of its root filesystem in the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files_hash: Option<String>,
 }
 
 /// The details of a server that consists of containers.
@@ -115,6 +125,32 @@ pub enum State {
 }
 
 impl Server {
+    /// The record of a replicated application whose volume has been deleted.
+    pub fn without_data(name: &str, user: u16, serial: u64) -> Self {
+        let volume = Some(VolumeSpec {
+            serial,
+            ..VolumeSpec::default()
+        });
+        Self {
+            name: name.into(),
+            user,
+            volume,
+            state: State::Stopped,
+            ..Self::default()
+        }
+    }
+
+    /// The same version with the next serial number, if it is replicated.
+    pub fn revised(mut self) -> Self {
+        self.volume.iter_mut().for_each(|volume| volume.serial += 1);
+        self
+    }
+
+    /// Whether its replicated volume has been deleted.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.state == State::Stopped && self.volume.is_some_and(|volume| volume.deployment == 0)
+    }
+
     /// The names of its containers; `None` for one program that runs as a single user.
     pub fn container_names(&self) -> Option<&[String]> {
         Some(&self.containers.as_ref()?.names)
@@ -131,6 +167,13 @@ impl Server {
     /// The host user id that root in its containers maps to.
     pub(crate) fn first_id(&self) -> u32 {
         manifests::first_container_id(self.user.into())
+    }
+
+    /// Whether a node may accept this definition from another node. `--folder` is granted per node.
+    pub fn is_replicable(&self) -> bool {
+        let is_valid =
+            crate::options::is_server_name(&self.name) && REPLICATED_USERS.contains(&self.user);
+        is_valid && self.volume.is_some() && self.folder.is_none() && self.runtime.is_none()
     }
 
     /// The site whose certificates its TLS listeners use, if it has any.
@@ -166,7 +209,12 @@ impl Server {
         let files = self.containers.as_ref().and_then(|all| list(&all.files));
         let rights = [
             Some(format!("run {programs} and use {memory} of memory")),
-            Some(format!("store {disk} of data")),
+            Some(match self.volume {
+                None => format!("store {disk} of data"),
+                Some(_) => {
+                    format!("store {disk} of data in a replicated volume, and run on any node")
+                }
+            }),
             (!listen.is_empty()).then(|| format!("listen on {}", listen.join(", "))),
             site.map(|site| format!("serve the web site {site} to all visitors")),
             self.tls_site().map(|site| {
@@ -273,6 +321,8 @@ impl Server {
             user: self.user,
             state: State::Stopped,
             runtime: self.runtime,
+            volume: self.volume,
+            disk_mb: self.volume.map_or(0, |_| self.disk_mb),
             // The data still needs its passwords, whether user-supplied or generated.
             start: Start {
                 environment: variables.unwrap_or_default(),

@@ -8,7 +8,7 @@ use crate::{Server, script_runtime};
 use container_spec::Port;
 use file_trees::remove;
 use nix::sched::{CloneFlags, unshare};
-use sandbox_profiles::{SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER};
+use sandbox_profiles::{SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER, SERVER_VOLUME};
 use serde_json::Value;
 use server_init::{CONTROL_DIR, INITIAL, START_FILE, Start};
 use std::collections::BTreeSet;
@@ -266,6 +266,18 @@ pub(crate) fn add_mount_points(tree: &Path) -> io::Result<()> {
     }
     let mut devices = SERVER_DEVICES.into_iter().map(inside);
     devices.try_for_each(|device| fs::write(device, ""))
+}
+
+/// Makes the containers of a replicated server keep their volumes on its replicated volume.
+///
+/// # Errors
+/// `tree` cannot be written.
+pub fn add_volume_mount_point(tree: &Path, server: &Server) -> Result<(), String> {
+    let mount_point = tree.join(path(SERVER_VOLUME).file_name().unwrap_or_default());
+    match server.volume.is_some() && server.containers.is_some() {
+        true => fs::create_dir_all(&mount_point).map_err(at(&mount_point)),
+        false => Ok(()),
+    }
 }
 
 /// The content of `/etc/passwd` or `/etc/group`; empty if the tree has none.

@@ -95,6 +95,13 @@ fn locate<'a>(root: &'a Command, words: &'a [String]) -> (&'a [String], &'a Comm
 fn collect_repeats(command: Command) -> Command {
     let command = command.mut_args(|option| match option.get_action() {
         _ if option.is_positional() => option,
+        ArgAction::Set
+            if option
+                .get_num_args()
+                .is_some_and(|count| count.min_values() == 0) =>
+        {
+            option.action(ArgAction::Append).add(Single)
+        }
         ArgAction::Set => option
             .action(ArgAction::Append)
             .add(Single)

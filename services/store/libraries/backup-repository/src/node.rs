@@ -33,6 +33,23 @@ const ORIGIN: &str = "backup/origin";
 
 type BlockReply = std::result::Result<BlockAnswer, BlockError>;
 
+/// Makes one idempotent call to metadata, with the rights of a backup. `socket` is connected to the
+/// `backup` service.
+///
+/// # Errors
+/// There was no response within `timeout`.
+pub fn call_metadata<R: Request>(
+    socket: Channel,
+    request: R,
+    timeout: Duration,
+) -> Result<std::result::Result<R::Reply, MetadataError>> {
+    Node::run(socket, async |node| {
+        let result = tokio::time::timeout(timeout, node.try_get(request)).await;
+        result
+            .map_err(|_| Failure("the cluster does not respond; see `trousseau status`".into()))?
+    })
+}
+
 /// The connections to the local node.
 pub(crate) struct Node {
     metadata: Client<Metadata>,

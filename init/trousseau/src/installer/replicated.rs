@@ -1,0 +1,334 @@
+//! The steps that an installation has only with a replicated volume.
+//!
+//! A change runs on trial on this node, like any other. It is committed when its signed definition is
+//! in the vault ([`records`]). The other nodes then fetch its [`files`] and install it ([`sync`]).
+
+mod data_transfer;
+mod files;
+mod records;
+mod snapshots;
+pub(crate) mod sync;
+
+pub(super) use data_transfer::{Import, confirm_import};
+
+use super::{Installer, plan};
+use crate::local_s3::LocalS3;
+use crate::output::warn;
+use crate::running_node::{ServiceList, field, query};
+use files::StoredParts;
+use protocol::applications::{ApplicationStatus, VolumeSpec};
+use protocol::volumes::bucket_of;
+use records::{Record, Records};
+use serde::Deserialize;
+use servers::{Installation, Server, State, Storage};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The number of copies and zones with which an application survives the loss of a zone.
+const ZONES_MIN: u64 = 3;
+
+/// How long a command waits for a majority.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a command waits for another node to install a new version.
+const STANDBY_TIMEOUT: Duration = Duration::from_secs(20);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The key prefix of the root filesystems in an application's bucket.
+const FILES_PREFIX: &str = "files/";
+
+/// The result of the node's `placement` command.
+#[derive(Deserialize)]
+pub(crate) struct Placement {
+    applications: Vec<ApplicationStatus>,
+    copies: u64,
+    zones: u64,
+}
+
+impl Placement {
+    pub(crate) fn fetch(data: &Path) -> Result<Self, String> {
+        serde_json::from_value(query(data, &["placement"])?).map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn of(&self, name: &str) -> Option<&ApplicationStatus> {
+        self.applications.iter().find(|one| one.name == name)
+    }
+}
+
+impl Installer<'_> {
+    fn records(&self) -> Records<'_> {
+        Records {
+            data: self.data,
+            timeout: CALL_TIMEOUT,
+        }
+    }
+
+    /// Checks that a demanded volume is possible, or gives a new application one if the cluster is
+    /// suitable.
+    pub(super) fn choose_storage(
+        &self,
+        installation: &mut Installation,
+        demand: Storage,
+    ) -> Result<(), String> {
+        let server = &mut installation.server;
+        let is_alone = || self.records().members().is_ok_and(|all| all.len() < 2);
+        match demand {
+            Storage::Local => Ok(()),
+            Storage::Replicated => self
+                .check_replicable(server)
+                .map(drop)
+                .map_err(|why| format!("{} cannot have a replicated volume: {why}", server.name)),
+            Storage::Any if server.runtime.is_some() => Ok(()),
+            Storage::Any => {
+                let suitable = match is_alone() {
+                    true => Err("this node is not part of a cluster".into()),
+                    false => self.check_replicable(server).and_then(|found| {
+                        match found.copies.min(found.zones) {
+                            ZONES_MIN.. => Ok(()),
+                            _ => Err("the layout does not have three copies in three zones".into()),
+                        }
+                    }),
+                };
+                let Err(why) = suitable else {
+                    return installation.storage.apply(server, None);
+                };
+                warn(&format!(
+                    "the data of {} stays on this node only, because {why}",
+                    server.name
+                ));
+                Ok(())
+            }
+        }
+    }
+
+    fn check_replicable(&self, server: &Server) -> Result<Placement, String> {
+        check_node(self.data)?;
+        let is_local = |name: &&String| self.previous(name).is_some_and(|one| one.volume.is_none());
+        match (server.uses.iter().find(is_local), &server.folder) {
+            _ if server.runtime.is_some() => Err("it is a runtime".into()),
+            (Some(other), _) => Err(format!("it uses {other}, which runs on this node only")),
+            (_, Some(_)) => Err("its --folder exists on this node only".into()),
+            _ => Placement::fetch(self.data),
+        }
+    }
+
+    /// Makes `server` the next deployment of its volume, which is created if necessary. A new local
+    /// server must not take the name of a replicated application.
+    pub(super) fn begin_deployment(&self, server: &mut Server) -> Result<(), String> {
+        let name = &server.name;
+        let Some(volume) = &mut server.volume else {
+            let find = || {
+                Records {
+                    data: self.data,
+                    timeout: super::SYNC_TIMEOUT,
+                }
+                .record(name)
+                .ok()
+                .flatten()
+            };
+            return match self.previous(name).is_none()
+                && find().is_some_and(|found| found.header.is_installed)
+            {
+                true => Err(format!(
+                    "the cluster has an application named {name}, which this node cannot run; choose another --name"
+                )),
+                false => Ok(()),
+            };
+        };
+        let current = self
+            .records()
+            .record(name)?
+            .map(|found| found.header)
+            .unwrap_or_default();
+        if current.deployment == 0 {
+            volume.serial = current.serial;
+        } else if (current.serial, current.deployment) != (volume.serial, volume.deployment) {
+            return Err(match current.is_installed {
+                true => format!(
+                    "this node does not have the current definition of {name}; see `trousseau status`"
+                ),
+                false => format!(
+                    "the cluster has a volume named {name}; use it with `trousseau restore {name} --at latest`, or delete it with `trousseau volume delete {name}`"
+                ),
+            });
+        }
+        // TOML has only signed integers.
+        (volume.serial, volume.deployment) = (
+            volume.serial + 1,
+            (u64::from_le_bytes(records::random()?) >> 2) + 1,
+        );
+        server.user = self.records().claim_volume(name)?;
+        Ok(())
+    }
+
+    /// Copies the root filesystem of a new version into the store.
+    pub(super) fn upload_files(&self, server: &mut Server) -> Result<(), String> {
+        let tree = self.change.tree(server);
+        servers::add_volume_mount_point(&tree, server)?;
+        let s3 = LocalS3::open(self.data)?;
+        let hash = files::upload(&self.parts(&s3, server)?, &tree, server.owners());
+        server.files_hash = Some(hash.map_err(|error| format!("cannot store its files: {error}"))?);
+        Ok(())
+    }
+
+    /// Writes the root filesystem of `stored` to `tree`, which is replaced.
+    fn download_files(&self, stored: &Server, tree: &Path) -> Result<(), String> {
+        let (s3, new) = (LocalS3::open(self.data)?, self.change.downloads());
+        let (parts, hash) = (
+            self.parts(&s3, stored)?,
+            stored.files_hash.as_deref().unwrap_or_default(),
+        );
+        let result = file_trees::remove(&new)
+            .and_then(|()| files::download(&parts, hash, &new, stored.owners()))
+            .and_then(|()| file_trees::remove(tree))
+            .and_then(|()| std::fs::rename(&new, tree));
+        result
+            .and(file_trees::remove(&new))
+            .map_err(|error| format!("cannot fetch its files: {error}"))
+    }
+
+    fn parts(&self, s3: &LocalS3<'_>, server: &Server) -> Result<StoredParts, String> {
+        let path = format!(
+            "{}/{FILES_PREFIX}{}",
+            bucket_of(&server.name),
+            files_name(server)
+        );
+        Ok(StoredParts {
+            bucket: s3.private_bucket(&path, false)?,
+            key: self.records().key(server)?,
+        })
+    }
+
+    /// Deletes stored root filesystems, selected by their version and by whether they are those of
+    /// `server`. What a failure leaves is deleted after the next change.
+    pub(super) fn delete_files(&self, server: &Server, selects: impl Fn(u32, bool) -> bool) {
+        let delete = || {
+            let s3 = LocalS3::open(self.data)?;
+            let bucket = s3.bucket(&format!("{}/{FILES_PREFIX}", bucket_of(&server.name)))?;
+            let is_selected = |key: &&String| {
+                let version = key.split('-').next().and_then(|text| text.parse().ok());
+                version
+                    .is_some_and(|version| selects(version, key.starts_with(&files_name(server))))
+            };
+            Ok::<_, String>(
+                bucket
+                    .list("")?
+                    .iter()
+                    .filter(is_selected)
+                    .try_for_each(|key| bucket.delete(key))?,
+            )
+        };
+        if server.volume.is_some() {
+            let _ = delete();
+        }
+    }
+
+    /// Assigns an installed application to this node, without waiting for its start.
+    pub(super) fn move_here(&self, name: &str) -> Result<(), String> {
+        if !self
+            .previous(name)
+            .is_some_and(|one| one.volume.is_some() && one.state == State::Serves)
+        {
+            return Ok(());
+        }
+        let members = query(self.data, &["members"])?;
+        let own = members.get(0).map_or("", |own| field(own, "name"));
+        query(self.data, &["move", name, own, "--no-wait"]).map(drop)
+    }
+
+    /// Commits a new version here and in the cluster.
+    pub(super) fn commit_replicated(&self, server: &Server) -> Result<(), String> {
+        match self
+            .previous(&server.name)
+            .is_some_and(|previous| previous.volume.is_none())
+        {
+            // The local server must never run again once other nodes may run this one. If publishing
+            // fails, `sync` repeats it.
+            true => self
+                .commit(server)
+                .and_then(|()| self.publish(server, true)),
+            false => self
+                .publish(server, true)
+                .and_then(|()| self.commit(server)),
+        }
+    }
+
+    /// Commits a change for the whole cluster. Its serial number has been incremented.
+    pub(super) fn publish(&self, server: &Server, is_installed: bool) -> Result<(), String> {
+        let Some(VolumeSpec { serial, .. }) = server.volume else {
+            return Ok(());
+        };
+        self.records().publish(
+            &Record {
+                server: server.clone(),
+                is_installed,
+            },
+            serial.saturating_sub(1),
+        )
+    }
+
+    /// Waits until another node can run the application, and says whether one can.
+    pub(super) fn wait_for_standby(&self, name: &str) -> &'static str {
+        let members = self.records().members().unwrap_or_default();
+        let until = Instant::now()
+            + if members.len() > 1 {
+                STANDBY_TIMEOUT
+            } else {
+                Duration::ZERO
+            };
+        while Instant::now() < until {
+            if Placement::fetch(self.data)
+                .is_ok_and(|all| all.of(name).is_some_and(|one| !one.standbys.is_empty()))
+            {
+                return "Its data is replicated. If this node fails, it restarts on another one.\n";
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        "Its data is in the store, but no other node can run it yet; see `trousseau status`.\n"
+    }
+}
+
+/// Fails if this node cannot mount volumes.
+fn check_node(data: &Path) -> Result<(), String> {
+    if !plan::is_run_by_root(data) {
+        return Err("this node does not run as root".into());
+    }
+    match ["/dev/fuse", "/dev/loop-control"]
+        .iter()
+        .find(|path| !Path::new(path).exists())
+    {
+        Some(path) => Err(format!("this node has no {path}")),
+        None => Ok(()),
+    }
+}
+
+/// The key prefix of a version's root filesystem, after [`FILES_PREFIX`].
+fn files_name(server: &Server) -> String {
+    format!(
+        "{}-{}/",
+        server.version,
+        server.volume.unwrap_or_default().deployment
+    )
+}
+
+/// The mounted volume of an application whose first process runs on this node, as it sees it.
+fn mounted_volume(data: &Path, server: &Server) -> Option<std::path::PathBuf> {
+    let services = ServiceList::fetch(data).ok()?;
+    let row = services
+        .get(&server.name)
+        .filter(|row| ["starting", "ready"].contains(&field(row, "state")))?;
+    let mount = if server.container_names().is_some() {
+        "volume"
+    } else {
+        "data"
+    };
+    let path = format!("/proc/{}/root/{mount}", row.get("pid")?.as_u64()?);
+    let is_loop_device = |found: rustix::fs::Stat| rustix::fs::major(found.st_dev) == LOOP_MAJOR;
+    rustix::fs::stat(&path)
+        .is_ok_and(is_loop_device)
+        .then(|| path.into())
+}
+
+/// The major device number of loop devices.
+const LOOP_MAJOR: u32 = 7;

@@ -1,0 +1,386 @@
+//! The cluster's definitions of replicated applications: signed entries in the vault.
+//!
+//! Metadata stores them, but cannot create one, because a node installs only what a trusted node has
+//! signed. A node trusts the members in its own list, and those in the signed lists of trusted nodes.
+
+use crate::control::connect_for_backup;
+use crate::running_node::{field, query};
+use init::trust::{Identity, verify};
+use object_encryption::Secret;
+use protocol::applications::volume_service;
+use protocol::block::HashKey;
+use protocol::cluster::NodeKey;
+use protocol::metadata::{
+    BucketId, MetadataError, Request, VAULT_SECRET_BYTES_MAX, VaultEntry, VaultSecret, request,
+};
+use protocol::volumes::{Header, RECORD_PREFIX, TRUST_PREFIX, VOLUME_PREFIX, bucket_of};
+use serde::{Deserialize, Serialize};
+use servers::{REPLICATED_USERS, Server};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+/// The limit for a definition after decompression.
+const RECORD_BYTES_MAX: usize = 1 << 20;
+
+/// The definition of an application.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Record {
+    /// Complete even after `uninstall`, for `restore`.
+    pub(super) server: Server,
+    pub(super) is_installed: bool,
+}
+
+impl Record {
+    fn header(&self) -> Header {
+        let volume = self.server.volume.unwrap_or_default();
+        Header {
+            serial: volume.serial,
+            deployment: volume.deployment,
+            is_installed: self.is_installed,
+            lag_ms: volume.lag_ms,
+        }
+    }
+}
+
+/// A [`Record`] as the vault has it.
+pub(super) struct SignedRecord {
+    name: String,
+    /// Not signed.
+    pub(super) header: Header,
+    revision: u64,
+    signed: Vec<u8>,
+}
+
+impl SignedRecord {
+    /// `None` if the signature is invalid.
+    pub(super) fn signer(&self) -> Option<NodeKey> {
+        self.verify().map(|(signer, _)| signer)
+    }
+
+    fn verify(&self) -> Option<(NodeKey, &[u8])> {
+        verify(&format!("{RECORD_PREFIX}{}", self.name), &self.signed)
+    }
+
+    /// Parses the record. The caller must have accepted its signer.
+    pub(super) fn open(&self) -> Result<Record, String> {
+        let record = self.verify().and_then(|(_, content)| {
+            let json = zstd::bulk::decompress(content, RECORD_BYTES_MAX).ok()?;
+            serde_json::from_slice::<Record>(&json).ok()
+        });
+        let is_valid = |record: &Record| {
+            record.server.name == self.name
+                && record.server.is_replicable()
+                && record.header() == self.header
+        };
+        record
+            .filter(is_valid)
+            .ok_or("its definition is damaged, or needs a newer release".into())
+    }
+}
+
+/// The vault and the volume buckets, through the node that runs in `data`.
+#[derive(Clone, Copy)]
+pub(super) struct Records<'a> {
+    pub(super) data: &'a Path,
+    /// How long a call waits for a majority.
+    pub(super) timeout: Duration,
+}
+
+impl Records<'_> {
+    fn try_call<R: Request>(self, request: R) -> Result<Result<R::Reply, MetadataError>, String> {
+        Ok(backup_repository::call_metadata(
+            connect_for_backup(self.data)?,
+            request,
+            self.timeout,
+        )?)
+    }
+
+    pub(super) fn call<R: Request>(self, request: R) -> Result<R::Reply, String> {
+        self.try_call(request)?.map_err(|error| error.to_string())
+    }
+
+    /// The values of the entries with this prefix, by the rest of their names.
+    fn list(self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, String> {
+        let (mut all, mut after) = (BTreeMap::new(), None);
+        loop {
+            let page = self.call(request::ListVault {
+                prefix: prefix.into(),
+                after,
+                due_ms: None,
+            })?;
+            let entries = page.entries.into_iter();
+            all.extend(
+                entries.filter_map(|one| Some((one.name.strip_prefix(prefix)?.into(), one.value))),
+            );
+            after = page.next;
+            if after.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The revision, the value and the secret of an entry.
+    fn get(self, name: String) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>, String> {
+        Ok(self
+            .call(request::VaultEntry { name })?
+            .map(|entry| match entry.secret {
+                VaultSecret::Plain(secret) => (entry.revision, entry.value, secret),
+                _ => (entry.revision, entry.value, Vec::new()),
+            }))
+    }
+
+    /// Returns whether the entry now has this content. It has not if `revision` was outdated.
+    fn put(
+        self,
+        name: String,
+        revision: u64,
+        value: Vec<u8>,
+        secret: Vec<u8>,
+    ) -> Result<bool, String> {
+        let entry = VaultEntry {
+            name: name.clone(),
+            revision,
+            value: value.clone(),
+            due_ms: None,
+            secret: VaultSecret::Plain(secret.clone()),
+        };
+        match self.try_call(request::PutVaultEntry(entry))? {
+            // An earlier attempt of this call may have succeeded.
+            Err(MetadataError::PreconditionFailed) => Ok(self
+                .get(name)?
+                .is_some_and(|now| (now.1, now.2) == (value, secret))),
+            result => result.map(|()| true).map_err(|error| error.to_string()),
+        }
+    }
+
+    /// The names of all applications, including uninstalled ones.
+    pub(super) fn names(self) -> Result<Vec<String>, String> {
+        Ok(self.list(RECORD_PREFIX)?.into_keys().collect())
+    }
+
+    pub(super) fn record(self, name: &str) -> Result<Option<SignedRecord>, String> {
+        let entry = self.get(format!("{RECORD_PREFIX}{name}"))?;
+        Ok(entry.map(|(revision, value, signed)| SignedRecord {
+            name: name.into(),
+            header: serde_json::from_slice(&value).unwrap_or_default(),
+            revision,
+            signed,
+        }))
+    }
+
+    /// Signs a record and stores it, unless the current one's serial number is not `replaced`.
+    pub(super) fn publish(self, record: &Record, replaced: u64) -> Result<(), String> {
+        let (name, header) = (
+            &record.server.name,
+            serde_json::to_vec(&record.header()).unwrap_or_default(),
+        );
+        let (entry, json) = (
+            format!("{RECORD_PREFIX}{name}"),
+            serde_json::to_vec(record).unwrap_or_default(),
+        );
+        let content = zstd::bulk::compress(&json, 0).map_err(|error| error.to_string())?;
+        let signed = self.identity()?.sign(&entry, &content);
+        if signed.len() > VAULT_SECRET_BYTES_MAX || json.len() > RECORD_BYTES_MAX {
+            return Err(format!(
+                "the options of {name} exceed {VAULT_SECRET_BYTES_MAX} bytes after compression"
+            ));
+        }
+        let (serial, revision) = self
+            .record(name)?
+            .map_or((0, 0), |one| (one.header.serial, one.revision));
+        match serial == replaced && self.put(entry, revision, header, signed)? {
+            true => Ok(()),
+            false => Err(format!(
+                "a command on another node has changed {name} meanwhile"
+            )),
+        }
+    }
+
+    fn identity(self) -> Result<Identity, String> {
+        Identity::read(self.data).map_err(|error| format!("cannot read this node's key: {error}"))
+    }
+
+    /// The names of the current members.
+    pub(super) fn members(self) -> Result<BTreeMap<NodeKey, String>, String> {
+        let rows = query(self.data, &["members"])?;
+        let current = rows
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|row| field(row, "state") != "left");
+        Ok(current
+            .filter_map(|row| Some((field(row, "key").parse().ok()?, field(row, "name").into())))
+            .collect())
+    }
+
+    /// Publishes this node's list of trusted nodes, and returns all members that it trusts.
+    pub(super) fn exchange_trust(self) -> Result<BTreeSet<NodeKey>, String> {
+        let (identity, lists) = (self.identity()?, self.list(TRUST_PREFIX)?);
+        let (node, entry) = (
+            identity.node(),
+            format!("{TRUST_PREFIX}{}", identity.node()),
+        );
+        let signed = identity.sign(
+            &entry,
+            &Vec::from_iter(identity.trusted.iter().flat_map(|key| key.0)),
+        );
+        if lists.get(&node.to_string()) != Some(&signed) {
+            let revision = self
+                .get(entry.clone())?
+                .map_or(0, |(revision, ..)| revision);
+            self.put(entry, revision, signed, Vec::new())?;
+        }
+        let members = self.members()?;
+        Ok(reachable(identity.trusted, &lists, |key| {
+            *key == node || members.contains_key(key)
+        }))
+    }
+
+    /// Returns the user number of an application. Creates its key and its bucket if necessary.
+    pub(super) fn claim_volume(self, name: &str) -> Result<u16, String> {
+        let create = request::CreateBucket {
+            name: bucket_of(name),
+            owner: String::new(),
+            hash_key: HashKey(random()?),
+            locked: false,
+        };
+        match self.try_call(create)? {
+            Ok(_) | Err(MetadataError::BucketExists { .. }) => {}
+            Err(error) => {
+                return Err(format!(
+                    "cannot create the bucket {}: {error}",
+                    bucket_of(name)
+                ));
+            }
+        }
+        loop {
+            let all = self.list(VOLUME_PREFIX)?;
+            let holder = |user: &u16| all.get(&volume_service((*user).into()));
+            if let Some(user) = { REPLICATED_USERS }
+                .find(|user| holder(user).is_some_and(|one| one == name.as_bytes()))
+            {
+                return Ok(user);
+            }
+            let free = { REPLICATED_USERS }.find(|user| holder(user).is_none());
+            let free = free.ok_or(format!(
+                "a cluster can have {} names of replicated applications",
+                REPLICATED_USERS.len()
+            ))?;
+            self.put(volume_entry(free), 0, name.into(), random::<32>()?.into())?;
+        }
+    }
+
+    /// The key that encrypts an application's files and data.
+    pub(super) fn key(self, server: &Server) -> Result<Secret, String> {
+        let entry = self
+            .get(volume_entry(server.user))?
+            .filter(|(_, name, _)| name == server.name.as_bytes());
+        let key = entry.and_then(|(.., secret)| secret.try_into().ok());
+        key.map(Secret).ok_or(format!(
+            "the vault has no key for the volume of {}",
+            server.name
+        ))
+    }
+
+    /// The bucket of an application, if it exists.
+    pub(super) fn bucket(self, name: &str) -> Result<Option<BucketId>, String> {
+        let found = self.call(request::Authorize {
+            access_key: None,
+            bucket: Some(bucket_of(name)),
+        })?;
+        Ok(found.bucket.map(|bucket| bucket.id))
+    }
+}
+
+fn volume_entry(user: u16) -> String {
+    format!("{VOLUME_PREFIX}{}", volume_service(user.into()))
+}
+
+/// The members among `own`, and all members that are reachable through their signed `lists`.
+fn reachable(
+    own: BTreeSet<NodeKey>,
+    lists: &BTreeMap<String, Vec<u8>>,
+    is_member: impl Fn(&NodeKey) -> bool,
+) -> BTreeSet<NodeKey> {
+    let (mut trusted, mut pending) = (BTreeSet::new(), Vec::from_iter(own));
+    while let Some(key) = pending.pop() {
+        if !is_member(&key) || !trusted.insert(key) {
+            continue;
+        }
+        let list = lists
+            .get(&key.to_string())
+            .and_then(|signed| verify(&format!("{TRUST_PREFIX}{key}"), signed));
+        if let Some((_, keys)) = list.filter(|(signer, _)| *signer == key) {
+            pending.extend(keys.as_chunks().0.iter().copied().map(NodeKey));
+        }
+    }
+    trusted
+}
+
+pub(super) fn random<const N: usize>() -> Result<[u8; N], String> {
+    let mut bytes = [0; N];
+    match rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()) {
+        Ok(count) if count == N => Ok(bytes),
+        _ => Err("the kernel returns no random bytes".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity() -> Identity {
+        Identity::read(tempfile::tempdir().unwrap().path()).unwrap()
+    }
+
+    #[test]
+    fn trust_follows_only_the_own_signed_lists_of_members() {
+        let [a, b, c, unknown] = [(); 4].map(|()| identity());
+        let list = |of: &Identity, signer: &Identity, next: &Identity| {
+            let name = of.node().to_string();
+            let signed = signer.sign(&format!("{TRUST_PREFIX}{name}"), &next.node().0);
+            (name, signed)
+        };
+        let lists = [
+            list(&a, &a, &b),
+            list(&b, &b, &c),
+            list(&c, &unknown, &unknown),
+        ]
+        .into();
+        let all = reachable([a.node()].into(), &lists, |_| true);
+        assert_eq!(all, [a.node(), b.node(), c.node()].into());
+        let without_b = reachable([a.node()].into(), &lists, |key| *key != b.node());
+        assert_eq!(without_b, [a.node()].into());
+    }
+
+    #[test]
+    fn signed_record_cannot_change_its_name_header_or_folder() {
+        let node = identity();
+        let open = |stored_as: &str, folder: Option<&str>, serial| {
+            let mut server = Server::default();
+            (server.name, server.user) = ("db".into(), REPLICATED_USERS.start);
+            (server.volume, server.folder) = (Some(Default::default()), folder.map(Into::into));
+            let record = Record {
+                server,
+                is_installed: true,
+            };
+            let content = zstd::bulk::compress(&serde_json::to_vec(&record).unwrap(), 0).unwrap();
+            let signed = node.sign(&format!("{RECORD_PREFIX}db"), &content);
+            let header = Header {
+                serial,
+                ..record.header()
+            };
+            SignedRecord {
+                name: stored_as.into(),
+                header,
+                revision: 1,
+                signed,
+            }
+            .open()
+            .is_ok()
+        };
+        assert!(open("db", None, 0));
+        assert!(!open("other", None, 0) && !open("db", Some("/etc"), 0) && !open("db", None, 1));
+    }
+}

@@ -1,0 +1,212 @@
+//! `backup --server`, `restore --at` and `volume delete` for an application with a replicated volume.
+
+use super::mounted_volume;
+use crate::installer::backup::parse_time_prefix;
+use crate::installer::{Installer, Prepared, ask};
+use crate::local_s3::LocalS3;
+use crate::output::{Output, notice};
+use crate::running_node::query;
+use protocol::metadata::request::{DropSnapshot, Snapshots, TakeSnapshot};
+use protocol::metadata::{BucketId, SNAPSHOTS_MAX, Snapshot};
+use protocol::volumes::{SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT, bucket_of};
+use s3_wire::dates::iso8601;
+use serde_json::json;
+use servers::{Options, Server, Storage};
+use std::fs::File;
+use std::time::Duration;
+
+/// The name prefix of the snapshots that `backup --server` takes.
+const MANUAL_SNAPSHOT: &str = "manual-";
+
+/// Leaves room for the snapshots of the volume service and of `trousseau backup`.
+const MANUAL_SNAPSHOTS_MAX: usize = SNAPSHOTS_MAX - 30;
+
+/// The value of `--at` that keeps the data as it is.
+const LATEST: &str = "latest";
+
+impl Installer<'_> {
+    fn snapshots(&self, name: &str) -> Result<(BucketId, Vec<Snapshot>), String> {
+        let bucket = self
+            .records()
+            .bucket(name)?
+            .ok_or(format!("the bucket {} does not exist", bucket_of(name)))?;
+        Ok((bucket, self.records().call(Snapshots { bucket })?))
+    }
+
+    /// Takes a snapshot while the application runs, and keeps the newest `keep` of its kind.
+    pub(crate) fn take_snapshot(&self, server: &Server, keep: usize) -> Result<Output, String> {
+        let name = &server.name;
+        let (bucket, mut manual) = self.snapshots(name)?;
+        manual.retain(|one| one.name.starts_with(MANUAL_SNAPSHOT));
+        if keep.min(manual.len() + 1) > MANUAL_SNAPSHOTS_MAX {
+            return Err(format!(
+                "a volume can have {MANUAL_SNAPSHOTS_MAX} such snapshots; remove the oldest with --keep N"
+            ));
+        }
+        // Also include the writes for which the program has not called fsync.
+        if let Some(path) = mounted_volume(self.data, server) {
+            let flushed = File::open(path).and_then(|mount| Ok(rustix::fs::syncfs(mount)?));
+            flushed.map_err(|error| format!("cannot flush the volume of {name}: {error}"))?;
+        }
+        let lag_ms = server.volume.and_then(|volume| volume.lag_ms);
+        std::thread::sleep(Duration::from_millis(lag_ms.unwrap_or(0).into()));
+        let take = TakeSnapshot {
+            bucket,
+            name: format!("{MANUAL_SNAPSHOT}{}", runtime::unix_ms()),
+            until_ms: None,
+        };
+        let (time, mut removed) = (iso8601(self.records().call(take)?.at_ms), Vec::new());
+        for old in manual.iter().take((manual.len() + 1).saturating_sub(keep)) {
+            self.records().call(DropSnapshot {
+                bucket,
+                snapshot: old.number,
+            })?;
+            removed.push(iso8601(old.at_ms));
+        }
+        let text = format!(
+            "Created snapshot {time} of {name} in bucket {}.\n",
+            bucket_of(name)
+        );
+        Ok((
+            text,
+            json!({"name": name, "backup": time, "written_bytes": 0, "removed": removed}),
+        ))
+    }
+
+    /// Whether `restore` refers to a replicated volume rather than to a backup of a directory.
+    pub(crate) fn has_volume(&self, name: &str) -> Result<bool, String> {
+        match self.previous(name) {
+            Some(local) if local.volume.is_none() => Ok(false),
+            _ => Ok(self
+                .records()
+                .record(name)?
+                .is_some_and(|found| found.header.deployment != 0)),
+        }
+    }
+
+    /// Runs the application's last version on the data of a snapshot.
+    pub(crate) fn restore_volume(
+        &self,
+        name: &str,
+        time: &str,
+        options: Options,
+    ) -> Result<Output, String> {
+        let snapshot = match time {
+            LATEST => None,
+            _ => Some(choose(self.snapshots(name)?.1, time)?),
+        };
+        let stored = self
+            .records()
+            .record(name)?
+            .ok_or("its definition has disappeared")?;
+        let trusted = self.records().exchange_trust()?;
+        if !stored
+            .signer()
+            .is_some_and(|signer| trusted.contains(&signer))
+        {
+            if time != LATEST || self.find(name).is_ok() {
+                return Err(format!("{name}: {}", self.explain_distrust(name, &stored)?));
+            }
+            notice(&format!(
+                "No trusted node has signed {name}. Continue only if you trust the backup that it came from.\n"
+            ));
+        }
+        let saved = stored.open()?.server;
+        let mut installation = options.restore(name, saved.clone(), &self.servers)?;
+        let server = &mut installation.server;
+        (server.user, server.volume, server.version) =
+            (saved.user, saved.volume, saved.version + 1);
+        installation.storage.apply(server, Some(&saved))?;
+        server
+            .volume
+            .iter_mut()
+            .for_each(|volume| volume.restore_from = snapshot.as_ref().map(|one| one.number));
+        self.choose_storage(&mut installation, Storage::Replicated)?;
+        self.check_policy(&installation.server)?;
+        self.confirm(&installation)?;
+        self.begin_deployment(&mut installation.server)?;
+        let (mut text, _) = self.replace(&installation, |server| {
+            self.download_files(&saved, &self.change.tree(server))?;
+            servers::adopt(&self.change.tree(server), server)?;
+            Ok(Prepared::slow())
+        })?;
+        self.previous(name)
+            .map_or(Ok(()), |previous| self.change.discard(previous))?;
+        let time = snapshot.map(|one| iso8601(one.at_ms));
+        if let Some(time) = &time {
+            text += &format!(
+                "Restored its data from {time}. The previous data is kept as a snapshot; see `trousseau snapshot list {}`.\n",
+                bucket_of(name)
+            );
+        }
+        Ok((
+            text,
+            json!({"name": name, "backup": time, "former_data": null}),
+        ))
+    }
+
+    /// Deletes the data, the snapshots and the files of an uninstalled application.
+    pub(crate) fn delete_volume(&self, name: &str, is_confirmed: bool) -> Result<Output, String> {
+        let (bucket, snapshots) = self.snapshots(name)?;
+        let header = self
+            .records()
+            .record(name)?
+            .map(|found| found.header)
+            .unwrap_or_default();
+        if header.is_installed {
+            return Err(format!(
+                "{name} is installed; run `trousseau uninstall {name}` first"
+            ));
+        }
+        notice(&format!(
+            "This deletes all data of {name} on all nodes, and its {}.\n",
+            protocol::text::count(snapshots.len(), "snapshot")
+        ));
+        if !is_confirmed && !ask("Delete it?") {
+            return Err("nothing was deleted; --yes skips the confirmation".into());
+        }
+        // This fails if another node has installed it meanwhile.
+        let user = self.records().claim_volume(name)?;
+        self.publish(&Server::without_data(name, user, header.serial + 1), false)?;
+        for Snapshot { number, .. } in snapshots {
+            self.records().call(DropSnapshot {
+                bucket,
+                snapshot: number,
+            })?;
+        }
+        let s3 = LocalS3::open(self.data)?;
+        let objects = s3.bucket(&bucket_of(name))?;
+        objects
+            .list("")?
+            .iter()
+            .try_for_each(|key| objects.delete(key))?;
+        query(self.data, &["bucket", "delete", &bucket_of(name)])?;
+        Ok((
+            format!("Deleted the volume of {name}.\n"),
+            json!({"name": name}),
+        ))
+    }
+}
+
+/// The last snapshot at or before `time`. `now` skips those from before a change, so that a repeated
+/// restore has the same result.
+fn choose(mut all: Vec<Snapshot>, time: &str) -> Result<Snapshot, String> {
+    let until = parse_time_prefix(time)?;
+    let kinds = [MANUAL_SNAPSHOT, SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT];
+    all.retain(|one| kinds.iter().any(|kind| one.name.starts_with(kind)));
+    let matches = |one: &&Snapshot| match iso8601(one.at_ms) {
+        _ if until.is_empty() => !one.name.starts_with(UNDO_SNAPSHOT),
+        taken => taken < until || taken.starts_with(&until),
+    };
+    all.iter().rfind(matches).cloned().ok_or_else(|| {
+        let times = Vec::from_iter(
+            all.iter()
+                .map(|one| iso8601(one.at_ms))
+                .chain([LATEST.into()]),
+        );
+        format!(
+            "no snapshot at or before {time}; available: {}",
+            times.join(", ")
+        )
+    })
+}

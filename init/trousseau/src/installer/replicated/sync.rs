@@ -1,0 +1,171 @@
+//! Installs the cluster's replicated applications on this node, so that it can take them over.
+
+use super::records::{Record, Records, SignedRecord};
+use super::{CALL_TIMEOUT, check_node};
+use crate::installer::Installer;
+use crate::output::Error;
+use crate::running_node::{enable_web, reload};
+use init::server_command::SUCCEEDED;
+use protocol::applications::VolumeSpec;
+use protocol::cluster::NodeKey;
+use servers::{Catalog, Server, State};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// The process that init starts when a definition has changed.
+pub(crate) fn run(data: &Path) -> ExitCode {
+    match Installer::open_local(data).and_then(|mut installer| installer.sync(CALL_TIMEOUT)) {
+        Ok(()) => {
+            eprintln!("{SUCCEEDED}");
+            ExitCode::SUCCESS
+        }
+        Err(why) => Error::Failed(why).show(),
+    }
+}
+
+impl Installer<'_> {
+    /// Applies each definition that it can, and returns the reasons for the others. `timeout` limits
+    /// the first wait for a majority.
+    pub(crate) fn sync(&mut self, timeout: Duration) -> Result<(), String> {
+        let mut names = BTreeSet::from_iter(
+            Records {
+                data: self.data,
+                timeout,
+            }
+            .names()?,
+        );
+        names.extend(
+            self.servers
+                .iter()
+                .filter(|one| one.volume.is_some())
+                .map(|one| one.name.clone()),
+        );
+        if names.is_empty() {
+            return Ok(());
+        }
+        let trusted = self.records().exchange_trust()?;
+        // An application can be installed only after those that it uses.
+        let problems = loop {
+            let (count, mut problems) = (names.len(), Vec::new());
+            for name in std::mem::take(&mut names) {
+                if let Err(why) = self.sync_one(&name, &trusted) {
+                    problems.push(format!("{name}: {why}."));
+                    names.insert(name);
+                }
+                self.servers = Catalog(self.data).all()?;
+            }
+            if names.len() == count {
+                break problems;
+            }
+        };
+        match problems.is_empty() {
+            true => Ok(()),
+            false => Err(problems.join("\n")),
+        }
+    }
+
+    fn sync_one(&self, name: &str, trusted: &BTreeSet<NodeKey>) -> Result<(), String> {
+        let (stored, local) = (self.records().record(name)?, self.previous(name));
+        let running = local.filter(|one| one.volume.is_some() && one.state == State::Serves);
+        let VolumeSpec {
+            serial, deployment, ..
+        } = local.and_then(|one| one.volume).unwrap_or_default();
+        let header = stored
+            .as_ref()
+            .map(|found| found.header)
+            .unwrap_or_default();
+        if let Some(server) =
+            running.filter(|_| header.deployment == 0 && serial == header.serial + 1)
+        {
+            // `volume replicate` was interrupted after its local commit.
+            return self.publish(server, true);
+        }
+        let Some(stored) = stored else {
+            return Ok(());
+        };
+        let is_current = (header.serial, header.deployment) == (serial, deployment);
+        if !stored
+            .signer()
+            .is_some_and(|signer| trusted.contains(&signer))
+        {
+            return match running {
+                // Its signer has left the cluster, and new nodes need a member's signature.
+                Some(server) if is_current => self.records().publish(
+                    &Record {
+                        server: server.clone(),
+                        is_installed: true,
+                    },
+                    serial,
+                ),
+                None if !header.is_installed => Ok(()),
+                _ => Err(self.explain_distrust(name, &stored)?),
+            };
+        }
+        let Record {
+            server,
+            is_installed,
+        } = stored.open()?;
+        if header.serial < serial {
+            return Err("the cluster's definition is older than this node's".into());
+        }
+        let has_local_data = local.is_some_and(|one| Catalog(self.data).has_local_data(one));
+
+        match is_installed {
+            true if has_local_data => {
+                Err("this node has a server of that name with its own data".into())
+            }
+            true if is_current && self.change.tree(&server).exists() => Ok(()),
+            true => self.install_copy(&server, running),
+            false if has_local_data || is_current => Ok(()),
+            false => {
+                self.commit(&server.uninstalled())?;
+                reload(self.data)?;
+                running.map_or(Ok(()), |server| self.change.remove_files(server))
+            }
+        }
+    }
+
+    fn install_copy(&self, server: &Server, previous: Option<&Server>) -> Result<(), String> {
+        check_node(self.data)?;
+        let is_replicated =
+            |name: &&String| self.find(name).is_ok_and(|used| used.volume.is_some());
+        if let Some(used) = server.uses.iter().find(|name| !is_replicated(name)) {
+            return Err(format!("it uses {used}, which this node cannot run"));
+        }
+        self.check_policy(server)?;
+        let tree = self.change.tree(server);
+        if !tree.exists()
+            || previous.is_none_or(|one| {
+                one.files_hash != server.files_hash || one.version != server.version
+            })
+        {
+            self.download_files(server, &tree)?;
+        }
+        if server.site.is_some() {
+            enable_web(self.data)?;
+        }
+        self.commit(server)?;
+        self.apply(server)?;
+        previous.map_or(Ok(()), |previous| self.change.discard(previous))
+    }
+
+    pub(super) fn explain_distrust(
+        &self,
+        name: &str,
+        stored: &SignedRecord,
+    ) -> Result<String, String> {
+        let members = self.records().members()?;
+        Ok(
+            match stored.signer().and_then(|signer| members.get(&signer)) {
+                Some(node) => format!(
+                    "it was installed on {node}, which this node does not trust. To allow that, run `trousseau trust {node}`"
+                ),
+                None => format!(
+                    "no member has signed it. After a restore from a backup, run `trousseau restore {name} --at latest`"
+                ),
+            },
+        )
+    }
+}

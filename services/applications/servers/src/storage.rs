@@ -1,0 +1,102 @@
+//! The options that choose where a server's data is stored.
+
+use crate::{Server, State};
+use clap::Args;
+
+const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
+
+/// A longer write lag would outlast a lease.
+const LAG_MS_MAX: u32 = 10_000;
+
+/// ext4 without the feature `64bit` is limited to 16 TiB, and to 2³² inodes.
+const VOLUME_MB_MAX: u32 = 8 << 20;
+
+/// The options for a server's data.
+#[derive(Args, Debug, Default)]
+#[group(id = "storage_options")]
+pub struct StorageOptions {
+    /// Keep its data in a directory of this node. The default is a replicated volume, if the cluster
+    /// has three copies in three zones.
+    #[arg(long, conflicts_with_all = ["replicated", "write_lag", "snapshots"])]
+    pub local: bool,
+    /// Keep its data in a volume of the store, even with fewer copies or zones.
+    #[arg(long)]
+    pub replicated: bool,
+    /// With a replicated volume: let fsync return before the data is replicated. The loss of its node
+    /// then loses the writes of this many milliseconds. The default is 1000, and 0 turns it off.
+    #[arg(long, value_name = "MS", num_args = 0..=1, default_missing_value = "1000", value_parser = command_syntax::number(0..=LAG_MS_MAX))]
+    write_lag: Option<u32>,
+    /// With a replicated volume: the interval of its snapshots, of which 7 are kept, or `never`. The
+    /// default is 1d.
+    #[arg(long, value_name = "DURATION", value_parser = crate::options::seconds_or_never)]
+    snapshots: Option<u32>,
+}
+
+/// The kind of storage that an installation needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Storage {
+    /// A directory of this node.
+    Local,
+    /// A replicated volume.
+    Replicated,
+    /// A replicated volume, if the cluster is suitable.
+    Any,
+}
+
+impl StorageOptions {
+    /// What the options and the `previous` version demand.
+    ///
+    /// # Errors
+    /// They contradict each other.
+    pub fn demand(&self, previous: Option<&Server>) -> Result<Storage, String> {
+        let wants_volume = self.replicated || self.write_lag.is_some() || self.snapshots.is_some();
+        let Some(Server {
+            name,
+            volume,
+            state,
+            ..
+        }) = previous
+        else {
+            return Ok(match (self.local, wants_volume) {
+                (true, _) => Storage::Local,
+                (_, true) => Storage::Replicated,
+                _ => Storage::Any,
+            });
+        };
+        match volume {
+            None if wants_volume => Err(format!(
+                "the data of {name} is on this node only; `trousseau volume replicate {name}` moves it to a replicated volume"
+            )),
+            Some(_) if self.local && *state != State::Stopped => Err(format!(
+                "--local: {name} has a replicated volume; uninstall it first, and it starts with no data"
+            )),
+            Some(_) if !self.local => Ok(Storage::Replicated),
+            _ => Ok(Storage::Local),
+        }
+    }
+
+    /// Gives `server` a replicated volume with these options.
+    ///
+    /// # Errors
+    /// The volume would be too large, or smaller than that of the `previous` version.
+    pub fn apply(&self, server: &mut Server, previous: Option<&Server>) -> Result<(), String> {
+        let current_mb = previous
+            .filter(|one| one.volume.is_some())
+            .map_or(0, |one| one.disk_mb);
+        if !(current_mb..=VOLUME_MB_MAX).contains(&server.disk_mb) {
+            return Err(format!(
+                "--disk: a volume cannot shrink, and this one can have {current_mb} to {VOLUME_MB_MAX} MiB"
+            ));
+        }
+        let volume = server.volume.get_or_insert_default();
+        if volume.deployment == 0 {
+            volume.snapshot_interval_ms = SNAPSHOT_INTERVAL_MS;
+        }
+        volume.lag_ms = self.write_lag.or(volume.lag_ms).filter(|ms| *ms > 0);
+        volume.snapshot_interval_ms = self
+            .snapshots
+            .map_or(volume.snapshot_interval_ms, |s| u64::from(s) * 1_000);
+        volume.restore_from = None;
+        Ok(())
+    }
+}
