@@ -15,6 +15,7 @@ from home import program, wait_until
 from machine import ACCESS_KEY, SECRET_KEY, Image, Machine, copy_disk, node_toml, public, ssh_key
 from power_cut import CutDisk, WriteLog
 from registry import Registry
+from replicated import durably, output, shell_image
 from ssh import server_command
 from test_power_cut import DATA_AT
 
@@ -143,3 +144,12 @@ def test_disk_without_quotas_as_of_the_first_release_serves(machine):
     machine.switch_on()
     machine.wait_until_ready()
     assert machine.s3.get_object(Bucket="before", Key="note")["Body"].read() == b"kept"
+
+
+def test_replicated_volume_keeps_its_data_across_an_update(machine, tmp_path):
+    address, file = f"127.0.0.1:{machine.guest_ports[80]}", shell_image(tmp_path / "shell.tar")
+    options = "--name notes --site notes --replicated --wait 240 --yes"
+    assert "notes is running" in server(machine, f"install {options} --disk 128", file)
+    output(address, durably("kept", "file"), host="notes.localhost")
+    assert "notes is running" in server(machine, f"install {options} --disk 256", file)
+    assert output(address, "cat /srv/file", host="notes.localhost") == "kept"

@@ -25,11 +25,12 @@ from browser import browse
 from cable import DhcpCable
 from console import console_options, fetch, scrape
 from crash_load import Load
-from guests import counter_in, probe_in
+from guests import counter_in, install, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
 from machine import Image, Machine, node_toml
 from outside import DOMAIN, Outside
 from public_homes import home_behind_carrier_nat, public_homes
+from replicated import output, shell_image
 from samples import KIB, MIB, PART_MIN, bytes_of
 from ssh import Keys, SshHome
 from time_server import TimeServer
@@ -117,6 +118,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         )
         assert home.stop(60) == 0
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
+        reports += exercise_volume(learner, tmp_path)
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
         command = [learner / "examples/learn", *others, f"orchestrator={home.own / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
@@ -214,6 +216,19 @@ def exercise_public_homes(learner):
         home.ask("reach", f"long.{DOMAIN}")
         assert [one.stop(60) for one in homes] == [0, 0]
         return "".join(one.log() for one in homes)
+
+
+def exercise_volume(learner, directory):
+    """A replicated volume is created, written, unmounted, grown and read. Returns the log."""
+    address = f"127.0.0.1:{free_port()}"
+    with Home.start(built=learner / "trousseau", inside=PRIORITY) as home:
+        options = [shell_image(directory / "shell.tar"), "--listen", address, "--replicated", "--disk"]
+        install(home, "shell", *options, 128)
+        written = output(address, "head -c 3m /dev/urandom | tee /srv/file | md5sum")
+        install(home, "shell", *options, 256)
+        assert output(address, "md5sum < /srv/file") == written
+        assert home.stop(60) == 0
+        return home.log()
 
 
 def exercise_machine_daemons(learner, directory):

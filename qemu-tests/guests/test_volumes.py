@@ -1,0 +1,175 @@
+"""Replicated volumes in use: install, move, update, snapshots, copies, backups."""
+
+import os
+import subprocess
+
+import pytest
+
+from cluster import Cluster
+from guests import image, install, needed
+from home import Home, free_port, wait_until
+from replicated import SERVE, durably, output, owner, shell, shell_image, state_of
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
+
+
+BUCKET = "trousseau-app-wiki-volume"
+
+
+class Sites(Cluster):
+    def new_home(self):
+        return Home(web_domains=[])
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Sites.of(3) as cluster:
+        yield cluster
+
+
+def on_site(home, name, script):
+    return output(f"127.0.0.1:{home.web_port}", script, host=f"{name}.localhost")
+
+
+def refusal(home, *words):
+    done = home.trousseau(*words, within=300)
+    assert done.returncode == 1, done
+    return done.stderr
+
+
+def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_path):
+    first, second, third = cluster
+    rights = install(third, "notes", shell_image(tmp_path / "notes.tar"), "--site", "notes", "--disk", 128)
+    assert "in a replicated volume, and run on any node" in rights
+    assert owner(cluster, "notes") == 2
+    for home in cluster:
+        on_site(home, "notes", f"echo secret-of-{home.name} >> /srv/notes")
+    expected = "secret-of-n0\nsecret-of-n1\nsecret-of-n2"
+
+    assert second.ask("move", "notes", "n0") == {"name": "notes", "node": "n0"}
+    assert [on_site(home, "notes", "cat /srv/notes") for home in cluster] == [expected] * 3
+    assert [(row["node"], row["replicated"]) for row in third.ask("apps")] == [("n0", True)]
+    assert first.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
+    assert "notes runs on n0" in refusal(third, "exec", "notes", "--", "true")
+    assert subprocess.run(["grep", "-rq", "secret-of-n", *(home.data for home in cluster)]).returncode == 1
+
+    first.ask("node", "drain", "n0")
+    wait_until(lambda: owner(cluster, "notes", 1) != 0, 60, "a drained node hands its applications over")
+    assert on_site(first, "notes", "cat /srv/notes") == expected
+    first.ask("node", "undrain", "n0")
+
+
+def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
+    first, second, third = cluster
+    install(first, "wiki", shell_image(tmp_path / "1.tar"), "--site", "wiki", "--disk", 128)
+    owner(cluster, "wiki")
+    on_site(first, "wiki", "echo one > /srv/page")
+    backup = first.ask("backup", "--server", "wiki")["backup"]
+    on_site(first, "wiki", "echo two > /srv/page")
+
+    broken = shell_image(tmp_path / "2.tar", "echo damaged > /srv/page; sync; exit 1")
+    assert "Nothing has changed" in install(second, "wiki", broken, fails=True)
+    assert on_site(third, "wiki", "cat /srv/page") == "two"
+    assert [one["name"].split("-")[0] for one in first.ask("snapshot", "list", BUCKET)] == ["manual"]
+
+    full = shell(f"127.0.0.1:{first.web_port}", "dd if=/dev/zero of=/srv/1 bs=1M count=128", "wiki.localhost")
+    assert "No space left on device" in full[1]
+    assert "cannot shrink" in install(third, "wiki", tmp_path / "1.tar", "--disk", 64, fails=True)
+    install(third, "wiki", shell_image(tmp_path / "3.tar", "touch /srv/updated"), "--disk", 256)
+    assert owner(cluster, "wiki") == 2
+    on_site(first, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=60 conv=fsync")
+    assert on_site(first, "wiki", "ls /srv").split() == ["1", "2", "page", "updated"]
+
+    assert "no snapshot at or before" in refusal(first, "restore", "wiki", "--at", "2020-01-01", "--yes")
+    snapshot = first.ask("snapshot", "list", BUCKET)[-1]["name"]
+    assert "would damage the volume" in refusal(first, "snapshot", "restore", BUCKET, snapshot)
+    assert first.ask("restore", "wiki", "--at", "now", "--yes")["backup"] == backup
+    assert on_site(second, "wiki", "cat /srv/page; ls /srv").split() == ["one", "page", "updated"]
+    assert second.ask("backup", "--server", "wiki", "--keep", 1)["removed"] == [backup]
+
+    assert "uninstall wiki` first" in refusal(first, "volume", "delete", "wiki", "--yes")
+    second.ask("uninstall", "wiki")
+    wait_until(lambda: all("wiki" not in home.services() for home in cluster), 60, "all nodes remove it")
+    install(third, "wiki", tmp_path / "1.tar", "--site", "wiki")
+    assert on_site(first, "wiki", "cat /srv/page") == "one"
+    third.ask("uninstall", "wiki")
+    wait_until(lambda: all("wiki" not in home.services() for home in cluster), 60, "all nodes remove it")
+    assert "nothing was deleted" in refusal(first, "volume", "delete", "wiki")
+    first.ask("volume", "delete", "wiki", "--yes")
+    assert BUCKET not in first.trousseau("bucket", "list").stdout
+    install(second, "wiki", tmp_path / "1.tar", "--site", "wiki")
+    assert on_site(second, "wiki", "ls /srv") == ""
+    second.ask("uninstall", "wiki")
+
+
+def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_path):
+    first, second, _ = cluster
+    install(first, "files", shell_image(tmp_path / "files.tar"), "--site", "files", "--local", "--disk", 128)
+    on_site(first, "files", "echo local > /srv/file; chown 999 /srv/file; ln -s /etc /srv/link")
+    assert state_of(first, "files") == {}
+    assert "volume replicate files" in install(first, "files", tmp_path / "files.tar", "--replicated", fails=True)
+    first.ask("volume", "replicate", "files", "--yes")
+    owner(cluster, "files")
+    first.ask("move", "files", "n1")
+    assert on_site(first, "files", "cat /srv/file; stat -c %u /srv/file").split() == ["local", "999"]
+
+    exported = tmp_path / "exported"
+    first.ask("volume", "export", "files", exported, "--path", "/srv")
+    assert ((exported / "file").read_text(), (exported / "file").stat().st_uid) == ("local\n", 999)
+    assert "already exists" in refusal(first, "volume", "export", "files", exported)
+    (exported / "file").write_text("imported")
+    through_link = refusal(first, "volume", "import", "files", exported, "--path", "srv/link/new", "--yes")
+    assert "not a directory of its volume" in through_link
+    second.ask("volume", "import", "files", exported, "--path", "srv", "--yes")
+    assert on_site(first, "files", "cat /srv/file; stat -c :%u /srv/file") == "imported:999"
+    second.ask("uninstall", "files")
+
+    wait_until(lambda: "files" not in first.services(), 60, "the node removes it")
+    install(first, "files", tmp_path / "files.tar", "--local")
+    assert "another volume named files" in refusal(first, "volume", "replicate", "files", "--yes")
+    assert (first.data / "server:files:1/volumes/srv/file").read_text() == "local\n"
+    first.ask("uninstall", "files")
+
+
+def test_rights_follow_the_application(cluster, tmp_path):
+    first, second, third = cluster
+    address = f"127.0.0.1:{free_port()}"
+    options = ["--port", 9000, "--disk", 128, "--write-lag", "--", "busybox", "sh", "-c"]
+    script = "ls -A /data > /data/index.html; exec busybox httpd -f -p 9000 -h /data"
+    install(first, "back", *needed("busybox-static"), *options, script)
+    install(second, "front", shell_image(tmp_path / "front.tar"), "--use", "back", "--listen", address)
+    assert (owner(cluster, "back"), owner(cluster, "front")) == (0, 1)
+    fetch = "wget -qO- http://back:9000/"
+    assert output(address, fetch) == "index.html"
+    assert "can lose 1000 ms of acknowledged writes" in third.trousseau("status").stdout
+    third.ask("withdraw", "front", "--use", "back")
+    wait_until(lambda: shell(address, fetch)[0], 60, "the node that runs it applies the change")
+    for name in ("front", "back"):
+        first.ask("uninstall", name)
+
+
+def test_backup_restores_an_application_only_by_a_command(cluster, tmp_path):
+    first = cluster[0]
+    install(first, "diary", shell_image(tmp_path / "diary.tar"), "--site", "diary", "--disk", 128)
+    on_site(first, "diary", durably("kept", "entries"))
+    first.ask("backup", tmp_path / "backup")
+    with Home.start(web_domains=[]) as new:
+        new.ask("restore", tmp_path / "backup")
+        wait_until(lambda: "restore diary --at latest" in new.trousseau("status").stdout, 60, new.log)
+        assert "diary" not in new.services()
+        new.ask("restore", "diary", "--at", "latest", "--yes")
+        assert on_site(new, "diary", "cat /srv/entries") == "kept"
+        warning = install(new, "plain", image(tmp_path / "plain.tar", SERVE.replace("/www", "/srv")))
+        assert "stays on this node only, because this node is not part of a cluster" in warning
+
+
+def test_new_node_signs_nothing_until_it_is_trusted(cluster, tmp_path):
+    first = cluster[0]
+    new = cluster.add(zone="z3")
+    wait_until(lambda: len(new.ask("members")) == 4, 60, "the node knows the cluster")
+    install(new, "late", shell_image(tmp_path / "late.tar"), "--replicated", "--disk", 128)
+    wait_until(lambda: "trust n3" in first.trousseau("status").stdout, 60, first.log)
+    assert "late" not in first.services()
+    assert "has an application named late" in install(first, "late", tmp_path / "late.tar", "--local", fails=True)
+    first.ask("trust", "n3")
+    assert owner(cluster, "late", standbys=3) == 3
