@@ -48,14 +48,19 @@ fn main() -> ExitCode {
 /// Starts the node or connects to a running one, measures, prints the report, and stops what it
 /// started.
 fn run(options: &Options) -> Result<(), Error> {
-    if let (Mode::Geo, Some(binary)) = (options.mode(), &options.binary) {
-        println!("{}", geo::run(options, binary)?);
+    if let (mode @ (Mode::Geo | Mode::Volumes), Some(binary)) = (options.mode(), &options.binary) {
+        let run = if mode == Mode::Geo {
+            geo::run
+        } else {
+            geo::volumes::run
+        };
+        println!("{}", run(options, binary)?);
         return Ok(());
     }
     let mut node = node::Node::start_or_attach(options)?;
     let special = match options.mode() {
         // Measured above.
-        Mode::Operations | Mode::Geo => None,
+        Mode::Operations | Mode::Geo | Mode::Volumes => None,
         Mode::Objects(count) => Some(objects::run(options, &mut node, count)),
         Mode::Connections { idle, slow } => Some(connections::run(&node, idle, slow)),
         Mode::Functions(nodes) => Some(functions::run(&node, nodes)),

@@ -5,7 +5,7 @@ use std::num::ParseIntError;
 use std::path::PathBuf;
 
 /// The options that exclude each other. `--attach` supports only the default measurement.
-const MODES: [&str; 7] = [
+const MODES: [&str; 8] = [
     "attach",
     "objects",
     "idle",
@@ -13,6 +13,7 @@ const MODES: [&str; 7] = [
     "floors",
     "geo",
     "functions",
+    "volumes",
 ];
 
 /// Measures CPU time, memory and latency of a whole node per S3 operation.
@@ -106,6 +107,10 @@ pub(crate) struct Options {
     /// With --geo: write the plot to FILE
     #[arg(long, value_name = "FILE", default_value = "geo.svg")]
     pub(crate) plot: PathBuf,
+    /// Measure a replicated volume beside a local disk, in three zones that are 20 ms apart; needs root,
+    /// cc and tar
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) volumes: bool,
     /// Measure cold starts, rate, memory and isolation of functions, and the connections of an
     /// installed server; needs root, cc and tar
     #[arg(long)]
@@ -148,6 +153,8 @@ pub(crate) enum Mode {
     Visitors(usize),
     /// Distant zones.
     Geo,
+    /// Replicated volumes.
+    Volumes,
     /// Functions, on this many nodes.
     Functions(u16),
 }
@@ -161,6 +168,7 @@ impl Options {
             _ if self.idle.or(self.slow).is_some() => Mode::Connections { idle, slow },
             _ if self.floors => Mode::LowerBounds,
             _ if self.geo => Mode::Geo,
+            _ if self.volumes => Mode::Volumes,
             _ if self.functions => Mode::Functions(self.nodes.unwrap_or(1)),
             _ => Mode::Operations,
         }

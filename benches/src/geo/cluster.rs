@@ -3,6 +3,7 @@
 use super::zones::{Zones, address};
 use crate::error::Error;
 use crate::node::{self, Target};
+use crate::process_tree::{self, Memory};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -67,6 +68,24 @@ impl<'a> Cluster<'a> {
 
     pub(crate) fn all(&self) -> &[ClusterNode] {
         &self.all
+    }
+
+    /// A directory that is deleted with the cluster.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// The memory of each process of the first node.
+    pub(crate) fn memory_of_first(&self) -> Vec<Memory> {
+        let pid = self.all.first().map(|first| first.child.id().cast_signed());
+        pid.map(process_tree::memory).unwrap_or_default()
+    }
+
+    /// Kills all processes of the first node.
+    pub(crate) fn kill_first(&mut self) {
+        if let Some(first) = self.all.first_mut() {
+            let _ = first.child.kill();
+        }
     }
 
     /// Adds a node with an invitation of the first one; `capacity` as `--capacity` takes it.
@@ -135,7 +154,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Runs a command on the first node.
-    fn run_on_first(&self, words: &[&str]) -> Result<Value, Error> {
+    pub(crate) fn run_on_first(&self, words: &[&str]) -> Result<Value, Error> {
         let first = self
             .all
             .first()
@@ -194,8 +213,8 @@ impl ClusterNode {
         command
             .arg("--data")
             .arg(self.directory.join("data"))
-            .args(words)
-            .arg("--json");
+            .arg("--json")
+            .args(words);
         let done = command
             .stdin(Stdio::null())
             .output()

@@ -8,6 +8,7 @@ mod cluster;
 mod latency;
 mod plot;
 mod report;
+pub(crate) mod volumes;
 mod zones;
 
 use crate::error::Error;
@@ -25,15 +26,14 @@ const NODE_ZONES: [usize; 5] = [0, 0, 1, 1, 2];
 const GATEWAY_ZONE: usize = ZONES;
 /// Measurements per operation at a scale of 1.
 const ROUNDS: f64 = 100.0;
-/// The seed of the jitter.
-const SEED: u64 = 0x0067_656f;
 
 /// Starts the cluster, measures, stops it and returns the report. Writes the plot to the path in
 /// the options.
 pub(crate) fn run(options: &Options, binary: &Path) -> Result<String, Error> {
     let plot = &options.plot;
     let binary = fs::canonicalize(binary).map_err(Error::io(binary.display().to_string()))?;
-    let zones = Zones::create(GATEWAY_ZONE + 1, SEED)?;
+    let zones = Zones::create(GATEWAY_ZONE + 1)?;
+    zones.set_delay(zones::DELAY_MS, zones::JITTER_MS)?;
     let mut cluster = Cluster::start(&zones, &NODE_ZONES, &binary, &options.data)?;
     let rounds = (ROUNDS * options.scale).ceil().max(1.0) as usize;
     let latencies = latency::measure(&zones, &cluster, rounds)?;

@@ -15,6 +15,8 @@ pub(crate) const DELAY_MS: u64 = 50;
 /// The maximum deviation from the delay, uniformly distributed per packet. Packets between the same
 /// two zones keep their order.
 pub(crate) const JITTER_MS: u64 = 10;
+/// The seed of the jitter.
+const SEED: u64 = 0x0067_656f;
 const EMULATOR: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../qemu-tests/harness/wires.py"
@@ -37,9 +39,9 @@ pub(crate) struct Traffic {
 }
 
 impl Zones {
-    /// Creates `count` zones, numbered from 0; `seed` determines the jitter. Needs root, `python3`,
+    /// Creates `count` zones, numbered from 0. Needs root, `python3`,
     /// `ip` (iproute2), `nsenter` (util-linux) and `/dev/net/tun`.
-    pub(crate) fn create(count: usize, seed: u64) -> Result<Zones, Error> {
+    pub(crate) fn create(count: usize) -> Result<Zones, Error> {
         let mut emulator = Command::new("python3")
             .args([EMULATOR, &count.to_string()])
             .stdin(Stdio::piped())
@@ -59,15 +61,7 @@ impl Zones {
             pipes: Mutex::new((input, output)),
         };
         zones.raise_priority();
-        let pairs = (0..count).flat_map(|one| (0..count).map(move |other| (one, other)));
-        let delay = json!({
-            "delay": (DELAY_MS - JITTER_MS) as f64 / 1_000.0,
-            "jitter": (2 * JITTER_MS) as f64 / 1_000.0,
-        });
-        let faults: Vec<Value> = pairs
-            .map(|(one, other)| json!([one, other, delay]))
-            .collect();
-        zones.request(&json!({"faults": faults, "seed": seed}))?;
+
         for zone in 0..count {
             // Appliances have the same setting (init/machine/src/boot.rs).
             zones.within(zone, || {
@@ -76,6 +70,21 @@ impl Zones {
             })?;
         }
         Ok(zones)
+    }
+
+    /// Sets the delay from zone to zone, and the maximum deviation of each packet from it.
+    pub(crate) fn set_delay(&self, delay_ms: u64, jitter_ms: u64) -> Result<(), Error> {
+        let count = self.count();
+        let pairs = (0..count).flat_map(|one| (0..count).map(move |other| (one, other)));
+        let delay = json!({
+            "delay": (delay_ms - jitter_ms) as f64 / 1_000.0,
+            "jitter": (2 * jitter_ms) as f64 / 1_000.0,
+        });
+        let faults: Vec<Value> = pairs
+            .map(|(one, other)| json!([one, other, delay]))
+            .collect();
+        self.request(&json!({"faults": faults, "seed": SEED}))
+            .map(drop)
     }
 
     /// Gives the emulator real-time priority if permitted, because its own delays would add to

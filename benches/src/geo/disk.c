@@ -1,0 +1,86 @@
+// A server that times file operations in /data. A request is the line "OPERATION COUNT THREADS",
+// and the response is the number of seconds.
+#include <arpa/inet.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { BLOCK = 4096, MIB = 1 << 20, THREADS_MAX = 64 };
+
+static char buffer[MIB];
+static long count;
+
+static void check(int is_fine, const char *what) {
+    if (!is_fine) {
+        perror(what);
+        exit(1);
+    }
+}
+
+static int open_file(const char *name, long number) {
+    char path[64];
+    snprintf(path, sizeof path, "/data/%s-%ld", name, number);
+    int file = open(path, O_RDWR | O_CREAT, 0600);
+    check(file >= 0, path);
+    return file;
+}
+
+// Overwrites one block and flushes it, as a database does with its log.
+static void *flush(void *number) {
+    char block[BLOCK];
+    int file = open_file("log", (long)number);
+    for (long done = 0; done < count; done++) {
+        check(getrandom(block, BLOCK, 0) == BLOCK, "getrandom");
+        check(pwrite(file, block, BLOCK, 0) == BLOCK && fdatasync(file) == 0, "flush");
+    }
+    close(file);
+    return NULL;
+}
+
+static void run(const char *operation, long threads) {
+    int file = open_file("large", 0);
+    if (strcmp(operation, "flush") == 0) {
+        pthread_t all[THREADS_MAX];
+        for (long one = 0; one < threads; one++) check(pthread_create(&all[one], NULL, flush, (void *)one) == 0, "thread");
+        for (long one = 0; one < threads; one++) pthread_join(all[one], NULL);
+    } else if (strcmp(operation, "write") == 0) {
+        for (long done = 0; done < count; done++) {
+            check(getrandom(buffer, MIB, 0) == MIB && write(file, buffer, MIB) == MIB, "write");
+        }
+        check(fsync(file) == 0, "fsync");
+    } else {
+        for (long done = 0; done < count; done++) {
+            for (off_t at = 0; pread(file, buffer, MIB, at) == MIB;) at += MIB;
+        }
+    }
+    close(file);
+}
+
+static double now(void) {
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    return (double)time.tv_sec + (double)time.tv_nsec / 1e9;
+}
+
+int main(void) {
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(8000)};
+    int listener = socket(AF_INET, SOCK_STREAM, 0);
+    check(bind(listener, (void *)&address, sizeof address) == 0 && listen(listener, 8) == 0, "listen");
+    for (;;) {
+        FILE *client = fdopen(accept(listener, NULL, NULL), "r");
+        check(client != NULL, "accept");
+        char operation[16];
+        long threads;
+        if (fscanf(client, "%15s %ld %ld", operation, &count, &threads) == 3 && threads <= THREADS_MAX) {
+            double begin = now();
+            run(operation, threads);
+            dprintf(fileno(client), "%f", now() - begin);
+        }
+        fclose(client);
+    }
+}
