@@ -132,6 +132,10 @@ def provide_images(home):
         image(file, f"exec httpd -f -p {port}", tools, {"index.html": b""}, name=name, ExposedPorts={f"{port}/tcp": {}})
 
 
+def provide_site(home):
+    image(home / "site.tar", f"touch /srv/index.html; {HTTPD}")
+
+
 def provide_functions(home):
     """test_scripts.py runs the real Node.js; here it is only installed."""
     save_block("docs/operations/functions.md", "c", home / "greet.c")
@@ -143,9 +147,10 @@ def provide_functions(home):
 PAGES = {
     "README.md": Page(
         before={"aws s3 sync": PICTURES},
-        replace={"cargo run --release": "trousseau"} | BOTH_KEYS,
+        replace={"cargo run --release": "trousseau", "nginx:latest": "site.tar"} | BOTH_KEYS,
         copy=keys_from("cargo run"),
         skip={"qemu-tests/all": "runs this test", "trousseau publish": PUBLIC_CA},
+        files=provide_site,
     ),
     "docs/install.md": Page(
         before={
@@ -235,6 +240,22 @@ PAGES = {
         },
         copy=TOKENS,
         retry=("invite", "layout assign", "cluster recover", "cluster reconnect"),
+    ),
+    "docs/operations/failover.md": Page(
+        before={
+            "trousseau install": "trousseau up --name attic",
+            "volume replicate": """
+                trousseau install site.tar --name wiki
+                trousseau install site.tar --name cloud --replicated
+                mkdir -p /var/lib/docker/volumes/cloud_db/_data
+            """,
+        },
+        replace={
+            "postgres:17": "site.tar --replicated",
+            "2027-01-15T03:00": "$(date -u -d '1 minute' +%FT%R)",
+            "garage": "attic",
+        },
+        files=provide_site,
     ),
     "docs/operations/functions.md": Page(
         before={
