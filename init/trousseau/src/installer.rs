@@ -5,27 +5,26 @@ mod plan;
 mod pull;
 pub(crate) mod replicated;
 mod sources;
+mod trial;
 pub(crate) mod unpack;
 
 pub(crate) use plan::Plan;
 pub(crate) use sources::{Sources, is_image_name};
 
 use crate::cli::remote;
-use crate::cli::services::report_running;
+
 use crate::output::Output;
-use crate::running_node::{
-    self, READY_TIMEOUT, ServiceList, allow, field, query, reload, wait_ready_here,
-};
+use crate::running_node::{self, READY_TIMEOUT, ServiceList, allow, field, query, reload};
 use crate::stored_services::StoredServices;
-use crate::{extra_services, output, up};
+use crate::{extra_services, output};
 use pull::Downloads;
-use replicated::Import;
 use serde_json::json;
 use servers::{Blueprint, Catalog, Change, Installation, Listen, Secrets, Server, State};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use trial::Prepared;
 
 /// An update must become ready within this time, so that the previous version is back within 10 s.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(7);
@@ -39,27 +38,6 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For each image: its files, and its name within a multi-image archive.
 type ImageFiles = BTreeMap<String, (Vec<PathBuf>, Option<String>)>;
-
-/// The result of staging a new version.
-struct Prepared {
-    /// Keeps the previous version stopped.
-    _pause: Option<File>,
-    /// The readiness timeout, unless the operator overrides it.
-    timeout: Duration,
-    /// Files for its replicated volume.
-    import: Option<Import>,
-}
-
-impl Prepared {
-    /// A version that may take minutes to start.
-    fn slow() -> Self {
-        Self {
-            _pause: None,
-            timeout: APPLICATION_TIMEOUT,
-            import: None,
-        }
-    }
-}
 
 /// A running node whose servers this process may change.
 pub(crate) struct Installer<'a> {
@@ -165,109 +143,6 @@ impl<'a> Installer<'a> {
         }
     }
 
-    /// Runs a new version while its clients wait, and commits it when it is ready. `make` writes
-    /// its root file system and its data.
-    fn replace(
-        &self,
-        options: &Installation,
-        make: impl FnOnce(&mut Server) -> Result<Prepared, String>,
-    ) -> Result<Output, String> {
-        let mut server = options.server.clone();
-        // From here on, Ctrl-C would leave the previous version stopped.
-        let _signals = up::catch_signals();
-        self.change.discard(&server)?; // left by an interrupted command
-        let mut filled = None;
-        let result = self.make_key(&mut server).and_then(|()| {
-            let prepared = make(&mut server)?;
-            if server.runtime.is_none() {
-                filled = self.run_trial(&mut server, &prepared, options.wait)?;
-            }
-            // A replicated version may be in effect even if publishing it fails, so it is not undone.
-            server
-                .volume
-                .map_or_else(|| self.commit(&server), |_| Ok(()))
-        });
-        if let Err(why) = result {
-            self.undo(&server)
-                .map_err(|second| format!("{why}\n{second}"))?;
-            self.delete_files(&server, |_, is_own| is_own);
-            return Err(format!("{why}\nNothing has changed."));
-        }
-        if server.volume.is_some()
-            && let Err(why) = self.commit_replicated(&server)
-        {
-            let _ = self.change.propose(None).and_then(|()| reload(self.data));
-            return Err(format!(
-                "{why}\nThe change may still take effect; see `trousseau apps`, and repeat the command if necessary."
-            ));
-        }
-        self.apply(&server)?;
-        self.previous(&server.name)
-            .map_or(Ok(()), |previous| self.delete_key(previous))?;
-        self.delete_files(&server, |version, is_own| {
-            version <= server.version && !is_own
-        });
-        filled.map_or(Ok(()), replicated::confirm_import)?;
-        if server.runtime.is_some() {
-            let text = format!(
-                "Installed the runtime. `trousseau function deploy` now takes {} scripts.\n",
-                server.name
-            );
-            return Ok((text, json!({"name": server.name, "addresses": []})));
-        }
-        let (mut text, fields) =
-            report_running(&server.name, server.listen.iter().map(|one| one.endpoint));
-        if let Some(site) = &server.site {
-            let found = query(self.data, &["site-url", site]).unwrap_or_default();
-            text += &format!("Its site is {}\n", field(&found, "url"));
-        }
-        if server.volume.is_some() {
-            text += self.wait_for_standby(&server.name);
-        }
-        if server.idle_s > 0 {
-            let time = protocol::text::count(server.idle_s as usize, "second");
-            text +=
-                &format!("It stops after {time} without a client, and the next one starts it.\n");
-        }
-        Ok((text, fields))
-    }
-
-    /// Runs a new version until it is ready. Returns the volume that it has imported files into.
-    fn run_trial(
-        &self,
-        server: &mut Server,
-        prepared: &Prepared,
-        wait: Option<Duration>,
-    ) -> Result<Option<File>, String> {
-        if server.volume.is_some() {
-            self.upload_files(server)?;
-        }
-        let pause = prepared
-            .import
-            .as_ref()
-            .map(|_| self.change.pause(server))
-            .transpose()?;
-        self.change
-            .propose(Some(&server.in_state(State::OnTrial)))?;
-        let services = reload(self.data)?;
-        self.move_here(&server.name)?;
-        let filled = prepared
-            .import
-            .as_ref()
-            .map(|import| self.fill_volume(server, import))
-            .transpose()?;
-        drop(pause);
-        let ready = wait_ready_here(
-            self.data,
-            &services,
-            &server.name,
-            wait.unwrap_or(prepared.timeout),
-        );
-        ready
-            .map(|()| filled)
-            .map_err(|why| format!("{why}\nIf it needs more time to start, use --wait SECONDS."))
-    }
-
     fn previous(&self, name: &str) -> Option<&Server> {
         self.servers.iter().find(|one| one.name == name)
     }
@@ -348,20 +223,6 @@ impl<'a> Installer<'a> {
         extra_services::policy_with(&services)
             .map(drop)
             .map_err(|error| error.to_string())
-    }
-
-    /// Rolls back to the committed version. The new one is removed first, because it may fill the
-    /// disk.
-    fn undo(&self, server: &Server) -> Result<(), String> {
-        // A replicated server needs its files until its volume is unmounted.
-        if server.volume.is_none() {
-            let _ = self.change.discard(server);
-        }
-        if Catalog(self.data).all()? != self.servers {
-            self.change.propose(None)?;
-            reload(self.data)?;
-        }
-        self.delete_key(server).and(self.change.discard(server))
     }
 
     /// Revokes a right. `right` is the `install` option that granted it, followed by its value if
