@@ -134,23 +134,38 @@ def failover_during_failover(homes, bank, number):
     return power_cut(homes, bank, successor)
 
 
+def loss_of_the_majority(homes, bank, number):
+    homes.fault_everywhere(cut=True)
+    wait_until(lambda: "volume-3000" not in homes[number].services(), 60, "the node gives the volume up")
+    homes.fault_everywhere(delay=DELAY)
+    return bank.wait_for_commits(others(number))
+
+
 FAULTS = [power_cut, freeze, partition, volume_crash, move]
+RARE_FAULTS = [failover_during_failover, loss_of_the_majority]
 DELAY = 0.01
 """Seconds in each direction."""
 
 
 @pytest.mark.timeout(4800)
-@pytest.mark.parametrize("duration_s", [pytest.param(0, id="each-fault-once"), long(3600, id="an-hour")])
-def test_no_acknowledged_commit_is_lost(duration_s, rng):
+@pytest.mark.parametrize(
+    "faults, duration_s",
+    [
+        pytest.param(FAULTS, 0, id="each-once"),
+        long(RARE_FAULTS, 0, id="rare"),
+        long(FAULTS + RARE_FAULTS, 3600, id="an-hour"),
+    ],
+)
+def test_no_acknowledged_commit_is_lost(faults, duration_s, rng):
     with Homes.of(3) as homes:
         options = ["--port", 5432, "--listen", "0.0.0.0:5432", "--loopback-clients", "--stop", "SIGINT", "--wait", 240]
         install(homes[0], "db", *needed("postgresql", "dash"), *options, "--", "sh", "-c", POSTGRES)
         query(homes[0], SCHEMA)
         homes.fault_everywhere(delay=DELAY)
         bank, until = Bank(homes), time.monotonic() + duration_s
-        more = (rng.choice([*FAULTS, failover_during_failover]) for _ in iter(lambda: time.monotonic() < until, False))
+        more = (rng.choice(faults) for _ in iter(lambda: time.monotonic() < until, False))
         with Writers(3, bank.transfer, pause=0.2):
-            for fault in itertools.chain(rng.sample(FAULTS, len(FAULTS)), more):
+            for fault in itertools.chain(rng.sample(faults, len(faults)), more):
                 number = owner(homes, "db")
                 bank.wait_for_commits([0, 1, 2])
                 print(f"{fault.__name__} of n{number}: the next commit after {fault(homes, bank, number):.1f} s")

@@ -148,6 +148,26 @@ def test_rights_follow_the_application(cluster, tmp_path):
         first.ask("uninstall", name)
 
 
+def test_idle_compose_application_survives_restarts_of_its_nodes(cluster, tmp_path):
+    first = cluster[0]
+    file = shell_image(tmp_path / "shell.tar", name="shell:1")
+    compose = tmp_path / "compose.yaml"
+    compose.write_text("services:\n  web:\n    image: shell:1\n    volumes: [pages:/srv]\nvolumes:\n  pages:\n")
+    install(first, "blog", compose, file, "--site", "blog", "--idle", "3s", "--disk", 128)
+    on_site(first, "blog", "echo not flushed > /srv/post")
+    wait_until(lambda: first.services()["blog"]["state"] == "idle", 60, "it stops, and unmounts its volume")
+    assert on_site(cluster[1], "blog", "cat /srv/post") == "not flushed"
+
+    first.ask("restart", "--rolling")
+    wait_until(lambda: any("rolling restart: complete" in home.log() for home in cluster), 300, first.log)
+    number = owner(cluster, "blog")
+    on_site(first, "blog", "echo twice >> /srv/post")
+    assert cluster[number].stop() == 0
+    assert on_site(cluster[number - 1], "blog", "cat /srv/post") == "not flushed\ntwice"
+    cluster.restart(number)
+    first.ask("uninstall", "blog")
+
+
 def test_backup_restores_an_application_only_by_a_command(cluster, tmp_path):
     first = cluster[0]
     install(first, "diary", shell_image(tmp_path / "diary.tar"), "--site", "diary", "--disk", 128)

@@ -15,10 +15,10 @@ SERVE = "exec httpd -f -p 8080 -h /www"
 FAILOVER_TIMEOUT = 120
 
 
-def shell_image(path, before=""):
+def shell_image(path, before="", **options):
     """An image whose web server runs the body of a request as a script. `before` runs at its start.
     Its volume is /srv."""
-    return image(path, f"{before}\n{SERVE}", {"www/cgi-bin/sh": SHELL})
+    return image(path, f"{before}\n{SERVE}", {"www/cgi-bin/sh": SHELL}, **options)
 
 
 def shell(address, script, host="localhost", timeout=60):
