@@ -53,7 +53,10 @@ pub(crate) fn attach_loop_device(file: &File) -> io::Result<(File, String)> {
         match checked(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) })
         {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
-            result => return result.map(|_| (device, path)),
+            Err(error) => return Err(error),
+            // A kernel without `CONFIG_BLK_DEV_WRITE_MOUNTED` mounts no device that is open for
+            // writing. `device` keeps it attached until it is open for reading.
+            Ok(_) => return Ok((File::open(&path)?, path)),
         }
     }
     Err(io::ErrorKind::ResourceBusy.into())
