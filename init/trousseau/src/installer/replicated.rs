@@ -30,8 +30,10 @@ const ZONES_MIN: u64 = 3;
 /// How long a command waits for a majority.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a command waits for another node to install a new version.
+/// How long a command waits for another node to install a new version, and then for the remaining
+/// nodes, which may be offline.
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(20);
+const OTHER_STANDBYS_TIMEOUT: Duration = Duration::from_secs(8);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -268,24 +270,37 @@ impl Installer<'_> {
         )
     }
 
-    /// Waits until another node can run the application, and says whether one can.
-    pub(super) fn wait_for_standby(&self, name: &str) -> &'static str {
-        let members = self.records().members().unwrap_or_default();
-        let until = Instant::now()
-            + if members.len() > 1 {
-                STANDBY_TIMEOUT
-            } else {
-                Duration::ZERO
-            };
-        while Instant::now() < until {
-            if Placement::fetch(self.data)
-                .is_ok_and(|all| all.of(name).is_some_and(|one| !one.standbys.is_empty()))
-            {
-                return "Its data is replicated. If this node fails, it restarts on another one.\n";
-            }
+    /// Waits until the other nodes can run the application and forward its clients, and says which can.
+    pub(super) fn wait_for_standbys(&self, name: &str) -> String {
+        let others = self
+            .records()
+            .members()
+            .unwrap_or_default()
+            .len()
+            .saturating_sub(1);
+        let (mut until, mut standbys) = (Instant::now() + STANDBY_TIMEOUT, Vec::new());
+        while standbys.len() < others && Instant::now() < until {
             std::thread::sleep(POLL_INTERVAL);
+            if let Some(found) = Placement::fetch(self.data)
+                .ok()
+                .as_ref()
+                .and_then(|all| all.of(name))
+            {
+                standbys = found
+                    .standbys
+                    .iter()
+                    .map(|(node, _)| node.clone())
+                    .collect();
+            }
+            if !standbys.is_empty() {
+                until = until.min(Instant::now() + OTHER_STANDBYS_TIMEOUT);
+            }
         }
-        "Its data is in the store, but no other node can run it yet; see `trousseau status`.\n"
+        standbys.sort();
+        match standbys.is_empty() {
+            true => "Its data is in the store, but no other node can run it yet; see `trousseau status`.\n".into(),
+            false => format!("Its data is replicated. If this node fails, it restarts on {}.\n", standbys.join(" or ")),
+        }
     }
 }
 
