@@ -46,6 +46,7 @@ impl<'a> LocalS3<'a> {
         let endpoint = endpoint.replace("//[::]:", "//127.0.0.1:");
         Ok(Bucket::with(path, |name| match name {
             "AWS_ENDPOINT_URL" => Some(endpoint.clone()),
+            "NO_PROXY" => Some("*".into()),
             "AWS_REGION" => Some(field(&self.status, "region").into()),
             "AWS_ACCESS_KEY_ID" => Some(key.into()),
             "AWS_SECRET_ACCESS_KEY" => Some(field(&self.key, "secret_key").into()),

@@ -13,10 +13,10 @@ use ureq::{Agent, Error};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client that trusts Mozilla's root CAs, or those in the file `bundle`. A request fails when no
-/// data is transferred for `stall_timeout`.
+/// data is transferred for `stall_timeout`. `is_direct`: it uses no proxy.
 pub(crate) fn new(
     bundle: Option<String>,
-    endpoint: &str,
+    is_direct: bool,
     stall_timeout: Duration,
 ) -> Result<Agent> {
     let roots = match bundle {
@@ -39,7 +39,7 @@ pub(crate) fn new(
         .build();
     let config = Agent::config_builder()
         .tls_config(tls)
-        .proxy(ureq::Proxy::try_from_env().filter(|_| !endpoint.starts_with("http://127.")))
+        .proxy(ureq::Proxy::try_from_env().filter(|_| !is_direct))
         .http_status_as_error(false)
         .max_redirects(0)
         .timeout_connect(Some(CONNECT_TIMEOUT))

@@ -95,8 +95,10 @@ impl Bucket {
                 "AWS_ENDPOINT_URL: {endpoint:?} is not a URL such as https://s3.example.org"
             ))
         })?;
+        let is_direct = endpoint.starts_with("http://127.")
+            || setting("NO_PROXY").is_some_and(|hosts| hosts == "*");
         Ok(Self {
-            agent: agent::new(setting("AWS_CA_BUNDLE"), endpoint, STALL_TIMEOUT)?,
+            agent: agent::new(setting("AWS_CA_BUNDLE"), is_direct, STALL_TIMEOUT)?,
             retry_timeout: RETRY_TIMEOUT,
             retry_delay: RETRY_DELAY,
             endpoint: endpoint.into(),

@@ -30,7 +30,7 @@ fn scripted_bucket(responses: &'static [&'static str]) -> Bucket {
         _ => None,
     });
     Bucket {
-        agent: agent::new(None, &endpoint, Duration::from_secs(1)).unwrap(),
+        agent: agent::new(None, true, Duration::from_secs(1)).unwrap(),
         retry_delay: RETRY_DELAY / 100,
         retry_timeout: RETRY_TIMEOUT / 100,
         ..bucket.unwrap()
