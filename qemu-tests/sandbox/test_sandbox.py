@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 
 from console import console_options
+from guests import install
 from home import REPOSITORY, USERS, Home, free_port, is_alive, wait_until
 from public_homes import RFC_2136, public_homes
+from replicated import shell_image
 from ssh import Keys, SshHome
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root may look into confined processes")
@@ -25,10 +27,13 @@ MANIFESTS = {
 }
 PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""
-RUNNING = set(MANIFESTS) - PUBLIC
+HELPERS = {"volume", "volume-mount"}
+"""These run only for a replicated application, so they have their own test."""
+RUNNING = set(MANIFESTS) - PUBLIC - HELPERS
 SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
+CAP_DAC_READ_SEARCH, CAP_SYS_ADMIN = 1 << 2, 1 << 21
 PIDS = {}
 
 
@@ -144,17 +149,39 @@ def test_kernel_enforces_the_limits_of_the_manifest(home, name):
     assert limits["Max core file size"] == "0"
 
 
+CONFINEMENT_CHECKS = [
+    test_processes_have_a_filter_and_no_new_privileges, test_processes_have_no_capability,
+    test_root_is_empty_or_the_data_directory, test_environment_is_empty, test_program_is_a_sealed_memory_file,
+    test_kernel_enforces_the_limits_of_the_manifest,
+]
+
+
 def test_services_of_a_public_node_are_confined_as_the_others():
     with public_homes() as homes:
         home = homes.add_home("a", RFC_2136)
-        for check in (
-            test_processes_have_a_filter_and_no_new_privileges, test_processes_have_no_capability,
-            test_root_is_empty_or_the_data_directory, test_environment_is_empty, test_program_is_a_sealed_memory_file,
-            test_kernel_enforces_the_limits_of_the_manifest,
-        ):
+        for check in CONFINEMENT_CHECKS:
             for name in PUBLIC:
                 check(home, name)
         assert len({status_of(home, name)["Uid"] for name in {*PUBLIC, "s3-frontend"}}) == 4
+
+
+def test_helpers_of_a_volume_are_confined(tmp_path):
+    with Home.start() as home:
+        install(home, "notes", shell_image(tmp_path / "notes.tar"), "--replicated", "--disk", 128)
+        PIDS[home, "volume"] = home.pid("volume-3000")
+        for check in CONFINEMENT_CHECKS:
+            check(home, "volume")
+        assert status_of(home, "volume")["Uid"].split()[0] != "0"
+        for kind in [*OWN_NAMESPACES, "net"]:
+            assert namespace_of(PIDS[home, "volume"], kind) != namespace_of(home.pid("notes"), kind)
+            assert namespace_of(PIDS[home, "volume"], kind) != namespace_of(os.getpid(), kind)
+
+        spawner = Path(f"/proc/{home.pid('app-spawner')}/task")
+        children = {int(pid) for task in spawner.iterdir() for pid in (task / "children").read_text().split()}
+        [PIDS[home, "volume-mount"]] = children - {PIDS[home, "volume"], home.pid("notes")}
+        test_processes_have_a_filter_and_no_new_privileges(home, "volume-mount")
+        test_environment_is_empty(home, "volume-mount")
+        assert int(status_of(home, "volume-mount")["CapPrm"], 16) == CAP_SYS_ADMIN | CAP_DAC_READ_SEARCH
 
 
 def test_each_service_has_its_own_user(home):
