@@ -1,19 +1,29 @@
 """Replicated volumes in use: install, move, update, snapshots, copies, backups."""
 
 import os
+import socket
 import subprocess
+import time
+from contextlib import suppress
+from functools import partial
 
 import pytest
 
 from cluster import Cluster
-from guests import image, install, needed
+from guests import archive, image, install, needed, python
 from home import Home, free_port, wait_until
 from replicated import SERVE, durably, output, owner, shell, shell_image, state_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
 
-
 BUCKET = "trousseau-app-wiki-volume"
+UDP_ECHO = b"""import socket
+own = socket.socket(type=socket.SOCK_DGRAM)
+own.bind(("", 5300))
+listener = socket.create_server(("", 5300))
+while packet := own.recvfrom(65536):
+    own.sendto(packet[0] + str(packet[1][1]).encode(), packet[1])
+"""
 
 
 class Sites(Cluster):
@@ -146,6 +156,50 @@ def test_rights_follow_the_application(cluster, tmp_path):
     wait_until(lambda: shell(address, fetch)[0], 60, "the node that runs it applies the change")
     for name in ("front", "back"):
         first.ask("uninstall", name)
+
+
+def test_udp_is_forwarded_from_another_node_and_follows_a_move(cluster, tmp_path):
+    first = cluster[0]
+    (source := tmp_path / "echo.tar").write_bytes(archive({"echo.py": UDP_ECHO}))
+    address = ("127.0.0.1", free_port())
+    options = ["--port", 5300, "--listen", f"127.0.0.1:{address[1]}:5300/udp", "--disk", 128]
+    install(first, "echo", python(), source, *options, "--", "python3", "/echo.py")
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.settimeout(1)
+        client.connect(address)
+
+        def is_echoed(packet):
+            client.send(packet)
+            with suppress(TimeoutError):
+                return client.recv(65536) == packet + str(client.getsockname()[1]).encode()
+
+        # The nodes share the address, and the first one keeps it.
+        for node in ("n1", "n2", "n0"):
+            owner(cluster, "echo")
+            first.ask("move", "echo", node)
+            for packet in (node.encode(), b"", b"x" * 60_000):
+                wait_until(partial(is_echoed, packet), 30, f"{len(packet)} bytes return from {node}")
+    first.ask("uninstall", "echo")
+
+
+@pytest.mark.long
+def test_volume_larger_than_the_memory_is_written_and_then_left_alone(cluster, tmp_path):
+    def listing():
+        return first.s3.list_objects_v2(Bucket="trousseau-app-small-volume")["Contents"]
+
+    def is_unchanged():
+        before = listing()
+        time.sleep(12)  # Longer than the delays of the journal and of a checkpoint.
+        return listing() == before
+
+    first = cluster[0]
+    install(first, "small", shell_image(tmp_path / "small.tar"), "--site", "small", "--disk", 128, "--memory", 24)
+    written = on_site(first, "small", "head -c 60000000 /dev/urandom | tee /srv/large | md5sum; sync /srv/large")
+    assert first.services()["small"]["restarts"] == 0
+    first.ask("move", "small", "n1")
+    assert on_site(first, "small", "md5sum < /srv/large") == written
+    wait_until(is_unchanged, 90, "an idle volume writes nothing")
+    first.ask("uninstall", "small")
 
 
 def test_idle_compose_application_survives_restarts_of_its_nodes(cluster, tmp_path):

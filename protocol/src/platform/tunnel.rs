@@ -1,4 +1,4 @@
-//! Carries TCP connections to a replicated application from the nodes that do not run it.
+//! Carries TCP connections and UDP packets to a replicated application from the nodes that do not run it.
 //!
 //! Many streams share one connection between two nodes, so a new client costs one round trip and no
 //! handshake. Each stream has at most one read and one write in progress, which bounds the memory.
@@ -7,7 +7,7 @@
 use crate::stream::FRAME_BYTES_MAX;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Marker of this conversation.
 pub enum Tunnel {}
@@ -33,7 +33,7 @@ pub enum Client {
 }
 
 /// A call to the node that runs the application.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum TunnelCall {
     /// Connects to a port of the application → [`TunnelAnswer::Opened`].
     Open {
@@ -48,6 +48,14 @@ pub enum TunnelCall {
     Write(u64, #[serde(with = "crate::bytes")] Vec<u8>),
     /// Closes this stream → [`TunnelAnswer::Done`].
     Close(u64),
+    /// As [`TunnelCall::Open`], for one client of a UDP listener. Each read and write of the stream
+    /// has whole packets, each after its length (16 bits, little-endian).
+    OpenUdp {
+        /// The client's address.
+        client: SocketAddr,
+        /// The target of one of the application's listeners.
+        port: u16,
+    },
 }
 
 /// The answer to a [`TunnelCall`].

@@ -7,12 +7,12 @@ use protocol::tunnel::Client;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// The maximum number of clients of one listener. Beyond that, a new client evicts the least
@@ -21,6 +21,8 @@ const CLIENTS_MAX: usize = 1_024;
 /// A session expires after this time without a packet in either direction (RFC 4787, 4.3).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const PACKET_BYTES_MAX: usize = 1 << 16;
+/// A batch for a tunnel ends with the packet that exceeds this size.
+const BATCH_BYTES: usize = 128 << 10;
 
 thread_local! {
     static PACKET: RefCell<Vec<u8>> = RefCell::new(vec![0; PACKET_BYTES_MAX]);
@@ -28,26 +30,26 @@ thread_local! {
 
 /// One client.
 struct Session {
-    socket: Rc<UdpSocket>,
+    flow: Rc<Flow>,
     last_packet: Rc<Cell<Instant>>,
-    responses: JoinHandle<()>,
+    /// Dropping it ends them.
+    _tasks: JoinSet<()>,
     _slot: OwnedSemaphorePermit,
 }
 
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.responses.abort();
-    }
+/// One client's socket, and the address that its packets go to.
+pub(crate) struct Flow {
+    socket: UdpSocket,
+    to: SocketAddr,
 }
 
 /// Runs until the listener fails. A packet that does not fit into a queue is dropped.
 pub(crate) async fn serve(
-    network: &Network,
+    network: &Rc<Network>,
     listener: &Rc<UdpSocket>,
     port: u16,
 ) -> io::Result<()> {
     let mut sessions: HashMap<SocketAddr, Session> = HashMap::new();
-    let program = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     loop {
         if tokio::time::timeout(IDLE_TIMEOUT, listener.readable())
             .await
@@ -59,11 +61,13 @@ pub(crate) async fn serve(
         receive(listener, |packet, client| {
             if !sessions.contains_key(&client) {
                 make_room(&mut sessions);
-                sessions.extend(Session::open(network, listener, client).map(|one| (client, one)));
+                sessions.extend(
+                    Session::open(network, listener, client, port).map(|one| (client, one)),
+                );
             }
             if let Some(session) = sessions.get(&client) {
                 session.last_packet.set(Instant::now());
-                send(&session.socket, packet, program);
+                send(&session.flow.socket, packet, session.flow.to);
             }
         })?;
         // Yields explicitly, because awaiting a ready socket does not let other tasks run.
@@ -99,34 +103,125 @@ fn send(socket: &UdpSocket, packet: &[u8], to: SocketAddr) {
 }
 
 impl Session {
-    fn open(network: &Network, listener: &Rc<UdpSocket>, client: SocketAddr) -> Option<Self> {
+    fn open(
+        network: &Rc<Network>,
+        listener: &Rc<UdpSocket>,
+        client: SocketAddr,
+        port: u16,
+    ) -> Option<Self> {
         let slot = network.slots.clone().try_acquire_owned().ok()?;
-        // The last source is an IPv4 address. UDP cannot tell whether the program also listens on
-        // IPv6.
-        let source = network
-            .loopback_clients
-            .sources(Client::At(client.ip()))
-            .pop()?;
-        // Uses the client's own port if it is free, because STUN reports it back.
-        let bind = |port| std::net::UdpSocket::bind((source, port));
-        let socket = bind(client.port()).or_else(|_| bind(0)).ok()?;
-        socket.set_nonblocking(true).ok()?;
-        let socket = Rc::new(UdpSocket::from_std(socket).ok()?);
+        let mut tasks = JoinSet::new();
+        let flow = Rc::new(match network.proxy.clone() {
+            None => Flow::to_program(network, client, port).ok()?,
+            Some(proxy) => {
+                let (ours, theirs) = Flow::pair().ok()?;
+                tasks.spawn_local(async move { proxy.carry_packets(client, port, theirs).await });
+                ours
+            }
+        });
         let last_packet = Rc::new(Cell::new(Instant::now()));
-        let (inner, listener, last) = (socket.clone(), listener.clone(), last_packet.clone());
-        let responses = spawn_local(async move {
-            while inner.readable().await.is_ok()
-                && receive(&inner, |packet, _| send(&listener, packet, client)).is_ok()
+        let (inner, listener, last) = (flow.clone(), listener.clone(), last_packet.clone());
+        tasks.spawn_local(async move {
+            while inner.socket.readable().await.is_ok()
+                && receive(&inner.socket, |packet, _| send(&listener, packet, client)).is_ok()
             {
                 last.set(Instant::now());
                 tokio::task::consume_budget().await;
             }
         });
         Some(Self {
-            socket,
+            flow,
             last_packet,
-            responses,
+            _tasks: tasks,
             _slot: slot,
         })
+    }
+}
+
+impl Flow {
+    pub(crate) fn to_program(network: &Network, client: SocketAddr, port: u16) -> io::Result<Self> {
+        // The last source is an IPv4 address. UDP cannot tell whether the program also listens on
+        // IPv6.
+        let source = network
+            .loopback_clients
+            .sources(Client::At(client.ip()))
+            .pop();
+        let source = source.ok_or(io::ErrorKind::AddrNotAvailable)?;
+        // Uses the client's own port if it is free, because STUN reports it back.
+        let socket = bind(source, client.port()).or_else(|_| bind(source, 0))?;
+        Ok(Self {
+            socket,
+            to: (Ipv4Addr::LOCALHOST, port).into(),
+        })
+    }
+
+    /// Two sockets that send to each other.
+    fn pair() -> io::Result<(Self, Self)> {
+        let loopback = Ipv4Addr::LOCALHOST.into();
+        let (one, other) = (bind(loopback, 0)?, bind(loopback, 0)?);
+        let (to_one, to_other) = (one.local_addr()?, other.local_addr()?);
+        Ok((
+            Self {
+                socket: one,
+                to: to_other,
+            },
+            Self {
+                socket: other,
+                to: to_one,
+            },
+        ))
+    }
+
+    /// The packets that have arrived, at least one, in the form of a tunnel.
+    pub(crate) async fn read_batch(&self) -> io::Result<Vec<u8>> {
+        let mut batch = Vec::new();
+        loop {
+            let length = batch.len();
+            receive(&self.socket, |packet, _| {
+                batch.extend((packet.len() as u16).to_le_bytes());
+                batch.extend(packet);
+            })?;
+            if batch.is_empty() {
+                self.socket.readable().await?;
+            } else if batch.len() == length || batch.len() > BATCH_BYTES {
+                return Ok(batch);
+            }
+        }
+    }
+
+    pub(crate) fn write_batch(&self, batch: &[u8]) {
+        packets_in(batch).for_each(|packet| send(&self.socket, packet, self.to));
+    }
+}
+
+/// A truncated packet ends the batch.
+fn packets_in(mut batch: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = batch.split_first_chunk()?;
+        let (packet, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
+        batch = rest;
+        Some(packet)
+    })
+}
+
+fn bind(address: IpAddr, port: u16) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind((address, port))?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_prefix_of_a_batch_yields_its_whole_packets() {
+        let (batch, packets) = (b"\x01\0a\0\0\x02\0bc", [&b"a"[..], b"", b"bc"]);
+        for (length, count) in [0, 0, 0, 1, 1, 2, 2, 2, 2, 3].into_iter().enumerate() {
+            assert_eq!(
+                Vec::from_iter(packets_in(&batch[..length])),
+                packets[..count]
+            );
+        }
     }
 }

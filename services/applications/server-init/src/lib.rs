@@ -27,6 +27,7 @@ mod splice;
 mod sys;
 mod tls;
 mod tunnel_server;
+mod tunnel_socket;
 mod workload;
 
 pub use clients::LoopbackClients;
@@ -42,6 +43,7 @@ use runtime::{Conversations, Given};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
 use std::os::fd::AsFd;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;
 use workload::Workload;
@@ -97,7 +99,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     setrlimit(Resource::Fsize, Rlimit { current, maximum })?;
     runtime::run(bus, async |bus| {
         let port = connectivity.port;
-        let proxy = runs_on.map(|node| Proxy::new(bus.clone(), service, node));
+        let proxy = runs_on.map(|node| Rc::new(Proxy::new(bus.clone(), service, node)));
         let network = Network::new(
             bus,
             connectivity,

@@ -83,7 +83,7 @@ pub(crate) struct Network {
     warning: LimitWarning,
     pub(crate) activity: Activity,
     /// Set if the program runs on another node.
-    pub(crate) proxy: Option<Proxy>,
+    pub(crate) proxy: Option<Rc<Proxy>>,
 }
 
 impl Network {
@@ -92,7 +92,7 @@ impl Network {
         granted: Connectivity,
         loopback_clients: LoopbackClients,
         application: Option<&Application>,
-        proxy: Option<Proxy>,
+        proxy: Option<Rc<Proxy>>,
     ) -> Rc<Self> {
         let mut hosts = Hosts::default();
         hosts.own = application.map(Application::hosts).unwrap_or_default();
@@ -139,12 +139,12 @@ impl Network {
     }
 
     /// Whether the program may get this client of another node at this port.
-    pub(crate) fn accepts(&self, client: Client, port: u16) -> bool {
+    pub(crate) fn accepts(&self, client: Client, port: u16, is_udp: bool) -> bool {
         let is_listener = || {
             self.granted
                 .listeners
                 .values()
-                .any(|one| one.number == port && !one.is_udp)
+                .any(|one| one.number == port && one.is_udp == is_udp)
         };
         !self.activity.is_stopping()
             && match client {
@@ -202,10 +202,7 @@ impl Network {
     /// and is served once the node has opened it.
     pub(crate) fn serve_listeners(self: &Rc<Self>, given: Vec<(String, OwnedFd)>) -> JoinSet<()> {
         let (mut given, mut tasks) = (BTreeMap::from_iter(given), JoinSet::new());
-        // Tunnels carry no UDP.
-        let is_served =
-            |(_, inner): &(_, &container_spec::Port)| !inner.is_udp || self.proxy.is_none();
-        for (name, inner) in self.granted.listeners.iter().filter(is_served) {
+        for (name, inner) in &self.granted.listeners {
             let (network, name, inner, socket) =
                 (self.clone(), name.clone(), *inner, given.remove(name));
             tasks.spawn_local(async move {

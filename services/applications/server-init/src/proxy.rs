@@ -2,12 +2,13 @@
 //! socket, as it would from the program, and its bytes travel through a tunnel.
 
 use crate::POLL_INTERVAL;
-use crate::tunnel_server::{read, write};
+use crate::datagrams::Flow;
+use crate::tunnel_socket::Socket;
 use protocol::Conversation;
 use protocol::tunnel::{Client, Tunnel, TunnelAnswer, TunnelCall};
 use runtime::{AsyncChannel, Bus, CALLS_MAX};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -36,6 +37,13 @@ struct Link {
     channel: AsyncChannel,
 }
 
+/// An open stream. Dropping it closes it.
+struct Stream {
+    link: Rc<Link>,
+    number: u64,
+    node: watch::Receiver<String>,
+}
+
 impl Proxy {
     pub(crate) fn new(bus: Bus, service: String, node: String) -> Self {
         Self {
@@ -53,37 +61,43 @@ impl Proxy {
 
     pub(crate) async fn connect(&self, client: Client, port: u16) -> io::Result<TcpStream> {
         let (ours, theirs) = socket_pair().await?;
-        let mut node = self.node.subscribe();
-        let open = async {
-            loop {
-                let name = node.borrow_and_update().clone();
-                tokio::select! {
-                    opened = self.open(&name, client, port), if !name.is_empty() => return opened,
-                    _ = node.changed() => {}
-                }
-            }
-        };
-        let (link, stream) = timeout(CONNECT_TIMEOUT, open).await?;
-        tokio::task::spawn_local(async move {
-            // A node that has lost the application may never answer. One that hands it over is given
-            // the time to finish its responses.
-            let has_moved = node.wait_for(|node| !node.is_empty() && *node != link.node);
-            tokio::select! {
-                _ = link.carry(stream, &ours) => {}
-                _ = has_moved => return link.channel.hang_up(),
-            }
-            drop(ours);
-            let _ = link.call(TunnelCall::Close(stream)).await;
-        });
+        let stream = timeout(
+            CONNECT_TIMEOUT,
+            self.open(TunnelCall::Open { client, port }),
+        )
+        .await?;
+        tokio::task::spawn_local(async move { stream.carry(&Socket::Tcp(ours)).await });
         Ok(theirs)
     }
 
-    /// Tries until the application on `node` accepts the stream.
-    async fn open(&self, node: &str, client: Client, port: u16) -> (Rc<Link>, u64) {
+    /// Carries the packets of one client to whichever node runs the application. It never returns.
+    pub(crate) async fn carry_packets(&self, client: SocketAddr, port: u16, flow: Flow) {
+        let socket = Socket::Udp(flow);
+        loop {
+            self.open(TunnelCall::OpenUdp { client, port })
+                .await
+                .carry(&socket)
+                .await;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Tries until the application accepts the stream.
+    async fn open(&self, call: TunnelCall) -> Stream {
+        let mut node = self.node.subscribe();
+        loop {
+            let name = node.borrow_and_update().clone();
+            tokio::select! {
+                (link, number) = self.open_on(&name, &call), if !name.is_empty() => return Stream { link, number, node },
+                _ = node.changed() => {}
+            }
+        }
+    }
+
+    async fn open_on(&self, node: &str, call: &TunnelCall) -> (Rc<Link>, u64) {
         loop {
             if let Some(link) = self.link(node).await
-                && let Ok(TunnelAnswer::Opened(stream)) =
-                    link.call(TunnelCall::Open { client, port }).await
+                && let Ok(TunnelAnswer::Opened(stream)) = link.call(call.clone()).await
             {
                 return (link, stream);
             }
@@ -118,6 +132,27 @@ impl Proxy {
     }
 }
 
+impl Stream {
+    async fn carry(mut self, socket: &Socket) {
+        // A node that has lost the application may never answer. One that hands it over is given the
+        // time to finish its responses.
+        let has_moved = self
+            .node
+            .wait_for(|node| !node.is_empty() && *node != self.link.node);
+        tokio::select! {
+            _ = self.link.carry(self.number, socket) => {}
+            _ = has_moved => self.link.channel.hang_up(),
+        }
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        let (link, number) = (self.link.clone(), self.number);
+        tokio::task::spawn_local(async move { link.call(TunnelCall::Close(number)).await });
+    }
+}
+
 impl Link {
     async fn call(&self, call: TunnelCall) -> io::Result<TunnelAnswer> {
         match self.client.call(&call, &[]).await {
@@ -127,10 +162,10 @@ impl Link {
     }
 
     /// Returns when both directions have ended, or one has failed.
-    async fn carry(&self, stream: u64, socket: &TcpStream) -> io::Result<()> {
+    async fn carry(&self, stream: u64, socket: &Socket) -> io::Result<()> {
         let requests = async {
             loop {
-                let bytes = read(socket).await?;
+                let bytes = socket.read().await?;
                 let is_last = bytes.is_empty();
                 // An application that stops reading may still send its response.
                 if self.call(TunnelCall::Write(stream, bytes)).await.is_err() || is_last {
@@ -140,7 +175,7 @@ impl Link {
         };
         let responses = async {
             while let TunnelAnswer::Bytes(bytes) = self.call(TunnelCall::Read(stream)).await? {
-                write(socket, &bytes).await?;
+                socket.write(&bytes).await?;
                 if bytes.is_empty() {
                     break;
                 }

@@ -1,20 +1,17 @@
 //! The end of the tunnels on the node that runs a replicated application.
 
+use crate::datagrams::Flow;
 use crate::network::Network;
+use crate::tunnel_socket::Socket;
 use protocol::bus::Accept;
 use protocol::tunnel::{Client, Tunnel, TunnelAnswer, TunnelCall};
 use runtime::Serve;
-use rustix::net::{Shutdown, shutdown};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
-
-/// The size of one read, which is what a stream carries in one round trip.
-const READ_BYTES_MAX: usize = 512 << 10;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 /// The streams of one connection from another node.
 #[derive(Default)]
@@ -24,7 +21,8 @@ pub(crate) struct Streams {
 }
 
 struct Stream {
-    socket: TcpStream,
+    socket: Socket,
+    is_closed: watch::Sender<bool>,
     /// Counts it as a client.
     _slot: Option<OwnedSemaphorePermit>,
 }
@@ -71,72 +69,76 @@ impl Streams {
         };
         match call {
             TunnelCall::Open { client, port } => {
-                return self
-                    .open(network, client, port)
+                let connect = async || {
+                    let socket = network.connect_to_program(client, port).await?;
+                    socket.set_nodelay(true).map(|()| Socket::Tcp(socket))
+                };
+                self.open(network, network.accepts(client, port, false), connect)
                     .await
-                    .map(TunnelAnswer::Opened);
             }
-            TunnelCall::Read(number) => {
-                return read(&find(number)?.socket).await.map(TunnelAnswer::Bytes);
+            TunnelCall::OpenUdp { client, port } => {
+                let is_allowed = network.accepts(Client::At(client.ip()), port, true);
+                self.open(network, is_allowed, async || {
+                    Flow::to_program(network, client, port).map(Socket::Udp)
+                })
+                .await
             }
-            TunnelCall::Write(number, bytes) => write(&find(number)?.socket, &bytes).await?,
-            TunnelCall::Close(number) => self
-                .open
-                .borrow_mut()
-                .remove(&number)
-                .iter()
-                .for_each(|stream| stream.close()),
+            TunnelCall::Read(number) => find(number)?
+                .while_open(Socket::read)
+                .await
+                .map(TunnelAnswer::Bytes),
+            TunnelCall::Write(number, bytes) => find(number)?
+                .while_open(async |socket| socket.write(&bytes).await)
+                .await
+                .map(|()| TunnelAnswer::Done),
+            TunnelCall::Close(number) => {
+                self.open
+                    .borrow_mut()
+                    .remove(&number)
+                    .iter()
+                    .for_each(|stream| stream.close());
+                Ok(TunnelAnswer::Done)
+            }
         }
-        Ok(TunnelAnswer::Done)
     }
 
-    async fn open(&self, network: &Network, client: Client, port: u16) -> io::Result<u64> {
-        if !network.accepts(client, port) {
+    async fn open(
+        &self,
+        network: &Network,
+        is_allowed: bool,
+        connect: impl AsyncFnOnce() -> io::Result<Socket>,
+    ) -> io::Result<TunnelAnswer> {
+        if !is_allowed {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         let _slot = network.take_slot().await;
-        let socket = network.connect_to_program(client, port).await?;
-        socket.set_nodelay(true)?;
+        let stream = Stream {
+            socket: connect().await?,
+            is_closed: watch::Sender::new(false),
+            _slot,
+        };
         self.count.update(|count| count + 1);
         self.open
             .borrow_mut()
-            .insert(self.count.get(), Rc::new(Stream { socket, _slot }));
-        Ok(self.count.get())
+            .insert(self.count.get(), Rc::new(stream));
+        Ok(TunnelAnswer::Opened(self.count.get()))
     }
 }
 
 impl Stream {
-    /// Also ends a read or write in progress.
     fn close(&self) {
-        let _ = shutdown(&self.socket, Shutdown::Both);
+        self.is_closed.send_replace(true);
     }
-}
 
-/// The bytes that have arrived; none at the end of the stream. An idle stream has no buffer.
-pub(crate) async fn read(socket: &TcpStream) -> io::Result<Vec<u8>> {
-    loop {
-        socket.readable().await?;
-        let mut bytes = Vec::with_capacity(
-            (rustix::io::ioctl_fionread(socket)? as usize).clamp(1, READ_BYTES_MAX),
-        );
-        match socket.try_read_buf(&mut bytes) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            result => return result.map(|_| bytes),
+    async fn while_open<T>(
+        &self,
+        work: impl AsyncFnOnce(&Socket) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mut is_closed = self.is_closed.subscribe();
+        tokio::select! {
+            biased;
+            result = work(&self.socket) => result,
+            _ = is_closed.wait_for(|is_closed| *is_closed) => Err(io::ErrorKind::ConnectionAborted.into()),
         }
     }
-}
-
-/// Writes all bytes. Without any, it ends the sending direction.
-pub(crate) async fn write(socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
-    if bytes.is_empty() {
-        shutdown(socket, Shutdown::Write)?;
-    }
-    while !bytes.is_empty() {
-        socket.writable().await?;
-        match socket.try_write(bytes) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            result => bytes = bytes.split_at(result?).1,
-        }
-    }
-    Ok(())
 }
