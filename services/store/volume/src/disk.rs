@@ -149,6 +149,7 @@ impl<O: Objects> Disk<O> {
                 .ok_or_else(|| damaged(&key))?;
         }
         drop(records);
+        runtime::heap::trim();
         Ok(Self {
             objects,
             lag,
@@ -300,6 +301,7 @@ impl<O: Objects> Disk<O> {
             }
             if is_idle {
                 self.cache.take();
+                runtime::heap::trim();
             }
         }
     }

@@ -9,7 +9,7 @@
 
 mod sys;
 
-pub use sys::{Allocator, keep_freed, release};
+pub use sys::{Allocator, keep_freed, release, trim};
 
 use std::alloc::Layout;
 

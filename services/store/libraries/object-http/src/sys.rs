@@ -1,6 +1,5 @@
-//! Reserved address space without memory, and returning free memory to the kernel. The only
-//! `unsafe` code of this crate.
-#![allow(unsafe_code, reason = "mmap and malloc_trim have no safe form")]
+//! Reserved address space without memory. The only `unsafe` code of this crate.
+#![allow(unsafe_code, reason = "mmap has no safe form")]
 
 use rustix::io::Errno;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
@@ -50,17 +49,6 @@ impl Reservation {
         let from = slice.as_ptr().addr().checked_sub(self.start.addr().get())?;
         (from < self.bytes && !slice.is_empty()).then_some(from)
     }
-}
-
-/// Returns free pages between allocations to the kernel with madvise(2). The allocator itself
-/// returns only the end of a heap, which a few live connection allocations usually pin after a
-/// burst of requests. Takes about a millisecond for 10 MB; other threads that allocate wait for it.
-///
-/// Source: malloc_trim(3).
-pub(crate) fn trim_heap() {
-    // SAFETY: it takes the allocator's own locks and touches only free memory; the return value
-    // does not matter.
-    unsafe { libc::malloc_trim(0) };
 }
 
 #[cfg(test)]

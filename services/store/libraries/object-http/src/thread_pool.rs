@@ -429,7 +429,7 @@ async fn run_timer<H: Handler>(
         if now_s.saturating_sub(trimmed_s) > TRIM_INTERVAL_S && parked > TRIM_PARKED {
             trimmed_s = now_s;
             worker.connections.reset_parked_count();
-            crate::sys::trim_heap();
+            runtime::heap::trim();
         }
     }
 }

@@ -47,6 +47,17 @@ pub fn release() {
     CACHE.with(ThreadCache::release);
 }
 
+/// Returns free pages between allocations to the kernel with madvise(2). The allocator itself
+/// returns only the end of a heap, which a few live allocations usually pin after a burst. Takes
+/// about a millisecond for 10 MB; other threads that allocate wait for it.
+///
+/// Source: malloc_trim(3).
+pub fn trim() {
+    // SAFETY: it takes the allocator's own locks and touches only free memory; the return value
+    // does not matter.
+    unsafe { libc::malloc_trim(0) };
+}
+
 impl ThreadCache {
     #[inline(always)]
     fn take(&self, class: usize) -> Option<(*mut u8, Layout)> {
