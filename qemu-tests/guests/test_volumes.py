@@ -88,6 +88,10 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     install(third, "wiki", shell_image(tmp_path / "3.tar", "touch /srv/updated"), "--disk", 256)
     assert owner(cluster, "wiki") == 2
     on_site(first, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=60 conv=fsync")
+    assert "cannot shrink" in refusal(first, "volume", "grow", "wiki", "--disk", 128)
+    assert first.ask("volume", "grow", "wiki", "--disk", 512) == {"name": "wiki", "disk_mb": 512}
+    on_site(second, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=300 conv=fsync")
+    assert owner(cluster, "wiki") == 2
     assert on_site(first, "wiki", "ls /srv").split() == ["1", "2", "page", "updated"]
 
     assert "no snapshot at or before" in refusal(first, "restore", "wiki", "--at", "2020-01-01", "--yes")
@@ -117,6 +121,7 @@ def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_
     install(first, "files", shell_image(tmp_path / "files.tar"), "--site", "files", "--local", "--disk", 128)
     on_site(first, "files", "echo local > /srv/file; chown 999 /srv/file; ln -s /etc /srv/link")
     assert state_of(first, "files") == {}
+    assert "no replicated volume" in refusal(first, "volume", "grow", "files", "--disk", 20480)
     assert "volume replicate files" in install(first, "files", tmp_path / "files.tar", "--replicated", fails=True)
     first.ask("volume", "replicate", "files", "--yes")
     owner(cluster, "files")
@@ -198,7 +203,11 @@ def test_volume_larger_than_the_memory_is_written_and_then_left_alone(cluster, t
     assert first.services()["small"]["restarts"] == 0
     first.ask("move", "small", "n1")
     assert on_site(first, "small", "md5sum < /srv/large") == written
+    on_site(first, "small", "head -c 20000000 /dev/urandom >/srv/large; sync /srv/large")
     wait_until(is_unchanged, 90, "an idle volume writes nothing")
+    [name] = [name for name in cluster[1].services() if name.startswith("volume-")]
+    memory = Path(f"/proc/{cluster[1].pid(name)}/smaps_rollup")
+    wait_until(lambda: int(re.search(r"Pss: +(\d+)", memory.read_text())[1]) < 5 << 10, 30, memory.read_text)
     first.ask("uninstall", "small")
 
 

@@ -15,7 +15,7 @@ from home import program, wait_until
 from machine import ACCESS_KEY, SECRET_KEY, Image, Machine, copy_disk, node_toml, public, ssh_key
 from power_cut import CutDisk, WriteLog
 from registry import Registry
-from replicated import durably, output, shell_image
+from replicated import durably, output, shell, shell_image
 from ssh import server_command
 from test_power_cut import DATA_AT
 
@@ -146,10 +146,32 @@ def test_disk_without_quotas_as_of_the_first_release_serves(machine):
     assert machine.s3.get_object(Bucket="before", Key="note")["Body"].read() == b"kept"
 
 
-def test_replicated_volume_keeps_its_data_across_an_update(machine, tmp_path):
+def test_replicated_volume_grows_while_in_use_and_survives_an_update(machine, tmp_path):
     address, file = f"127.0.0.1:{machine.guest_ports[80]}", shell_image(tmp_path / "shell.tar")
     options = "--name notes --site notes --replicated --wait 240 --yes"
     assert "notes is running" in server(machine, f"install {options} --disk 128", file)
     output(address, durably("kept", "file"), host="notes.localhost")
-    assert "notes is running" in server(machine, f"install {options} --disk 256", file)
+
+    # A restart would empty /tmp.
+    output(address, "touch /tmp/running", host="notes.localhost")
+    assert "has 1280 MiB" in server(machine, "volume grow notes --disk 1280")
+    output(address, "cat /tmp/running && fallocate -l 1100M /srv/large", host="notes.localhost")
+
+    assert "notes is running" in server(machine, f"install {options} --disk 1536", file)
+    output(address, "fallocate -l 1350M /srv/large", host="notes.localhost")
     assert output(address, "cat /srv/file", host="notes.localhost") == "kept"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_volume_is_written_while_the_machine_has_no_free_memory(machine, tmp_path):
+    """Its limit is above the machine's memory, so its dirty pages compete with the store."""
+    address, host = f"127.0.0.1:{machine.guest_ports[80]}", "large.localhost"
+    options = "--name large --site large --replicated --memory 1024 --disk 1024 --wait 240 --yes"
+    server(machine, f"install {options}", shell_image(tmp_path / "shell.tar"))
+    write = "(yes | dd of=/srv/large bs=1M count=600 iflag=fullblock conv=fsync; touch /tmp/done) >/dev/null 2>&1 &"
+    output(address, write, host=host)
+    # A restart would empty /tmp, and end the writer.
+    wait_until(lambda: shell(address, "test -e /tmp/done", host) == (0, ""), 1200, machine.console, interval_max=10)
+    assert output(address, "stat -c %s /srv/large", host=host) == str(600 << 20)
+    server(machine, "uninstall large")

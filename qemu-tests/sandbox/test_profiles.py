@@ -225,7 +225,8 @@ def exercise_volume(learner, directory):
         options = [shell_image(directory / "shell.tar"), "--listen", address, "--replicated", "--disk"]
         install(home, "shell", *options, 128)
         written = output(address, "head -c 3m /dev/urandom | tee /srv/file | md5sum")
-        install(home, "shell", *options, 256)
+        home.ask("volume", "grow", "shell", "--disk", 256)
+        install(home, "shell", *options, 384)
         assert output(address, "md5sum < /srv/file") == written
         assert home.stop(60) == 0
         return home.log()

@@ -33,7 +33,7 @@ RUNNING = set(MANIFESTS) - PUBLIC - HELPERS
 SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
-CAP_DAC_READ_SEARCH, CAP_SYS_ADMIN = 1 << 2, 1 << 21
+CAP_DAC_READ_SEARCH, CAP_SYS_ADMIN, CAP_SYS_RESOURCE = 1 << 2, 1 << 21, 1 << 24
 PIDS = {}
 
 
@@ -181,7 +181,9 @@ def test_helpers_of_a_volume_are_confined(tmp_path):
         [PIDS[home, "volume-mount"]] = children - {PIDS[home, "volume"], home.pid("notes")}
         test_processes_have_a_filter_and_no_new_privileges(home, "volume-mount")
         test_environment_is_empty(home, "volume-mount")
-        assert int(status_of(home, "volume-mount")["CapPrm"], 16) == CAP_SYS_ADMIN | CAP_DAC_READ_SEARCH
+        available = int(status_of(home, "init")["CapBnd"], 16)
+        kept = CAP_SYS_ADMIN | CAP_DAC_READ_SEARCH | CAP_SYS_RESOURCE & available
+        assert int(status_of(home, "volume-mount")["CapPrm"], 16) == kept
 
 
 def test_each_service_has_its_own_user(home):

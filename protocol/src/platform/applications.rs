@@ -76,7 +76,7 @@ pub struct ApplicationOffer {
 pub enum Activity {
     /// It does not run here.
     Standby,
-    /// It is starting or stopping here.
+    /// It is starting or stopping here, or its volume is growing.
     Changing,
     /// It serves clients here, or waits for one because of `--idle`.
     Serving,
@@ -91,6 +91,8 @@ pub struct ApplicationStatus {
     pub node: Option<String>,
     /// Whether it serves clients there.
     pub is_serving: bool,
+    /// The [`VolumeSpec::serial`] with which it runs there; 0 without a node.
+    pub serial: u64,
     /// The other nodes that respond and have its newest definition, each with whether it has enough
     /// free memory.
     pub standbys: Vec<(String, bool)>,
@@ -122,7 +124,7 @@ pub struct VolumeSettings {
     pub spec: VolumeSpec,
     /// Whether the deployment is not committed yet.
     pub is_trial: bool,
-    /// The size of the device, a multiple of [`VOLUME_STEP_BYTES`].
+    /// The size of the file system, a multiple of [`VOLUME_STEP_BYTES`].
     pub bytes: u64,
     /// The host user id that owns a new file system.
     pub owner: u32,
@@ -133,6 +135,10 @@ pub const VOLUME_BLOCK_BYTES: usize = 4_096;
 
 /// The size of a volume is a multiple of this: one ext4 block group.
 pub const VOLUME_STEP_BYTES: u64 = 128 << 20;
+
+/// The size of every volume's device, so that only its file system has to grow. ext4 without the
+/// feature `64bit` is limited to 16 TiB, and to 2³² inodes.
+pub const VOLUME_MB_MAX: u32 = 8 << 20;
 
 /// The only file in the FUSE file system of a volume service.
 pub const VOLUME_FILE: &str = "disk";

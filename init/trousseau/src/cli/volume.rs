@@ -22,6 +22,17 @@ pub(super) enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Make an application's volume larger while it runs.
+    ///
+    /// A node without CAP_SYS_RESOURCE restarts the application for this. A volume cannot shrink.
+    #[command(add = local("volume grow db --disk 20480"))]
+    Grow {
+        /// The application.
+        name: String,
+        /// The new size of the volume.
+        #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
+        disk: u32,
+    },
     /// Replace an application's data, or a part of it, with a copy of a directory.
     ///
     /// The application is stopped during the copy. If it then fails to start, nothing changes.
@@ -80,6 +91,7 @@ impl Command {
                 (options.disk, options.yes) = (disk, yes);
                 installer.replicate(&name, options)
             }
+            Self::Grow { name, disk } => installer.grow_volume(&name, disk),
             Self::Import {
                 name,
                 directory,

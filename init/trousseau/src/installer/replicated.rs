@@ -11,15 +11,16 @@ pub(crate) mod sync;
 
 pub(super) use data_transfer::{Import, confirm_import};
 
-use super::{Installer, plan};
+use super::{APPLICATION_TIMEOUT, Installer, plan};
 use crate::local_s3::LocalS3;
-use crate::output::warn;
+use crate::output::{Output, warn};
 use crate::running_node::{ServiceList, field, query};
 use files::StoredParts;
 use protocol::applications::{ApplicationStatus, VolumeSpec};
 use protocol::volumes::bucket_of;
 use records::{Record, Records};
 use serde::Deserialize;
+use serde_json::json;
 use servers::{Installation, Server, State, Storage};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -268,6 +269,32 @@ impl Installer<'_> {
             },
             serial.saturating_sub(1),
         )
+    }
+
+    /// Gives a volume a new size, and waits until the node that runs the application has applied it.
+    pub(crate) fn grow_volume(&self, name: &str, disk_mb: u32) -> Result<Output, String> {
+        let server = self.find(name)?.grown(disk_mb)?;
+        self.publish(&server, true)?;
+        self.commit(&server)?;
+        self.apply(&server)?;
+        let (serial, until) = (
+            server.volume.unwrap_or_default().serial,
+            Instant::now() + APPLICATION_TIMEOUT,
+        );
+        let has_grown = |all: Placement| {
+            all.of(name)
+                .is_some_and(|one| one.is_serving && one.serial >= serial)
+        };
+        while !Placement::fetch(self.data).is_ok_and(has_grown) {
+            if until < Instant::now() {
+                return Err(format!(
+                    "the new size is recorded, but {name} does not run with it yet; see `trousseau status`"
+                ));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let text = format!("The volume of {name} has {disk_mb} MiB.\n");
+        Ok((text, json!({"name": name, "disk_mb": disk_mb})))
     }
 
     /// Waits until the other nodes can run the application and forward its clients, and says which can.

@@ -5,6 +5,7 @@ use crate::installed::{data_of, tree_of};
 use crate::{Secrets, Server, State, script_runtime};
 use manifests::{CONTAINER_PROFILE, Outside};
 use protocol::Conversation;
+use protocol::applications::VOLUME_MB_MAX;
 use protocol::handshakes::Handshakes;
 use protocol::resolver::Lookups;
 use protocol::server_connections::Port;
@@ -222,7 +223,9 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         },
         "settings": {
             "connectivity": json!(connectivity).to_string(),
-            "disk_mb": server.disk_mb.to_string(), "containers": containers.is_some().to_string(),
+            // The limit for one file, which a running process keeps when its volume grows.
+            "disk_mb": server.volume.map_or(server.disk_mb, |_| VOLUME_MB_MAX).to_string(),
+            "containers": containers.is_some().to_string(),
             "trial": (server.state == State::OnTrial).to_string(),
             "loopback_clients": server.clients_from_loopback().as_str(),
             "stop_timeout_s": stop_timeout_s.to_string(),

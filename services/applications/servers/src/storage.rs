@@ -2,14 +2,12 @@
 
 use crate::{Server, State};
 use clap::Args;
+use protocol::applications::VOLUME_MB_MAX;
 
 const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
 
 /// A longer write lag would outlast a lease.
 const LAG_MS_MAX: u32 = 10_000;
-
-/// ext4 without the feature `64bit` is limited to 16 TiB, and to 2³² inodes.
-const VOLUME_MB_MAX: u32 = 8 << 20;
 
 /// The options for a server's data.
 #[derive(Args, Debug, Default)]
@@ -83,11 +81,7 @@ impl StorageOptions {
         let current_mb = previous
             .filter(|one| one.volume.is_some())
             .map_or(0, |one| one.disk_mb);
-        if !(current_mb..=VOLUME_MB_MAX).contains(&server.disk_mb) {
-            return Err(format!(
-                "--disk: a volume cannot shrink, and this one can have {current_mb} to {VOLUME_MB_MAX} MiB"
-            ));
-        }
+        check_size(current_mb, server.disk_mb)?;
         let volume = server.volume.get_or_insert_default();
         if volume.deployment == 0 {
             volume.snapshot_interval_ms = SNAPSHOT_INTERVAL_MS;
@@ -98,5 +92,32 @@ impl StorageOptions {
             .map_or(volume.snapshot_interval_ms, |s| u64::from(s) * 1_000);
         volume.restore_from = None;
         Ok(())
+    }
+}
+
+impl Server {
+    /// The next revision, with a replicated volume of this size.
+    ///
+    /// # Errors
+    /// It has no such volume, or the size is too large or too small.
+    pub fn grown(mut self, disk_mb: u32) -> Result<Self, String> {
+        if self.volume.is_none() {
+            return Err(format!(
+                "{} has no replicated volume; install it again with a larger --disk",
+                self.name
+            ));
+        }
+        check_size(self.disk_mb, disk_mb)?;
+        self.disk_mb = disk_mb;
+        Ok(self.revised())
+    }
+}
+
+fn check_size(current_mb: u32, new_mb: u32) -> Result<(), String> {
+    match (current_mb..=VOLUME_MB_MAX).contains(&new_mb) {
+        true => Ok(()),
+        false => Err(format!(
+            "--disk: a volume cannot shrink, and this one can have {current_mb} to {VOLUME_MB_MAX} MiB"
+        )),
     }
 }

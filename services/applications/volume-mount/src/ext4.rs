@@ -4,7 +4,8 @@
 //! with `CAP_SYS_RESOURCE`. Both jobs are small for this layout. Unwritten parts of a volume read as
 //! zeros, so inode tables and the journal need no writes. Each block group has its own bitmaps and
 //! inode table (no `flex_bg`), and descriptors stand in the groups that they describe (`meta_bg`),
-//! so growth only appends. There is one superblock (`sparse_super2`): the store has the copies.
+//! so growth only appends. The blocks for backups of the superblock stay empty, because the store has
+//! the copies. They are reserved, because the kernel cannot grow a file system with `sparse_super2`.
 //!
 //! Source: "ext4 Data Structures and Algorithms" in the kernel's documentation.
 
@@ -34,11 +35,13 @@ const INODES: usize = SUPERBLOCK;
 const BLOCKS: usize = SUPERBLOCK + 0x04;
 const FREE_BLOCKS: usize = SUPERBLOCK + 0x0C;
 const FREE_INODES: usize = SUPERBLOCK + 0x10;
+const COMPATIBLE_FEATURES: usize = SUPERBLOCK + 0x5C;
 const INCOMPATIBLE_FEATURES: usize = SUPERBLOCK + 0x60;
 const UUID: usize = SUPERBLOCK + 0x68;
 const OVERHEAD: usize = SUPERBLOCK + 0x248;
 
 const NEEDS_RECOVERY: u32 = 0x4;
+const SPARSE_SUPER2: u32 = 0x200;
 
 const INODE_UNINIT: u32 = 1;
 const BLOCK_UNINIT: u32 = 2;
@@ -66,7 +69,10 @@ impl Superblock {
     /// Adds block groups up to `bytes`. The superblock comes last, so a crash changes nothing.
     pub(crate) fn grow(mut self, file: &File, bytes: u64) -> io::Result<()> {
         let blocks = u32::try_from(bytes / BLOCK_BYTES as u64).map_err(io::Error::other)?;
-        if self.needs_recovery() || !self.bytes().is_multiple_of(VOLUME_STEP_BYTES) {
+        if self.needs_recovery()
+            || !self.bytes().is_multiple_of(VOLUME_STEP_BYTES)
+            || self.0.get(COMPATIBLE_FEATURES) & SPARSE_SUPER2 != 0
+        {
             return Err(io::Error::other(
                 "it is not clean, or has an unknown layout",
             ));
@@ -186,8 +192,8 @@ fn superblock(uuid: &[u8], hash_seed: &[u8], now: u32) -> Superblock {
         (0x4C, 1),               // revision
         (0x54, FIRST_INODE),
         (0x58, INODE_BYTES),
-        (0x5C, 0x4 | 0x8 | 0x20 | 0x200), // has_journal, ext_attr, dir_index, sparse_super2
-        (0x60, 0x2 | 0x10 | 0x40),        // filetype, meta_bg, extent
+        (0x5C, 0x4 | 0x8 | 0x20),  // has_journal, ext_attr, dir_index
+        (0x60, 0x2 | 0x10 | 0x40), // filetype, meta_bg, extent
         (0x64, 0x1 | 0x2 | 0x8 | 0x10 | 0x20 | 0x40), // sparse_super, large_file, huge_file, uninit_bg, dir_nlink, extra_isize
         (0xE0, JOURNAL_INODE),
         (0xFC, 1),          // the directory hash half_md4
@@ -209,8 +215,16 @@ struct Group(u32);
 impl Group {
     /// The block with its descriptor, in the first group of its meta group.
     fn descriptor_block(&self) -> u32 {
-        let first = self.0 - self.0 % DESCRIPTORS_PER_BLOCK;
-        first * GROUP_BLOCKS + u32::from(first == 0)
+        Self(self.0 - self.0 % DESCRIPTORS_PER_BLOCK).first_block()
+    }
+
+    /// Its first block after the superblock or a backup of it.
+    fn first_block(&self) -> u32 {
+        let has_superblock = self.0 == 0
+            || [3_u32, 5, 7]
+                .iter()
+                .any(|base| base.pow(self.0.ilog(*base)) == self.0);
+        self.0 * GROUP_BLOCKS + u32::from(has_superblock)
     }
 
     /// Its block bitmap, which the inode bitmap and the inode table follow. The first, second and
@@ -218,7 +232,7 @@ impl Group {
     fn bitmap_block(&self) -> u32 {
         let has_descriptors =
             [0, 1, DESCRIPTORS_PER_BLOCK - 1].contains(&(self.0 % DESCRIPTORS_PER_BLOCK));
-        self.0 * GROUP_BLOCKS + u32::from(self.0 == 0) + u32::from(has_descriptors)
+        self.first_block() + u32::from(has_descriptors)
     }
 
     /// The number of used blocks, which are at its start. The first group also has the root directory

@@ -1,8 +1,9 @@
 //! volume-mount: mounts one volume for `app-spawner`, and unmounts it when it is stopped.
 //!
-//! Given: `fuse`, the mount of a volume service, and `spawner`, a channel for the result. Both the
-//! FUSE mount and the ext4 mount are in no directory tree, and the loop device between them clears
-//! itself. So nothing is left behind when the processes are killed.
+//! Given: `fuse`, the mount of a volume service, and `spawner`, a channel for the mount and then for
+//! the result of each growth: the new size, or 0 after a failure. Both the FUSE mount and the ext4
+//! mount are in no directory tree, and the loop device between them clears itself. So nothing is
+//! left behind when the processes are killed.
 
 #![deny(unsafe_code)]
 
@@ -27,6 +28,9 @@ use std::time::{Duration, Instant};
 
 /// The process's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
+
+/// A mounted file system grows by this much between two heartbeats.
+const GROWTH_STEP_BYTES: u64 = 1 << 30;
 
 /// Why the process exits.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +59,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let root =
         prepare(&fuse, &settings, &spawner).inspect_err(|error| drop(supervisor.failed(error)))?;
     supervisor.ready("")?;
-    wait_for_stop(&supervisor)?;
+    serve(&supervisor, &spawner, &root, settings.bytes)?;
     // Closing `root` unmounts, unless another process still has a file open.
     syncfs(root).map_err(step("write the file system back"))
 }
@@ -117,15 +121,41 @@ fn mount(file: &File) -> Result<OwnedFd, Error> {
     mount().map_err(step("mount the file system"))
 }
 
-fn wait_for_stop(supervisor: &Supervisor) -> Result<(), Error> {
-    let mut buffer = ReceiveBuffer::new();
-    while !matches!(
-        supervisor.order(&mut buffer)?,
-        Some((SupervisorMessage::Stop, _))
-    ) {
+/// Grows the mounted file system of `bytes` when the supervisor sends a new size, until it sends a stop.
+fn serve(
+    supervisor: &Supervisor,
+    spawner: &Channel,
+    root: &OwnedFd,
+    mut bytes: u64,
+) -> Result<(), Error> {
+    let (mut buffer, mut wanted) = (ReceiveBuffer::new(), bytes);
+    loop {
+        match supervisor.order(&mut buffer)? {
+            Some((SupervisorMessage::Stop, _)) => return Ok(()),
+            Some((SupervisorMessage::Packed(update), descriptors)) => {
+                wanted = supervisor.update(update, descriptors)?.parsed("bytes")?;
+            }
+            _ => {}
+        }
         supervisor.alive()?;
-        let until = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
-        runtime::wait([supervisor.as_fd()], until).map_err(step("wait"))?;
+        if bytes >= wanted {
+            let until = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
+            runtime::wait([supervisor.as_fd()], until).map_err(step("wait"))?;
+            continue;
+        }
+        let next = wanted.min(bytes + GROWTH_STEP_BYTES);
+        match sys::resize(root, next) {
+            Ok(()) => bytes = next,
+            Err(error) => {
+                runtime::warn!("cannot grow the mounted file system: {error}");
+                wanted = 0;
+            }
+        }
+        if bytes >= wanted {
+            let result = wanted.to_le_bytes();
+            spawner
+                .send(&result, &[], SendFlags::empty())
+                .map_err(step("report the size"))?;
+        }
     }
-    Ok(())
 }

@@ -1,14 +1,15 @@
-//! Loop devices: loop(4).
+//! The ioctls of loop devices (loop(4)) and of ext4.
 
 #![allow(unsafe_code, reason = "ioctl(2)")]
 
 use protocol::applications::VOLUME_BLOCK_BYTES;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 
 const LOOP_CONFIGURE: libc::Ioctl = 0x4C0A;
 const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4C82;
+const EXT4_IOC_RESIZE_FS: libc::Ioctl = 0x4008_6610;
 
 /// `LO_FLAGS_AUTOCLEAR` and `LO_FLAGS_DIRECT_IO`.
 const FLAGS: u32 = 4 | 16;
@@ -60,6 +61,14 @@ pub(crate) fn attach_loop_device(file: &File) -> io::Result<(File, String)> {
         }
     }
     Err(io::ErrorKind::ResourceBusy.into())
+}
+
+/// Grows the mounted file system of `root`. Needs `CAP_SYS_RESOURCE`.
+pub(crate) fn resize(root: &OwnedFd, bytes: u64) -> io::Result<()> {
+    let blocks = bytes / VOLUME_BLOCK_BYTES as u64;
+    // SAFETY: this ioctl reads one u64 at the pointer, which outlives the call.
+    checked(unsafe { libc::ioctl(root.as_raw_fd(), EXT4_IOC_RESIZE_FS, &raw const blocks) })
+        .map(drop)
 }
 
 fn checked(result: libc::c_int) -> io::Result<libc::c_int> {

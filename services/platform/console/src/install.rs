@@ -83,7 +83,7 @@ pub(crate) enum ServerCommand {
     /// Over ssh: begin `uninstall`.
     #[command(add = admin("server uninstall wiki"))]
     Uninstall(Arguments),
-    /// Over ssh: begin `volume replicate` or `volume delete`.
+    /// Over ssh: begin `volume replicate`, `volume grow` or `volume delete`.
     #[command(add = admin("server volume replicate wiki --yes"))]
     Volume(Arguments),
     /// Over ssh: begin `backup --server`.

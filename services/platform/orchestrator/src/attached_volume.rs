@@ -30,8 +30,11 @@ pub(crate) struct AttachedVolume {
     pub(crate) service: SupervisedProcess,
     mounter: SupervisedProcess,
     fuse: Option<OwnedFd>,
-    /// The mounter sends the mount here.
+    /// The mounter sends the mount here, and then the result of each growth.
     mounts: Channel,
+    /// The size of the mounted file system, and the last size that the mounter was given.
+    bytes: u64,
+    wanted_bytes: u64,
     pub(crate) stage: Stage,
 }
 
@@ -72,8 +75,7 @@ impl AttachedVolume {
                 .settings
                 .get("trial")
                 .is_some_and(|value| value == "true"),
-            bytes: (server.limits.disk_mb.map_or(1, |mb| u64::from(mb.get())) << 20)
-                .next_multiple_of(VOLUME_STEP_BYTES),
+            bytes: size_of_volume(server),
             owner: server.host_user(spawner.first_user),
         };
         let settings = vec![(
@@ -119,6 +121,8 @@ impl AttachedVolume {
             ),
             fuse: Some(fuse),
             mounts,
+            bytes: size_of_volume(server),
+            wanted_bytes: size_of_volume(server),
             stage: Stage::Mounting,
         })
     }
@@ -137,6 +141,37 @@ impl AttachedVolume {
             .ok()??
             .1
             .pop()
+    }
+
+    /// Grows the file system if `server` has a larger volume now.
+    pub(crate) fn grow(&mut self, server: &Manifest) {
+        let bytes = size_of_volume(server);
+        if bytes > self.wanted_bytes {
+            self.wanted_bytes = bytes;
+            self.mounter
+                .update(vec![("bytes".into(), bytes.to_string())], Vec::new());
+        }
+    }
+
+    pub(crate) fn is_growing(&self) -> bool {
+        self.bytes < self.wanted_bytes
+    }
+
+    /// Reads the result of a growth. Returns whether it needs an unmount.
+    pub(crate) fn has_failed_to_grow(&mut self, buffer: &mut ReceiveBuffer) -> bool {
+        let Some(Ok(Some((result, _)))) = self
+            .results()
+            .map(|results| results.receive_into(buffer, RecvFlags::DONTWAIT))
+        else {
+            return false;
+        };
+        self.bytes = result.try_into().map_or(0, u64::from_le_bytes);
+        self.bytes == 0
+    }
+
+    /// The channel, while the result of a growth is expected on it.
+    fn results(&self) -> Option<&Channel> {
+        Some(&self.mounts).filter(|_| self.stage == Stage::InUse && self.is_growing())
     }
 
     /// The caller has killed the application.
@@ -192,7 +227,10 @@ impl AttachedVolume {
     }
 
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.service.descriptors().chain(self.mounter.descriptors())
+        self.service
+            .descriptors()
+            .chain(self.mounter.descriptors())
+            .chain(self.results().map(AsFd::as_fd))
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
@@ -205,6 +243,11 @@ impl AttachedVolume {
             .flatten()
             .min()
     }
+}
+
+fn size_of_volume(server: &Manifest) -> u64 {
+    let mb = server.limits.disk_mb.map_or(1, |mb| u64::from(mb.get()));
+    (mb << 20).next_multiple_of(VOLUME_STEP_BYTES)
 }
 
 /// Returns a new FUSE connection and its detached mount. Neither step waits for the volume service.

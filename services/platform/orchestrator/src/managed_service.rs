@@ -75,6 +75,13 @@ impl ManagedService {
             // The manifest of a server also changes when another server begins to use it. The
             // server's init closes revoked connections itself.
             Some(new) if self.successor.is_none() && can_update_in_place(old, &new) => {
+                if let Some(volume) = self
+                    .replica
+                    .as_mut()
+                    .and_then(|replica| replica.volume.as_mut())
+                {
+                    volume.grow(&new.manifest);
+                }
                 self.reserved = None;
                 self.definition = new;
             }

@@ -24,7 +24,7 @@ pub(crate) struct Replica {
     /// The node that runs the application, if that is another one.
     pub(crate) node: Option<String>,
     pub(crate) volume: Option<AttachedVolume>,
-    /// The running process was asked to make way for the other role.
+    /// The running process was asked to make way for the other role, or for a larger volume.
     is_switching: bool,
     failed_at: Option<Instant>,
 }
@@ -119,6 +119,11 @@ impl Replica {
                 (Stage::Mounting, _) if !self.is_assigned || process.is_stopped() => volume.abort(),
                 _ => {}
             }
+            if volume.has_failed_to_grow(buffer) {
+                runtime::info!("restarting {} to grow its volume", process.name());
+                self.is_switching = true;
+                process.restart(process.stop_timeout());
+            }
             self.volume = (!volume.advance(process.is_running())).then_some(volume);
         }
         if process.is_running() && self.is_assigned != self.volume.is_some() && !self.is_switching {
@@ -144,7 +149,12 @@ impl Replica {
         process: &SupervisedProcess,
         is_stopping: bool,
     ) -> ApplicationOffer {
-        let is_serving = (process.is_ready() && self.volume.is_some()) || process.is_idle();
+        let is_serving = (process.is_ready()
+            && self
+                .volume
+                .as_ref()
+                .is_some_and(|volume| !volume.is_growing()))
+            || process.is_idle();
         let uses = manifest
             .calls
             .iter()

@@ -6,7 +6,7 @@
 use crate::Error;
 use crate::disk::{Disk, Objects};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use protocol::applications::{VOLUME_BLOCK_BYTES, VOLUME_FILE};
+use protocol::applications::{VOLUME_BLOCK_BYTES, VOLUME_FILE, VOLUME_MB_MAX};
 use runtime::AsyncChannel;
 use rustix::io::Errno;
 use std::convert::Infallible;
@@ -50,12 +50,12 @@ const FILE_NODE: u64 = 2;
 const VALID_S: u64 = 1 << 30;
 
 const BLOCK_BYTES: u64 = VOLUME_BLOCK_BYTES as u64;
+const DEVICE_BYTES: u64 = (VOLUME_MB_MAX as u64) << 20;
 
 /// Answers requests until the store fails. After the unmount, it waits forever.
 pub(crate) async fn serve<O: Objects>(
     device: AsyncChannel,
     disk: Rc<Disk<O>>,
-    bytes: u64,
 ) -> Result<Infallible, Error> {
     let mut buffer = vec![0; TRANSFER_BYTES_MAX as usize + VOLUME_BLOCK_BYTES];
     // The kernel bounds their number.
@@ -69,12 +69,7 @@ pub(crate) async fn serve<O: Objects>(
             }
         };
         match received {
-            Ok(count) => running.push(answer(
-                &device,
-                &disk,
-                bytes,
-                buffer.split_at(count).0.to_vec(),
-            )),
+            Ok(count) => running.push(answer(&device, &disk, buffer.split_at(count).0.to_vec())),
             Err(error) if Errno::from_io_error(&error) == Some(Errno::NODEV) => {
                 return std::future::pending().await;
             }
@@ -87,15 +82,14 @@ pub(crate) async fn serve<O: Objects>(
 async fn answer<O: Objects>(
     device: &AsyncChannel,
     disk: &Disk<O>,
-    bytes: u64,
     request: Vec<u8>,
 ) -> Result<(), Error> {
     let (header, body) = request.split_at(HEADER_BYTES.min(request.len()));
     let (opcode, unique, node) = (u32_at(header, 4), u64_at(header, 8), u64_at(header, 16));
     let blocks = |length: u64| {
         let offset = u64_at(body, 8);
-        let is_valid =
-            (offset | length).is_multiple_of(BLOCK_BYTES) && offset.saturating_add(length) <= bytes;
+        let is_valid = (offset | length).is_multiple_of(BLOCK_BYTES)
+            && offset.saturating_add(length) <= DEVICE_BYTES;
         is_valid
             .then_some((offset / BLOCK_BYTES, length / BLOCK_BYTES))
             .ok_or(Errno::INVAL)
@@ -125,7 +119,7 @@ async fn answer<O: Objects>(
             disk.flush().await;
             Ok(Vec::new())
         }
-        _ => describe(opcode, node, body, bytes),
+        _ => describe(opcode, node, body),
     };
     let (error, payload) = reply.map_or_else(
         |errno| (-errno.raw_os_error(), Vec::new()),
@@ -141,7 +135,7 @@ async fn answer<O: Objects>(
 }
 
 /// Answers the requests that need no data. The kernel treats `ENOSYS` as success for the others.
-fn describe(opcode: u32, node: u64, body: &[u8], bytes: u64) -> Result<Vec<u8>, Errno> {
+fn describe(opcode: u32, node: u64, body: &[u8]) -> Result<Vec<u8>, Errno> {
     let (block, pages) = (
         VOLUME_BLOCK_BYTES as u32,
         TRANSFER_BYTES_MAX / VOLUME_BLOCK_BYTES as u32,
@@ -151,7 +145,7 @@ fn describe(opcode: u32, node: u64, body: &[u8], bytes: u64) -> Result<Vec<u8>, 
         let (size, mode) = if node == ROOT_NODE {
             (0, 0o40_700)
         } else {
-            (bytes, 0o100_600)
+            (DEVICE_BYTES, 0o100_600)
         };
         [node, size, 0, 0, 0, 0, 0, pair(0, mode), 1, 0, block.into()]
     };
@@ -176,7 +170,7 @@ fn describe(opcode: u32, node: u64, body: &[u8], bytes: u64) -> Result<Vec<u8>, 
         OPEN => vec![0, OPEN_FLAGS],
         // The loop device takes its discard granularity from the block size.
         STATFS => vec![
-            bytes / BLOCK_BYTES,
+            DEVICE_BYTES / BLOCK_BYTES,
             0,
             0,
             1,

@@ -94,7 +94,7 @@ async fn serve(
 
     let failure: Result<Infallible, Error> = tokio::select! {
         result = stop => return result,
-        failure = fuse::serve(fuse, disk.clone(), settings.bytes) => failure,
+        failure = fuse::serve(fuse, disk.clone()) => failure,
         failure = disk.run() => failure,
         never = snapshots::take_regularly(&disk.objects, &settings) => Ok(never),
     };

@@ -117,6 +117,7 @@ impl<'a> Plan<'a> {
             let newest = hosts.iter().map(|host| host.offer.serial).max();
             let standbys =
                 alive().filter(|host| !self.is_assigned(host) && Some(host.offer.serial) == newest);
+            let running = alive().find(|host| self.is_assigned(host));
             ApplicationStatus {
                 name: name.into(),
                 node: self
@@ -124,8 +125,8 @@ impl<'a> Plan<'a> {
                     .get(name)
                     .and_then(BTreeSet::first)
                     .map(&name_of),
-                is_serving: alive()
-                    .any(|host| self.is_assigned(host) && host.offer.activity == Activity::Serving),
+                is_serving: running.is_some_and(|host| host.offer.activity == Activity::Serving),
+                serial: running.map_or(0, |host| host.offer.serial),
                 standbys: standbys
                     .map(|host| (name_of(&host.node.key), host.has_room(self.present)))
                     .collect(),

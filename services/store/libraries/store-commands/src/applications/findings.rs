@@ -41,6 +41,7 @@ impl Applications {
                     name,
                     node: None,
                     is_serving: false,
+                    serial: 0,
                     standbys: Vec::new(),
                     last_failover: None,
                 };
