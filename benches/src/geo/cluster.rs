@@ -7,7 +7,7 @@ use crate::process_tree::{self, Memory};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 /// The longest duration of one step of the cluster's setup.
@@ -70,6 +70,12 @@ impl<'a> Cluster<'a> {
         &self.all
     }
 
+    pub(crate) fn first(&self) -> Result<&ClusterNode, Error> {
+        self.all
+            .first()
+            .ok_or_else(|| Error::Node("no node".to_owned()))
+    }
+
     /// A directory that is deleted with the cluster.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory
@@ -98,10 +104,7 @@ impl<'a> Cluster<'a> {
         let (in_zone, mesh) = (zone_name(zone), format!("{ip}:{}", MESH_PORT + number));
         let mut words = vec!["--name", &name, "--zone", &in_zone, "--mesh", &mesh];
         words.extend(capacity.into_iter().flat_map(|bytes| ["--capacity", bytes]));
-        let token = match self.all.first() {
-            Some(first) => Some(first.join_token(&self.binary)?),
-            None => None,
-        };
+        let token = self.all.first().map(|_| self.join_token()).transpose()?;
         words.extend(token.iter().flat_map(|token| ["--join", token]));
         let command = self.zones.command(zone, &self.binary);
         let s3 = format!("{ip}:{}", S3_PORT + number);
@@ -155,17 +158,43 @@ impl<'a> Cluster<'a> {
 
     /// Runs a command on the first node.
     pub(crate) fn run_on_first(&self, words: &[&str]) -> Result<Value, Error> {
-        let first = self
-            .all
-            .first()
-            .ok_or_else(|| Error::Node("no node".to_owned()))?;
-        first.run(&self.binary, words)
+        self.run(self.first()?, words)
+    }
+
+    /// The join token for the next node, as soon as the cluster exists.
+    fn join_token(&self) -> Result<String, Error> {
+        wait_for("an invitation", || {
+            let invitation = self.run_on_first(&["invite"])?;
+            let token = invitation.get("token").and_then(Value::as_str);
+            Ok(token.map(str::to_owned))
+        })
+    }
+
+    /// Runs a command in a node's zone and returns its JSON output. Fails if the node refuses it.
+    fn run(&self, node: &ClusterNode, words: &[&str]) -> Result<Value, Error> {
+        let action = || format!("{}: {}", node.name, words.join(" "));
+        let mut command = self.zones.command(node.zone, &self.binary);
+        command
+            .arg("--data")
+            .arg(node.directory.join("data"))
+            .arg("--json")
+            .args(words);
+        let done = command
+            .stdin(Stdio::null())
+            .output()
+            .map_err(Error::io(action()))?;
+        if !done.status.success() {
+            let why = String::from_utf8_lossy(&done.stderr).trim().to_owned();
+            return Err(Error::Node(format!("{}: {why}", action())));
+        }
+        serde_json::from_slice(&done.stdout)
+            .map_err(|error| Error::Node(format!("{}: {error}", action())))
     }
 
     /// The state of each shard on each node.
     pub(crate) fn shards(&self) -> Result<Vec<Vec<Shard>>, Error> {
         let result = self.all.iter().map(|node| {
-            let shards = node.run(&self.binary, &["shards"])?;
+            let shards = self.run(node, &["shards"])?;
             let shards = shards.as_array().cloned().unwrap_or_default();
             let read = shards.iter().map(|shard| Shard {
                 leads: shard.get("leader").and_then(Value::as_bool) == Some(true),
@@ -193,38 +222,6 @@ impl Drop for Cluster<'_> {
             node::terminate(&mut node.child);
         }
         let _ = fs::remove_dir_all(&self.directory);
-    }
-}
-
-impl ClusterNode {
-    /// The join token for the next node, as soon as the cluster exists.
-    fn join_token(&self, binary: &Path) -> Result<String, Error> {
-        wait_for("an invitation", || {
-            let invitation = self.run(binary, &["invite"])?;
-            let token = invitation.get("token").and_then(Value::as_str);
-            Ok(token.map(str::to_owned))
-        })
-    }
-
-    /// Runs a command on this node and returns its JSON output. Fails if the node refuses it.
-    fn run(&self, binary: &Path, words: &[&str]) -> Result<Value, Error> {
-        let action = || format!("{}: {}", self.name, words.join(" "));
-        let mut command = Command::new(binary);
-        command
-            .arg("--data")
-            .arg(self.directory.join("data"))
-            .arg("--json")
-            .args(words);
-        let done = command
-            .stdin(Stdio::null())
-            .output()
-            .map_err(Error::io(action()))?;
-        if !done.status.success() {
-            let why = String::from_utf8_lossy(&done.stderr).trim().to_owned();
-            return Err(Error::Node(format!("{}: {why}", action())));
-        }
-        serde_json::from_slice(&done.stdout)
-            .map_err(|error| Error::Node(format!("{}: {error}", action())))
     }
 }
 

@@ -53,6 +53,14 @@ static void run(const char *operation, long threads) {
             check(getrandom(buffer, MIB, 0) == MIB && write(file, buffer, MIB) == MIB, "write");
         }
         check(fsync(file) == 0, "fsync");
+    } else if (strcmp(operation, "fill") == 0) {
+        // One sixteenth is random and the rest compresses, so that three copies fit on one disk.
+        memset(buffer, 1, MIB);
+        for (long done = 0; done < count; done++) {
+            for (int at = 0; at < MIB; at += 16 * BLOCK) check(getrandom(buffer + at, BLOCK, 0) == BLOCK, "getrandom");
+            check(write(file, buffer, MIB) == MIB, "write");
+        }
+        check(fsync(file) == 0, "fsync");
     } else {
         for (long done = 0; done < count; done++) {
             for (off_t at = 0; pread(file, buffer, MIB, at) == MIB;) at += MIB;

@@ -100,11 +100,7 @@ pub(crate) fn measure(
     rounds: usize,
 ) -> Result<Latencies, Error> {
     let round_trip = echo(zones, rounds)?;
-    let first = cluster
-        .all()
-        .first()
-        .ok_or_else(|| Error::Node("no node".to_owned()))?;
-    let mut client = connect(zones, first)?;
+    let mut client = connect(zones, cluster.first()?)?;
     client.expect(&plain("PUT", &format!("/{BUCKET}"), ""), &[200])?;
     for number in 0..KEPT {
         let body = body_of(SMALL_BYTES, number);

@@ -3,8 +3,10 @@
 use super::ZONES;
 use super::bandwidth::UPLINK_BITS_PER_S;
 use super::cluster::{Cluster, wait_for};
+use super::latency::{body_of, connect, milliseconds};
 use super::zones::{Zones, address};
 use crate::error::Error;
+use crate::load::worker::{plain, signed};
 use crate::options::Options;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -17,6 +19,7 @@ const FLUSHES: u32 = 200;
 const THREADS: u32 = 16;
 const WRITTEN_MIB: u32 = 64;
 const READ_PASSES: u32 = 20;
+const FILLED_MIB: u32 = 10 << 10;
 
 /// The time in which the shard's leader moves to the writer, and in which an idle volume frees its
 /// memory.
@@ -36,13 +39,23 @@ pub(crate) fn run(options: &Options, binary: &Path) -> Result<String, Error> {
     zones.set_delay(ROUND_TRIP_MS / 2, 0)?;
     let mut cluster = Cluster::start(&zones, &[0, 1, 2], &binary, &options.data)?;
     install(&cluster)?;
-    let mut report = format!(
+    (0..ZONES).try_for_each(|zone| zones.limit_uplink(zone, UPLINK_BITS_PER_S))?;
+    let report = [
+        speed(&zones)?,
+        other_writes(&zones, &cluster)?,
+        idle_memory(&cluster),
+        pauses(&zones, &mut cluster)?,
+    ];
+    Ok(report.join("\n"))
+}
+
+fn speed(zones: &Zones) -> Result<String, Error> {
+    let mut table = format!(
         "| data | ms per flush | flushes per s, {THREADS} threads | MiB/s written | MiB/s read from the cache |\n|---|---:|---:|---:|---:|\n"
     );
-    (0..ZONES).try_for_each(|zone| zones.limit_uplink(zone, UPLINK_BITS_PER_S))?;
     for (name, _, port) in SERVERS {
         let seconds = |operation, count, threads| {
-            request(&zones, 0, port, &format!("{operation} {count} {threads}\n"))
+            request(zones, 0, port, &format!("{operation} {count} {threads}\n"))
         };
         let until = Instant::now() + SETTLE_TIME;
         while name != "local" && Instant::now() < until {
@@ -53,33 +66,86 @@ pub(crate) fn run(options: &Options, binary: &Path) -> Result<String, Error> {
         let rate = f64::from(FLUSHES * THREADS) / seconds("flush", FLUSHES, THREADS)?;
         let written = f64::from(WRITTEN_MIB) / seconds("write", WRITTEN_MIB, 1)?;
         let read = f64::from(WRITTEN_MIB * READ_PASSES) / seconds("read", READ_PASSES, 1)?;
-        report += &format!("| {name} | {flush_ms:.1} | {rate:.0} | {written:.1} | {read:.0} |\n");
+        table += &format!("| {name} | {flush_ms:.1} | {rate:.0} | {written:.1} | {read:.0} |\n");
     }
-    std::thread::sleep(SETTLE_TIME);
-    let memory = cluster
-        .memory_of_first()
-        .into_iter()
-        .filter(|one| one.name.starts_with("volume-"));
-    let memory =
-        Vec::from_iter(memory.map(|one| format!("{} {} KiB", one.name, one.pss_bytes >> 10)));
-    report += &format!("\nIdle memory (PSS): {}.\n", memory.join(", "));
+    Ok(table)
+}
 
+/// The mean latency of small PUTs on the volume's node, while the volume is idle and busy.
+fn other_writes(zones: &Zones, cluster: &Cluster<'_>) -> Result<String, Error> {
+    let [_, (_, _, port), _] = SERVERS;
+    let mut client = connect(zones, cluster.first()?)?;
+    client.expect(&plain("PUT", "/other", ""), &[200])?;
+    let mut put_while = |is_running: &dyn Fn() -> bool| {
+        let (begin, mut count) = (Instant::now(), 0_u32);
+        while is_running() {
+            client.expect(
+                &signed("/other/small", &body_of(4 << 10, count as usize)),
+                &[200],
+            )?;
+            count += 1;
+        }
+        Ok::<_, Error>(milliseconds(begin.elapsed()) / f64::from(count))
+    };
+    let mut put_for = |time| {
+        let begin = Instant::now();
+        put_while(&|| begin.elapsed() < time)
+    };
+    put_for(SETTLE_TIME)?;
+    let mut text = format!(
+        "PUT of 4 KiB beside an idle volume: {:.0} ms",
+        put_for(SETTLE_TIME / 5)?
+    );
+    for (what, line) in [
+        ("flushes", format!("flush {FLUSHES} {THREADS}\n")),
+        ("sequential writes", format!("write {WRITTEN_MIB} 1\n")),
+    ] {
+        let latency_ms = std::thread::scope(|scope| {
+            let load = scope.spawn(|| request(zones, 0, port, &line));
+            let latency_ms = put_while(&|| !load.is_finished());
+            load.join()
+                .map_err(|_| Error::Node(line.clone()))?
+                .and(latency_ms)
+        })?;
+        text += &format!("; beside {what}: {latency_ms:.0} ms");
+    }
+    Ok(text + ".")
+}
+
+fn idle_memory(cluster: &Cluster<'_>) -> String {
+    std::thread::sleep(SETTLE_TIME);
+    let all = cluster.memory_of_first();
+    let volumes = all.iter().filter(|one| one.name.starts_with("volume-"));
+    let sizes =
+        Vec::from_iter(volumes.map(|one| format!("{} {} KiB", one.name, one.pss_bytes >> 10)));
+    format!("Idle memory (PSS): {}.", sizes.join(", "))
+}
+
+/// The time until the next flush through another node, after moves and after a power cut.
+fn pauses(zones: &Zones, cluster: &mut Cluster<'_>) -> Result<String, Error> {
     let [_, (name, _, port), _] = SERVERS;
+    zones.set_delay(0, 0)?;
+    (0..ZONES).try_for_each(|zone| zones.limit_uplink(zone, 0))?;
+    request(zones, 0, port, &format!("fill {FILLED_MIB} 1\n"))?;
+    zones.set_delay(ROUND_TRIP_MS / 2, 0)?;
+    (0..ZONES).try_for_each(|zone| zones.limit_uplink(zone, UPLINK_BITS_PER_S))?;
+
     let flush_elsewhere = || {
         wait_for("a flush", || {
-            request(&zones, 1, port, "flush 1 1\n").map(Some)
+            request(zones, 1, port, "flush 1 1\n").map(Some)
         })
     };
+    let mut text = format!("With {FILLED_MIB} MiB of files");
     for node in ["n3", "n1"] {
         let begin = Instant::now();
         cluster.run_on_first(&["move", name, node])?;
         flush_elsewhere()?;
-        report += &format!("Move to {node}: {:.1} s.\n", begin.elapsed().as_secs_f64());
+        text += &format!("; move to {node}: {:.1} s", begin.elapsed().as_secs_f64());
     }
     let begin = Instant::now();
     cluster.kill_first();
     flush_elsewhere()?;
-    Ok(report + &format!("Failover: {:.1} s.", begin.elapsed().as_secs_f64()))
+    Ok(text + &format!("; failover: {:.1} s.", begin.elapsed().as_secs_f64()))
 }
 
 fn install(cluster: &Cluster<'_>) -> Result<(), Error> {
@@ -97,7 +163,7 @@ fn install(cluster: &Cluster<'_>) -> Result<(), Error> {
         let listen = format!("0.0.0.0:{port}");
         cluster.run_on_first(&[
             "install", &archive, "--name", name, storage, "--port", "8000", "--listen", &listen,
-            "--yes", "--", "/disk",
+            "--disk", "12288", "--yes", "--", "/disk",
         ])?;
     }
     Ok(())
