@@ -1,89 +1,21 @@
-"""PostgreSQL survives the loss of its home, with every acknowledged commit."""
+"""PostgreSQL, SQLite and a maildir survive the loss of their home with every acknowledged write."""
 
 import itertools
 import os
-import random
+import shutil
 import signal
+import subprocess
 import time
-from contextlib import closing, suppress
 
-import pg8000.native
 import pytest
 
 from cluster import Writers
-from guests import POSTGRES, install, needed
 from home import wait_until
 from homes import Homes
 from replicated import FAILOVER_TIMEOUT, owner
+from small_disk import small_disk
 from variants import long
-
-ACCOUNTS, BALANCE = 20, 1000
-SCHEMA = f"""
-create extension amcheck;
-create table accounts (id int primary key, balance int);
-insert into accounts select n, {BALANCE} from generate_series(1, {ACCOUNTS}) n;
-create table transfers (id text primary key, source int, target int, padding text);
-"""
-TRANSFER = """
-update accounts set balance = balance + case id when {source} then -1 else 1 end where id in ({source}, {target});
-insert into transfers values ('{name}', {source}, {target}, repeat(md5(random()::text), 30));
-"""
-WRONG_BALANCES = f"""
-select id from accounts a where balance <> {BALANCE}
-    + (select count(*) from transfers where target = a.id) - (select count(*) from transfers where source = a.id)
-"""
-CONNECTION_ERRORS = (pg8000.native.Error, OSError)
-
-
-def connect(home, timeout=5):
-    return closing(pg8000.native.Connection("postgres", home.host, timeout=timeout, ssl_context=False))
-
-
-def query(home, statements):
-    """The rows of statements that are safe to repeat, as soon as the database responds."""
-
-    def attempt():
-        with suppress(*CONNECTION_ERRORS), connect(home, 60) as database:
-            return [database.run(statements)]
-
-    return wait_until(attempt, FAILOVER_TIMEOUT, f"{home.name} responds")[0]
-
-
-class Bank:
-    """One client at each node transfers money, and records the commits that were acknowledged."""
-
-    def __init__(self, homes):
-        self.homes, self.acknowledged, self.numbers = homes, [], itertools.count()
-
-    def transfer(self, client, _turn):
-        with suppress(*CONNECTION_ERRORS), connect(self.homes[client]) as database:
-            for _ in range(20):
-                name, (source, target) = f"t{next(self.numbers)}", random.sample(range(1, ACCOUNTS + 1), 2)
-                began = time.monotonic()
-                database.run(TRANSFER.format(name=name, source=source, target=target))
-                self.acknowledged.append((name, client, began))
-                time.sleep(0.1)
-
-    def wait_for_commits(self, clients):
-        """Waits for a new commit through each of these nodes. Returns the seconds to the first."""
-        since = time.monotonic()
-
-        def served():
-            return {client for _, client, began in self.acknowledged if began > since}
-
-        wait_until(served, FAILOVER_TIMEOUT, "a commit", interval_max=0.1)
-        seconds = time.monotonic() - since
-        wait_until(lambda: served() >= set(clients), FAILOVER_TIMEOUT, f"commits through {clients}")
-        return seconds
-
-    def check(self):
-        home = self.homes[0]
-        stored = {name for (name,) in query(home, "select id from transfers")}
-        assert {name for name, *_ in self.acknowledged} - stored == set()
-        assert query(home, WRONG_BALANCES) == []
-        for index in ("transfers_pkey", "accounts_pkey"):
-            query(home, f"select bt_index_parent_check('{index}', true)")
-        assert query(home, "select * from verify_heapam('transfers')") == []
+from workloads import Bank, Files, check_file_system, install_workloads
 
 
 def others(number):
@@ -156,19 +88,43 @@ DELAY = 0.01
         long(FAULTS + RARE_FAULTS, 3600, id="an-hour"),
     ],
 )
-def test_no_acknowledged_commit_is_lost(faults, duration_s, rng):
+def test_no_acknowledged_commit_is_lost(faults, duration_s, rng, report):
     with Homes.of(3) as homes:
-        options = ["--port", 5432, "--listen", "0.0.0.0:5432", "--loopback-clients", "--stop", "SIGINT", "--wait", 240]
-        install(homes[0], "db", *needed("postgresql", "dash"), *options, "--", "sh", "-c", POSTGRES)
-        query(homes[0], SCHEMA)
-        homes.fault_everywhere(delay=DELAY)
-        bank, until = Bank(homes), time.monotonic() + duration_s
+        until = time.monotonic() + duration_s
         more = (rng.choice(faults) for _ in iter(lambda: time.monotonic() < until, False))
-        with Writers(3, bank.transfer, pause=0.2):
-            for fault in itertools.chain(rng.sample(faults, len(faults)), more):
-                number = owner(homes, "db")
-                bank.wait_for_commits([0, 1, 2])
-                print(f"{fault.__name__} of n{number}: the next commit after {fault(homes, bank, number):.1f} s")
+        survive(homes, itertools.chain(rng.sample(faults, len(faults)), more), report)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_full_disk_of_the_running_node_loses_nothing(report):
+    def full_disk(homes, bank, number):
+        assert number == 0
+        subprocess.run(["fallocate", "-l", str(shutil.disk_usage(disk).free - 65_536), disk / "filler"], check=True)
+        time.sleep(20)
+        seconds = bank.wait_for_commits(others(number))
+        (disk / "filler").unlink()
+        return seconds
+
+    with small_disk() as disk, Homes() as homes:
+        for number in range(3):
+            homes.add(zone=f"z{number}", data=None if number else disk / "data")
+        homes.apply_layout(3)
+        survive(homes, [full_disk], report)
+
+
+def survive(homes, faults, report):
+    """Applies each fault to the node that runs the application, while clients write."""
+    install_workloads(homes[0])
+    homes.fault_everywhere(delay=DELAY)
+    bank, files = Bank(homes), Files(homes)
+    with Writers(3, bank.transfer, pause=0.2), Writers(3, files.write, pause=0.5):
+        for fault in faults:
+            number = owner(homes, "db")
             bank.wait_for_commits([0, 1, 2])
-        bank.check()
-        print(f"{len(bank.acknowledged)} commits")
+            report(f"{fault.__name__} of n{number}: the next commit after {fault(homes, bank, number):.1f} s")
+        bank.wait_for_commits([0, 1, 2])
+    bank.check()
+    files.check()
+    check_file_system(homes[owner(homes, "db")])
+    report(f"{len(bank.acknowledged)} transfers, {len(files.rows)} rows, {len(files.messages)} messages")

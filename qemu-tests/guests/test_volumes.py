@@ -1,11 +1,13 @@
 """Replicated volumes in use: install, move, update, snapshots, copies, backups."""
 
 import os
+import re
 import socket
 import subprocess
 import time
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import pytest
 

@@ -4,15 +4,21 @@ them, any one can fail.
 After its start, the third one gets a time that is minutes ahead of the others: its clock jumps.
 """
 
+import json
 import re
+import time
 from contextlib import contextmanager
+from functools import partial
 from itertools import cycle
 
 import pytest
 
 from cable import Lan
+from cluster import Writers
 from home import wait_until
 from machine import BOOT_TIMEOUT, Machine, node_toml, public, ssh_key
+from replicated import durably, output, shell, shell_image
+from ssh import server_command
 from time_server import TimeServer
 
 MEMBERSHIP_TIMEOUT = 300
@@ -120,6 +126,44 @@ def test_cluster_of_three_machines_survives_a_loss(plain_image, tmp_path, report
             f"for {sum(map(len, BODIES.values())) / 1e6:.1f} MB of objects; "
             "one was lost and came back"
         )
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2400)
+def test_application_survives_power_cuts_of_its_machine(plain_image, tmp_path, report):
+    def run(machine, script):
+        return shell(f"127.0.0.1:{machine.guest_ports[8080]}", script, timeout=10)
+
+    def running():
+        [state] = json.loads(machines[0].ssh(ssh_key(), "status --json").stdout or "{}").get("applications") or [{}]
+        is_safe = state.get("serving") and len(state["can_restart_on"]) == 2
+        return is_safe and machines[int(state["node"][1:])]
+
+    def append(client, turn):
+        if run(machines[client], durably(line := f"{client}-{turn}", "lines")) == (0, ""):
+            acknowledged.append(line)
+
+    def wait_for_lines():
+        count = len(acknowledged) + len(machines)  # Requests in progress do not count.
+        wait_until(lambda: len(acknowledged) > count, MEMBERSHIP_TIMEOUT, "a write", interval_max=0.2)
+
+    acknowledged = []
+    with filled_cluster(plain_image, Lan(tmp_path, 3)) as machines:
+        ssh = partial(machines[0].ssh, ssh_key(), timeout=600)
+        options = "--name notes --listen 0.0.0.0:8080 --disk 128 --wait 240 --yes"
+        assert "is replicated" in server_command(ssh, f"install {options}", shell_image(tmp_path / "shell.tar"))
+        with Writers(3, append, pause=0.5):
+            for _ in range(2):
+                machine = wait_until(running, MEMBERSHIP_TIMEOUT, "both other machines can take over")
+                wait_for_lines()
+                machine.cut_power()
+                began = time.monotonic()
+                wait_for_lines()
+                report(f"writes continue {time.monotonic() - began:.0f} s after the power cut")
+                machine.switch_on()
+                machine.wait_until_ready()
+        lines = output(f"127.0.0.1:{machines[0].guest_ports[8080]}", "cat /srv/lines").split()
+        assert set(acknowledged) <= set(lines)
 
 
 def form_cluster(machines):

@@ -8,6 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
+import pytest
+
+from guests import HTTPD, image, install
 from home import wait_until
 from internet import SECRET, SERVERS
 from outside import DOMAIN, WebServer
@@ -96,6 +99,20 @@ def test_site_and_renewals_go_on_when_one_of_three_homes_is_lost(report):
         wait_until(lambda: second.ask("certificate", "show", wildcard)["until_ms"] > until_ms, 60, second.log)
         assert authority.orders() == before + 1 and internet.records("_acme-challenge.club", "TXT") == []
         wait_until_reachable(second)
+
+
+@pytest.mark.long
+def test_public_name_of_an_application_survives_the_loss_of_its_home(tmp_path):
+    with public_homes() as homes:
+        first, second, _ = (homes.add_home("club", RFC_2136) for _ in range(3))
+        homes.apply_layout(3)
+        script = f"echo started >>/srv/starts; sync; {HTTPD}"
+        install(first, "notes", image(tmp_path / "notes.tar", script), "--site", "notes")
+        url = f"https://notes.club.{DOMAIN}/starts"
+        wait_until(lambda: homes.fetch(url) == "started\n", 90, first.log)
+        first.kill_tree()
+        wait_until(lambda: homes.internet.records("notes.club") == ["9.9.0.3", "9.9.0.4"], 90, second.log)
+        wait_until(lambda: homes.fetch(url) == "started\n" * 2, 60, second.log)
 
 
 def read_with_clients(homes, url):
