@@ -182,7 +182,7 @@ def build(
 ) -> Path:
     """The archive of an image. `volumes`: path → its owner in the image. `more`: further keys of
     the configuration, such as `User`. The file entrypoint.sh, if any, is the entry point."""
-    name, volumes = tag.partition(":")[0], volumes or {}
+    name, volumes = tag.rpartition("/")[2].partition(":")[0], volumes or {}
     layers = (base(), *layers, own_files(name, users or {}, volumes))
     start = {
         "Cmd": list(command),

@@ -275,6 +275,8 @@ PAGES = {
     "docs/operations/https.md": Page(
         retry=("certificate authority",), skip={"trousseau publish": PUBLIC_CA}, files=write_certificate
     ),
+    "docs/operations/mail.md": Page(skip={"trousseau": "test_mail.py builds the image and runs it"}),
+    "docs/operations/matrix.md": Page(skip={"trousseau": "test_matrix.py builds the images and runs them"}),
     "docs/operations/monitoring.md": Page(before={"status --json": INSTALLED_NODE}),
     "docs/operations/node.md": Page(
         before={"aws s3 sync": PICTURES, "bucket create backups": "python example.py"},

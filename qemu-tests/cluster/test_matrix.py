@@ -1,0 +1,242 @@
+"""The Matrix homeserver of docs/operations/matrix.md survives the loss of its home, with every
+acknowledged message and upload."""
+
+import http.client
+import itertools
+import json
+import os
+import socket
+import ssl
+import tarfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+import images
+from cluster import Writers
+from guests import install, wheels
+from home import REPOSITORY, Home, wait_until
+from homes import Homes
+from internet import SERVERS, Internet
+from outside import DOMAIN
+from replicated import owner
+from router import Router
+
+COMPOSE = REPOSITORY / "docs/examples/matrix.yaml"
+SERVER_NAME, SITE, BUCKET = "home.test", "matrix.web.localhost", "matrix-media"
+USER, PASSWORD = "cook", "correct-horse-battery"
+CLIENT = "/_matrix/client/v3"
+RECOVERY_TIMEOUT = 300
+DELAY = 0.01
+"""Seconds in each direction."""
+
+
+def synapse_image():
+    """Like the official image, it has curl, but neither an S3 client nor compiled Python files."""
+    packages = wheels("synapse")
+
+    def fill(tar):
+        with tarfile.open(packages) as source:
+            for entry in source:
+                tar.addfile(entry, source.extractfile(entry) if entry.isreg() else None)
+        images.add(tar, "usr/local/bin/python", Path("/usr/bin/python3"))
+
+    return images.build(
+        "ghcr.io/element-hq/synapse:v1.163.2",
+        images.debian("python3-psycopg2", "curl"),
+        images.layer(packages.parent.name, fill),
+        command=[],
+        ports=["8008/tcp", "8009/tcp", "8448/tcp"],
+        Entrypoint=["/start.py"],
+    )
+
+
+def postgres_image():
+    data = "/var/lib/postgresql/data"
+    return images.build(
+        "postgres:15-bookworm",
+        images.debian("postgresql-15"),
+        command=["postgres"],
+        ports=["5432/tcp"],
+        volumes={data: "postgres"},
+        users={"postgres": (999, "/var/lib/postgresql")},
+        Env=[f"PATH=/usr/lib/postgresql/15/bin:{images.PATH}", f"PGDATA={data}"],
+        StopSignal="SIGINT",
+    )
+
+
+def install_matrix(home):
+    home.ask("bucket", "create", BUCKET)
+    options = ["--site", "matrix", "--bucket", BUCKET, "--env", f"SERVER_NAME={SERVER_NAME}"]
+    install(home, "matrix", COMPOSE, synapse_image(), postgres_image(), *options, "--internet", "--connect", "*:8448")
+
+
+class Unavailable(Exception):
+    """The request has no response, or a 5xx status."""
+
+
+class Client:
+    """A Matrix client that reaches the site through any node, by HTTPS."""
+
+    def __init__(self, homes):
+        self.homes, self.token, self.room = homes, None, None
+        authority = wait_until(lambda: homes[0].trousseau("certificate", "authority").stdout, 60, "a local authority")
+        self.tls = ssl.create_default_context(cadata=authority)
+        self.numbers, self.unconfirmed, self.acknowledged = itertools.count(), {}, []
+
+    def request(self, node, method, path, body=None):
+        """The status and the body of the response."""
+        headers = {"Content-Type": "application/octet-stream" if isinstance(body, bytes) else "application/json"}
+        if self.token:
+            headers["Authorization"] = f"Bearer {self.token}"
+        try:
+            with closing(http.client.HTTPConnection(SITE, timeout=60)) as connection:
+                plain = socket.create_connection((self.homes[node].host, 443), 60)
+                connection.sock = self.tls.wrap_socket(plain, server_hostname=SITE)
+                connection.request(method, path, json.dumps(body) if isinstance(body, dict) else body, headers)
+                response = connection.getresponse()
+                content = response.read()
+        except (OSError, http.client.HTTPException) as failure:
+            raise Unavailable(failure) from failure
+        if response.status >= 500:
+            raise Unavailable(response.status, content)
+        return response.status, content
+
+    def ask(self, node, method, path, body=None):
+        status, content = self.request(node, method, path, body)
+        assert status == 200, content
+        return json.loads(content)
+
+    def send(self, node, _turn):
+        """Sends a message. After a failure it repeats the transaction, as Matrix clients do."""
+        text = self.unconfirmed.setdefault(node, f"message-{next(self.numbers)}")
+        path, began = f"{CLIENT}/rooms/{self.room}/send/m.room.message/{text}", time.monotonic()
+        with suppress(Unavailable):
+            event = self.ask(node, "PUT", path, {"msgtype": "m.text", "body": text})["event_id"]
+            self.acknowledged.append((event, text, node, time.monotonic(), began))
+            del self.unconfirmed[node]
+
+    def wait_for_messages(self, nodes, count):
+        """Waits until each of these nodes has acknowledged `count` new messages."""
+        since = time.monotonic()
+
+        def served():
+            through = [node for _, _, node, _, began in self.acknowledged if began > since]
+            return all(through.count(node) >= count for node in nodes)
+
+        wait_until(served, RECOVERY_TIMEOUT, f"messages through {nodes}", interval_max=0.1)
+
+    def history(self, node):
+        """The event ID and the text of every message in the room."""
+        messages, position = [], ""
+        while True:
+            page = self.ask(node, "GET", f"{CLIENT}/rooms/{self.room}/messages?dir=b&limit=100{position}")
+            events = [event for event in page["chunk"] if event["type"] == "m.room.message"]
+            messages += [(event["event_id"], event["content"]["body"]) for event in events]
+            if "end" not in page:
+                return messages
+            position = f"&from={page['end']}"
+
+    def upload(self, node, content):
+        """Returns the media ID."""
+        return self.ask(node, "POST", "/_matrix/media/v3/upload", content)["content_uri"].rpartition("/")[2]
+
+    def download(self, node, media):
+        return self.request(node, "GET", f"/_matrix/client/v1/media/download/{SERVER_NAME}/{media}")
+
+
+def in_synapse(home, *words):
+    done = home.trousseau("exec", "matrix", "--service", "synapse", "--", *words, within=120)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def object_key(media):
+    return f"local_content/{media[:2]}/{media[2:4]}/{media[4:]}"
+
+
+def log_in(client, home):
+    """Adds an administrator on the node that runs Synapse, and creates a room."""
+    status, refusal = client.request(0, "POST", f"{CLIENT}/register", {"username": "guest", "password": PASSWORD})
+    assert status == 403 and b"Registration has been disabled" in refusal
+    in_synapse(home, "register_new_matrix_user", "-c", "/config/homeserver.yaml", "-u", USER, "-p", PASSWORD, "-a")
+    login = {"type": "m.login.password", "identifier": {"type": "m.id.user", "user": USER}, "password": PASSWORD}
+    session = client.ask(0, "POST", f"{CLIENT}/login", login)
+    assert session["well_known"]["m.homeserver"]["base_url"] == f"https://{SITE}/"
+    client.token = session["access_token"]
+    unlimited = {"messages_per_second": 0, "burst_count": 0}
+    client.ask(0, "POST", f"/_synapse/admin/v1/users/{session['user_id']}/override_ratelimit", unlimited)
+    client.room = client.ask(0, "POST", f"{CLIENT}/createRoom", {"name": "kitchen"})["room_id"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1500)
+def test_no_acknowledged_message_or_upload_is_lost():
+    with Homes() as homes:
+        for number in range(3):
+            homes.add(zone=f"z{number}", https="0.0.0.0:443")
+        homes.apply_layout(3)
+        install_matrix(homes[0])
+        lost = owner(homes, "matrix")
+        survivors = sorted({0, 1, 2} - {lost})
+        client = Client(homes)
+        log_in(client, homes[lost])
+        keys = client.ask(lost, "GET", "/_matrix/key/v2/server")["verify_keys"]
+
+        homes.fault_everywhere(delay=DELAY)
+        content = os.urandom(3 << 20)
+        with Writers(3, client.send, pause=0.1):
+            client.wait_for_messages([0, 1, 2], 20)
+            media = client.upload(lost, content)
+            homes[lost].kill_tree()
+            before = len(client.acknowledged)
+            client.wait_for_messages(survivors, 20)
+        times = sorted(at for *_, at, _ in client.acknowledged)
+        pause = max(later - earlier for earlier, later in itertools.pairwise(times))
+        print(f"{before} messages before the loss of n{lost}, {len(times) - before} after it; pause: {pause:.1f} s")
+
+        successor = owner(homes, "matrix", standbys=1)
+        [other] = set(survivors) - {successor}
+        history = client.history(other)
+        assert {(event, text) for event, text, *_ in client.acknowledged} - set(history) == set()
+        assert len({text for _, text in history}) == len(history), "a repeated transaction is stored once"
+        assert client.ask(other, "GET", "/_matrix/key/v2/server")["verify_keys"] == keys
+
+        assert homes[other].get(object_key(media), BUCKET) == content
+        assert client.download(other, media) == (200, content)
+        # The bucket has the only copy.
+        homes[other].s3.delete_object(Bucket=BUCKET, Key=object_key(media))
+        assert client.download(other, media)[0] == 404
+
+        # An upload removes old files from the cache.
+        cache, old = ["find", "/var/tmp/media", "-type", "f"], client.upload(other, b"leeks")
+        in_synapse(homes[successor], *cache, "-exec", "touch", "-d", "1 hour ago", "{}", "+")
+        new = client.upload(other, b"onions")
+        assert in_synapse(homes[successor], *cache).split() == [f"/var/tmp/media/{object_key(new)}"]
+        assert client.download(other, old) == (200, b"leeks")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.skipif(os.geteuid() != 0, reason="containers need a node that runs as root")
+def test_synapse_connects_to_another_homeserver():
+    peer = f"peer.{DOMAIN}"
+    with Internet() as internet, Router(internet) as router:
+        internet.set_records("peer", SERVERS)
+        with internet.entered():
+            listener = socket.create_server((SERVERS, 8448))
+        options = ["--nameserver", internet.nameserver, "--https", "127.0.0.1:443"]
+        with listener, router.lan.entered(), Home.start(options=options) as home, ThreadPoolExecutor() as pool:
+            install_matrix(home)
+            client = Client([home])
+            log_in(client, home)
+            assert client.ask(0, "GET", "/.well-known/matrix/server") == {"m.server": f"{SERVER_NAME}:443"}
+            # The request fails, because the peer reads only the TLS ClientHello.
+            pool.submit(client.request, 0, "GET", f"{CLIENT}/profile/@guest:{peer}")
+            listener.settimeout(60)
+            with listener.accept()[0] as connection:
+                connection.settimeout(60)
+                assert peer.encode() in connection.recv(4096)
