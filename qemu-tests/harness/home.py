@@ -305,19 +305,22 @@ class Home(Store):
         """Stops all processes of the node during the block, as for a snapshot of its disk."""
         pids = [int(pid) for pid in self._tree()]
         for pid in pids:
-            os.kill(pid, signal.SIGSTOP)
+            with suppress(ProcessLookupError):  # A short-lived process of a guest.
+                os.kill(pid, signal.SIGSTOP)
         try:
             yield
         finally:
             for pid in reversed(pids):
-                os.kill(pid, signal.SIGCONT)
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGCONT)
 
     def _tree(self):
         """The pids of the launcher and of all its descendants."""
         found = [self.launcher.pid]
         for pid in found:
-            for task in Path(f"/proc/{pid}/task").iterdir():
-                found += [int(child) for child in (task / "children").read_text().split()]
+            with suppress(FileNotFoundError, ProcessLookupError):
+                for task in Path(f"/proc/{pid}/task").iterdir():
+                    found += [int(child) for child in (task / "children").read_text().split()]
         return found
 
     def copy_data(self, to):
