@@ -15,6 +15,7 @@ from home import wait_until
 from internet import SECRET, SERVERS
 from outside import DOMAIN, WebServer
 from public_homes import PAGE, RFC_2136, home_behind_carrier_nat, public_homes
+from replicated import durably
 from samples import MIB, bytes_of
 
 
@@ -106,7 +107,7 @@ def test_public_name_of_an_application_survives_the_loss_of_its_home(tmp_path):
     with public_homes() as homes:
         first, second, _ = (homes.add_home("club", RFC_2136) for _ in range(3))
         homes.apply_layout(3)
-        script = f"echo started >>/srv/starts; sync; {HTTPD}"
+        script = f"{durably('started', 'starts')}; {HTTPD}"
         install(first, "notes", image(tmp_path / "notes.tar", script), "--site", "notes")
         url = f"https://notes.club.{DOMAIN}/starts"
         wait_until(lambda: homes.fetch(url) == "started\n", 90, first.log)
