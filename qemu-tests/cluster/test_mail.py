@@ -116,8 +116,7 @@ class Certificate:
     """Stands in for an SSLContext, and verifies HOST although the client dials a node's address."""
 
     def __init__(self, home):
-        root = wait_until(lambda: home.trousseau("certificate", "authority").stdout, 60, "a local authority")
-        self.context = ssl.create_default_context(cadata=root)
+        self.context = ssl.create_default_context(cadata=home.certificate_authority(60))
 
     def wrap_socket(self, plain, **_):
         return self.context.wrap_socket(plain, server_hostname=HOST)

@@ -83,8 +83,7 @@ class Client:
 
     def __init__(self, homes):
         self.homes, self.token, self.room = homes, None, None
-        authority = wait_until(lambda: homes[0].trousseau("certificate", "authority").stdout, 60, "a local authority")
-        self.tls = ssl.create_default_context(cadata=authority)
+        self.tls = ssl.create_default_context(cadata=homes[0].certificate_authority(60))
         self.numbers, self.unconfirmed, self.acknowledged = itertools.count(), {}, []
 
     def request(self, node, method, path, body=None):

@@ -33,7 +33,7 @@ def node():
     with Home.start(options=["--https", f"127.0.0.1:{port}"]) as home:
         home.https_port, home.authority = port, home.own / "authority.pem"
         home.authority.write_text(
-            wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, "a local authority")
+            home.certificate_authority()
         )
         yield home
 

@@ -8,7 +8,7 @@ import pytest
 
 from browser import connect
 from guests import image, install
-from home import Home, free_port, wait_until
+from home import Home, free_port
 from samples import MIB, bytes_of
 
 GREETS_AND_ECHOES = "printf '#!/bin/busybox sh\\necho ready; cat' >/serve; chmod +x /serve; nc -ll -p 143 -e /serve"
@@ -21,7 +21,7 @@ def node():
         file = image(home.own / "mail.tar", GREETS_AND_ECHOES)
         rights = install(home, "mail", file, "--listen", f"127.0.0.1:{home.imaps}:143/tls")
         assert "accept TLS connections for the host names of the site mail" in rights and home.pid("https") == https
-        home.root = wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, home.log)
+        home.root = home.certificate_authority()
         yield home
 
 

@@ -39,7 +39,7 @@ def test_nginx_serves_many_clients(tmp_path):
         with ThreadPoolExecutor(8) as pool:
             assert all(pool.map(lambda _: get(address, "large") == large, range(16)))
         root = tmp_path / "root.pem"
-        root.write_text(wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, "a local authority"))
+        root.write_text(home.certificate_authority())
         assert browse(https, "wiki.web.localhost", root, "/large")[1] == large.encode()
         assert home.ask("caps", "--can", "web", "site")["can"]
         assert {one["name"]: one["alarm"] for one in home.ask("caps")} == dict.fromkeys(home.services(), False)

@@ -89,7 +89,7 @@ def node(tmp_path_factory):
     https = free_port()
     with Home.start(web_domains=[], options=["--https", f"127.0.0.1:{https}"]) as home:
         install(home, "chat", python(), source, "--port", 8000, "--site", "chat", "--", "python3", "/app.py")
-        root = wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, "a local authority")
+        root = home.certificate_authority()
         home.https_port, home.tls = https, ssl.create_default_context(cadata=root)
         wait_until(lambda: home.visit(HOST)[0] == 200, 30, home.log)
         yield home

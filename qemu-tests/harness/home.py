@@ -294,6 +294,10 @@ class Home(Store):
         self.launcher.stdout.close()
         return status
 
+    def certificate_authority(self, within=30):
+        """The certificate of the local authority in PEM, as soon as it exists."""
+        return wait_until(lambda: self.trousseau("certificate", "authority").stdout, within, self.log)
+
     def kill_tree(self):
         """Sends SIGKILL to the launcher; all processes that it started must end with it."""
         self.launcher.kill()
