@@ -91,7 +91,8 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     assert owner(cluster, "wiki") == 2
     on_site(first, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=60 conv=fsync")
     assert "cannot shrink" in refusal(first, "volume", "grow", "wiki", "--disk", 128)
-    assert first.ask("volume", "grow", "wiki", "--disk", 512) == {"name": "wiki", "disk_mb": 512}
+    for _ in range(2):  # An operator repeats an interrupted command.
+        assert first.ask("volume", "grow", "wiki", "--disk", 512) == {"name": "wiki", "disk_mb": 512}
     on_site(second, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=300 conv=fsync")
     assert owner(cluster, "wiki") == 2
     assert on_site(first, "wiki", "ls /srv").split() == ["1", "2", "page", "updated"]
