@@ -32,9 +32,7 @@ def node():
     port = free_port()
     with Home.start(options=["--https", f"127.0.0.1:{port}"]) as home:
         home.https_port, home.authority = port, home.own / "authority.pem"
-        home.authority.write_text(
-            home.certificate_authority()
-        )
+        home.authority.write_text(home.certificate_authority())
         yield home
 
 
