@@ -10,7 +10,8 @@ from guests import HTTPD, get, image, install
 from home import Home, free_port, wait_until
 
 SLOW_TO_STOP = """echo -n x >>/srv/starts; trap 'touch /srv/stopping; sleep 1; exit' TERM
-httpd -p 8080 -h /srv; nc -ll -p 7 -e cat & while :; do sleep 0.1; done"""
+httpd -p 8080 -h /srv; (sleep 0.5; nc -ll -p 7 -e cat) & while :; do sleep 0.1; done"""
+"""Its second port opens after the main one."""
 WAITS = {"srv/cgi-bin/wait": b"#!/bin/busybox sh\nsleep 4; printf 'Content-Type: text/plain\\n\\ndone'"}
 
 
@@ -56,6 +57,7 @@ def test_idle_server_has_no_process_and_each_kind_of_client_starts_it(node, tmp_
 
 
 def test_open_connections_keep_it_running(node):
+    wait_until_idle(node)
     with socket.create_connection(("127.0.0.1", node.echo), 60) as connection:
         for pause in (0, 3):
             time.sleep(pause)

@@ -20,14 +20,14 @@ use runtime::{Bus, CallError, Link, Serve};
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use simple_dns::Packet;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinSet, spawn_local};
@@ -43,6 +43,10 @@ const LOOPBACK_INDEX: u32 = 1;
 const RESERVED_DESCRIPTORS: u64 = 400;
 /// The maximum number of attempts to connect to another server while it restarts or wakes up.
 const ATTEMPTS_MAX: u32 = 3;
+
+/// For this long after its main port has opened, a program may still be opening its other ports, so
+/// their clients wait instead of being refused.
+const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause between requests for a listener whose address is in use.
 const LISTENER_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -74,6 +78,8 @@ pub(crate) struct Network {
     pub(crate) loopback_clients: LoopbackClients,
     /// Where the program may listen: the loopback address, or that of a container.
     targets: Vec<Ipv4Addr>,
+    /// When the main port began to accept connections.
+    listening_since: Cell<Instant>,
     name_server: Ipv4Addr,
     hosts: RefCell<Hosts>,
     pub(crate) rights: LiveRights,
@@ -107,6 +113,7 @@ impl Network {
             granted,
             loopback_clients,
             targets,
+            listening_since: Cell::new(Instant::now()),
             name_server: application.map_or(Ipv4Addr::LOCALHOST, |_| containers::NAME_SERVER),
             hosts: RefCell::new(hosts),
             rights: LiveRights::follow(),
@@ -128,6 +135,7 @@ impl Network {
         {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        self.listening_since.set(Instant::now());
     }
 
     /// Returns after `time` without a client. `is_busy`: the server has other work.
@@ -162,6 +170,16 @@ impl Network {
             return proxy.connect(client, port).await;
         }
         self.activity.record();
+        loop {
+            let connected = self.connect_as(client, port).await;
+            if connected.is_ok() || self.listening_since.get().elapsed() > OTHER_PORTS_TIMEOUT {
+                return connected;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn connect_as(&self, client: Client, port: u16) -> io::Result<TcpStream> {
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
         for source in self.loopback_clients.sources(client) {
             connected = self.connect_from(source, port).await;
