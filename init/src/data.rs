@@ -357,6 +357,7 @@ mod tests {
                 secret: [2; 32],
                 key: NodeKey([3; 32]),
                 mesh: "127.0.0.1:4100".parse().unwrap(),
+                others: Vec::new(),
             })
         });
         node

@@ -6,6 +6,7 @@
 //! [`scope::LINES`]. After a restart of the bus, `init` may `Attach` a new `door`.
 
 use crate::cluster::{NODES_MAX, NodeEntry, NodeKey, Roster};
+use crate::paths::{AddressBook, Contact, Paths};
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
@@ -29,12 +30,17 @@ impl Conversation for Membership {
     fn is_in_scope(scope: &str, call: &MembershipCall) -> bool {
         let scopes: &[&str] = match call {
             MembershipCall::Members => &[scope::MEMBERS, scope::ROSTER],
+            MembershipCall::Paths => &[scope::MEMBERS],
             MembershipCall::Own
             | MembershipCall::Learn { .. }
             | MembershipCall::Exclude { .. }
             | MembershipCall::Contact { .. } => &[scope::ROSTER],
             MembershipCall::Roster { .. } => &[scope::ROSTER, scope::LINES],
-            MembershipCall::Use { .. } | MembershipCall::Join => &[scope::LINES],
+            MembershipCall::Use { .. }
+            | MembershipCall::Join
+            | MembershipCall::SetPaths(_)
+            | MembershipCall::Datagram(_)
+            | MembershipCall::Addresses => &[scope::LINES],
         };
         scopes.contains(&scope)
     }
@@ -97,6 +103,14 @@ pub enum MembershipCall {
         /// `ip:port` of its gossip.
         address: String,
     },
+    /// How this node reaches the other members. No side effect.
+    Paths,
+    /// From the bus, after each change: replaces the paths. Their addresses are persisted.
+    SetPaths(Paths),
+    /// From the bus: a datagram that has arrived on a link.
+    Datagram(Vec<u8>),
+    /// From the bus: the persisted addresses of the members. No side effect.
+    Addresses,
 }
 
 /// An answer of membership.
@@ -111,19 +125,25 @@ pub enum MembershipAnswer {
     /// address has changed.
     Roster(Option<Roster>),
     /// To [`MembershipCall::Roster`] on a node that is in no cluster yet: the bus must connect to
-    /// this other bus as a non-member, and return the stream with [`MembershipCall::Join`].
-    JoinRequired {
-        /// The address of the other bus.
-        mesh: String,
-        /// The key with which the other node must authenticate.
-        key: NodeKey,
-    },
+    /// one of these nodes as a non-member, and return the stream with [`MembershipCall::Join`].
+    JoinRequired(Vec<Contact>),
     /// To [`MembershipCall::Own`].
     Own(NodeEntry),
-    /// To [`MembershipCall::Learn`], [`MembershipCall::Exclude`] and [`MembershipCall::Contact`].
+    /// To the calls that return nothing.
     Stored,
     /// The call is missing its descriptor, or has one that it must not have.
     Refused,
+    /// To [`MembershipCall::Paths`].
+    Paths(Paths),
+    /// To [`MembershipCall::Addresses`].
+    Addresses(AddressBook),
+    /// To the bus, without a call: it must send this datagram to a member on a link.
+    Datagram {
+        /// The member.
+        to: NodeKey,
+        /// The encrypted datagram.
+        datagram: Vec<u8>,
+    },
 }
 
 /// One node, as this node sees it.

@@ -9,6 +9,7 @@ pub mod dns_records;
 pub mod inspect;
 pub mod membership;
 pub mod mesh;
+pub mod paths;
 pub mod port_forwarding;
 pub mod reach;
 pub mod relay;

@@ -1,5 +1,5 @@
-//! The conversation of the bus with the relay, for kernels without TLS support (kTLS): the bus
-//! hands over an established connection with its session keys.
+//! The conversation of the bus with the relay. The bus hands over its own connections if the kernel
+//! has no TLS support (kTLS), and connections between two other nodes.
 //!
 //! There are no replies, so the bus does not wait for the relay.
 
@@ -25,13 +25,14 @@ impl Conversation for Relay {
     const VERSION: u8 = 2;
 }
 
-/// One connection. It comes with two descriptors: the TCP socket, and one end of a stream socket
-/// pair whose other end a service has. The relay copies bytes between them in both directions until
-/// both have ended.
+/// One connection. It comes with two descriptors. The relay copies bytes between them in both
+/// directions until both have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelayRequest {
-    /// The session keys of the connection to the other node.
-    pub keys: SessionKeys,
+    /// With keys, the descriptors are the TCP socket to another node, and one end of a stream socket
+    /// pair whose other end a service has. Without keys, they are the TCP sockets of two other
+    /// nodes, and the bytes are copied unchanged.
+    pub keys: Option<SessionKeys>,
     /// The description of the connection for the log. At most [`ABOUT_BYTES_MAX`] bytes.
     pub about: String,
 }

@@ -4,8 +4,12 @@
 //! The text is base64url (RFC 4648, 5) without padding. It encodes the version (1), the cluster,
 //! the secret, the key of the inviting node, its mesh address as text, and the first four bytes of
 //! the BLAKE3 hash of all that. The hash detects a token that was truncated or mistyped.
+//!
+//! A token with further contacts has version 2, which nodes before release 0.3 do not read: the
+//! version, the [`Token`] in postcard, and the hash.
 
 use crate::cluster::{ClusterId, NodeKey, address_of};
+use crate::paths::Contact;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -13,12 +17,15 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// The version of the encoding.
-const VERSION: u8 = 1;
+/// The versions of the encoding.
+const ONE_CONTACT: u8 = 1;
+const SEVERAL_CONTACTS: u8 = 2;
+/// The maximum length of [`Token::others`].
+pub const OTHER_CONTACTS_MAX: usize = 4;
 /// The length of the checksum at the end.
 const CHECKSUM_BYTES: usize = 4;
 /// The longest token, in bytes.
-pub const TOKEN_BYTES_MAX: usize = 256;
+pub const TOKEN_BYTES_MAX: usize = 512;
 
 /// An invitation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +38,8 @@ pub struct Token {
     pub key: NodeKey,
     /// The address at which that node's bus accepts connections.
     pub mesh: SocketAddr,
+    /// Further addresses of that node or of other members. Each member can admit the new node.
+    pub others: Vec<Contact>,
 }
 
 /// Why a string is not a valid token.
@@ -40,7 +49,9 @@ pub enum TokenError {
     #[error("invalid token; copy the complete token that `trousseau invite` printed")]
     Damaged,
     /// A token of another version of the program.
-    #[error("token has format {0}, expected {VERSION}; run the same release on both nodes")]
+    #[error(
+        "token has format {0}, which this release cannot read; run the same release on both nodes"
+    )]
     Version(u8),
 }
 
@@ -61,17 +72,27 @@ impl Token {
         *blake3::hash(secret).as_bytes()
     }
 
+    /// All nodes and addresses at which the new node may ask for admission.
+    pub fn contacts(&self) -> Vec<Contact> {
+        [&[(self.key, self.mesh)], &self.others[..]].concat()
+    }
+
     /// The text form.
     pub fn to_text(&self) -> String {
-        let mesh = self.mesh.to_string();
-        let parts: [&[u8]; 5] = [
-            &[VERSION],
-            &self.cluster.0,
-            &self.secret,
-            &self.key.0,
-            mesh.as_bytes(),
-        ];
-        let mut bytes = parts.concat();
+        let mut bytes = if self.others.is_empty() {
+            let mesh = self.mesh.to_string();
+            let parts: [&[u8]; 5] = [
+                &[ONE_CONTACT],
+                &self.cluster.0,
+                &self.secret,
+                &self.key.0,
+                mesh.as_bytes(),
+            ];
+            parts.concat()
+        } else {
+            // Encoding into a vector cannot fail.
+            postcard::to_extend(self, vec![SEVERAL_CONTACTS]).unwrap_or_default()
+        };
         bytes.extend_from_slice(&checksum(&bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }
@@ -92,25 +113,29 @@ impl FromStr for Token {
             return Err(TokenError::Damaged);
         }
         let (version, rest) = body.split_first().ok_or(TokenError::Damaged)?;
-        if *version != VERSION {
-            return Err(TokenError::Version(*version));
-        }
-        let parse = || {
-            let (cluster, rest) = rest.split_first_chunk()?;
-            let (secret, rest) = rest.split_first_chunk()?;
-            let (key, mesh) = rest.split_first_chunk()?;
-            let text = std::str::from_utf8(mesh).ok()?;
-            // Accepts only the canonical text, so that each token has exactly one form.
-            let mesh = address_of(text).filter(|mesh| mesh.to_string() == text)?;
-            Some(Self {
-                cluster: ClusterId(*cluster),
-                secret: *secret,
-                key: NodeKey(*key),
-                mesh,
-            })
+        let token = match *version {
+            ONE_CONTACT => decode_one_contact(rest),
+            SEVERAL_CONTACTS => postcard::from_bytes(rest).ok(),
+            other => return Err(TokenError::Version(other)),
         };
-        parse().ok_or(TokenError::Damaged)
+        // Accepts only the canonical text, so that each token has exactly one form.
+        let is_valid =
+            |token: &Self| token.others.len() <= OTHER_CONTACTS_MAX && token.to_text() == text;
+        token.filter(is_valid).ok_or(TokenError::Damaged)
     }
+}
+
+fn decode_one_contact(bytes: &[u8]) -> Option<Token> {
+    let (cluster, rest) = bytes.split_first_chunk()?;
+    let (secret, rest) = rest.split_first_chunk()?;
+    let (key, mesh) = rest.split_first_chunk()?;
+    Some(Token {
+        cluster: ClusterId(*cluster),
+        secret: *secret,
+        key: NodeKey(*key),
+        mesh: address_of(std::str::from_utf8(mesh).ok()?)?,
+        others: Vec::new(),
+    })
 }
 
 fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
@@ -135,6 +160,7 @@ mod tests {
             secret: [2; 32],
             key: NodeKey([3; 32]),
             mesh: "192.168.1.20:3901".parse().unwrap(),
+            others: Vec::new(),
         }
     }
 
@@ -156,6 +182,20 @@ mod tests {
             );
             assert_eq!(text.parse(), Ok(token));
         }
+    }
+
+    #[test]
+    fn token_holds_a_limited_number_of_further_contacts() {
+        let contact = (NodeKey([4; 32]), ([0xffff; 8], u16::MAX).into());
+        let with = |count| Token {
+            mesh: contact.1,
+            others: vec![contact; count],
+            ..token()
+        };
+        let longest = with(OTHER_CONTACTS_MAX);
+        assert_eq!(longest.to_text().parse(), Ok(longest));
+        let too_long = with(OTHER_CONTACTS_MAX + 1).to_text();
+        assert_eq!(too_long.parse::<Token>(), Err(TokenError::Damaged));
     }
 
     #[test]

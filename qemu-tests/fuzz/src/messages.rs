@@ -12,7 +12,7 @@ use protocol::cluster::{
 use protocol::health::Sealing;
 use protocol::inspect::{Inspect, Operator, OperatorCommand, Outcome};
 use protocol::membership::{Member, MemberState, Membership, MembershipAnswer, MembershipCall};
-use protocol::mesh::{Mesh, OpenRemote};
+use protocol::mesh::{LinkMessage, Mesh, Neighbour, OpenRemote, View};
 use protocol::metadata::{
     Answer, Attributes, BucketId, Call, Change, Checksum, Content, DataKey, Encryption, EventKind,
     KeySource, Metadata, NewObject, Operation, Precondition, Reply, Salt,
@@ -39,6 +39,7 @@ pub(crate) fn run(packet: &[u8]) -> bool {
         decode_any::<Door>(packet),
         decode_any::<Membership>(packet),
         decode_any::<Mesh>(packet),
+        round_trips::<Mesh, LinkMessage>(packet),
         decode_any::<Relay>(packet),
         decode_any::<Names>(packet),
         decode_any::<Admission>(packet),
@@ -213,11 +214,15 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             service: "metadata".into(),
             conversation: "peers".into(),
         }),
+        encode::<Mesh>(&LinkMessage::View(View {
+            addresses: vec![([192, 168, 1, 20], 3901).into()],
+            neighbours: [(NodeKey([5; 32]), Neighbour::default())].into(),
+        })),
         encode::<Relay>(&RelayRequest {
-            keys: SessionKeys {
+            keys: Some(SessionKeys {
                 seal: keys(1),
                 open: keys(2),
-            },
+            }),
             about: "metadata to metadata on n2".into(),
         }),
         encode::<Names>(&numbered(Resolve {

@@ -89,6 +89,17 @@ impl<C: Conversation> PollServer<C> {
         Ok(())
     }
 
+    /// Sends a message that answers no call to the clients that were granted `granted`. It is lost
+    /// for a client that has left too much unread.
+    pub fn notify(&self, granted: &str, body: &C::Answer) {
+        for one in self.connections.iter().filter(|one| one.granted == granted) {
+            let message = Numbered { id: 0, body };
+            let _ = one
+                .channel
+                .send_message::<C>(&message, &[], SendFlags::DONTWAIT);
+        }
+    }
+
     /// Answers pending calls of another conversation `D` on the same door. [`PollServer::turn`]
     /// accepts the connections.
     pub fn answer<D: Conversation>(

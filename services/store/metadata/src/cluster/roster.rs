@@ -76,7 +76,7 @@ impl Cluster {
             roster.ok_or_else(|| unavailable("the cluster is not initialised yet; try again"))?;
         let own = roster.member(&self.key).ok_or(MetadataError::NoSuchNode)?;
         let mesh = address_of(&own.mesh).ok_or_else(|| {
-            let why = "other nodes cannot reach this one: start it with --mesh ADDRESS:PORT (`mesh` of [cluster] in node.toml)";
+            let why = "other nodes cannot reach this one: start it with --mesh [::]:3901 (`mesh` of [cluster] in node.toml)";
             refused(why)
         })?;
         let mut secret = [0; 32];
@@ -94,6 +94,7 @@ impl Cluster {
             secret,
             key: self.key,
             mesh,
+            others: Vec::new(),
         };
         Ok(Reply::Invited {
             token: token.to_text(),
