@@ -4,7 +4,7 @@
 //! A direction reads new data only after it has sent all earlier data. This applies backpressure to
 //! the writer and keeps the buffers bounded.
 
-use protocol::relay::RelayRequest;
+use protocol::tls::SessionKeys;
 use runtime::{receive_some, send_some};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -66,13 +66,18 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// `None` if the keys are invalid.
-    pub(crate) fn new(relayed: RelayRequest, wire: OwnedFd, service: OwnedFd) -> Option<Self> {
+    pub(crate) fn new(
+        about: String,
+        keys: &SessionKeys,
+        wire: OwnedFd,
+        service: OwnedFd,
+    ) -> Option<Self> {
         Some(Self {
-            about: relayed.about,
+            about,
             wire,
             service,
-            sealer: Sealer::new(&relayed.keys.seal)?,
-            opener: Opener::new(&relayed.keys.open)?,
+            sealer: Sealer::new(&keys.seal)?,
+            opener: Opener::new(&keys.open)?,
             outgoing: Vec::new(),
             outbound: Stage::Open,
             record: Vec::new(),
@@ -233,7 +238,7 @@ fn hung_up(socket: BorrowedFd<'_>) -> bool {
 }
 
 /// Sends as much as possible. Returns true when nothing is left.
-fn send_all(socket: BorrowedFd<'_>, bytes: &mut Vec<u8>) -> Result<bool, Errno> {
+pub(crate) fn send_all(socket: BorrowedFd<'_>, bytes: &mut Vec<u8>) -> Result<bool, Errno> {
     let mut sent = 0;
     let result = loop {
         let rest = bytes.get(sent..).unwrap_or_default();

@@ -1,4 +1,5 @@
 //! relay: encrypts and decrypts the TLS records between two nodes, on kernels without TLS support.
+//! It also forwards the records of two other nodes that cannot reach each other.
 //!
 //! Given: `door` (the bus connects to it, and delivers connections after their handshake). Serves:
 //! `protocol::relay`. Calls: nobody. A single-threaded poll loop. It has the record keys and
@@ -9,10 +10,12 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod connection;
+mod forwarding;
 #[cfg(test)]
 mod tests;
 
 use connection::{CHUNK_BYTES, Connection};
+use forwarding::Forwarding;
 use protocol::Channel;
 use protocol::bus::{Accept, Door};
 use protocol::channel::ReceiveBuffer;
@@ -24,7 +27,7 @@ use runtime::{Given, Supervisor, trace};
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 /// The service's manifest, as TOML.
@@ -59,7 +62,47 @@ struct Server {
     door: Channel,
     /// The bus's own connection, over which it delivers the connections to relay.
     bus: Option<Channel>,
-    connections: Vec<Connection>,
+    connections: Vec<Relayed>,
+}
+
+/// A connection that the relay carries.
+enum Relayed {
+    /// Between a service of this node and another node.
+    Own(Box<Connection>),
+    /// Between two other nodes.
+    Foreign(Forwarding),
+}
+
+impl Relayed {
+    /// `None` if the keys are invalid.
+    fn new(RelayRequest { keys, about }: RelayRequest, ends: [OwnedFd; 2]) -> Option<Self> {
+        let Some(keys) = keys else {
+            return Some(Self::Foreign(Forwarding::new(about, ends)));
+        };
+        let [wire, service] = ends;
+        Some(Self::Own(Box::new(Connection::new(
+            about, &keys, wire, service,
+        )?)))
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        match self {
+            Self::Own(connection) => connection.deadline(),
+            Self::Foreign(_) => None,
+        }
+    }
+
+    /// Makes progress without waiting. Returns whether the connection has ended.
+    fn turn(&mut self, chunk: &mut [u8], now: Instant) -> bool {
+        let (result, about) = match self {
+            Self::Own(one) => (one.turn(chunk, now), &one.about),
+            Self::Foreign(one) => (one.turn(chunk).map_err(Into::into), &one.about),
+        };
+        result.unwrap_or_else(|error| {
+            runtime::warn!("{about}: {error}; connection closed");
+            true
+        })
+    }
 }
 
 impl Server {
@@ -94,13 +137,16 @@ impl Server {
         let before = set.len();
         let mut owners = Vec::new();
         for (number, one) in self.connections.iter().enumerate() {
-            set.extend(one.poll_set());
+            match one {
+                Relayed::Own(one) => set.extend(one.poll_set()),
+                Relayed::Foreign(one) => set.extend(one.poll_set()),
+            }
             owners.resize(set.len() - before, number);
         }
-        let deadlines = self.connections.iter().filter_map(Connection::deadline);
+        let deadlines = self.connections.iter().filter_map(Relayed::deadline);
         runtime::wait_on(&mut set, deadlines.fold(heartbeat, Instant::min)).map_err(Error::Poll)?;
         let now = Instant::now();
-        let is_expired = |one: &Connection| one.deadline().is_some_and(|until| until <= now);
+        let is_expired = |one: &Relayed| one.deadline().is_some_and(|until| until <= now);
         let mut ready: Vec<bool> = self.connections.iter().map(is_expired).collect();
         for (one, owner) in set.iter().skip(before).zip(owners) {
             if let (Some(ready), false) = (ready.get_mut(owner), one.revents().is_empty()) {
@@ -146,7 +192,7 @@ impl Server {
             let full = self.connections.len() >= RELAYED_MAX;
             let ends: Result<[_; 2], _> = descriptors.try_into();
             let connection = match ends {
-                Ok([wire, service]) if !full => Connection::new(relayed, wire, service),
+                Ok(ends) if !full => Relayed::new(relayed, ends),
                 _ => None,
             };
             match connection {
@@ -162,17 +208,7 @@ impl Server {
     fn forward(&mut self, ready: &[bool], chunk: &mut [u8]) {
         let now = Instant::now();
         let mut ready = ready.iter();
-        self.connections.retain_mut(|one| {
-            if ready.next() != Some(&true) {
-                return true;
-            }
-            match one.turn(chunk, now) {
-                Ok(is_closed) => !is_closed,
-                Err(error) => {
-                    runtime::warn!("{}: {error}; connection closed", one.about);
-                    false
-                }
-            }
-        });
+        self.connections
+            .retain_mut(|one| ready.next() != Some(&true) || !one.turn(chunk, now));
     }
 }

@@ -90,7 +90,7 @@ impl TestRelay {
         let (service, end) = UnixStream::pair().unwrap();
         let (wire, end) = (OwnedFd::from(wire), OwnedFd::from(end));
         let relayed = RelayRequest {
-            keys,
+            keys: Some(keys),
             about: "a test".into(),
         };
         self.bus
@@ -364,7 +364,7 @@ fn changed_or_truncated_stream_ends_the_connection() {
 fn message_without_its_descriptors_is_harmless() {
     let relay = TestRelay::start();
     let relayed = RelayRequest {
-        keys: session().0,
+        keys: Some(session().0),
         about: "a test".into(),
     };
     relay
@@ -375,4 +375,36 @@ fn message_without_its_descriptors_is_harmless() {
     service.write_all(b"hello").unwrap();
     drop(service);
     assert_eq!(peer.read_to_end(), b"hello");
+}
+
+#[test]
+fn forwarded_bytes_arrive_unchanged_after_a_half_close() {
+    let relay = TestRelay::start();
+    let [(mut one, first), (mut other, second)] = [(); 2].map(|()| UnixStream::pair().unwrap());
+    for end in [&first, &second] {
+        end.set_nonblocking(true).unwrap();
+    }
+    let request = RelayRequest {
+        keys: None,
+        about: "a test".into(),
+    };
+    let ends = [first.as_fd(), second.as_fd()];
+    let sent = relay
+        .bus
+        .send_message::<Relay>(&request, &ends, SendFlags::empty());
+    sent.unwrap();
+    // More than all buffers hold.
+    let bytes: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
+    let echo = std::thread::spawn(move || {
+        let mut received = Vec::new();
+        other.read_to_end(&mut received).unwrap();
+        other.write_all(&received).unwrap();
+    });
+    one.set_read_timeout(Some(TIMEOUT)).unwrap();
+    one.write_all(&bytes).unwrap();
+    one.shutdown(std::net::Shutdown::Write).unwrap();
+    let mut returned = Vec::new();
+    one.read_to_end(&mut returned).unwrap();
+    assert!(returned == bytes);
+    echo.join().unwrap();
 }
