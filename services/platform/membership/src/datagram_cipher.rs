@@ -15,7 +15,7 @@ use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use curve25519_dalek::montgomery::MontgomeryPoint;
 use protocol::cluster::{ClusterId, GossipKey, NodeKey, Roster};
 use rustix::io::Errno;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The largest datagram without headers. It fits every internet path that carries IPv6 (RFC 8200:
 /// 1,280 bytes).
@@ -125,6 +125,25 @@ impl DatagramCipher {
         };
         let message = peer.cipher.decrypt(&XNonce::from(*nonce), payload).ok()?;
         Some((peer.key, message))
+    }
+}
+
+/// The nonces of the last datagrams. A datagram is sent by UDP and on a link, and often both arrive.
+#[derive(Default)]
+pub(crate) struct Duplicates(VecDeque<[u8; NONCE_BYTES]>);
+
+impl Duplicates {
+    const NONCES_MAX: usize = 64;
+
+    /// Whether an authentic datagram arrives for the first time.
+    pub(crate) fn is_new(&mut self, datagram: &[u8]) -> bool {
+        let nonce = datagram.get(SENDER_BYTES..).and_then(<[u8]>::first_chunk);
+        let Some(nonce) = nonce.filter(|nonce| !self.0.contains(nonce)) else {
+            return false;
+        };
+        self.0.truncate(Self::NONCES_MAX - 1);
+        self.0.push_front(*nonce);
+        true
     }
 }
 

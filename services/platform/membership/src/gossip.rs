@@ -136,7 +136,8 @@ impl Gossip {
         }
     }
 
-    fn restart_announcements(&mut self) {
+    /// Contacts the unresponsive members now.
+    pub(crate) fn restart_announcements(&mut self) {
         self.announce = (!self.others.is_empty()).then_some((self.now, ANNOUNCE_INTERVAL_MIN));
     }
 

@@ -97,10 +97,7 @@ impl Joining {
             return None;
         }
         self.schedule_retry(now);
-        Some(MembershipAnswer::JoinRequired {
-            mesh: self.token.mesh.to_string(),
-            key: self.token.key,
-        })
+        Some(MembershipAnswer::JoinRequired(self.token.contacts()))
     }
 
     fn schedule_retry(&mut self, now: Instant) {

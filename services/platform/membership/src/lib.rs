@@ -1,5 +1,5 @@
 //! membership: tracks the members of the cluster by SWIM gossip (foca) over one UDP descriptor from
-//! the bus, only between nodes in the roster.
+//! the bus and over the bus's links, only between nodes in the roster.
 //!
 //! Given: `door` (connections; the bus's own connection delivers the descriptors), `gossip-key`
 //! (the secret for its datagrams), `roster` (the file in which it stores the roster). Serves:
@@ -14,6 +14,7 @@ mod datagram_cipher;
 mod gossip;
 mod identity;
 mod joining;
+mod known_paths;
 mod local_node;
 mod state_file;
 #[cfg(test)]
@@ -25,14 +26,16 @@ pub use gossip::fuzz;
 
 pub use state_file::own_addresses;
 
-use datagram_cipher::{DATAGRAM_BYTES_MAX, DatagramCipher};
+use datagram_cipher::{DATAGRAM_BYTES_MAX, DatagramCipher, Duplicates};
 use gossip::{Gossip, random_seed};
 use identity::NodeId;
 use joining::Joining;
+use known_paths::KnownPaths;
 use local_node::LocalNode;
 use protocol::channel::ReceiveBuffer;
 use protocol::cluster::{NodeKey, NodeStatus, Roster, address_of};
 use protocol::membership::{Membership, MembershipAnswer, MembershipCall, scope};
+use protocol::paths::Paths;
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
 use protocol::text::count;
 use protocol::token::Token;
@@ -44,6 +47,7 @@ use serde::{Deserialize, Serialize};
 use state_file::{SavedState, StateFile};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The service's manifest, as TOML.
@@ -106,7 +110,9 @@ pub struct Settings {
 pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let server = PollServer::new(given.channel("door")?);
     let secret = secret(&given.descriptor("gossip-key")?)?;
-    let mut saved = StateFile::open(given.descriptor("roster")?).map_err(Error::Roster)?;
+    let file = Rc::new(given.descriptor("roster")?);
+    let mut saved = StateFile::open(file.clone()).map_err(Error::Roster)?;
+    let paths = KnownPaths::open(file).map_err(Error::Roster)?;
     let key = settings.node_key;
     let datagram_cipher = DatagramCipher::new(key, secret);
     let local_node = LocalNode {
@@ -116,6 +122,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         zone: settings.zone,
         capacity_bytes: settings.capacity_bytes,
         advertised: (settings.advertised_gossip, settings.advertised_mesh),
+        bound: (None, None),
     };
     let supervisor = given.finish()?;
 
@@ -145,6 +152,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         exit_if_refused: settings.exit_if_refused,
         saved,
         last_sent_roster: None,
+        paths,
+        duplicates: Duplicates::default(),
+        for_bus: Vec::new(),
         socket: None,
         rejected: 0,
     };
@@ -180,6 +190,10 @@ struct Node {
     saved: StateFile,
     /// The roster that was last sent to the bus.
     last_sent_roster: Option<Roster>,
+    paths: KnownPaths,
+    duplicates: Duplicates,
+    /// Messages for the bus that answer no call.
+    for_bus: Vec<MembershipAnswer>,
     /// The socket for datagrams, and its bound address.
     socket: Option<(OwnedFd, SocketAddr)>,
     /// The number of datagrams that were not valid gossip of a member.
@@ -263,7 +277,7 @@ impl Node {
         match result {
             Ok(()) => self.server = Some(door),
             // The bus has died. The new bus can bind the address only if this socket is closed.
-            Err(_) => self.socket = None,
+            Err(_) => (self.socket, self.paths.current) = (None, Paths::default()),
         }
         failed.map_or(Ok(()), Err)
     }
@@ -281,8 +295,11 @@ impl Node {
             }
             MembershipCall::Use { address, mesh } => match (address.parse(), descriptor) {
                 (Ok(bound), Some(socket)) => {
-                    let (gossip, mesh) = self.local_node.reachable_at(bound, &mesh);
-                    self.gossip.set_addresses(gossip, mesh);
+                    self.local_node.bound = (Some(bound), mesh.parse().ok());
+                    if !mesh.is_empty() {
+                        self.paths.set_wildcard(self.local_node.wildcard());
+                    }
+                    self.advertise();
                     self.socket = Some((socket, bound));
                     MembershipAnswer::Using
                 }
@@ -303,7 +320,38 @@ impl Node {
             MembershipCall::Learn { roster } => self.update_roster(roster)?,
             MembershipCall::Exclude { keys } => self.exclude(&keys)?,
             MembershipCall::Contact { key, address } => self.contact(key, &address),
+            MembershipCall::Paths => {
+                let mut paths = self.paths.current.clone();
+                if let Some(advertised) = self.local_node.advertised.1 {
+                    paths.own = vec![advertised];
+                }
+                MembershipAnswer::Paths(paths)
+            }
+            MembershipCall::SetPaths(paths) => {
+                if self
+                    .paths
+                    .update(paths, self.saved.content().roster.as_ref())
+                {
+                    self.gossip.restart_announcements();
+                }
+                self.advertise();
+                MembershipAnswer::Stored
+            }
+            MembershipCall::Datagram(datagram) => {
+                self.handle_datagram(&datagram);
+                MembershipAnswer::Stored
+            }
+            MembershipCall::Addresses => {
+                MembershipAnswer::Addresses(self.paths.saved().members.clone())
+            }
         })
+    }
+
+    /// Puts this node's current addresses into its gossip.
+    fn advertise(&mut self) {
+        let own = self.paths.current.own.first().map(SocketAddr::ip);
+        let (gossip, mesh) = self.local_node.reachable_at(own);
+        self.gossip.set_addresses(gossip, mesh);
     }
 
     /// Answers the bus: the roster if it or an address in it has changed, or a request to connect
@@ -383,6 +431,8 @@ impl Node {
             return MembershipAnswer::Refused;
         };
         self.gossip.contact(key, address);
+        self.for_bus
+            .push(MembershipAnswer::Addresses([(key, vec![address])].into()));
         MembershipAnswer::Stored
     }
 
@@ -430,39 +480,51 @@ impl Node {
     }
 
     fn receive(&mut self) {
-        let Some((socket, _)) = &self.socket else {
-            return;
-        };
         let mut datagram = [0; DATAGRAM_BYTES_MAX + 1];
         for _ in 0..DATAGRAMS_PER_TURN_MAX {
+            let Some((socket, _)) = &self.socket else {
+                return;
+            };
             let Ok((filled, _, _)) = recvfrom(socket, &mut datagram, RecvFlags::DONTWAIT) else {
                 return;
             };
-            let datagram = datagram.get(..filled).unwrap_or_default();
-            let opened = self.datagram_cipher.open(datagram);
-            if opened.is_some_and(|(sender, message)| self.gossip.receive(sender, &message)) {
-                continue;
-            }
-            self.rejected += 1;
-            if self.rejected.is_power_of_two() {
-                runtime::warn!("dropped {}", count(self.rejected, "invalid datagram"));
-            }
+            self.handle_datagram(datagram.get(..filled).unwrap_or_default());
         }
     }
 
-    /// Sends pending messages. If the socket is full, a datagram is lost, which gossip tolerates.
+    fn handle_datagram(&mut self, datagram: &[u8]) {
+        if let Some((sender, message)) = self.datagram_cipher.open(datagram)
+            && (!self.duplicates.is_new(datagram) || self.gossip.receive(sender, &message))
+        {
+            return;
+        }
+        self.rejected += 1;
+        if self.rejected.is_power_of_two() {
+            runtime::warn!("dropped {}", count(self.rejected, "invalid datagram"));
+        }
+    }
+
+    /// Sends pending messages, each by UDP and on the bus's path, because either may be blocked. If
+    /// a socket is full, a datagram is lost, which gossip tolerates.
     fn send(&mut self) -> Result<(), Error> {
         while let Some((to, address, message)) = self.gossip.take_message() {
-            let (Some((socket, bound)), Some(address)) = (&self.socket, address) else {
+            let sealed = self.datagram_cipher.seal(&to, &message);
+            let Some(datagram) = sealed.map_err(Error::Random)? else {
                 continue;
             };
-            let sealed = self
-                .datagram_cipher
-                .seal(&to, &message)
-                .map_err(Error::Random)?;
-            if let Some(datagram) = sealed {
+            let address = address.filter(|address| self.paths.may_be_at(&to, *address));
+            if let (Some((socket, bound)), Some(address)) = (&self.socket, address) {
                 let address = destination_for(bound, address);
                 let _ = sendto(socket, &datagram, SendFlags::DONTWAIT, &address);
+            }
+            if self.paths.reaches(&to) {
+                self.for_bus
+                    .push(MembershipAnswer::Datagram { to, datagram });
+            }
+        }
+        for message in self.for_bus.drain(..) {
+            if let Some(server) = &self.server {
+                server.notify(scope::LINES, &message);
             }
         }
         Ok(())

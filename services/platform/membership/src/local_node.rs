@@ -2,9 +2,9 @@
 
 use crate::gossip::Gossip;
 use foca::State;
-use protocol::cluster::{GossipKey, NodeEntry, NodeKey, NodeStatus, Roster, address_of};
+use protocol::cluster::{GossipKey, NodeEntry, NodeKey, NodeStatus, Roster};
 use protocol::membership::{MEMBERS_MAX, Member, MemberState};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// This node, as its operator has configured it.
 pub(crate) struct LocalNode {
@@ -15,22 +15,32 @@ pub(crate) struct LocalNode {
     pub(crate) capacity_bytes: u64,
     /// The gossip and bus addresses to advertise, if they differ from the bound ones.
     pub(crate) advertised: (Option<SocketAddr>, Option<SocketAddr>),
+    /// The bound gossip and bus addresses, once the bus has reported them.
+    pub(crate) bound: (Option<SocketAddr>, Option<SocketAddr>),
 }
 
 impl LocalNode {
-    /// The gossip and bus addresses to advertise. The arguments are the bound addresses; `mesh` is
-    /// empty if the bus does not listen.
+    /// The gossip and bus addresses to advertise. `own` is the address of this host that replaces
+    /// a wildcard address.
     pub(crate) fn reachable_at(
         &self,
-        gossip: SocketAddr,
-        mesh: &str,
+        own: Option<IpAddr>,
     ) -> (Option<SocketAddr>, Option<SocketAddr>) {
-        let (advertised_gossip, advertised_mesh) = self.advertised;
-        let has_mesh = !mesh.is_empty();
+        let resolve = |advertised: Option<SocketAddr>, bound: Option<SocketAddr>| {
+            let bound = bound?;
+            let ip = Some(bound.ip()).filter(|ip| !ip.is_unspecified()).or(own);
+            advertised.or(ip.map(|ip| (ip, bound.port()).into()))
+        };
         (
-            advertised_gossip.or(address_of(&gossip.to_string())),
-            advertised_mesh.filter(|_| has_mesh).or(address_of(mesh)),
+            resolve(self.advertised.0, self.bound.0),
+            resolve(self.advertised.1, self.bound.1),
         )
+    }
+
+    /// The bound mesh and gossip addresses, if the operator has named no address of this node.
+    pub(crate) fn wildcard(&self) -> Option<(SocketAddr, SocketAddr)> {
+        let bound = self.bound.1.zip(self.bound.0);
+        bound.filter(|(mesh, _)| mesh.ip().is_unspecified() && self.advertised.1.is_none())
     }
 
     /// This node's entry for the roster; `None` until its addresses are known.

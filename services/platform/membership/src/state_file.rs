@@ -1,20 +1,32 @@
-//! The state that survives a restart: the roster and the start counter. Both are stored in one
-//! file, which this process accesses only through a descriptor.
+//! The state that survives a restart: one record with the roster and the start counter, and one
+//! with addresses. Both are in one file, which this process accesses only through a descriptor.
 //!
-//! The file has two slots of [`SLOT_BYTES`], which are written alternately and synced. A slot
+//! Each record has two slots of [`SLOT_BYTES`], which are written alternately and synced. A slot
 //! consists of magic, sequence number, length, BLAKE3 hash of all fields, and content. A slot that
 //! is damaged, or was torn by a power failure, is ignored. The other slot, which holds the previous
 //! state, is used instead.
 
+use crate::known_paths::KnownPaths;
 use protocol::cluster::{Roster, address_of};
 use rustix::io::Errno;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 
 /// The size of each slot. The largest possible roster takes two thirds of it.
 pub(crate) const SLOT_BYTES: usize = 32 * 1024;
-const MAGIC: [u8; 8] = *b"trroster";
+
+/// The content of a pair of slots.
+pub(crate) trait Record: Default + Serialize + DeserializeOwned {
+    const MAGIC: [u8; 8];
+    const FIRST_SLOT: u64;
+
+    fn is_valid(&self) -> bool {
+        true
+    }
+}
 
 /// The saved state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,20 +38,39 @@ pub(crate) struct SavedState {
     pub(crate) roster: Option<Roster>,
 }
 
-/// The file and its content.
-pub(crate) struct StateFile {
-    file: OwnedFd,
+impl Record for SavedState {
+    const MAGIC: [u8; 8] = *b"trroster";
+    const FIRST_SLOT: u64 = 0;
+
+    fn is_valid(&self) -> bool {
+        self.roster
+            .as_ref()
+            .and_then(Roster::validation_error)
+            .is_none()
+    }
+}
+
+/// The record with the roster.
+pub(crate) type StateFile = RecordFile<SavedState>;
+
+/// One record of the file, and its content.
+pub(crate) struct RecordFile<R> {
+    file: Rc<OwnedFd>,
     sequence: u64,
-    content: SavedState,
-    /// The file is not empty, but has no valid slot.
+    content: R,
+    /// The slots are not empty, but neither is valid.
     pub(crate) damaged: bool,
 }
 
-impl StateFile {
+impl<R: Record> RecordFile<R> {
     /// Reads the newest valid slot. A new file has none.
-    pub(crate) fn open(file: OwnedFd) -> Result<Self, Errno> {
-        let slots = [read_slot(&file, 0)?, read_slot(&file, 1)?];
-        let valid = slots.iter().filter_map(|bytes| decode(bytes));
+    pub(crate) fn open(file: impl Into<Rc<OwnedFd>>) -> Result<Self, Errno> {
+        let file = file.into();
+        let slots = [
+            read_slot(&file, R::FIRST_SLOT)?,
+            read_slot(&file, R::FIRST_SLOT + 1)?,
+        ];
+        let valid = slots.iter().filter_map(|bytes| decode::<R>(bytes));
         let newest = valid.max_by_key(|(sequence, _)| *sequence);
         let damaged = newest.is_none() && slots.iter().flatten().any(|byte| *byte != 0);
         let (sequence, content) = newest.unwrap_or_default();
@@ -51,16 +82,16 @@ impl StateFile {
         })
     }
 
-    pub(crate) fn content(&self) -> &SavedState {
+    pub(crate) fn content(&self) -> &R {
         &self.content
     }
 
     /// Replaces the state. It is on disk when this returns. After an error, the state of the disk
     /// is unknown and nothing more may be written: the process must exit and read the file again.
-    pub(crate) fn save(&mut self, content: SavedState) -> Result<(), Errno> {
+    pub(crate) fn save(&mut self, content: R) -> Result<(), Errno> {
         let sequence = self.sequence + 1;
         let bytes = encode(sequence, &content).ok_or(Errno::FBIG)?;
-        let mut at = sequence % 2 * SLOT_BYTES as u64;
+        let mut at = (R::FIRST_SLOT + sequence % 2) * SLOT_BYTES as u64;
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
             let written = rustix::io::pwrite(&self.file, rest, at)?;
@@ -79,9 +110,11 @@ impl StateFile {
 /// Reads the mesh and gossip addresses of the node `name` from that node's state file. `None` if
 /// the cluster has no other members.
 pub fn own_addresses(file: OwnedFd, name: &str) -> Option<(SocketAddr, SocketAddr)> {
-    let roster = StateFile::open(file).ok()?.content.roster?;
+    let file = Rc::new(file);
+    let roster = StateFile::open(file.clone()).ok()?.content.roster?;
     let own = roster.members().find(|node| node.name == name)?;
-    let addresses = address_of(&own.mesh).zip(address_of(&own.gossip));
+    let wildcard = KnownPaths::open(file).ok()?.saved().wildcard;
+    let addresses = wildcard.or(address_of(&own.mesh).zip(address_of(&own.gossip)));
     addresses.filter(|_| roster.members().count() > 1)
 }
 
@@ -98,39 +131,38 @@ fn read_slot(file: &OwnedFd, slot: u64) -> Result<Vec<u8>, Errno> {
 }
 
 /// Encodes a slot; `None` if the content does not fit.
-pub(crate) fn encode(sequence: u64, content: &SavedState) -> Option<Vec<u8>> {
+pub(crate) fn encode<R: Record>(sequence: u64, content: &R) -> Option<Vec<u8>> {
     let content = postcard::to_stdvec(content).ok()?;
     let length = u32::try_from(content.len()).ok()?.to_le_bytes();
     let sequence = sequence.to_le_bytes();
-    let hash = hash(&sequence, &length, &content);
-    let parts: [&[u8]; 5] = [&MAGIC, &sequence, &length, hash.as_bytes(), &content];
+    let hash = hash::<R>(&sequence, &length, &content);
+    let parts: [&[u8]; 5] = [&R::MAGIC, &sequence, &length, hash.as_bytes(), &content];
     let bytes = parts.concat();
     (bytes.len() <= SLOT_BYTES).then_some(bytes)
 }
 
 /// Decodes a slot: the sequence number and the content. Accepts arbitrary bytes.
-pub(crate) fn decode(bytes: &[u8]) -> Option<(u64, SavedState)> {
+pub(crate) fn decode<R: Record>(bytes: &[u8]) -> Option<(u64, R)> {
     let (magic, rest) = bytes.split_first_chunk::<8>()?;
     let (sequence, rest) = rest.split_first_chunk::<8>()?;
     let (length, rest) = rest.split_first_chunk::<4>()?;
     let (found, rest) = rest.split_first_chunk::<32>()?;
     let content_bytes = usize::try_from(u32::from_le_bytes(*length)).ok()?;
     let content = rest.get(..content_bytes)?;
-    if *magic != MAGIC || hash(sequence, length, content) != *found {
+    if *magic != R::MAGIC || hash::<R>(sequence, length, content) != *found {
         return None;
     }
-    let (content, []) = postcard::take_from_bytes::<SavedState>(content).ok()? else {
+    let (content, []) = postcard::take_from_bytes::<R>(content).ok()? else {
         return None;
     };
-    let broken = content.roster.as_ref().and_then(Roster::validation_error);
-    broken
-        .is_none()
+    content
+        .is_valid()
         .then_some((u64::from_le_bytes(*sequence), content))
 }
 
-fn hash(sequence: &[u8; 8], length: &[u8; 4], content: &[u8]) -> blake3::Hash {
+fn hash<R: Record>(sequence: &[u8; 8], length: &[u8; 4], content: &[u8]) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
-    for part in [&MAGIC[..], sequence, length, content] {
+    for part in [&R::MAGIC[..], sequence, length, content] {
         hasher.update(part);
     }
     hasher.finalize()
@@ -197,7 +229,7 @@ mod tests {
     fn invalid_roster_is_ignored() {
         let mut content = content(1, 2);
         content.roster.as_mut().unwrap().nodes[1].key = NodeKey([1; 32]);
-        assert_eq!(decode(&encode(1, &content).unwrap()), None);
+        assert_eq!(decode::<SavedState>(&encode(1, &content).unwrap()), None);
     }
 
     #[test]
@@ -238,7 +270,7 @@ mod tests {
 
         #[test]
         fn each_valid_slot_has_one_encoding(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
-            if let Some((sequence, content)) = decode(&bytes) {
+            if let Some((sequence, content)) = decode::<SavedState>(&bytes) {
                 let again = encode(sequence, &content).unwrap();
                 prop_assert_eq!(&bytes[..again.len()], &again[..]);
             }

@@ -55,6 +55,7 @@ fn invitation() -> Token {
         secret: [9; 32],
         key: entry(1).key,
         mesh: "127.0.0.1:4100".parse().unwrap(),
+        others: Vec::new(),
     }
 }
 
@@ -374,10 +375,8 @@ fn invited_node_requests_admission_and_saves_the_roster() {
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     call(&bus, use_udp(&udp), &[udp.as_fd()]);
     let ask = || call(&bus, MembershipCall::Roster { newer_than: 0 }, &[]);
-    let connection_request = MembershipAnswer::JoinRequired {
-        mesh: "127.0.0.1:4100".into(),
-        key: entry(1).key,
-    };
+    let connection_request =
+        MembershipAnswer::JoinRequired(vec![(entry(1).key, "127.0.0.1:4100".parse().unwrap())]);
     assert_eq!(ask(), connection_request);
     assert_eq!(ask(), MembershipAnswer::Roster(None), "one try at a time");
 
@@ -438,7 +437,7 @@ fn refusal_or_invalid_roster_does_not_admit_the_node() {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
         call(&bus, use_udp(&udp), &[udp.as_fd()]);
         let ask = || call(&bus, MembershipCall::Roster { newer_than: 0 }, &[]);
-        assert!(matches!(ask(), MembershipAnswer::JoinRequired { .. }));
+        assert!(matches!(ask(), MembershipAnswer::JoinRequired(_)));
         let (ours, theirs) = UnixStream::pair().unwrap();
         call(&bus, MembershipCall::Join, &[theirs.as_fd()]);
         drop(theirs);

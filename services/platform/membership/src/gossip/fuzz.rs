@@ -75,7 +75,7 @@ pub fn receive(messages: &[&[u8]]) -> bool {
 /// Decodes a slot of the state file. Returns whether it is valid. Panics if it does not encode to
 /// the same bytes.
 pub fn slot(bytes: &[u8]) -> bool {
-    let Some((sequence, content)) = state_file::decode(bytes) else {
+    let Some((sequence, content)) = state_file::decode::<state_file::SavedState>(bytes) else {
         return false;
     };
     let again = state_file::encode(sequence, &content).unwrap_or_default();
