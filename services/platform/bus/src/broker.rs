@@ -241,8 +241,7 @@ impl Broker {
         match opened {
             Ok(ours) => {
                 self.membership = Some(ours);
-                self.allow_roster_request();
-                self.request_roster();
+                self.greet_membership();
             }
             Err(error) => {
                 runtime::warn!("could not send the UDP descriptor to membership: {error}")

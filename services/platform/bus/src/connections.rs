@@ -33,6 +33,8 @@ pub(crate) struct RemotePeer {
     pub(crate) member: bool,
     /// Whether the relay handles the TLS records.
     pub(crate) relayed: bool,
+    /// The member through which this node has connected, if it had no other path.
+    pub(crate) via: Option<NodeKey>,
     /// The time at which the bus cuts the connection unconditionally.
     pub(crate) until: Option<Instant>,
 }
@@ -73,6 +75,7 @@ impl Connections {
     }
 
     /// Keeps duplicates of a node-to-node connection. The local service is either client or server.
+    /// There is none if this node only forwards the connection.
     pub(crate) fn keep_remote(
         &mut self,
         client: Option<&str>,

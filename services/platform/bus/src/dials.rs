@@ -1,7 +1,6 @@
 //! Outbound connections from services to addresses outside the cluster.
 
 use crate::broker::{Broker, system_error};
-use crate::mesh::member_addresses;
 use crate::sockets;
 use manifests::{Destination, Outside, WEB_PORTS};
 use protocol::addresses::{is_public_address, is_same_home};
@@ -74,13 +73,11 @@ impl Broker {
 
     /// Whether an address is public, and outside the local networks of this host and all members.
     pub(crate) fn is_internet(&self, address: SocketAddr) -> bool {
-        let roster = self
-            .remote_nodes
-            .as_ref()
-            .and_then(|nodes| nodes.mesh.roster());
+        let nodes = self.remote_nodes.iter();
+        let mut members = nodes.flat_map(|nodes| nodes.mesh.member_addresses());
         let is_other_network = |own: IpAddr| !is_same_home(own, address.ip());
         is_public_address(address.ip())
-            && member_addresses(roster).all(is_other_network)
+            && members.all(is_other_network)
             && sockets::source_for(address).is_some_and(is_other_network)
     }
 

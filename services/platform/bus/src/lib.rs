@@ -9,10 +9,10 @@
 //! descriptor and to get the roster, and the resolver, for the addresses of hosts that the operator
 //! has configured.
 //!
-//! Never carries data between processes. It keeps a duplicate of each connection for `shutdown(2)`,
-//! and neither reads nor writes it. Outside the node it connects only to addresses that the
-//! operator has configured, to the classes of addresses that a manifest names, to nodes in the
-//! roster, and to the node that issued this node's join token.
+//! Carries no data between processes, except the encrypted gossip of membership. It keeps a
+//! duplicate of each connection for `shutdown(2)`, and neither reads nor writes it. Outside the
+//! node it connects only to addresses that the operator has configured, to the classes of addresses
+//! that a manifest names, to the addresses of members, and to the nodes in this node's join token.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -21,6 +21,7 @@ mod connections;
 mod dials;
 mod doors;
 mod host_names;
+mod membership;
 mod mesh;
 mod remote_nodes;
 mod remote_services;
@@ -153,7 +154,9 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
         }
     };
     supervisor.ready(ready_message(&sockets, remote_nodes.as_ref()))?;
-    let remote_nodes = remote_nodes.map(|(identity, records)| RemoteNodes::new(identity, records));
+    let remote_nodes = remote_nodes.zip(sockets.mesh_address().parse().ok());
+    let remote_nodes =
+        remote_nodes.map(|((identity, records), bound)| RemoteNodes::new(identity, records, bound));
     let mut broker = Broker::new(policy, sockets, doors, supply, clients, remote_nodes);
     broker.supplies.spawner = spawner_supply;
     broker.serve(&supervisor, built_in)

@@ -3,44 +3,45 @@
 
 use crate::broker::{Broker, system_error};
 use crate::connections::RemotePeer;
+use crate::membership::{JOINING_SERVICE, MembershipState};
 use crate::mesh::{
-    Authorization, AuthorizedSession, Dial, DialResult, Identity, Mesh, Purpose, Records,
+    Authorization, AuthorizedSession, Crossing, Dial, Event, Identity, Mesh, Opened, Purpose,
+    Records,
 };
 use protocol::Channel;
 use protocol::bus::{
     Accept, BusError, ConnectAnswer, Door, NAME_BYTES_MAX, Origin, REMOTE_TIMEOUT_MS,
 };
-use protocol::cluster::{Admission, NodeKey, Roster};
-use protocol::membership::{Membership, MembershipAnswer, MembershipCall};
+use protocol::cluster::{NodeKey, Roster, address_of};
+use protocol::membership::MembershipCall;
 use protocol::mesh::OpenRemote;
+use protocol::paths::Path;
 use protocol::relay::{ABOUT_BYTES_MAX, RELAYED_MAX, Relay, RelayRequest};
-use protocol::text::count;
 use protocol::tls::SessionKeys;
 use protocol::trace::Side;
-use protocol::wire::{Conversation, Numbered};
+use protocol::wire::Conversation;
 use runtime::trace;
 use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, SendFlags, Shutdown, SocketFlags, SocketType, shutdown, socketpair,
 };
-use std::os::fd::{AsFd, OwnedFd};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 /// The service that handles TLS records if the kernel does not.
 pub(crate) const RELAY: &str = "relay";
-/// The service that requests admission for a new node, and the service that grants it.
-const JOINING_SERVICE: &str = "membership";
-const ADMITTING_SERVICE: &str = "metadata";
 /// The maximum number of connections from one other node to one service of this node.
 const PER_NODE_MAX: usize = 64;
 /// The maximum number of connections from all other nodes together. Each needs two descriptors.
 const INCOMING_MAX: usize = 1_024;
+/// The number of connections in the relay from which it forwards no more for other members. The
+/// rest is reserved for this node's own.
+const FORWARDING_RELAYED_MAX: usize = RELAYED_MAX * 3 / 4;
 /// The maximum number of connections from non-members that request admission, and the time limit of
 /// each.
 const UNKNOWN_MAX: usize = 8;
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
-/// The initial and the maximum delay between join attempts. The delay doubles each time.
-const JOIN_RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// The state of the connections to other nodes.
 pub(crate) struct RemoteNodes {
@@ -48,21 +49,16 @@ pub(crate) struct RemoteNodes {
     records: Records,
     /// Our end of the connection to the relay.
     relay: Option<Channel>,
-    /// Whether a request for the roster is pending at membership.
-    roster_requested: bool,
-    next_join: Instant,
-    join_delay: Duration,
+    pub(crate) membership: MembershipState,
 }
 
 impl RemoteNodes {
-    pub(crate) fn new(identity: Identity, records: Records) -> Self {
+    pub(crate) fn new(identity: Identity, records: Records, bound: SocketAddr) -> Self {
         Self {
-            mesh: Mesh::new(identity),
+            mesh: Mesh::new(identity, bound),
             records,
             relay: None,
-            roster_requested: false,
-            next_join: Instant::now(),
-            join_delay: JOIN_RETRY_DELAYS.0,
+            membership: MembershipState::new(),
         }
     }
 
@@ -93,7 +89,7 @@ impl RemoteNodes {
             key: entry.key,
             open,
         };
-        self.mesh.dial(dial, &entry.mesh, deadline)
+        self.mesh.dial(dial, address_of(&entry.mesh), deadline)
     }
 }
 
@@ -120,17 +116,15 @@ impl Broker {
 
     /// Makes progress on all connections to other nodes.
     pub(crate) fn advance_remote_nodes(&mut self) {
+        let Some(listener) = self.sockets.mesh() else {
+            return;
+        };
         let Some(mut remote_nodes) = self.remote_nodes.take() else {
             return;
         };
-        if let Some(listener) = self.sockets.mesh() {
-            for (dial, result) in remote_nodes.mesh.advance(listener) {
-                self.finish_dial(&mut remote_nodes, dial, result);
-            }
-        }
         let can_hand_over = remote_nodes.can_hand_over();
         let mut denied = Vec::new();
-        let sessions = remote_nodes.mesh.authorized_sessions(|key, roster, open| {
+        let events = remote_nodes.mesh.advance(listener, |key, roster, open| {
             let authorization = self.authorize(can_hand_over, key, roster, open);
             // A request for a service that has moved is not a policy violation.
             if let Authorization::Denied(error) = &authorization
@@ -143,13 +137,62 @@ impl Broker {
         for (key, open, error) in denied {
             log_problem(&mut remote_nodes.mesh, &key, &open, &error);
         }
-        for session in sessions {
-            self.deliver_incoming(&mut remote_nodes, session);
+        for event in events {
+            match event {
+                Event::Dialled(dial, result) => self.finish_dial(&mut remote_nodes, dial, *result),
+                Event::Authorized(session) => self.deliver_incoming(&mut remote_nodes, *session),
+                Event::Crossing(crossing) => self.forward(&remote_nodes, &crossing),
+                Event::Gossip(datagram) => {
+                    self.call_membership(MembershipCall::Datagram(datagram), &[]);
+                }
+                Event::PathsChanged => {
+                    self.cut_outdated_relaying(&remote_nodes);
+                    self.report_paths(&mut remote_nodes);
+                }
+            }
         }
         let now = Instant::now();
         self.connections
             .cut_remote(|peer| peer.until.is_some_and(|until| until <= now));
         self.remote_nodes = Some(remote_nodes);
+    }
+
+    /// Cuts the connections through a member that has failed or is no longer needed. Their clients
+    /// connect again, on the best path.
+    fn cut_outdated_relaying(&mut self, remote_nodes: &RemoteNodes) {
+        let links = &remote_nodes.mesh.links;
+        self.connections.cut_remote(|peer| {
+            peer.via
+                .is_some_and(|via| links.has_link(&peer.key) || !links.has_link(&via))
+        });
+    }
+
+    /// Hands a connection between two other members to the relay. Dropping it tells both that it
+    /// has failed.
+    fn forward(&mut self, remote_nodes: &RemoteNodes, crossing: &Crossing) {
+        let (Some(relay), Some(roster)) = (&remote_nodes.relay, remote_nodes.mesh.roster()) else {
+            return;
+        };
+        let are_members = crossing.iter().all(|(key, _)| roster.member(key).is_some());
+        if !are_members || self.connections.relayed_count() >= FORWARDING_RELAYED_MAX {
+            return;
+        }
+        let is_kept = crossing.iter().all(|(key, socket)| {
+            let peer = RemotePeer {
+                key: *key,
+                member: true,
+                relayed: true,
+                via: None,
+                until: None,
+            };
+            let kept = self
+                .connections
+                .keep_remote(None, None, peer, &[socket.as_fd()]);
+            kept.is_ok()
+        });
+        let [from, to] = crossing.each_ref().map(|(key, _)| roster.name_of(key));
+        let ends = crossing.each_ref().map(|(_, socket)| socket.as_fd());
+        let _ = send_to_relay(relay, is_kept, None, &format!("{from} to {to}"), ends);
     }
 
     /// Grants or denies another node's request for one of our services.
@@ -222,6 +265,7 @@ impl Broker {
             key,
             member,
             relayed: matches!(remote_nodes.records, Records::Relay(_)),
+            via: None,
             until: (!member).then(|| Instant::now() + ADMISSION_TIMEOUT),
         };
         let about = match &origin {
@@ -245,18 +289,29 @@ impl Broker {
     }
 
     /// Handles the result of a connection that was dialled for a service or for joining.
-    fn finish_dial(&mut self, remote_nodes: &mut RemoteNodes, dial: Dial, result: DialResult) {
+    fn finish_dial(
+        &mut self,
+        remote_nodes: &mut RemoteNodes,
+        dial: Dial,
+        result: Result<Opened, BusError>,
+    ) {
         let (purpose, node, key, open) = (dial.purpose, dial.node, dial.key, dial.open);
         let (client, service, conversation) = (&open.client, &open.service, &open.conversation);
         let is_join = purpose == Purpose::Join;
         let result = match result {
             // The client has exited.
             Ok(_) if !is_join && !self.clients.contains_key(client) => return,
-            Ok((socket, keys)) => {
+            // Another contact in the token has responded first.
+            Ok(_) if is_join && self.connections.is_joining(JOINING_SERVICE) => return,
+            Ok(Opened { socket, keys, path }) => {
                 let peer = RemotePeer {
                     key,
                     member: !is_join,
                     relayed: matches!(remote_nodes.records, Records::Relay(_)),
+                    via: match path {
+                        Path::Relayed(relay) => Some(relay),
+                        Path::Direct(_) | Path::Reverse => None,
+                    },
                     until: is_join.then(|| Instant::now() + ADMISSION_TIMEOUT),
                 };
                 let about = format!("{client} to {service} on {node}");
@@ -285,8 +340,8 @@ impl Broker {
                 None => self.refuse(&client, id, error),
                 Some(until) => self.retry_elsewhere(id, open, until, error),
             },
-            (Purpose::Join, Ok(end)) => self.deliver_to_membership(&end),
-            (Purpose::Join, Err(_)) => {}
+            (Purpose::Join, Ok(end)) => self.request_admission(remote_nodes, &end),
+            (Purpose::Join, Err(_)) | (Purpose::Link, _) => {}
         }
     }
 
@@ -316,23 +371,9 @@ impl Broker {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let pair = socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None);
         let (end, relay_end) = pair.map_err(system_error)?;
-        let relayed = RelayRequest {
-            keys,
-            about: about.chars().take(ABOUT_BYTES_MAX / 4).collect(),
-        };
-        let borrowed = [socket.as_fd(), relay_end.as_fd()];
-        let kept = self
-            .connections
-            .keep_remote(client, server, peer, &borrowed);
-        let sent = relay.send_message::<Relay>(&relayed, &borrowed, SendFlags::DONTWAIT);
-        if kept.is_err() || sent.is_err() {
-            // Never hand out a connection that the bus cannot shut down later.
-            for end in borrowed {
-                let _ = shutdown(end, Shutdown::Both);
-            }
-            return Err(BusError::Unavailable);
-        }
-        Ok(end)
+        let ends = [socket.as_fd(), relay_end.as_fd()];
+        let kept = self.connections.keep_remote(client, server, peer, &ends);
+        send_to_relay(relay, kept.is_ok(), Some(keys), about, ends).map(|()| end)
     }
 
     /// Opens the bus's own connection to the relay.
@@ -350,145 +391,34 @@ impl Broker {
             remote_nodes.relay = None;
         }
     }
+}
 
-    /// Allows the next request for the roster.
-    pub(crate) fn allow_roster_request(&mut self) {
-        if let Some(remote_nodes) = &mut self.remote_nodes {
-            remote_nodes.roster_requested = false;
-        }
+/// Sends a connection to the relay if the bus has kept duplicates of its ends. Otherwise the bus
+/// could not cut it later, so it is shut down.
+fn send_to_relay(
+    relay: &Channel,
+    is_kept: bool,
+    keys: Option<SessionKeys>,
+    about: &str,
+    ends: [BorrowedFd<'_>; 2],
+) -> Result<(), BusError> {
+    let about = about.chars().take(ABOUT_BYTES_MAX / 4).collect();
+    let request = RelayRequest { keys, about };
+    if is_kept
+        && relay
+            .send_message::<Relay>(&request, &ends, SendFlags::DONTWAIT)
+            .is_ok()
+    {
+        return Ok(());
     }
-
-    /// Requests the roster from membership, unless a request is pending.
-    pub(crate) fn request_roster(&mut self) {
-        let (Some(remote_nodes), Some(membership)) = (&mut self.remote_nodes, &self.membership)
-        else {
-            return;
-        };
-        if remote_nodes.roster_requested {
-            return;
-        }
-        let call = Numbered {
-            id: 0,
-            body: MembershipCall::Roster {
-                newer_than: remote_nodes.mesh.version(),
-            },
-        };
-        let sent = membership.send_message::<Membership>(&call, &[], SendFlags::DONTWAIT);
-        remote_nodes.roster_requested = sent.is_ok();
+    for end in ends {
+        let _ = shutdown(end, Shutdown::Both);
     }
-
-    /// Handles an answer from membership.
-    pub(crate) fn handle_membership_answer(&mut self, answer: MembershipAnswer) {
-        match answer {
-            MembershipAnswer::Roster(roster) => {
-                self.allow_roster_request();
-                if let Some(roster) = roster {
-                    self.update_roster(roster);
-                }
-            }
-            MembershipAnswer::JoinRequired { mesh, key } => {
-                self.allow_roster_request();
-                self.join(&mesh, key);
-            }
-            MembershipAnswer::Refused => self.allow_roster_request(),
-            // `Using` acknowledges the UDP descriptor. The bus never makes the other calls.
-            MembershipAnswer::Using
-            | MembershipAnswer::Members(_)
-            | MembershipAnswer::Own(_)
-            | MembershipAnswer::Stored => {}
-        }
-    }
-
-    /// Applies a newer roster. Former members lose every connection at once. Connections that were
-    /// dialled to a member's old address are cut as well: after a change of IP address, nothing at
-    /// the old address resets them, and TCP would wait for its timeout.
-    fn update_roster(&mut self, roster: Roster) {
-        let Some(remote_nodes) = &mut self.remote_nodes else {
-            return;
-        };
-        let known = remote_nodes.mesh.version();
-        if roster.version < known {
-            return;
-        }
-        let cut = self
-            .connections
-            .cut_remote(|peer| peer.member && roster.member(&peer.key).is_none());
-        let has_moved = |key: &NodeKey| {
-            let before = remote_nodes
-                .mesh
-                .roster()
-                .and_then(|before| before.member(key));
-            let both = before.zip(roster.member(key));
-            both.is_some_and(|(before, now)| before.mesh != now.mesh)
-        };
-        let moved = self.connections.cut_dialled(|peer| has_moved(&peer.key));
-        if moved > 0 {
-            runtime::info!(
-                "closed {} to outdated addresses",
-                count(moved, "connection")
-            );
-        }
-        // Membership returns the same version again if an address has changed.
-        if roster.version > known {
-            runtime::info!(
-                "cluster {}: roster {}, {}; closed {} of former members",
-                roster.cluster,
-                roster.version,
-                count(roster.members().count(), "member"),
-                count(cut, "connection")
-            );
-        }
-        remote_nodes.mesh.update_roster(roster);
-        remote_nodes.join_delay = JOIN_RETRY_DELAYS.0;
-    }
-
-    /// Connects membership to the node that issued the join token, one attempt at a time.
-    fn join(&mut self, address: &str, key: NodeKey) {
-        let now = Instant::now();
-        let busy = self.connections.is_joining(JOINING_SERVICE);
-        let Some(remote_nodes) = &mut self.remote_nodes else {
-            return;
-        };
-        if busy
-            || remote_nodes.mesh.is_joining()
-            || now < remote_nodes.next_join
-            || !remote_nodes.can_hand_over()
-        {
-            return;
-        }
-        remote_nodes.next_join = now + remote_nodes.join_delay;
-        remote_nodes.join_delay = (remote_nodes.join_delay * 2).min(JOIN_RETRY_DELAYS.1);
-        let open = OpenRemote {
-            client: JOINING_SERVICE.into(),
-            service: ADMITTING_SERVICE.into(),
-            conversation: Admission::NAME.into(),
-        };
-        let dial = Dial {
-            purpose: Purpose::Join,
-            node: "the inviting node".into(),
-            key,
-            open,
-        };
-        // The mesh logs a failure.
-        let _ = remote_nodes.mesh.dial(dial, address, dial_deadline());
-    }
-
-    fn deliver_to_membership(&self, end: &OwnedFd) {
-        let call = Numbered {
-            id: 0,
-            body: MembershipCall::Join,
-        };
-        let sent = self.membership.as_ref().map(|membership| {
-            membership.send_message::<Membership>(&call, &[end.as_fd()], SendFlags::DONTWAIT)
-        });
-        if !matches!(sent, Some(Ok(()))) {
-            let _ = shutdown(end, Shutdown::Both);
-        }
-    }
+    Err(BusError::Unavailable)
 }
 
 /// The deadline of a connection attempt that starts now.
-fn dial_deadline() -> Instant {
+pub(crate) fn dial_deadline() -> Instant {
     Instant::now() + Duration::from_millis(REMOTE_TIMEOUT_MS)
 }
 

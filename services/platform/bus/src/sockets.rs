@@ -86,11 +86,14 @@ impl Sockets {
             |errno| Error::Socket("gossip".into(), bind_error(settings.gossip, errno));
         Ok(Self {
             optional: optional.collect::<Result<_, Error>>()?,
-            mesh: settings.mesh.map(|at| tcp("mesh", at)).transpose()?,
+            mesh: settings
+                .mesh
+                .map(|at| tcp("mesh", supported(at)))
+                .transpose()?,
             s3: tcp("s3", settings.s3)?,
             control: unix("control")?,
             backup: unix("backup")?,
-            gossip: udp_socket(settings.gossip).map_err(gossip_error)?,
+            gossip: udp_socket(supported(settings.gossip)).map_err(gossip_error)?,
             outside: settings.destinations,
             service_listeners: BTreeMap::new(),
             router: None,
@@ -163,6 +166,15 @@ impl Sockets {
 
     pub(crate) fn s3_address(&self) -> String {
         address_of(self.s3.as_fd())
+    }
+}
+
+/// Replaces the IPv6 wildcard address with that of IPv4 on a kernel without IPv6.
+fn supported(address: SocketAddr) -> SocketAddr {
+    let lacks_ipv6 = || inet_socket(&address, SocketType::DGRAM).err() == Some(Errno::AFNOSUPPORT);
+    match address.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6() {
+        true => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
+        false => address,
     }
 }
 

@@ -1,16 +1,16 @@
 //! Incoming sessions, from accept(2) to the answer. Their limits ensure that non-members cannot
 //! block members.
 
-use super::session::Session;
+use super::session::{Opening, Session, present_ticket};
 use super::{Identity, MeshError};
 use crate::sockets;
 use protocol::bus::{BusError, Origin, REMOTE_TIMEOUT_MS};
 use protocol::cluster::{NodeKey, Roster};
-use protocol::mesh::OpenRemote;
+use protocol::mesh::{OpenRemote, Ticket};
 use protocol::tls::SessionKeys;
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
@@ -46,6 +46,14 @@ pub(crate) struct AuthorizedSession {
     pub(crate) keys: SessionKeys,
 }
 
+/// A connection that has left the incoming sessions.
+pub(super) enum Arrival {
+    Service(Box<AuthorizedSession>),
+    /// A link of this member, from this address.
+    Link(NodeKey, IpAddr, Box<Session>),
+    Ticket(Ticket, OwnedFd),
+}
+
 struct IncomingSession {
     session: Session,
     address: IpAddr,
@@ -56,6 +64,12 @@ struct IncomingSession {
 }
 
 enum Stage {
+    /// Connecting to a member that has asked for that, to present this ticket.
+    CallingBack(Ticket),
+    /// Waiting for a ticket, or for the start of a handshake.
+    Accepted,
+    /// The peer has presented this ticket.
+    Presented(Ticket),
     /// Waiting for the handshake and the request.
     Handshake,
     /// Waiting for authorization.
@@ -96,27 +110,46 @@ impl IncomingSessions {
                 Err(Errno::CONNABORTED | Errno::INTR) => continue,
                 Err(_) => break,
             };
-            let is_unknown = !is_known(&address);
-            let tls = match self.has_room(&address, is_unknown) {
-                true => identity.accept(),
-                false => {
-                    let why = format!("{address}: too many concurrent handshakes");
-                    problems.push((address, why));
-                    continue;
-                }
-            };
-            match tls {
-                Ok(tls) => self.all.push(IncomingSession {
-                    session: Session::new(socket, tls),
-                    address,
-                    is_unknown,
-                    stage: Stage::Handshake,
-                    until: now + Duration::from_millis(REMOTE_TIMEOUT_MS),
-                }),
-                Err(error) => problems.push((address, format!("{address}: {error}"))),
+            let peer = (address, !is_known(&address));
+            if let Err(error) = self.add(socket, peer, Stage::Accepted, identity, now) {
+                problems.push((address, format!("{address}: {error}")));
             }
         }
         problems
+    }
+
+    /// Connects to a member at its request. After the ticket, the connection is treated like an
+    /// accepted one.
+    pub(super) fn call_back(
+        &mut self,
+        address: SocketAddr,
+        ticket: Ticket,
+        identity: &Identity,
+        now: Instant,
+    ) -> Result<(), MeshError> {
+        let (socket, stage) = (sockets::dial(address)?, Stage::CallingBack(ticket));
+        self.add(socket, (address.ip(), false), stage, identity, now)
+    }
+
+    fn add(
+        &mut self,
+        socket: OwnedFd,
+        (address, is_unknown): (IpAddr, bool),
+        stage: Stage,
+        identity: &Identity,
+        now: Instant,
+    ) -> Result<(), MeshError> {
+        if self.all.len() >= INCOMING_MAX || !self.has_room(&address, is_unknown) {
+            return Err(MeshError::Busy);
+        }
+        self.all.push(IncomingSession {
+            session: Session::new(socket, identity.accept()?),
+            address,
+            is_unknown,
+            stage,
+            until: now + Duration::from_millis(REMOTE_TIMEOUT_MS),
+        });
+        Ok(())
     }
 
     fn has_room(&self, address: &IpAddr, is_unknown: bool) -> bool {
@@ -142,20 +175,23 @@ impl IncomingSessions {
         roster: Option<&Roster>,
         mut authorize: impl FnMut(&NodeKey, Option<&Roster>, &OpenRemote) -> Authorization,
         now: Instant,
-    ) -> (Vec<AuthorizedSession>, Problems) {
-        let (mut authorized_sessions, mut problems) = (Vec::new(), Vec::new());
+    ) -> (Vec<Arrival>, Problems) {
+        let (mut arrivals, mut problems) = (Vec::new(), Vec::new());
         for mut entry in std::mem::take(&mut self.all) {
-            let authorize_request = |key: &NodeKey, open: &OpenRemote| authorize(key, roster, open);
+            let authorize_request = |key: &NodeKey, open: &OpenRemote| match is_link(open) {
+                true => authorize_link(key, roster),
+                false => authorize(key, roster, open),
+            };
             match entry.advance(authorize_request, now) {
                 Ok(false) => self.all.push(entry),
-                Ok(true) => authorized_sessions.extend(entry.into_authorized()),
+                Ok(true) => arrivals.extend(entry.into_arrival()),
                 Err(error) => {
                     let address = entry.address;
                     problems.push((address, format!("connection from {address}: {error}")));
                 }
             }
         }
-        (authorized_sessions, problems)
+        (arrivals, problems)
     }
 
     pub(super) fn poll_set<'a>(
@@ -166,10 +202,10 @@ impl IncomingSessions {
         let listener = room.then(|| PollFd::from_borrowed_fd(listener, PollFlags::IN));
         let incoming = self.all.iter().filter_map(|entry| {
             let poll_flags = match entry.stage {
-                Stage::Handshake => entry.session.poll_flags(),
+                Stage::Accepted | Stage::Handshake => entry.session.poll_flags(),
                 // The peer must not send anything before the answer.
-                Stage::Requested { .. } => return None,
-                Stage::Answered(_) => PollFlags::OUT,
+                Stage::Requested { .. } | Stage::Presented(_) => return None,
+                Stage::CallingBack(_) | Stage::Answered(_) => PollFlags::OUT,
             };
             Some(PollFd::from_borrowed_fd(entry.session.as_fd(), poll_flags))
         });
@@ -179,9 +215,24 @@ impl IncomingSessions {
     pub(super) fn deadline(&self) -> Option<Instant> {
         let each = |entry: &IncomingSession| match &entry.stage {
             Stage::Requested { service_until, .. } => *service_until,
-            Stage::Handshake | Stage::Answered(_) => entry.until,
+            _ => entry.until,
         };
         self.all.iter().map(each).min()
+    }
+}
+
+fn is_link(open: &OpenRemote) -> bool {
+    *open == OpenRemote::link()
+}
+
+/// Every member may open a link.
+fn authorize_link(key: &NodeKey, roster: Option<&Roster>) -> Authorization {
+    match roster.and_then(|roster| roster.member(key)) {
+        Some(node) => Authorization::Granted(Origin::Member {
+            name: node.name.clone(),
+            key: *key,
+        }),
+        None => Authorization::Denied(BusError::UnknownToPeer),
     }
 }
 
@@ -192,6 +243,22 @@ impl IncomingSession {
         mut authorize: impl FnMut(&NodeKey, &OpenRemote) -> Authorization,
         now: Instant,
     ) -> Result<bool, MeshError> {
+        if let Stage::CallingBack(ticket) = self.stage
+            && sockets::is_connected(self.session.as_fd())?
+        {
+            present_ticket(self.session.as_fd(), ticket)?;
+            self.stage = Stage::Handshake;
+        }
+        if let Stage::Accepted = self.stage {
+            match self.session.receive_opening()? {
+                Some(Opening::Ticket(ticket)) => {
+                    self.stage = Stage::Presented(ticket);
+                    return Ok(true);
+                }
+                Some(Opening::Handshake) => self.stage = Stage::Handshake,
+                None => {}
+            }
+        }
         if let Stage::Handshake = self.stage
             && let Some(open) = self.session.receive::<OpenRemote>()?
         {
@@ -237,18 +304,25 @@ impl IncomingSession {
         }
     }
 
-    fn into_authorized(self) -> Option<AuthorizedSession> {
-        let Stage::Answered(Some((key, origin, open))) = self.stage else {
-            return None;
+    fn into_arrival(self) -> Option<Arrival> {
+        let (key, origin, open) = match self.stage {
+            Stage::Presented(ticket) => {
+                return Some(Arrival::Ticket(ticket, self.session.into_socket()));
+            }
+            Stage::Answered(granted) => granted?,
+            _ => return None,
         };
+        if is_link(&open) {
+            return Some(Arrival::Link(key, self.address, Box::new(self.session)));
+        }
         // Rejects a peer that sent extra data after its request.
         let (socket, keys) = self.session.into_keys().ok()?;
-        Some(AuthorizedSession {
+        Some(Arrival::Service(Box::new(AuthorizedSession {
             key,
             origin,
             open,
             socket,
             keys,
-        })
+        })))
     }
 }

@@ -5,33 +5,47 @@
 //! sessions have total, per-address, size and time limits, so slow or unauthenticated peers cannot
 //! block members.
 
+mod candidates;
+mod crossings;
 mod identity;
 mod incoming;
+mod indirect;
 mod kernel;
+mod link;
+mod links;
+mod outgoing;
+mod peer;
 mod session;
 #[cfg(test)]
 mod tests;
+mod topology;
 
+pub(crate) use crossings::Crossing;
 pub(crate) use identity::Identity;
 pub(crate) use incoming::{Authorization, AuthorizedSession};
 pub(crate) use kernel::Records;
+pub(crate) use outgoing::{Dial, Purpose};
 
-use crate::sockets;
-use incoming::IncomingSessions;
+use crossings::Crossings;
+use incoming::{Arrival, IncomingSessions};
+use links::Links;
+use outgoing::{Outgoing, State};
 use protocol::bus::{BusError, REASON_BYTES_MAX};
-use protocol::cluster::{NodeKey, Roster};
+use protocol::cluster::{NodeKey, Roster, address_of};
 use protocol::mesh::OpenRemote;
+use protocol::paths::{Contact, Path};
 use protocol::text::{count, os_error};
 use protocol::tls::SessionKeys;
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::PollFd;
 use rustix::io::Errno;
 use session::Session;
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
+/// The timeout for opening a link.
+const LINK_DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of nodes and addresses tracked for log deduplication.
 const PROBLEMS_MAX: usize = 256;
 /// The maximum number of log lines about non-members per interval. It keeps peers with random keys
@@ -60,9 +74,15 @@ pub(crate) enum MeshError {
     /// The session timed out: [`protocol::bus::REMOTE_TIMEOUT_MS`] or less.
     #[error("timed out")]
     Timeout,
-    /// The address in the roster is invalid.
-    #[error("invalid address {0:?}: expected IP:PORT")]
-    Address(String),
+    /// The link that a reverse or relayed connection needs has failed, or the relay has refused.
+    #[error("the path is no longer available")]
+    NoLink,
+    /// The other node has the same private address in another home.
+    #[error("this node has the same address, and no other path is known")]
+    OwnAddress,
+    /// There is no room for another incoming session.
+    #[error("too many concurrent handshakes")]
+    Busy,
 }
 
 fn describe_tls(error: &rustls::Error) -> String {
@@ -75,56 +95,25 @@ fn describe_tls(error: &rustls::Error) -> String {
     }
 }
 
-/// The purpose of an outgoing session.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// For the call `id` of a local service. `until` is set if the call is for a placed service,
-    /// and is the overall deadline for attempts across all of its nodes.
-    Service {
-        client: String,
-        id: u32,
-        until: Option<Instant>,
-    },
-    /// For this node itself, to join the cluster.
-    Join,
+/// A connection to another node that is ready for the hand-over.
+pub(crate) struct Opened {
+    pub(crate) socket: OwnedFd,
+    pub(crate) keys: SessionKeys,
+    pub(crate) path: Path,
 }
 
-impl Purpose {
-    /// Whether the call may be retried on another node.
-    pub(crate) fn is_for_placed_service(&self) -> bool {
-        matches!(self, Self::Service { until: Some(_), .. })
-    }
-
-    fn is_for_client(&self, name: &str) -> bool {
-        matches!(self, Self::Service { client, .. } if client == name)
-    }
-}
-
-/// The peer and the request of an outgoing session.
-pub(crate) struct Dial {
-    pub(crate) purpose: Purpose,
-    /// The other node: its name, or a description.
-    pub(crate) node: String,
-    pub(crate) key: NodeKey,
-    pub(crate) open: OpenRemote,
-}
-
-/// The socket and the record keys of an outgoing session.
-pub(crate) type DialResult = Result<(OwnedFd, SessionKeys), BusError>;
-
-/// A session that this bus has started.
-struct Outgoing {
-    dial: Dial,
-    address: SocketAddr,
-    state: State,
-    until: Instant,
-}
-
-enum State {
-    /// The TCP connection is in progress.
-    Connecting(OwnedFd),
-    /// The request is sent when the handshake is complete. Then the answer is awaited.
-    Handshake(Box<Session>),
+/// A result of [`Mesh::advance`].
+pub(crate) enum Event {
+    /// An outgoing session has ended.
+    Dialled(Dial, Box<Result<Opened, BusError>>),
+    /// An incoming session must be delivered to its service.
+    Authorized(Box<AuthorizedSession>),
+    /// Two other members wait for this node to forward their connection.
+    Crossing(Crossing),
+    /// A datagram for membership.
+    Gossip(Vec<u8>),
+    /// The paths to members may have changed.
+    PathsChanged,
 }
 
 /// All sessions in progress between this bus and others.
@@ -133,6 +122,8 @@ pub(crate) struct Mesh {
     roster: Option<Roster>,
     incoming: IncomingSessions,
     calls: Vec<Outgoing>,
+    pub(crate) links: Links,
+    crossings: Crossings,
     last_problems: BTreeMap<String, String>,
     /// The start of the current interval, and the number of lines about non-members in it,
     /// including suppressed ones.
@@ -140,8 +131,11 @@ pub(crate) struct Mesh {
 }
 
 impl Mesh {
-    pub(crate) fn new(identity: Identity) -> Self {
+    /// `bound` is the address of the mesh listener.
+    pub(crate) fn new(identity: Identity, bound: SocketAddr) -> Self {
         Self {
+            links: Links::new(identity.key(), bound),
+            crossings: Crossings::default(),
             identity,
             roster: None,
             incoming: IncomingSessions::default(),
@@ -165,34 +159,49 @@ impl Mesh {
     /// nodes must retry. Sessions to former members end.
     pub(crate) fn update_roster(&mut self, roster: Roster) {
         self.incoming.drop_authorized();
+        self.links.update_roster(&roster);
         self.roster = Some(roster);
     }
 
-    /// Starts a session with the node at `address`, which must authenticate with its key, and gives
-    /// up at `until`. Unless it fails at once, [`Mesh::advance`] returns the result.
+    /// Starts a session with a node, which must authenticate with its key, and gives up at `until`.
+    /// `address` is used if the links know no path. Unless it fails at once, [`Mesh::advance`]
+    /// returns the result.
     pub(crate) fn dial(
         &mut self,
         dial: Dial,
-        address: &str,
+        address: Option<SocketAddr>,
         until: Instant,
     ) -> Result<(), BusError> {
-        let parsed = address.parse().or(Err(MeshError::Address(address.into())));
-        let (address, socket) = parsed
-            .and_then(|at| Ok((at, sockets::dial(at)?)))
-            .map_err(|error| self.report_failure(&dial.node, address, &error))?;
+        let best = self.links.path(&dial.key);
+        let best = best.filter(|_| dial.purpose != Purpose::Link);
+        let path = best.or(address.map(Path::Direct));
+        let path =
+            path.ok_or_else(|| BusError::Unreachable(format!("{} has no address", dial.node)))?;
+        let state = State::begin(path, dial.key, &mut self.links)
+            .map_err(|error| self.report_failure(&dial, path, &error))?;
         self.calls.push(Outgoing {
             dial,
-            address,
-            state: State::Connecting(socket),
+            path,
+            state,
             until,
         });
         Ok(())
     }
 
     /// Logs a failed session, and returns the error for its client.
-    fn report_failure(&mut self, node: &str, address: impl Display, error: &MeshError) -> BusError {
-        let mut why = format!("{node} at {address}: {}", os_error(error));
-        self.log_problem(&format!("node {node}"), &why);
+    fn report_failure(&mut self, dial: &Dial, path: Path, error: &MeshError) -> BusError {
+        let (node, error) = (&dial.node, os_error(error));
+        let mut why = match (path, &self.roster) {
+            (Path::Direct(address), _) => format!("{node} at {address}: {error}"),
+            (Path::Relayed(relay), Some(roster)) => {
+                format!("{node} through {}: {error}", roster.name_of(&relay))
+            }
+            _ => format!("{node} did not connect back: {error}"),
+        };
+        // Most addresses of a member behind a router never work, so a failed link is no problem.
+        if dial.purpose != Purpose::Link {
+            self.log_problem(&format!("node {node}"), &why);
+        }
         why.truncate(why.floor_char_boundary(REASON_BYTES_MAX));
         BusError::Unreachable(why)
     }
@@ -274,52 +283,131 @@ impl Mesh {
             .retain(|call| !call.dial.purpose.is_for_client(client));
     }
 
-    /// Accepts new connections at `listener`, and makes progress on the outgoing sessions. Returns
-    /// those that have finished.
-    pub(crate) fn advance(&mut self, listener: BorrowedFd<'_>) -> Vec<(Dial, DialResult)> {
-        let now = Instant::now();
-        let is_known = |ip: &IpAddr| member_addresses(self.roster.as_ref()).any(|one| one == *ip);
-        let problems = self
-            .incoming
-            .accept(listener, &self.identity, is_known, now);
-        for (address, why) in problems {
-            self.log_unknown_peer(&format!("address {address}"), &why);
+    /// Makes progress on the links and on all sessions, and accepts new connections at `listener`.
+    /// `authorize` grants or denies the requests of other nodes.
+    pub(crate) fn advance(
+        &mut self,
+        listener: BorrowedFd<'_>,
+        authorize: impl FnMut(&NodeKey, Option<&Roster>, &OpenRemote) -> Authorization,
+    ) -> Vec<Event> {
+        let (mut events, now) = (Vec::new(), Instant::now());
+        for (sender, message) in self.links.receive(now) {
+            events.extend(self.handle_link_message(sender, message, now));
         }
-        let mut finished = Vec::new();
-        for mut call in std::mem::take(&mut self.calls) {
-            let member = self.roster().and_then(|all| all.member(&call.dial.key));
-            if call.dial.purpose != Purpose::Join && member.is_none() {
-                finished.push((call.dial, Err(BusError::NoSuchNode)));
-                continue;
-            }
-            match call.advance(&self.identity, now) {
-                Ok(None) => self.calls.push(call),
-                Ok(Some(answer)) => {
-                    self.log_recovery(&format!("node {}", call.dial.node));
-                    finished.push(call.finish(answer));
+        self.crossings.remove_expired(now);
+        for arrival in self.advance_incoming(listener, authorize, now) {
+            match arrival {
+                Arrival::Service(session) => events.push(Event::Authorized(session)),
+                Arrival::Link(key, ip, session) => {
+                    self.links.add_incoming((key, (ip, 0).into()), *session);
                 }
-                Err(error) => {
-                    let error = self.report_failure(&call.dial.node, call.address, &error);
-                    finished.push((call.dial, Err(error)));
-                }
+                Arrival::Ticket(ticket, socket) => events.extend(self.redeem(ticket, socket)),
             }
         }
-        finished
+        for call in std::mem::take(&mut self.calls) {
+            events.extend(self.advance_outgoing(call, now));
+        }
+        if self.links.refresh(self.roster.as_ref(), now) {
+            for call in &mut self.calls {
+                call.reroute(&mut self.links);
+            }
+            events.push(Event::PathsChanged);
+        }
+        for contact in self.links.take_due_attempts(now) {
+            self.dial_link(contact, now);
+        }
+        events
     }
 
-    /// Authorizes the requests of incoming sessions with `authorize`, and returns the sessions that
-    /// must be delivered to a service.
-    pub(crate) fn authorized_sessions(
+    fn advance_incoming(
         &mut self,
+        listener: BorrowedFd<'_>,
         authorize: impl FnMut(&NodeKey, Option<&Roster>, &OpenRemote) -> Authorization,
-    ) -> Vec<AuthorizedSession> {
-        let now = Instant::now();
-        let (authorized_sessions, problems) =
-            self.incoming.advance(self.roster.as_ref(), authorize, now);
-        for (address, why) in problems {
+        now: Instant,
+    ) -> Vec<Arrival> {
+        let mut incoming = std::mem::take(&mut self.incoming);
+        let is_known = |ip: &IpAddr| self.member_addresses().any(|one| one == *ip);
+        let refused = incoming.accept(listener, &self.identity, is_known, now);
+        let (arrivals, failed) = incoming.advance(self.roster.as_ref(), authorize, now);
+        self.incoming = incoming;
+        for (address, why) in refused.into_iter().chain(failed) {
             self.log_unknown_peer(&format!("address {address}"), &why);
         }
-        authorized_sessions
+        arrivals
+    }
+
+    /// Makes progress on one session, and keeps it unless it has ended.
+    fn advance_outgoing(&mut self, mut call: Outgoing, now: Instant) -> Option<Event> {
+        let member = self.roster().and_then(|all| all.member(&call.dial.key));
+        let answer = match member.is_some() || call.dial.purpose == Purpose::Join {
+            true => call.advance(&self.identity, now),
+            false => Ok(Some(Err(BusError::NoSuchNode))),
+        };
+        let Some(answer) = answer.transpose() else {
+            self.calls.push(call);
+            return None;
+        };
+        let Outgoing {
+            dial, path, state, ..
+        } = call;
+        let session = match (answer, state) {
+            (Err(error), _) => Err(self.report_failure(&dial, path, &error)),
+            (Ok(Ok(())), State::Handshake(session)) => Ok(*session),
+            (Ok(answer), _) => answer.and(Err(BusError::Unavailable)),
+        };
+        match (&dial.purpose, path, session) {
+            (Purpose::Link, Path::Direct(address), Ok(session)) => {
+                self.links.add_outgoing((dial.key, address), session);
+                None
+            }
+            (Purpose::Link, ..) => None,
+            (_, _, session) => {
+                let opened = session.and_then(|session| self.finish(&dial, path, session));
+                Some(Event::Dialled(dial, Box::new(opened)))
+            }
+        }
+    }
+
+    fn finish(&mut self, dial: &Dial, path: Path, session: Session) -> Result<Opened, BusError> {
+        let handed_over = session.into_keys();
+        let (socket, keys) =
+            handed_over.map_err(|error| self.report_failure(dial, path, &error))?;
+        match (&dial.purpose, path) {
+            (Purpose::Join, Path::Direct(address)) => self.links.set_inviter((dial.key, address)),
+            _ => self.log_recovery(&format!("node {}", dial.node)),
+        }
+        Ok(Opened { socket, keys, path })
+    }
+
+    /// Tries to open a link at this address, unless that is in progress.
+    fn dial_link(&mut self, (key, address): Contact, now: Instant) {
+        let is_same = |call: &Outgoing| {
+            (&call.dial.purpose, call.dial.key, call.path)
+                == (&Purpose::Link, key, Path::Direct(address))
+        };
+        if self.calls.iter().any(is_same) {
+            return;
+        }
+        let dial = Dial {
+            purpose: Purpose::Link,
+            node: String::new(),
+            key,
+            open: OpenRemote::link(),
+        };
+        // The links ask again later.
+        let _ = self.dial(dial, Some(address), now + LINK_DIAL_TIMEOUT);
+    }
+
+    /// Cancels the sessions to join the cluster.
+    pub(crate) fn stop_joining(&mut self) {
+        self.calls.retain(|call| call.dial.purpose != Purpose::Join);
+    }
+
+    /// The IP addresses that members have or have had.
+    pub(crate) fn member_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let members = self.roster.iter().flat_map(Roster::members);
+        let listed = members.filter_map(|node| Some(address_of(&node.mesh)?.ip()));
+        listed.chain(self.links.learned_addresses())
     }
 
     /// The descriptors to poll. Includes the listener as long as there is room for more sessions.
@@ -327,61 +415,14 @@ impl Mesh {
         &'a self,
         listener: BorrowedFd<'a>,
     ) -> impl Iterator<Item = PollFd<'a>> {
-        let calls = self.calls.iter().map(|call| match &call.state {
-            State::Connecting(socket) => PollFd::new(socket, PollFlags::OUT),
-            State::Handshake(session) => {
-                PollFd::from_borrowed_fd(session.as_fd(), session.poll_flags())
-            }
-        });
-        self.incoming.poll_set(listener).chain(calls)
+        let calls = self.calls.iter().filter_map(Outgoing::poll_fd);
+        let sessions = self.incoming.poll_set(listener).chain(calls);
+        sessions.chain(self.links.poll_set())
     }
 
-    /// The next deadline of a session.
+    /// The next deadline of a session. The heartbeat of the bus is precise enough for the links.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let calls = self.calls.iter().map(|call| call.until);
         calls.chain(self.incoming.deadline()).min()
     }
-}
-
-impl Outgoing {
-    /// Makes progress. Returns the answer of the other bus when it has arrived.
-    fn advance(
-        &mut self,
-        identity: &Identity,
-        now: Instant,
-    ) -> Result<Option<Result<(), BusError>>, MeshError> {
-        if let State::Connecting(socket) = &self.state
-            && sockets::is_connected(socket.as_fd())?
-        {
-            let socket = rustix::io::fcntl_dupfd_cloexec(socket, 0)?;
-            let mut session = Session::new(socket, identity.dial(self.dial.key)?);
-            session.send(&self.dial.open)?;
-            self.state = State::Handshake(Box::new(session));
-        }
-        let answer = match &mut self.state {
-            State::Connecting(_) => None,
-            State::Handshake(session) => session.receive()?,
-        };
-        if answer.is_none() && self.until <= now {
-            return Err(MeshError::Timeout);
-        }
-        Ok(answer)
-    }
-
-    fn finish(self, answer: Result<(), BusError>) -> (Dial, DialResult) {
-        let result = match (answer, self.state) {
-            (Err(refused), _) => Err(refused),
-            (Ok(()), State::Handshake(session)) => session
-                .into_keys()
-                .map_err(|error| BusError::Unreachable(format!("{}: {error}", self.dial.node))),
-            (Ok(()), State::Connecting(_)) => Err(BusError::Unavailable),
-        };
-        (self.dial, result)
-    }
-}
-
-/// The IP addresses of the members' mesh listeners.
-pub(crate) fn member_addresses(roster: Option<&Roster>) -> impl Iterator<Item = IpAddr> {
-    let members = roster.into_iter().flat_map(Roster::members);
-    members.filter_map(|node| Some(node.mesh.parse::<SocketAddr>().ok()?.ip()))
 }

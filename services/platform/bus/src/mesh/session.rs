@@ -8,7 +8,7 @@
 use super::MeshError;
 use super::identity::node_key;
 use protocol::cluster::NodeKey;
-use protocol::mesh::{MESH_FRAME_BYTES_MAX, Mesh};
+use protocol::mesh::{LINK_FRAME_BYTES_MAX, MESH_FRAME_BYTES_MAX, Mesh, Ticket};
 use protocol::stream::{self, Frames};
 use protocol::tls::{SessionKeys, TlsVersion};
 use protocol::wire;
@@ -25,11 +25,20 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 const HEADER_BYTES: usize = 5;
 /// change_cipher_spec, alert, handshake and application_data.
 const RECORD_KINDS: std::ops::RangeInclusive<u8> = 20..=23;
+/// The header before a ticket. It has the form of a record's header, with a kind that TLS does not
+/// use.
+const TICKET_HEADER: [u8; HEADER_BYTES] = [b'T', 3, 3, 0, size_of::<Ticket>() as u8];
 /// The longest body of a record: 2^14 bytes and the overhead of the encryption (RFC 8446, 5.2).
 const BODY_BYTES_MAX: usize = 16_384 + 256;
 /// The maximum number of bytes that a peer may send before the hand-over. A handshake with raw
 /// public keys needs less than 1 KiB.
 const SESSION_BYTES_MAX: usize = 16 * 1024;
+
+/// How the peer has begun an accepted connection.
+pub(super) enum Opening {
+    Handshake,
+    Ticket(Ticket),
+}
 
 /// A session in progress.
 pub(crate) struct Session {
@@ -39,6 +48,8 @@ pub(crate) struct Session {
     record: Vec<u8>,
     received: usize,
     frames: Frames,
+    /// Whether the session is a link, which is never handed over.
+    is_link: bool,
 }
 
 impl Session {
@@ -50,7 +61,30 @@ impl Session {
             record: Vec::new(),
             received: 0,
             frames: Frames::default(),
+            is_link: false,
         }
+    }
+
+    /// Makes the session a link, whose total length has no limit.
+    pub(super) fn keep_open(&mut self) {
+        self.is_link = true;
+    }
+
+    /// Reads the first record of an accepted connection; `None` if it has not arrived.
+    pub(super) fn receive_opening(&mut self) -> Result<Option<Opening>, MeshError> {
+        let Some(record) = self.read_record()? else {
+            return Ok(None);
+        };
+        let ticket = record.strip_prefix(&TICKET_HEADER);
+        match ticket.and_then(|ticket| ticket.try_into().ok()) {
+            Some(ticket) => Ok(Some(Opening::Ticket(ticket))),
+            None => self.process(&record).map(|()| Some(Opening::Handshake)),
+        }
+    }
+
+    /// Returns the socket of a connection that has presented a ticket.
+    pub(super) fn into_socket(self) -> OwnedFd {
+        self.socket
     }
 
     /// The peer's authenticated key; `None` before the handshake is complete.
@@ -67,7 +101,11 @@ impl Session {
         loop {
             self.flush()?;
             if let Some(frame) = self.frames.next().map_err(|_| MeshError::InvalidMessage)? {
-                if frame.len() > MESH_FRAME_BYTES_MAX {
+                let bytes_max = match self.is_link {
+                    true => LINK_FRAME_BYTES_MAX,
+                    false => MESH_FRAME_BYTES_MAX,
+                };
+                if frame.len() > bytes_max {
                     return Err(MeshError::InvalidMessage);
                 }
                 return wire::decode::<Mesh, T>(frame)
@@ -77,13 +115,17 @@ impl Session {
             let Some(record) = self.read_record()? else {
                 return Ok(None);
             };
-            let result = self.feed(&record);
-            if result.is_err() {
-                // Tries to send the alert that tells the peer the reason.
-                let _ = self.flush();
-            }
-            result?;
+            self.process(&record)?;
         }
+    }
+
+    fn process(&mut self, record: &[u8]) -> Result<(), MeshError> {
+        let result = self.feed(record);
+        if result.is_err() {
+            // Tries to send the alert that tells the peer the reason.
+            let _ = self.flush();
+        }
+        result
     }
 
     fn feed(&mut self, mut record: &[u8]) -> Result<(), MeshError> {
@@ -108,7 +150,9 @@ impl Session {
                 [kind, major, _, high, low, ..] => {
                     let body = usize::from(u16::from_be_bytes([*high, *low]));
                     // Detects another protocol at once, without waiting for a whole record.
-                    if !RECORD_KINDS.contains(kind) || *major != 3 || body > BODY_BYTES_MAX {
+                    let is_known =
+                        RECORD_KINDS.contains(kind) || self.record.starts_with(&TICKET_HEADER);
+                    if !is_known || *major != 3 || body > BODY_BYTES_MAX {
                         return Err(MeshError::InvalidMessage);
                     }
                     HEADER_BYTES + body - self.record.len()
@@ -127,7 +171,7 @@ impl Session {
                 Ok((count, _)) => count,
             };
             self.received += count;
-            if self.received > SESSION_BYTES_MAX {
+            if !self.is_link && self.received > SESSION_BYTES_MAX {
                 return Err(MeshError::InvalidMessage);
             }
             self.record
@@ -188,6 +232,19 @@ impl AsFd for Session {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
+}
+
+pub(super) fn new_ticket() -> Result<Ticket, Errno> {
+    let mut ticket = Ticket::default();
+    rustix::rand::getrandom(&mut ticket, rustix::rand::GetRandomFlags::empty())?;
+    Ok(ticket)
+}
+
+/// Sends a ticket as the first bytes of a connection, whose send buffer is therefore empty.
+pub(super) fn present_ticket(socket: BorrowedFd<'_>, ticket: Ticket) -> Result<(), Errno> {
+    let sent = send_some(socket, &[&TICKET_HEADER, &ticket])?;
+    let is_complete = sent == TICKET_HEADER.len() + ticket.len();
+    is_complete.then_some(()).ok_or(Errno::NOBUFS)
 }
 
 fn errno_of(error: io::Error) -> MeshError {

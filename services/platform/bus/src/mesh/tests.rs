@@ -405,10 +405,11 @@ fn changed_byte_ends_the_connection_and_is_not_delivered() {
 fn new_node_connects_to_the_inviting_node_until_admitted() {
     let (a, b) = (Node::start("a", 1), Node::start("b", 2));
     b.set_answer(roster(1, vec![b.entry()]));
-    a.set_answer(MembershipAnswer::JoinRequired {
-        mesh: b.mesh.clone(),
-        key: b.key,
-    });
+    a.set_answer(MembershipAnswer::JoinRequired(vec![
+        // Another node has the first address.
+        (b.key, a.mesh.parse().unwrap()),
+        (b.key, b.mesh.parse().unwrap()),
+    ]));
     let ours = a.joins.recv_timeout(TIMEOUT).unwrap();
     let (accept, theirs) = b.accept_client();
     assert_eq!(accept.conversation, "admission");

@@ -1,0 +1,80 @@
+//! The addresses at which a member may accept connections. They are only hints: the member
+//! authenticates with its key at any of them.
+
+use protocol::addresses::is_public_address;
+use protocol::paths::ADDRESSES_MAX;
+use std::net::SocketAddr;
+
+/// The addresses of one member, the most recently confirmed one first.
+#[derive(Default)]
+pub(super) struct Candidates(Vec<SocketAddr>);
+
+impl Candidates {
+    /// Adds or confirms an address. Returns whether it is new.
+    pub(super) fn learn(&mut self, address: SocketAddr) -> bool {
+        let ip = address.ip();
+        // These would lead to the host that dials, or nowhere.
+        if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || address.port() == 0 {
+            return false;
+        }
+        let is_new = !self.0.contains(&address);
+        self.0.retain(|known| *known != address);
+        self.0.insert(0, address);
+        self.0.truncate(ADDRESSES_MAX);
+        is_new
+    }
+
+    /// The addresses, in an order that a confirmation does not change.
+    pub(super) fn sorted(&self) -> Vec<SocketAddr> {
+        let mut all = self.0.clone();
+        all.sort();
+        all
+    }
+}
+
+/// Orders working addresses, the best one first: the local network, then IPv6, which needs no NAT.
+pub(super) fn rank(address: SocketAddr) -> impl Ord {
+    (is_public_address(address.ip()), address.is_ipv4())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+
+    fn address(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn nightly_addresses_do_not_displace_a_confirmed_one() {
+        let mut candidates = Candidates::default();
+        let stable = address("192.168.1.20:3901");
+        assert!(candidates.learn(stable));
+        for night in 1..=30 {
+            assert!(candidates.learn(([9, 9, 0, night], 3901).into()));
+            assert!(!candidates.learn(stable));
+        }
+        assert_eq!(candidates.sorted().len(), ADDRESSES_MAX);
+        assert!(candidates.sorted().contains(&address("9.9.0.30:3901")));
+    }
+
+    #[test]
+    fn addresses_of_no_other_host_are_ignored() {
+        for text in [
+            "127.0.0.1:1",
+            "[::1]:1",
+            "0.0.0.0:1",
+            "224.0.0.1:1",
+            "9.9.0.1:0",
+        ] {
+            assert!(!Candidates::default().learn(address(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn local_network_is_preferred_to_ipv6_and_ipv4() {
+        let best_first = ["192.168.1.20:1", "[2a01::1]:1", "9.9.0.1:1"].map(address);
+        assert!(best_first.is_sorted_by(|one, other| rank(*one) < rank(*other)));
+    }
+}

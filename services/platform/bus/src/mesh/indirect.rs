@@ -1,0 +1,92 @@
+//! The steps of reverse and relayed connections: the requests on links, and the connections that
+//! arrive with a ticket.
+
+use super::outgoing::State;
+use super::session::new_ticket;
+use super::{Event, Mesh, MeshError};
+use crate::sockets;
+use protocol::cluster::NodeKey;
+use protocol::mesh::{LinkMessage, Ticket};
+use protocol::paths::Path;
+use std::os::fd::OwnedFd;
+use std::time::Instant;
+
+impl Mesh {
+    /// Handles a message from the member `sender`.
+    pub(super) fn handle_link_message(
+        &mut self,
+        sender: NodeKey,
+        message: LinkMessage,
+        now: Instant,
+    ) -> Option<Event> {
+        match message {
+            LinkMessage::Gossip(datagram) => return Some(Event::Gossip(datagram)),
+            LinkMessage::ForwardGossip { to, datagram } => {
+                self.links.send(&to, &LinkMessage::Gossip(datagram));
+            }
+            LinkMessage::CallBack(ticket) => {
+                // The address is the one that this node has verified, never one in the request.
+                let address = self.links.direct_address(&sender)?;
+                if let Err(error) = self
+                    .incoming
+                    .call_back(address, ticket, &self.identity, now)
+                {
+                    let why = format!("cannot connect back to {address}: {error}");
+                    self.log_problem(&format!("callback to {sender}"), &why);
+                }
+            }
+            LinkMessage::Relay { ticket, to } => {
+                let is_accepted = self.prepare_crossing((sender, ticket), to, now);
+                let reply = LinkMessage::Relaying {
+                    ticket,
+                    is_accepted,
+                };
+                self.links.send(&sender, &reply);
+            }
+            LinkMessage::Relaying {
+                ticket,
+                is_accepted,
+            } => self.connect_to_relay(sender, ticket, is_accepted),
+            // The links handle these.
+            LinkMessage::Ping | LinkMessage::Pong | LinkMessage::View(_) => {}
+        }
+        None
+    }
+
+    /// As the relay: expects the requester's connection, and asks `to` for the other one.
+    fn prepare_crossing(&mut self, from: (NodeKey, Ticket), to: NodeKey, now: Instant) -> bool {
+        self.links.has_link(&to)
+            && new_ticket().is_ok_and(|ticket| {
+                self.crossings.expect([from, (to, ticket)], now)
+                    && self.links.send(&to, &LinkMessage::CallBack(ticket))
+            })
+    }
+
+    fn connect_to_relay(&mut self, relay: NodeKey, ticket: Ticket, is_accepted: bool) {
+        let Some(call) = self.calls.iter_mut().find(|call| {
+            call.path == Path::Relayed(relay)
+                && matches!(call.state, State::AwaitingRelay(awaited) if awaited == ticket)
+        }) else {
+            return;
+        };
+        let address = self.links.direct_address(&relay).filter(|_| is_accepted);
+        call.state = match address.map(sockets::dial) {
+            Some(Ok(socket)) => State::Connecting(socket, Some(ticket)),
+            Some(Err(errno)) => State::Failed(errno.into()),
+            None => State::Failed(MeshError::NoLink),
+        };
+    }
+
+    /// Takes a connection that has presented a ticket. It is closed unless a session or a crossing
+    /// expects it.
+    pub(super) fn redeem(&mut self, ticket: Ticket, socket: OwnedFd) -> Option<Event> {
+        let mut states = self.calls.iter_mut().map(|call| &mut call.state);
+        match states.find(|state| matches!(state, State::AwaitingCallback(one) if *one == ticket)) {
+            Some(state) => {
+                *state = State::Connected(socket);
+                None
+            }
+            None => self.crossings.arrive(ticket, socket).map(Event::Crossing),
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! The links with all other members, and what this node learns over them.
+//!
+//! Each node tries to keep an outgoing link to every member. So an outgoing link proves that a
+//! direct connection works, and an incoming link that the member can connect back.
+
+use super::link::{Link, PING_INTERVAL};
+use super::peer::Peer;
+use super::session::Session;
+use super::topology::Topology;
+use crate::sockets::{INTERNET_V4, INTERNET_V6, source_for};
+use protocol::cluster::{NodeKey, Roster, address_of};
+use protocol::mesh::{LinkMessage, View};
+use protocol::paths::{AddressBook, Contact, OnlyRelay, Path, Paths};
+use rustix::event::PollFd;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+/// How often the view is sent if only round-trip times have changed.
+const VIEW_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a zone must be the only relay before that is reported. Failures of links look the same
+/// until they have timed out everywhere.
+const ONLY_RELAY_DELAY: Duration = Duration::from_secs(15);
+
+/// The links of this node.
+pub(crate) struct Links {
+    /// The address of the mesh listener.
+    bound: SocketAddr,
+    own_addresses: Vec<SocketAddr>,
+    /// The node through which this one has joined.
+    inviter: Option<Contact>,
+    peers: BTreeMap<NodeKey, Peer>,
+    topology: Topology,
+    /// The view that all neighbours have, without round-trip times, and when it was sent.
+    sent_view: Option<(View, Instant)>,
+    only_relay: Option<(OnlyRelay, Instant)>,
+    next_ping: Instant,
+    /// Whether the topology must be derived again.
+    is_outdated: bool,
+}
+
+impl Links {
+    pub(super) fn new(own: NodeKey, bound: SocketAddr) -> Self {
+        Self {
+            bound,
+            own_addresses: Vec::new(),
+            inviter: None,
+            peers: BTreeMap::new(),
+            topology: Topology {
+                own,
+                views: BTreeMap::new(),
+            },
+            sent_view: None,
+            only_relay: None,
+            next_ping: Instant::now(),
+            is_outdated: true,
+        }
+    }
+
+    /// Closes the links with former members. A node that is no member has no links.
+    pub(super) fn update_roster(&mut self, roster: &Roster) {
+        let own = self.topology.own;
+        let is_member = roster.member(&own).is_some();
+        let mut before = std::mem::take(&mut self.peers);
+        for node in roster.members().filter(|node| is_member && node.key != own) {
+            let mut peer = before.remove(&node.key).unwrap_or_default();
+            peer.set_listed(address_of(&node.mesh));
+            let inviter = self.inviter.take_if(|(key, _)| *key == node.key);
+            peer.learn(inviter.map(|(_, address)| address));
+            self.peers.insert(node.key, peer);
+        }
+        self.is_outdated = true;
+    }
+
+    /// Adds the addresses that membership has stored.
+    pub(crate) fn restore(&mut self, book: AddressBook) {
+        for (key, addresses) in book {
+            if let Some(peer) = self.peers.get_mut(&key) {
+                peer.learn(addresses);
+            }
+        }
+    }
+
+    /// Remembers where the inviting node has responded. The roster may have only its LAN address.
+    pub(super) fn set_inviter(&mut self, contact: Contact) {
+        self.inviter = Some(contact);
+        self.find_own_addresses();
+    }
+
+    /// Adds a link that this node has opened to `address`.
+    pub(super) fn add_outgoing(&mut self, (key, address): Contact, session: Session) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.add_outgoing(Link::new(session, address, Instant::now()));
+            (self.sent_view, self.is_outdated) = (None, true);
+        }
+    }
+
+    /// Adds a link that a member has opened from `address`.
+    pub(super) fn add_incoming(&mut self, (key, address): Contact, session: Session) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.add_incoming(Link::new(session, address, Instant::now()));
+            (self.sent_view, self.is_outdated) = (None, true);
+        }
+    }
+
+    /// Whether `address` leads to this node. Many homes use the same private addresses.
+    pub(super) fn is_own(&self, address: &SocketAddr) -> bool {
+        self.own_addresses.contains(address)
+    }
+
+    /// The best path to a member.
+    pub(crate) fn path(&self, key: &NodeKey) -> Option<Path> {
+        self.topology.route(key).map(|route| route.path)
+    }
+
+    /// Whether there is a link with a member, in either direction.
+    pub(crate) fn has_link(&self, key: &NodeKey) -> bool {
+        let peer = self.peers.get(key);
+        peer.is_some_and(|peer| peer.links().next().is_some())
+    }
+
+    /// The address of the outgoing link to a member.
+    pub(super) fn direct_address(&self, key: &NodeKey) -> Option<SocketAddr> {
+        Some(self.peers.get(key)?.direct()?.remote)
+    }
+
+    /// All IP addresses that members may have, apart from those in the roster.
+    pub(super) fn learned_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let peers = self.peers.values();
+        let all = peers.flat_map(|peer| {
+            let remotes = peer.links().map(|link| link.remote);
+            peer.candidates().into_iter().chain(remotes)
+        });
+        all.map(|address| address.ip())
+    }
+
+    /// Sends a message over the link on which the member was heard last. Returns whether there is
+    /// one.
+    pub(super) fn send(&mut self, to: &NodeKey, message: &LinkMessage) -> bool {
+        let peer = self.peers.get_mut(to).into_iter();
+        let links = peer.flat_map(Peer::links_mut);
+        let link = links.max_by_key(|link| link.last_received);
+        link.map(|link| link.send(message)).is_some()
+    }
+
+    /// Sends a datagram of membership on the best path.
+    pub(crate) fn send_gossip(&mut self, to: NodeKey, datagram: Vec<u8>) {
+        match self.path(&to) {
+            Some(Path::Relayed(relay)) => {
+                self.send(&relay, &LinkMessage::ForwardGossip { to, datagram })
+            }
+            _ => self.send(&to, &LinkMessage::Gossip(datagram)),
+        };
+    }
+
+    /// Reads all links, and closes those that have failed. Returns the messages with their senders,
+    /// except views.
+    pub(super) fn receive(&mut self, now: Instant) -> Vec<(NodeKey, LinkMessage)> {
+        let mut received = Vec::new();
+        for (key, peer) in &mut self.peers {
+            let (messages, has_failed) = peer.receive(now);
+            received.extend(messages.into_iter().map(|message| (*key, message)));
+            self.is_outdated |= has_failed;
+        }
+        let others = received.into_iter().filter_map(|received| match received {
+            (key, LinkMessage::View(view)) => {
+                self.apply_view(key, view);
+                None
+            }
+            other => Some(other),
+        });
+        others.collect()
+    }
+
+    fn apply_view(&mut self, sender: NodeKey, view: View) {
+        for (key, neighbour) in &view.neighbours {
+            if let Some(peer) = self.peers.get_mut(key) {
+                peer.learn(neighbour.addresses.iter().copied());
+            }
+        }
+        self.topology.views.insert(sender, view);
+        self.is_outdated = true;
+    }
+
+    /// Sends the pings that are due, derives the topology, and tells the neighbours about changes.
+    /// Returns whether the paths may have changed.
+    pub(super) fn refresh(&mut self, roster: Option<&Roster>, now: Instant) -> bool {
+        if self.next_ping <= now {
+            self.next_ping = now + PING_INTERVAL;
+            self.find_own_addresses();
+            let links = self.peers.values_mut().flat_map(Peer::links_mut);
+            links.for_each(|link| link.ping(now));
+            let found = roster.and_then(|roster| self.topology.only_relay(roster));
+            let since = self.only_relay.take().map_or(now, |(_, since)| since);
+            self.only_relay = found.map(|found| (found, since));
+        }
+        if !std::mem::take(&mut self.is_outdated) {
+            return false;
+        }
+        let view = self.own_view(now);
+        let views = &mut self.topology.views;
+        views.retain(|key, _| view.neighbours.contains_key(key));
+        views.insert(self.topology.own, view.clone());
+        self.announce(view, now);
+        true
+    }
+
+    /// A listener on all addresses is reached at the source addresses of this host's routes.
+    fn find_own_addresses(&mut self) {
+        self.is_outdated = true;
+        if !self.bound.ip().is_unspecified() {
+            self.own_addresses = vec![self.bound];
+            return;
+        }
+        // Without a default route, a route to another member tells the address.
+        let members = self.peers.values().filter_map(|peer| peer.listed());
+        let mut members = members.chain(self.inviter.map(|(_, address)| address));
+        let v4 = source_for(INTERNET_V4);
+        let v6 = source_for(INTERNET_V6).filter(|_| self.bound.is_ipv6());
+        let first = v4.or(v6).or_else(|| members.find_map(source_for));
+        let first = first.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let all = [Some(first), v6.filter(|v6| *v6 != first)].into_iter();
+        let with_port = |ip| SocketAddr::new(ip, self.bound.port());
+        self.own_addresses = all.flatten().map(with_port).collect();
+    }
+
+    fn own_view(&mut self, now: Instant) -> View {
+        let neighbours = self.peers.iter_mut().filter_map(|(key, peer)| {
+            let neighbour = peer.describe(self.topology.views.get(key), now)?;
+            peer.learn(neighbour.addresses.iter().copied());
+            Some((*key, neighbour))
+        });
+        let neighbours = neighbours.collect();
+        // Only the neighbours know the address of this node's router.
+        let mut addresses = self.own_addresses.clone();
+        for (key, address) in self.topology.reachable() {
+            if key == self.topology.own && !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        View {
+            addresses,
+            neighbours,
+        }
+    }
+
+    fn announce(&mut self, view: View, now: Instant) {
+        let mut shape = view.clone();
+        for neighbour in shape.neighbours.values_mut() {
+            neighbour.round_trip_us = 0;
+        }
+        let sent = self.sent_view.as_ref();
+        if sent.is_some_and(|(sent, at)| *sent == shape && now < *at + VIEW_INTERVAL) {
+            return;
+        }
+        let message = LinkMessage::View(view);
+        // All links carry it, because one may be dead without having timed out.
+        let links = self.peers.values_mut().flat_map(Peer::links_mut);
+        links.for_each(|link| link.send(&message));
+        self.sent_view = Some((shape, now));
+    }
+
+    /// The members and addresses at which a link must be tried now.
+    pub(super) fn take_due_attempts(&mut self, now: Instant) -> Vec<Contact> {
+        let mut due = Vec::new();
+        for (key, peer) in &mut self.peers {
+            let addresses = peer.take_due_attempts(self.topology.route(key).is_some(), now);
+            due.extend(addresses.into_iter().map(|address| (*key, address)));
+        }
+        due
+    }
+
+    /// The report for membership.
+    pub(crate) fn paths(&self) -> Paths {
+        let keys = self.peers.keys();
+        let routes = keys.filter_map(|key| Some((*key, self.topology.route(key)?)));
+        let peers = self.peers.iter();
+        let addresses = peers.map(|(key, peer)| (*key, peer.candidates()));
+        let only_relay = self.only_relay.as_ref();
+        let only_relay = only_relay.filter(|(_, since)| since.elapsed() >= ONLY_RELAY_DELAY);
+        Paths {
+            own: self.own_addresses.clone(),
+            routes: routes.collect(),
+            reachable: self.topology.reachable(),
+            only_relay: only_relay.map(|(found, _)| found.clone()),
+            addresses: addresses.filter(|(_, all)| !all.is_empty()).collect(),
+        }
+    }
+
+    pub(super) fn poll_set(&self) -> impl Iterator<Item = PollFd<'_>> {
+        self.peers.values().flat_map(Peer::links).map(Link::poll_fd)
+    }
+}

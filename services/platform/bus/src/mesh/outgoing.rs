@@ -1,0 +1,163 @@
+//! A session that this bus starts, from the choice of its path to the answer of the other bus.
+//!
+//! On every path, this bus is the TLS client and checks the other node's key. Only the origin of
+//! the TCP connection differs.
+
+use super::links::Links;
+use super::session::{Session, new_ticket, present_ticket};
+use super::{Identity, MeshError};
+use crate::sockets;
+use protocol::bus::BusError;
+use protocol::cluster::NodeKey;
+use protocol::mesh::{LinkMessage, OpenRemote, Ticket};
+use protocol::paths::Path;
+use rustix::event::{PollFd, PollFlags};
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Instant;
+
+/// The purpose of an outgoing session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// For the call `id` of a local service. `until` is set if the call is for a placed service,
+    /// and is the overall deadline for attempts across all of its nodes.
+    Service {
+        client: String,
+        id: u32,
+        until: Option<Instant>,
+    },
+    /// For this node itself, to join the cluster.
+    Join,
+    /// For this bus itself, as a link.
+    Link,
+}
+
+impl Purpose {
+    /// Whether the call may be retried on another node.
+    pub(crate) fn is_for_placed_service(&self) -> bool {
+        matches!(self, Self::Service { until: Some(_), .. })
+    }
+
+    pub(super) fn is_for_client(&self, name: &str) -> bool {
+        matches!(self, Self::Service { client, .. } if client == name)
+    }
+}
+
+/// The peer and the request of an outgoing session.
+pub(crate) struct Dial {
+    pub(crate) purpose: Purpose,
+    /// The other node: its name, or a description.
+    pub(crate) node: String,
+    pub(crate) key: NodeKey,
+    pub(crate) open: OpenRemote,
+}
+
+/// A session that this bus has started.
+pub(super) struct Outgoing {
+    pub(super) dial: Dial,
+    pub(super) path: Path,
+    pub(super) state: State,
+    pub(super) until: Instant,
+}
+
+pub(super) enum State {
+    /// The other node was asked to connect with this ticket.
+    AwaitingCallback(Ticket),
+    /// The relay was asked to expect this ticket.
+    AwaitingRelay(Ticket),
+    /// The TCP connection is in progress; with a ticket if it goes to a relay.
+    Connecting(OwnedFd, Option<Ticket>),
+    /// The TCP connection is ready for the handshake.
+    Connected(OwnedFd),
+    /// The request is sent when the handshake is complete. Then the answer is awaited.
+    Handshake(Box<Session>),
+    Failed(MeshError),
+}
+
+impl State {
+    /// Takes the first step on `path` to the node `to`.
+    pub(super) fn begin(path: Path, to: NodeKey, links: &mut Links) -> Result<Self, MeshError> {
+        let (peer, request, state) = match path {
+            Path::Direct(address) if links.is_own(&address) => return Err(MeshError::OwnAddress),
+            Path::Direct(address) => return Ok(Self::Connecting(sockets::dial(address)?, None)),
+            Path::Reverse => {
+                let ticket = new_ticket()?;
+                let request = LinkMessage::CallBack(ticket);
+                (to, request, Self::AwaitingCallback(ticket))
+            }
+            Path::Relayed(relay) => {
+                let ticket = new_ticket()?;
+                let request = LinkMessage::Relay { ticket, to };
+                (relay, request, Self::AwaitingRelay(ticket))
+            }
+        };
+        let is_sent = links.send(&peer, &request);
+        is_sent.then_some(state).ok_or(MeshError::NoLink)
+    }
+}
+
+impl Outgoing {
+    /// Starts again on another path, if the session is for a service and has no connection yet.
+    pub(super) fn reroute(&mut self, links: &mut Links) {
+        let is_for_service = matches!(self.dial.purpose, Purpose::Service { .. });
+        let is_connected = matches!(self.state, State::Connected(_) | State::Handshake(_));
+        let best = links.path(&self.dial.key);
+        let path = match (self.path, best) {
+            _ if !is_for_service || is_connected => return,
+            (Path::Relayed(relay), Some(Path::Relayed(_))) if links.has_link(&relay) => return,
+            (current, Some(best)) if current != best => best,
+            (Path::Reverse | Path::Relayed(_), None) => {
+                self.state = State::Failed(MeshError::NoLink);
+                return;
+            }
+            _ => return,
+        };
+        self.path = path;
+        self.state = State::begin(path, self.dial.key, links).unwrap_or_else(State::Failed);
+    }
+
+    /// Makes progress. Returns the answer of the other bus when it has arrived.
+    pub(super) fn advance(
+        &mut self,
+        identity: &Identity,
+        now: Instant,
+    ) -> Result<Option<Result<(), BusError>>, MeshError> {
+        self.state = match std::mem::replace(&mut self.state, State::Failed(MeshError::Closed)) {
+            State::Failed(error) => return Err(error),
+            State::Connecting(socket, ticket) if sockets::is_connected(socket.as_fd())? => {
+                if let Some(ticket) = ticket {
+                    present_ticket(socket.as_fd(), ticket)?;
+                }
+                self.handshake(socket, identity)?
+            }
+            State::Connected(socket) => self.handshake(socket, identity)?,
+            waiting => waiting,
+        };
+        let answer = match &mut self.state {
+            State::Handshake(session) => session.receive()?,
+            _ => None,
+        };
+        if answer.is_none() && self.until <= now {
+            return Err(MeshError::Timeout);
+        }
+        Ok(answer)
+    }
+
+    fn handshake(&self, socket: OwnedFd, identity: &Identity) -> Result<State, MeshError> {
+        let mut session = Session::new(socket, identity.dial(self.dial.key)?);
+        session.send(&self.dial.open)?;
+        Ok(State::Handshake(Box::new(session)))
+    }
+
+    pub(super) fn poll_fd(&self) -> Option<PollFd<'_>> {
+        match &self.state {
+            State::Connecting(socket, _) | State::Connected(socket) => {
+                Some(PollFd::new(socket, PollFlags::OUT))
+            }
+            State::Handshake(session) => Some(PollFd::from_borrowed_fd(
+                session.as_fd(),
+                session.poll_flags(),
+            )),
+            State::AwaitingCallback(_) | State::AwaitingRelay(_) | State::Failed(_) => None,
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Another member, as the links know it: its addresses, its open links, and when to try another.
+
+use super::candidates::{Candidates, rank};
+use super::link::Link;
+use protocol::mesh::{LinkMessage, Neighbour, View};
+use protocol::paths::ADDRESSES_MAX;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// The first delay between attempts to open a link. It doubles each time.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+/// The longest delay while there is no path to the member, and while there is one.
+const RETRY_DELAY_UNREACHABLE_MAX: Duration = Duration::from_secs(5);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+/// The maximum number of incoming links. A member tries all addresses at once, and then closes the
+/// links that it does not need.
+const INCOMING_MAX: usize = ADDRESSES_MAX + 2;
+
+#[derive(Default)]
+pub(super) struct Peer {
+    /// Its address in the roster.
+    listed: Option<SocketAddr>,
+    candidates: Candidates,
+    /// At most one for each address family, so that the member sees both addresses of this node.
+    outgoing: Vec<Link>,
+    /// The oldest first.
+    incoming: Vec<Link>,
+    /// The last attempt to open a link, and the delay after it.
+    last_attempt: Option<(Instant, Duration)>,
+}
+
+impl Peer {
+    pub(super) fn links(&self) -> impl Iterator<Item = &Link> {
+        self.outgoing.iter().chain(&self.incoming)
+    }
+
+    pub(super) fn links_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+        self.outgoing.iter_mut().chain(&mut self.incoming)
+    }
+
+    /// The best outgoing link.
+    pub(super) fn direct(&self) -> Option<&Link> {
+        self.outgoing.iter().min_by_key(|link| rank(link.remote))
+    }
+
+    pub(super) fn listed(&self) -> Option<SocketAddr> {
+        self.listed
+    }
+
+    /// The addresses that this node has learned.
+    pub(super) fn candidates(&self) -> Vec<SocketAddr> {
+        self.candidates.sorted()
+    }
+
+    pub(super) fn set_listed(&mut self, listed: Option<SocketAddr>) {
+        if self.listed != listed {
+            // A link to the old address is dead.
+            self.outgoing
+                .retain(|link| Some(link.remote) != self.listed);
+            (self.listed, self.last_attempt) = (listed, None);
+        }
+    }
+
+    pub(super) fn learn(&mut self, addresses: impl IntoIterator<Item = SocketAddr>) {
+        for address in addresses.into_iter().take(ADDRESSES_MAX) {
+            if self.candidates.learn(address) {
+                self.last_attempt = None;
+            }
+        }
+    }
+
+    /// Keeps the link unless its address family has one at a better address.
+    pub(super) fn add_outgoing(&mut self, new: Link) {
+        let mut all = self.outgoing.iter_mut();
+        match all.find(|link| link.remote.is_ipv4() == new.remote.is_ipv4()) {
+            Some(link) if rank(new.remote) < rank(link.remote) => *link = new,
+            Some(_) => {}
+            None => self.outgoing.push(new),
+        }
+    }
+
+    pub(super) fn add_incoming(&mut self, link: Link) {
+        if self.incoming.len() >= INCOMING_MAX {
+            self.incoming.remove(0);
+        }
+        self.incoming.push(link);
+        // The member may just have started.
+        self.last_attempt = None;
+    }
+
+    /// Reads all links, and closes those that have failed. Also returns whether one has.
+    pub(super) fn receive(&mut self, now: Instant) -> (Vec<LinkMessage>, bool) {
+        let (mut messages, before) = (Vec::new(), self.links().count());
+        let was_settled = self
+            .outgoing
+            .iter()
+            .filter(|link| link.is_settled(now))
+            .count();
+        for links in [&mut self.outgoing, &mut self.incoming] {
+            links.retain_mut(|link| link.receive(now).map(|new| messages.extend(new)).is_ok());
+        }
+        if self
+            .outgoing
+            .iter()
+            .filter(|link| link.is_settled(now))
+            .count()
+            < was_settled
+        {
+            self.last_attempt = None;
+        }
+        (messages, self.links().count() < before)
+    }
+
+    /// The addresses at which a link must be tried now, all at the same time.
+    pub(super) fn take_due_attempts(&mut self, has_path: bool, now: Instant) -> Vec<SocketAddr> {
+        let delay_max = match has_path {
+            true => RETRY_DELAY_MAX,
+            false => RETRY_DELAY_UNREACHABLE_MAX,
+        };
+        let delay = match self.last_attempt {
+            None => RETRY_DELAY_MIN,
+            Some((at, delay)) if now >= at + delay.min(delay_max) => RETRY_DELAY_MAX.min(delay * 2),
+            Some(_) => return Vec::new(),
+        };
+        self.last_attempt = Some((now, delay));
+        let mut addresses = self.candidates();
+        addresses.extend(self.listed.filter(|listed| !addresses.contains(listed)));
+        let has_link = |at: &SocketAddr| {
+            self.outgoing
+                .iter()
+                .any(|link| link.remote.is_ipv4() == at.is_ipv4())
+        };
+        addresses.retain(|address| !has_link(address));
+        addresses
+    }
+
+    /// Describes the links for this node's view; `None` if there are none. `view` is the member's.
+    pub(super) fn describe(&self, view: Option<&View>, now: Instant) -> Option<Neighbour> {
+        let round_trip = self.direct().or(self.incoming.last())?.round_trip;
+        // Only first-hand knowledge, so that old addresses do not circulate: the addresses that
+        // work, those that the member names, and those from which it connects, with its port in
+        // case its router forwards that.
+        let named = view.map_or(&[][..], |view| &view.addresses);
+        let port = named.first().map(SocketAddr::port);
+        let incoming = self.incoming.iter();
+        let seen = incoming.filter_map(|link| Some((link.remote.ip(), port?).into()));
+        let working = self.outgoing.iter().map(|link| link.remote);
+        let mut addresses = Candidates::default();
+        for address in seen.chain(named.iter().copied()).chain(working) {
+            addresses.learn(address);
+        }
+        Some(Neighbour {
+            reached_at: self.direct().map(|link| link.remote),
+            connects_in: !self.incoming.is_empty(),
+            is_settled: self.links().any(|link| link.is_settled(now)),
+            round_trip_us: round_trip.as_micros().try_into().unwrap_or(u32::MAX),
+            addresses: addresses.sorted(),
+        })
+    }
+}
