@@ -1,11 +1,13 @@
 //! `[cluster]`: cluster membership settings.
 
 use crate::Violation;
-use protocol::cluster::address_of;
 use protocol::token::Token;
 use protocol::units::size;
 use serde::Deserialize;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+/// The mesh address of a node that has an invitation and no configured address.
+const DEFAULT_MESH: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 3901);
 
 /// Cluster membership settings. Without them, the node runs standalone.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
@@ -13,7 +15,7 @@ use std::net::SocketAddr;
 pub struct Cluster {
     /// The invitation to a cluster, used at the first start until the node is a member.
     pub join: Option<Invitation>,
-    /// The address of this node's bus for other nodes (TCP); `None`: the node runs standalone.
+    /// The address of this node's bus for other nodes (TCP); see [`Cluster::mesh`].
     pub mesh: Option<PeerAddress>,
     /// The gossip address for other nodes (UDP); `None`: the address and port of `mesh`.
     pub gossip: Option<PeerAddress>,
@@ -29,8 +31,8 @@ pub struct Cluster {
 #[serde(try_from = "String")]
 pub struct Invitation(pub Token);
 
-/// An `ip:port` at which other nodes reach this one: the address of one host, and a port other than
-/// 0.
+/// An `ip:port` at which other nodes reach this one: one address of the host or the wildcard
+/// address, and a port other than 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct PeerAddress(pub SocketAddr);
@@ -46,9 +48,16 @@ pub struct Capacity(pub u64);
 pub struct Copies(pub u8);
 
 impl Cluster {
-    /// The advertised gossip address; `None` for a standalone node.
+    /// The mesh address; `None` for a standalone node.
+    pub fn mesh(&self) -> Option<SocketAddr> {
+        let default = self.join.as_ref().map(|_| DEFAULT_MESH);
+        self.mesh.map(|PeerAddress(at)| at).or(default)
+    }
+
+    /// The gossip address; `None` for a standalone node.
     pub fn gossip(&self) -> Option<SocketAddr> {
-        self.gossip.or(self.mesh).map(|PeerAddress(at)| at)
+        let mesh = self.mesh()?;
+        Some(self.gossip.map_or(mesh, |PeerAddress(at)| at))
     }
 
     pub(crate) fn overridden_by(self, overrides: Self) -> Self {
@@ -66,18 +75,9 @@ impl Cluster {
             let message = "copies applies only to a new cluster; use `trousseau layout copies N` in the cluster that this node joins";
             return Some(("cluster", "copies", message.into()));
         }
-        let key = match self {
-            Self { mesh: Some(_), .. } => return None,
-            Self { join: Some(_), .. } => "join",
-            Self {
-                gossip: Some(_), ..
-            } => "gossip",
-            _ => return None,
-        };
-        let message = format!(
-            "{key} needs the address of this node: set --mesh ADDRESS:PORT, or `mesh` in [cluster]"
-        );
-        Some(("cluster", key, message))
+        let message = "gossip needs the address of this node: set --mesh ADDRESS:PORT, or `mesh` in [cluster]";
+        let lacks_mesh = self.gossip.is_some() && self.mesh().is_none();
+        lacks_mesh.then(|| ("cluster", "gossip", message.into()))
     }
 }
 
@@ -116,9 +116,10 @@ impl TryFrom<String> for PeerAddress {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        address_of(&text).map(Self).ok_or_else(|| {
+        let address = text.parse::<SocketAddr>().ok();
+        address.filter(|at| !at.ip().is_multicast() && at.port() != 0).map(Self).ok_or_else(|| {
             format!(
-                "{text:?} is not an address that other nodes can reach, such as 192.168.1.20:3901 or [2001:db8::20]:3901"
+                "{text:?} is not an address that other nodes can reach, such as 192.168.1.20:3901, or [::]:3901 for all addresses"
             )
         })
     }

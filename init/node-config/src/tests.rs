@@ -116,8 +116,8 @@ fn each_error_is_reported_with_its_line() {
     for (line, expected) in [
         ("join = \"AQ\"", "node.toml:13: invalid token"),
         (
-            "mesh = \"0.0.0.0:3901\"",
-            "node.toml:13: \"0.0.0.0:3901\" is not an address that other",
+            "mesh = \"224.0.0.1:3901\"",
+            "node.toml:13: \"224.0.0.1:3901\" is not an address that other",
         ),
         (
             "mesh = \"10.0.0.5\"",
@@ -196,6 +196,7 @@ fn a_cluster_member_has_an_address_and_a_capacity() {
         secret: [2; 32],
         key: NodeKey([3; 32]),
         mesh: "192.168.1.1:3901".parse().unwrap(),
+        others: Vec::new(),
     };
     let text = format!(
         "[cluster]\nmesh = \"192.168.1.20:3901\"\njoin = \"{}\"\ncapacity = \"500GB\"\n",
@@ -219,11 +220,8 @@ fn a_cluster_member_has_an_address_and_a_capacity() {
     let cluster = NodeConfig::parse(&text).unwrap().cluster;
     assert_eq!(cluster.gossip(), Some("192.168.1.20:3902".parse().unwrap()));
     let alone = text.replace("mesh = \"192.168.1.20:3901\"\n", "");
-    let error = NodeConfig::parse(&alone).unwrap_err().to_string();
-    assert!(
-        error.contains("join needs the address of this node"),
-        "{error}"
-    );
+    let cluster = NodeConfig::parse(&alone).unwrap().cluster;
+    assert_eq!(cluster.mesh(), Some("[::]:3901".parse().unwrap()));
     let salvaged = NodeConfig::salvage(&format!("name = 1\n{text}"));
     assert_eq!(salvaged.cluster, cluster);
 }

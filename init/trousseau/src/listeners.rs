@@ -55,8 +55,8 @@ pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<Ow
     };
     // An appliance binds the mesh and gossip ports on all addresses.
     let cluster_address = match endpoint.is_udp {
-        true => node.cluster.mesh.and(node.cluster.gossip()),
-        false => node.cluster.mesh.map(|mesh| mesh.0),
+        true => node.cluster.gossip(),
+        false => node.cluster.mesh(),
     };
     match addresses(node).any(overlaps)
         || cluster_address.is_some_and(|at| at.port() == wanted.port())
@@ -78,10 +78,9 @@ pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>
     if node.console.listen.is_some() || port(node) != port(&NodeConfig::defaults(Platform::Host)) {
         return;
     }
-    let mesh = node.cluster.mesh.map(|mesh| mesh.0);
     if addresses(node)
         .map(|(_, at)| at)
-        .chain(mesh)
+        .chain(node.cluster.mesh())
         .any(|at| at.port() == CONSOLE_PORT)
     {
         return;

@@ -75,6 +75,11 @@ fn complete_config(options: &Options, name: Option<String>) -> NodeConfig {
         eprintln!("trousseau: using the previous mesh address {mesh}; use --mesh to change it");
         node.cluster.mesh = Some(PeerAddress(mesh));
         node.cluster.gossip = Some(PeerAddress(gossip));
+    } else if let Some(mesh) = node.cluster.mesh() {
+        eprintln!(
+            "trousseau: listening for other nodes on port {} of all addresses; use --mesh to change it",
+            mesh.port()
+        );
     }
     node
 }

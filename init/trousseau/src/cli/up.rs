@@ -108,8 +108,9 @@ pub(super) struct Options {
     /// last value, or the whole disk. See docs/operations/node.md#capacity.
     #[arg(long, help_heading = "Cluster", value_name = "SIZE", value_parser = setting::<Capacity>)]
     capacity: Option<Capacity>,
-    /// Where other nodes reach this one (TCP, and UDP without --gossip). A member keeps its last
-    /// address; any other node without one runs standalone.
+    /// Where other nodes reach this one (TCP, and UDP without --gossip). `[::]:3901` listens on all
+    /// addresses, and is the default with --join. A member keeps its last address; any other node
+    /// without one runs standalone.
     #[arg(long, help_heading = "Cluster", value_name = ADDRESS, value_parser = setting::<PeerAddress>)]
     mesh: Option<PeerAddress>,
     /// Where the gossip of other nodes reaches it (UDP). The default is --mesh.

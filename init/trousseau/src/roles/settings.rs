@@ -24,14 +24,15 @@ pub(super) fn membership(facts: &Facts<'_>) -> membership::Settings {
     let (cluster, identity) = (&facts.node.cluster, facts.identity);
     // The founder is already a member; other nodes check their roster for membership.
     let join = cluster.join.clone().filter(|_| !identity.founder);
-    let mesh = cluster.mesh.filter(|_| is_appliance(facts));
+    // An appliance binds the wildcard address, whatever is configured.
+    let is_advertised = |at: &SocketAddr| is_appliance(facts) && !at.ip().is_unspecified();
     membership::Settings {
         node: identity.name.clone(),
         node_key: facts.node_key,
         zone: identity.zone.clone(),
         capacity_bytes: capacity_limit(facts).unwrap_or(facts.disk_bytes),
-        advertised_gossip: mesh.and(cluster.gossip()),
-        advertised_mesh: mesh.map(|mesh| mesh.0),
+        advertised_gossip: cluster.gossip().filter(is_advertised),
+        advertised_mesh: cluster.mesh().filter(is_advertised),
         invitation: join.map(|Invitation(token)| token),
         // An appliance keeps running, so that ssh stays available.
         exit_if_refused: !is_appliance(facts),
@@ -48,12 +49,11 @@ pub(super) fn bus(facts: &Facts<'_>) -> bus::Settings {
         false => address,
     };
     let listeners = listeners::addresses(node).filter(|(name, _)| *name != "s3");
-    let gossip = node.cluster.mesh.and(node.cluster.gossip());
     bus::Settings {
         s3: s3_address(node),
         // A standalone node has no gossip peers.
-        gossip: gossip.map_or(ANY_LOCAL_PORT, bound),
-        mesh: node.cluster.mesh.map(|mesh| bound(mesh.0)),
+        gossip: node.cluster.gossip().map_or(ANY_LOCAL_PORT, bound),
+        mesh: node.cluster.mesh().map(bound),
         listeners: listeners.map(|(name, at)| (name.into(), at)).collect(),
         destinations: destinations(facts),
     }

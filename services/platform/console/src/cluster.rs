@@ -1,16 +1,14 @@
-//! The nodes of the cluster: lists, invites, drains and removes them.
+//! The nodes of the cluster: lists, drains and removes them.
 
 use crate::console::{Console, response};
-use crate::report::{Answer, CommandError, Report, done, format_bytes};
-use crate::schedule;
-use clap::{Args, Subcommand};
+use crate::report::{Answer, CommandError, Report, done, format_bytes, insert};
+use crate::{schedule, status};
+use clap::Subcommand;
 use command_syntax::admin;
-use protocol::cluster::{INVITATION_MS_DEFAULT, NodeEntry, NodeStatus, Roster};
+use protocol::cluster::{NodeEntry, NodeStatus, Roster};
 use protocol::membership::{Member, MemberState, MembershipAnswer, MembershipCall};
-use protocol::metadata::reply::Invited;
-use protocol::metadata::{INVITATION_MS_MAX, INVITATION_MS_MIN, request};
-use protocol::text::count;
-use protocol::units;
+use protocol::metadata::request;
+use protocol::paths::{Path, Route};
 use serde_json::{Value, json};
 
 /// All nodes as this node sees them, this node first. Needs no quorum.
@@ -28,10 +26,43 @@ pub(crate) async fn members(console: &Console) -> Answer {
     let schedule = schedule::schedule(console).await;
     let draining = schedule.map_or_else(Vec::new, |schedule| schedule.draining);
     let columns = &[
-        "name", "zone", "state", "draining", "address", "capacity", "version", "services",
+        "name",
+        "zone",
+        "state",
+        "draining",
+        "address",
+        "path",
+        "round_trip",
+        "capacity",
+        "version",
+        "services",
     ];
-    let rows = members.iter().map(|member| row(member, &draining));
+    let routes = status::paths(console).await.routes;
+    let rows = members.iter().map(|member| {
+        let mut row = row(member, &draining);
+        add_route(&mut row, routes.get(&member.key), &members);
+        row
+    });
     Ok(Report::Table(columns, rows.collect()))
+}
+
+/// Adds how this node reaches a member. For a direct path, the address is the one in use.
+fn add_route(row: &mut Value, route: Option<&Route>, members: &[Member]) {
+    let path = route.map(|route| match route.path {
+        Path::Direct(address) => {
+            insert(row, "address", address.to_string());
+            "direct".to_owned()
+        }
+        Path::Reverse => "reverse".into(),
+        Path::Relayed(key) => {
+            let relay = members.iter().find(|member| member.key == key);
+            format!("relayed by {}", relay.map_or("?", |relay| &relay.name))
+        }
+    });
+    let ms = route.map(|route| f64::from(route.round_trip_us) / 1_000.0);
+    insert(row, "path", path);
+    insert(row, "round_trip_ms", ms);
+    insert(row, "round_trip", ms.map(|ms| format!("{ms:.1} ms")));
 }
 
 fn row(member: &Member, draining: &[String]) -> Value {
@@ -52,28 +83,6 @@ fn row(member: &Member, draining: &[String]) -> Value {
         "draining": draining.contains(&member.name),
         "services": member.services, "incarnation": member.incarnation, "key": member.key.to_string(),
     })
-}
-
-#[derive(Args)]
-pub(crate) struct InviteOptions {
-    /// How long the token is valid, from 1m to 30d. The default is 24h.
-    #[arg(long = "for", value_name = "DURATION", value_parser = lifetime_ms)]
-    for_ms: Option<u64>,
-}
-
-/// `invite`: creates a token, and shows the command for the new node.
-pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer {
-    let for_ms = options.for_ms.unwrap_or(INVITATION_MS_DEFAULT);
-    let Invited { token, expires_ms } = console.change(request::Invite { for_ms }).await?;
-    let command = format!("trousseau up --join {token} --mesh ADDRESS:PORT --zone ZONE");
-    let message = format!(
-        "{token}\n\nRun this on the new node. ADDRESS:PORT is its own address, which the other nodes must reach; ZONE is its location:\n  {command}\n\
-         Or add to its node.toml: [cluster] with join = \"…\" and mesh = \"ADDRESS:PORT\".\n\
-         The token is valid for one node and expires in {}. Anybody who has it can join, so keep it secret.",
-        exact_duration(for_ms)
-    );
-    let fields = json!({"token": token, "expires_ms": expires_ms, "command": command});
-    done(message, fields)
 }
 
 /// The commands that begin with `node`.
@@ -163,23 +172,6 @@ pub fn unknown_node(roster: &Roster, name: &str) -> CommandError {
         "unknown node {name:?}; members: {}",
         names.join(", ")
     ))
-}
-
-/// Parses the lifetime of an invitation.
-fn lifetime_ms(text: &str) -> Result<u64, String> {
-    let bounds = INVITATION_MS_MIN..=INVITATION_MS_MAX;
-    let found = units::duration_ms(text).filter(|ms| bounds.contains(ms));
-    let [min, max] = [INVITATION_MS_MIN, INVITATION_MS_MAX].map(exact_duration);
-    found.ok_or_else(|| format!("expected a duration from {min} to {max}, such as 30m, 24h or 7d"))
-}
-
-/// A human-readable duration, in the largest unit that divides it.
-fn exact_duration(ms: u64) -> String {
-    match ms {
-        ms if ms % 86_400_000 == 0 => count(ms / 86_400_000, "day"),
-        ms if ms % 3_600_000 == 0 => count(ms / 3_600_000, "hour"),
-        ms => count(ms / 60_000, "minute"),
-    }
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub(crate) enum Command {
     ///
     /// See docs/operations/cluster.md.
     #[command(add = admin("invite --for 2h"))]
-    Invite(cluster::InviteOptions),
+    Invite(crate::invitation::InviteOptions),
     /// Drain or remove a node.
     #[command(subcommand)]
     Node(cluster::NodeCommand),
@@ -116,7 +116,7 @@ impl Command {
         match self {
             Self::Status => Ok(status::of_node(console).await?.report()),
             Self::Members => cluster::members(console).await,
-            Self::Invite(options) => cluster::invite(console, options).await,
+            Self::Invite(options) => crate::invitation::invite(console, options).await,
             Self::Node(command) => command.run(console).await,
             Self::Cluster(command) => command.run(console).await,
             Self::Services => node::services(console).await,

@@ -98,7 +98,9 @@ fn may_have_peer(
             // With kernel TLS, services hold node-to-node connections directly; otherwise the relay
             // holds them.
             let may_call_nodes = name == RELAY || calls_nodes(manifest);
-            if may_call_nodes && peer.is_some_and(|peer| known.nodes.contains(&peer.ip())) {
+            if may_call_nodes
+                && peer.is_some_and(|peer| known.nodes.contains(&peer.ip().to_canonical()))
+            {
                 return true;
             }
             grants.any(|grant| grant.kind == Kind::Datagram)

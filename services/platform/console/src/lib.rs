@@ -19,6 +19,7 @@ mod console;
 mod descriptor_policy;
 pub mod exclusion;
 mod install;
+mod invitation;
 pub mod logs;
 pub mod metrics;
 pub mod node;

@@ -321,7 +321,9 @@ async fn other_nodes(console: &Console) -> Vec<IpAddr> {
     // The first one is this node.
     let others = members.iter().skip(1);
     let addresses = others.filter_map(|member| member.address.parse::<SocketAddr>().ok());
-    addresses.map(|address| address.ip()).collect()
+    let learned = crate::status::paths(console).await.addresses.into_values();
+    let all = addresses.chain(learned.flatten());
+    all.map(|address| address.ip()).collect()
 }
 
 /// The grants of a manifest, and the conversations that leave the node.

@@ -7,6 +7,7 @@ use crate::report::{Answer, CommandError, Report};
 use protocol::cluster::{NodeKey, address_of};
 use protocol::membership::{Member, MemberState};
 use protocol::metadata::request;
+use protocol::paths::{Path, Paths};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub enum ClusterCommand {
     /// Contact the other nodes after all addresses have changed at once.
     #[command(add = command_syntax::admin("cluster reconnect attic=192.0.2.7:4000 cellar=192.0.2.8:4000"))]
     Reconnect {
-        /// Each other node with its new --mesh address, or its --gossip address if it has one.
+        /// Each other node with its new --mesh address or that of its router, or its --gossip address if it has one.
         #[arg(required = true, value_name = "NODE=ADDRESS:PORT", value_parser = addresses)]
         addresses: Vec<Addresses>,
     },
@@ -61,7 +62,12 @@ async fn reconnect(console: &Console, addresses: &[(String, SocketAddr)]) -> Ans
         }
         tokio::time::sleep(ATTEMPT_INTERVAL).await;
         members = known_members(console).await?;
-        waiting.retain(|target| !members.iter().any(|member| is_reached(member, target)));
+        let paths = crate::status::paths(console).await;
+        waiting.retain(|target| {
+            !members
+                .iter()
+                .any(|member| is_reached(member, target, &paths))
+        });
         if waiting.is_empty() {
             return Ok(report(&names, &members));
         }
@@ -69,7 +75,7 @@ async fn reconnect(console: &Console, addresses: &[(String, SocketAddr)]) -> Ans
     let unreachable = waiting.iter();
     let unreachable = unreachable.map(|one| format!("{} at {}", one.name, one.address));
     Err(CommandError::Failed(format!(
-        "no response from {}: check that the node runs with this address, and that UDP passes in both directions; `trousseau members` shows the nodes that are connected",
+        "no response from {}: check that the node runs with this address, and that its router and firewall let the port through; `trousseau members` shows the nodes that are connected",
         unreachable.collect::<Vec<_>>().join(", ")
     )))
 }
@@ -97,8 +103,11 @@ fn target<'a>(
     Ok(Target { name, key, address })
 }
 
-fn is_reached(member: &Member, target: &Target<'_>) -> bool {
-    let has_address = address_of(&member.address) == Some(target.address);
+fn is_reached(member: &Member, target: &Target<'_>, paths: &Paths) -> bool {
+    // A node behind a router names only its LAN address.
+    let path = paths.routes.get(&target.key).map(|route| route.path);
+    let has_address = address_of(&member.address) == Some(target.address)
+        || path == Some(Path::Direct(target.address));
     member.key == target.key && member.state == MemberState::Alive && has_address
 }
 

@@ -1,10 +1,11 @@
 //! `status`: this node, and whether it belongs to a cluster.
 
-use crate::console::{Console, within};
+use crate::console::{Console, response, within};
 use crate::exclusion::{self, Exclusion};
 use crate::report::{CommandError, Report, insert};
 use crate::{cluster, node};
-use protocol::membership::Member;
+use protocol::membership::{Member, MembershipAnswer, MembershipCall};
+use protocol::paths::Paths;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -35,6 +36,20 @@ pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
 pub async fn members(console: &Console) -> Vec<Member> {
     let members = within(MEMBERSHIP_TIMEOUT, cluster::known_members(console)).await;
     members.unwrap_or_default()
+}
+
+/// How this node reaches the other members; empty if membership does not respond.
+pub async fn paths(console: &Console) -> Paths {
+    let answer = async {
+        response(
+            "membership",
+            console.membership.repeat(&MembershipCall::Paths).await,
+        )
+    };
+    match within(MEMBERSHIP_TIMEOUT, answer).await {
+        Some(MembershipAnswer::Paths(paths)) => paths,
+        _ => Paths::default(),
+    }
 }
 
 impl NodeStatus {

@@ -300,6 +300,9 @@ impl MockNode {
             }
             ("membership", "members") => serve_calls::<Membership>(move |call| {
                 mock.count();
+                if call == MembershipCall::Paths {
+                    return Some(MembershipAnswer::Paths(Default::default()));
+                }
                 assert_eq!(call, MembershipCall::Members);
                 let own = Member {
                     key: NodeKey([1; 32]),
@@ -504,7 +507,7 @@ impl MockNode {
                 Reply::Done
             }
             Operation::Invite { for_ms } => Reply::Invited {
-                token: "TOKEN".into(),
+                token: token(),
                 expires_ms: for_ms,
             },
             Operation::Drain { .. } | Operation::RestartRolling => {
@@ -658,4 +661,16 @@ fn trace() -> Trace {
         denied: vec![("socket".into(), 1)],
         ended: vec!["filter violation socket".into()],
     }
+}
+
+/// The token that the mock's metadata creates.
+pub fn token() -> String {
+    let token = protocol::token::Token {
+        cluster: ClusterId([1; 16]),
+        secret: [2; 32],
+        key: NodeKey([1; 32]),
+        mesh: ([192, 168, 1, 20], 3901).into(),
+        others: Vec::new(),
+    };
+    token.to_text()
 }

@@ -123,6 +123,12 @@ impl Netfilter {
         let members = members.iter().filter(|one| one.state != MemberState::Left);
         let addresses = members.flat_map(|one| [&one.address, &one.mesh]);
         let addresses = addresses.filter_map(|text| text.parse::<SocketAddr>().ok());
+        // The roster has only the LAN address of a member behind a router.
+        let learned = match self.membership.repeat(&MembershipCall::Paths).await {
+            Ok((MembershipAnswer::Paths(paths), _)) => paths.addresses,
+            _ => Default::default(),
+        };
+        let addresses = addresses.chain(learned.into_values().flatten());
         Ok(addresses.map(|at| subscriber(at.ip())).collect())
     }
 

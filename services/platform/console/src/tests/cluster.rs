@@ -30,9 +30,12 @@ fn invitation_has_the_token_and_the_command_to_join() {
         let mock = MockNode::new();
         let console = console(&mock);
         let made = json(&console, &["invite"]).await;
-        assert_eq!(made["token"], "TOKEN");
+        let token = crate::testing::token();
+        assert_eq!(made["token"], token);
         let shown = text(&console, &["invite", "--for", "90m"]).await;
-        assert!(shown.starts_with("TOKEN\n") && shown.contains("up --join TOKEN --mesh"));
+        assert!(shown.starts_with(&format!("{token}\n")));
+        assert!(shown.contains(&format!("up --join {token} --zone")));
+        assert!(shown.contains("only within this network"), "{shown}");
         assert!(shown.contains("expires in 90 minutes"), "{shown}");
         let expected = [86_400_000, 5_400_000].map(|for_ms| Operation::Invite { for_ms });
         assert_eq!(mock.changes.take(), expected);

@@ -29,6 +29,7 @@ mod publish;
 mod random;
 mod reach;
 mod recovery;
+mod relaying;
 mod requests;
 mod roles;
 mod router;

@@ -153,15 +153,16 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
 }
 
 /// Output fields and notes that are unrelated to replication: backups, certificates, port
-/// forwarding, reachability, clocks and policies.
+/// forwarding, reachability, relaying, clocks and policies.
 async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
-    let (clocks, policies, backups, survey, ports, tests) = tokio::join!(
+    let (clocks, policies, backups, survey, ports, tests, relaying) = tokio::join!(
         crate::clock::findings(console),
         crate::policy_status::findings(console),
         within(QUERY_TIMEOUT, console.read(request::BackupTimes)),
         Survey::recent(console),
         router::ports(console),
-        reach::recent(console)
+        reach::recent(console),
+        crate::relaying::findings(console)
     );
     let backups = backups.flatten();
     let mut fields: Vec<_> = survey.fields().collect();
@@ -177,7 +178,15 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
     }
     let overdue = Vec::from_iter(backup_times::overdue(backups, runtime::unix_ms()));
     let (ports, tests) = (router::findings(&ports), reach::findings(&tests));
-    let notes = [overdue, survey.findings, ports, tests, clocks, policies];
+    let notes = [
+        overdue,
+        relaying,
+        survey.findings,
+        ports,
+        tests,
+        clocks,
+        policies,
+    ];
     (fields, notes.concat())
 }
 

@@ -1,0 +1,131 @@
+//! `invite`: a token with the addresses at which a new node can reach the cluster.
+
+use crate::cluster::known_members;
+use crate::console::{Console, within};
+use crate::report::{Answer, CommandError, done};
+use crate::{node, status};
+use clap::Args;
+use protocol::addresses::is_public_address;
+use protocol::cluster::{INVITATION_MS_DEFAULT, address_of};
+use protocol::metadata::reply::Invited;
+use protocol::metadata::{INVITATION_MS_MAX, INVITATION_MS_MIN, request};
+use protocol::paths::{Contact, Paths};
+use protocol::port_forwarding::{ListPorts, Ports};
+use protocol::text::count;
+use protocol::token::{OTHER_CONTACTS_MAX, Token};
+use protocol::units;
+use serde_json::json;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// The timeout for the call to portmap.
+const PORTMAP_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Args)]
+pub(crate) struct InviteOptions {
+    /// How long the token is valid, from 1m to 30d. The default is 24h.
+    #[arg(long = "for", value_name = "DURATION", value_parser = lifetime_ms)]
+    for_ms: Option<u64>,
+    /// A further address of this node for the token, such as that of a router with port forwarding.
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = contact_address)]
+    address: Option<SocketAddr>,
+}
+
+/// `invite`: creates a token, and shows the command for the new node.
+pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer {
+    let for_ms = options.for_ms.unwrap_or(INVITATION_MS_DEFAULT);
+    let Invited { token, expires_ms } = console.change(request::Invite { for_ms }).await?;
+    let mut token: Token = token.parse().or(Err(CommandError::Mismatch("metadata")))?;
+    // The roster has the address of the last start.
+    let own = known_members(console).await?.into_iter().next();
+    token.mesh = own
+        .and_then(|own| address_of(&own.mesh))
+        .unwrap_or(token.mesh);
+    let (paths, mapped) = tokio::join!(
+        status::paths(console),
+        mapped_address(console, token.mesh.port())
+    );
+    token.others = other_contacts(&token, options.address, mapped, &paths);
+
+    let addresses: Vec<SocketAddr> = token.contacts().iter().map(|(_, at)| *at).collect();
+    let list: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    let advice = match addresses.iter().any(|at| is_public_address(at.ip())) {
+        true => "",
+        false => {
+            " That works only within this network. For a node in another home, start this node with --open-ports, or set up port forwarding and use `invite --address`."
+        }
+    };
+    let token = token.to_text();
+    let command = format!("trousseau up --join {token} --zone ZONE");
+    let message = format!(
+        "{token}\n\nRun this on the new node. ZONE is its location:\n  {command}\n\
+         Or add to its node.toml: [cluster] with join = \"…\".\n\
+         The new node must be able to connect to {}.{advice}\n\
+         The token is valid for one node and expires in {}. Anybody who has it can join, so keep it secret.",
+        list.join(" or "),
+        exact_duration(for_ms)
+    );
+    let fields =
+        json!({"token": token, "expires_ms": expires_ms, "command": command, "addresses": list});
+    done(message, fields)
+}
+
+/// The address at which the router forwards `port` to this node.
+async fn mapped_address(console: &Console, port: u16) -> Option<SocketAddr> {
+    let services = node::supervised(console).await.ok()?;
+    services.iter().find(|service| service.name == "portmap")?;
+    let ports = console.call::<Ports>("portmap", "ports", &ListPorts::Last);
+    let ports = within(PORTMAP_TIMEOUT, ports).await?.into_iter();
+    let open = ports.filter(|one| one.port == port && one.problem.is_none());
+    let address = open.filter_map(|one| one.public).find(|ip| ip.is_ipv4())?;
+    Some((address, port).into())
+}
+
+/// The address that the operator has given. If the token's own address is not public, also the
+/// public addresses of this node and of other members.
+fn other_contacts(
+    token: &Token,
+    given: Option<SocketAddr>,
+    mapped: Option<SocketAddr>,
+    paths: &Paths,
+) -> Vec<Contact> {
+    let with_key = |address| (token.key, address);
+    let own = paths.own.iter().copied().map(with_key);
+    let found = mapped
+        .map(with_key)
+        .into_iter()
+        .chain(paths.reachable.clone())
+        .chain(own);
+    // An IPv6 address may be behind a firewall, or of no use to the new node.
+    let is_enough = token.mesh.is_ipv4() && is_public_address(token.mesh.ip());
+    let found = found.filter(|(_, at)| !is_enough && is_public_address(at.ip()));
+    let mut contacts = Vec::new();
+    for contact in given.map(with_key).into_iter().chain(found) {
+        if contact != with_key(token.mesh) && !contacts.contains(&contact) {
+            contacts.push(contact);
+        }
+    }
+    contacts.truncate(OTHER_CONTACTS_MAX);
+    contacts
+}
+
+fn contact_address(text: &str) -> Result<SocketAddr, &'static str> {
+    address_of(text).ok_or("expected an IP address and a port, such as 203.0.113.7:3901")
+}
+
+/// Parses the lifetime of an invitation.
+fn lifetime_ms(text: &str) -> Result<u64, String> {
+    let bounds = INVITATION_MS_MIN..=INVITATION_MS_MAX;
+    let found = units::duration_ms(text).filter(|ms| bounds.contains(ms));
+    let [min, max] = [INVITATION_MS_MIN, INVITATION_MS_MAX].map(exact_duration);
+    found.ok_or_else(|| format!("expected a duration from {min} to {max}, such as 30m, 24h or 7d"))
+}
+
+/// A human-readable duration, in the largest unit that divides it.
+fn exact_duration(ms: u64) -> String {
+    match ms {
+        ms if ms % 86_400_000 == 0 => count(ms / 86_400_000, "day"),
+        ms if ms % 3_600_000 == 0 => count(ms / 3_600_000, "hour"),
+        ms => count(ms / 60_000, "minute"),
+    }
+}

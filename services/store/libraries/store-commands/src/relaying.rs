@@ -1,0 +1,20 @@
+//! The finding for a cluster whose nodes reach each other only through one zone.
+
+use crate::safety::{Finding, Level};
+use console::Console;
+use protocol::paths::OnlyRelay;
+
+pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
+    let only_relay = console::status::paths(console).await.only_relay;
+    let finding = only_relay.map(|OnlyRelay { zone, between: [one, other] }| Finding {
+        level: Level::Note,
+        subject: "only relay".into(),
+        what: format!(
+            "Zone {zone} is the only way between {one} and {other}. If it fails, they cannot reach each other, and the cluster may become unavailable."
+        ),
+        todo: format!(
+            "Make a node in another zone reachable: start {one} or {other} with `--open-ports`, or set up port forwarding for its mesh port (TCP)."
+        ),
+    });
+    Vec::from_iter(finding)
+}
