@@ -90,17 +90,16 @@ def test_invitation_shows_the_command_for_the_new_node():
         assert re.fullmatch(r"[A-Za-z0-9_-]{100,256}", token)
         shown = home.trousseau("invite", "--for", "2h")
         [second] = shown.stdout.splitlines()
-        assert f"trousseau up --join {second} --mesh" in shown.stderr and "expires in 2 hours" in shown.stderr
+        assert f"trousseau up --join {second} --zone" in shown.stderr and "expires in 2 hours" in shown.stderr
         assert home.ask("invite")["token"] not in (token, second)
-        for words, status in [(("--for", "31d"), 2), (("--for",), 2), (("now",), 2)]:
+        for words, status in [(("--for", "31d"), 2), (("--for",), 2), (("now",), 2), (("--address", "home"), 2)]:
             assert home.trousseau("invite", *words).returncode == status
 
 
 @pytest.mark.parametrize("words, message", [
-    (("--join", "TOKEN"), "join needs the address of this node: set --mesh"),
     (("--mesh", "127.0.0.1:4100", "--join", "TOKEN-"), "--join: invalid token"),
     (("--mesh", "127.0.0.1:4100", "--join", "garbage"), "--join: invalid token"),
-    (("--mesh", "0.0.0.0:4100"), "not an address that other nodes can reach"),
+    (("--mesh", "224.0.0.1:4100"), "not an address that other nodes can reach"),
     (("--gossip", "127.0.0.1:4100"), "gossip needs the address of this node: set --mesh"),
     (("--capacity", "much"), "--capacity: \"much\" is not a size"),
     (("--zone", "The Attic"), "--zone: \"The Attic\" is not a valid name"),
