@@ -344,6 +344,22 @@ def test_renewal_follows_the_advice_and_survives_a_conflict():
         assert ["replaces" in order for order in authority.asked].count(True) == 1
 
 
+def test_certificate_of_another_ca_is_renewed():
+    with node_with_authority() as (home, staging, outside):
+        host = f"s3.{DOMAIN}"
+        home.run()
+        wait_until(lambda: listed(home).get(host, {}).get("valid_until"), 60, home.log)
+        home.stop()
+        with Authority(outside, home.http_port, home.https_port) as production:
+            # Boulder's response to a certificate that it has not issued.
+            production.refuse = lambda order: "replaces" in order and (404, "malformed", {})
+            home.arguments[home.arguments.index(staging.options[1])] = production.options[1]
+            home.run().ask("certificate", "renew", host)
+            wait_until(lambda: home.log().count(f"{host} is valid until") == 2, 60, home.log)
+            assert "replaces" in production.asked[0] and "replaces" not in production.asked[-1]
+            assert answers(home, host, production.root)
+
+
 def test_certificate_expires_while_the_ca_is_unreachable():
     with node_with_authority(valid_s=20) as (home, authority, _):
         host = f"s3.{DOMAIN}"

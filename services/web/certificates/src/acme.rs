@@ -31,8 +31,6 @@ const CHALLENGE: &str = "challenge/";
 const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(300))
     .timeout(Duration::from_secs(90));
-/// The status of an order for a certificate that was replaced already (RFC 9773, 5).
-const CONFLICT: u16 = 409;
 /// How long to wait for a challenge record to reach the secondary name servers. It grows with each
 /// failed order.
 const DNS_DELAY: Duration = Duration::from_secs(5);
@@ -226,11 +224,11 @@ impl Authority {
             let renewal = new().replaces(previous);
             match account.new_order(&renewal).await {
                 Ok(order) => return Ok(order),
-                // The certificate was already replaced, or the CA does not support renewals. A new
-                // order works in both cases.
-                Err(Error::Api(problem)) if problem.status != Some(CONFLICT) => {
+                Err(Error::Api(problem)) if is_overload(problem.status) => {
                     return Err(describe(Error::Api(problem)));
                 }
+                // The certificate was already replaced (409), or is from another CA (404) or another
+                // account (403), or the CA does not support renewals. A new order works in all cases.
                 Err(_) => {}
             }
         }
@@ -348,6 +346,11 @@ impl Authority {
             Err(_) => default_ms,
         }
     }
+}
+
+/// Whether the status of a refused order means that a second order would fail, too.
+fn is_overload(status: Option<u16>) -> bool {
+    matches!(status, Some(429 | 500..))
 }
 
 /// The vault entry name for [`Challenge::Tls`], keyed by the SNI name that the CA sends: for an
