@@ -344,6 +344,25 @@ def test_renewal_follows_the_advice_and_survives_a_conflict():
         assert ["replaces" in order for order in authority.asked].count(True) == 1
 
 
+def test_handshake_orders_no_certificate_for_a_private_bucket():
+    with node_with_authority() as (home, authority, _):
+        home.run()
+        for bucket in ("diary", "blocked", "open"):
+            home.put("index.html", PAGE, bucket=bucket)
+        home.s3.put_bucket_website(Bucket="diary", WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}})
+        home.ask("bucket", "public", "open", "on")
+        home.ask("bucket", "public", "blocked", "on")
+        block = {"RestrictPublicBuckets": True}
+        home.s3.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration=block)
+        for label in ("diary.s3", "diary", "blocked.s3", "open.s3"):
+            home.connect(f"{label}.{DOMAIN}", ssl._create_unverified_context()).close()
+        assert set(listed(home)) - {f"s3.{DOMAIN}"} == {f"open.s3.{DOMAIN}"}
+        # The operator can order one.
+        host = f"diary.s3.{DOMAIN}"
+        home.ask("certificate", "renew", host)
+        wait_until(lambda: answers(home, host, authority.root), 60, home.log)
+
+
 def test_certificate_of_another_ca_is_renewed():
     with node_with_authority() as (home, staging, outside):
         host = f"s3.{DOMAIN}"

@@ -1,11 +1,13 @@
-//! Decides whether the cluster serves a host name.
+//! Decides whether the cluster serves a host name, and whether that name is public.
 
-use protocol::bucket_settings::SettingKind;
+use protocol::bucket_settings::{AccessDocuments, SettingKind};
 use protocol::metadata::Metadata;
 use protocol::metadata::request::Authorize;
 use runtime::Link;
 use s3_wire::hosts::{HostService, KnownHosts};
 use s3_wire::names::check_bucket_name;
+use s3_wire::policy::{Policy, PolicyOwner};
+use s3_wire::settings::PublicAccessBlock;
 use std::cell::RefCell;
 
 /// The hosts that this cluster serves.
@@ -16,18 +18,32 @@ pub(crate) struct Hosts {
     pub(crate) buckets: Link<Metadata>,
 }
 
+/// The clients for which a host is served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// No service answers requests for the host.
+    Nobody,
+    /// The host is a private bucket. A certificate would publish its name in the Certificate
+    /// Transparency logs, so only the operator can order one.
+    Authorized,
+    /// A handshake may order a certificate.
+    Everybody,
+}
+
 impl Hosts {
-    /// Whether a service answers requests for this host. This keeps clients from making the cluster
-    /// order certificates for arbitrary names.
-    pub(crate) async fn is_served(&self, host: &str) -> Result<bool, String> {
+    /// Looks up a host. This keeps clients from making the cluster order certificates for arbitrary
+    /// names.
+    pub(crate) async fn audience(&self, host: &str) -> Result<Audience, String> {
         let (bucket, is_site) = match self.known.service_of(host) {
-            HostService::S3(None) => return Ok(true),
+            HostService::S3(None) => return Ok(Audience::Everybody),
             HostService::S3(Some(bucket)) => (bucket, false),
-            HostService::Site(site) if self.servers.borrow().contains(&site) => return Ok(true),
+            HostService::Site(site) if self.servers.borrow().contains(&site) => {
+                return Ok(Audience::Everybody);
+            }
             HostService::Site(bucket) => (bucket, true),
         };
         if check_bucket_name(&bucket).is_err() {
-            return Ok(false);
+            return Ok(Audience::Nobody);
         }
         let request = Authorize {
             access_key: None,
@@ -35,7 +51,24 @@ impl Hosts {
         };
         let found = crate::vault::read(&self.buckets, request).await?;
         let kinds = found.documents.kinds;
-        Ok(found.bucket.is_some()
-            && (!is_site || kinds.has(SettingKind::Website) || kinds.has(SettingKind::Functions)))
+        Ok(match found.bucket {
+            None => Audience::Nobody,
+            Some(_) if is_site && kinds.has(SettingKind::Functions) => Audience::Everybody,
+            Some(_) if is_site && !kinds.has(SettingKind::Website) => Audience::Nobody,
+            Some(bucket) if is_public(&bucket.name, &found.documents) => Audience::Everybody,
+            Some(_) => Audience::Authorized,
+        })
     }
+}
+
+/// Whether the bucket has a public policy that its public access block leaves in effect.
+fn is_public(bucket: &str, documents: &AccessDocuments) -> bool {
+    let is_restricted = documents.public_access_block.as_ref().is_some_and(|block| {
+        PublicAccessBlock::parse(block.as_bytes())
+            .map_or(true, |block| block.restrict_public_buckets)
+    });
+    let policy = documents.bucket_policy.as_ref();
+    let policy =
+        policy.and_then(|text| Policy::parse(text.as_bytes(), PolicyOwner::Bucket(bucket)).ok());
+    !is_restricted && policy.is_some_and(|policy| policy.is_public())
 }

@@ -4,7 +4,7 @@
 //! compare-and-swap. If that node stops, the claim expires after [`CLAIM_MS`].
 
 use crate::acme::Authority;
-use crate::hosts::Hosts;
+use crate::hosts::{Audience, Hosts};
 use crate::vault::Vault;
 use protocol::certificates::CertifiedKey;
 use protocol::metadata::{VaultEntry, VaultSecret};
@@ -278,7 +278,7 @@ impl Orders {
         match host {
             _ if host.starts_with("*.") => Ok(self.eager_hosts.iter().any(|one| one == host)),
             _ if is_address(host) => Ok(self.check_records(host).await.is_ok()),
-            _ => self.hosts.is_served(host).await,
+            _ => Ok(self.hosts.audience(host).await? != Audience::Nobody),
         }
     }
 

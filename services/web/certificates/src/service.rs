@@ -1,7 +1,7 @@
 //! Handles certificate requests from the `https` service.
 
 use crate::acme;
-use crate::hosts::Hosts;
+use crate::hosts::{Audience, Hosts};
 use crate::local_authority::LocalAuthority;
 use crate::orders::Orders;
 use crate::vault::Vault;
@@ -62,10 +62,12 @@ impl Service {
                 return Ok(CertificatesAnswer::Certificate(found));
             }
         }
-        if !self.hosts.is_served(host).await? {
+        let audience = self.hosts.audience(host).await?;
+        if audience == Audience::Nobody {
             return Ok(CertificatesAnswer::Absent);
         }
         if let Some(orders) = &self.orders
+            && audience == Audience::Everybody
             && is_public(host)
             && let Some(ordered) = orders.order_and_wait(host).await?
         {
