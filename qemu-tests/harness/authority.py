@@ -24,9 +24,10 @@ from outside import DOMAIN, WebServer
 class Authority:
     HOST = f"ca.{DOMAIN}"
 
-    def __init__(self, outside, http, https, address="127.0.0.1", valid_s=90 * 86_400):
+    def __init__(self, outside, http, https, address="127.0.0.1", valid_s=90 * 86_400, mac_keys=None):
         """`http`, `https`: the ports on which it validates the hosts of an order. `valid_s`: the
-        lifetime of its certificates."""
+        lifetime of its certificates. `mac_keys`: it requires external account binding with one of
+        these keys, by identifier."""
         need("pebble")
         self._outside = outside
         self._directory = tempfile.TemporaryDirectory()
@@ -41,6 +42,8 @@ class Authority:
             "httpPort": http,
             "tlsPort": https,
             "certificateValidityPeriod": valid_s,
+            "externalAccountBindingRequired": bool(mac_keys),
+            "externalAccountMACKeys": mac_keys or {},
         }
         (own / "config.json").write_text(json.dumps({"pebble": config}))
         self._management = f"https://localhost:{management}"
@@ -53,6 +56,8 @@ class Authority:
         self.options = ["--acme", f"{self._url}/dir"]
         self.asked = []
         """The bodies of all new orders."""
+        self.contacts = []
+        """The contacts in all requests that create or change an account."""
         self.refuse = lambda order: None
         """Returns the status, the type and the headers of a refusal."""
         self.renew_now = 0
@@ -96,10 +101,12 @@ class Authority:
             window = {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}
             return 200, {"Retry-After": "3600"}, json.dumps({"suggestedWindow": window}).encode()
         added = {}
+        payload = json.loads(base64.urlsafe_b64decode(json.loads(body)["payload"] + "==") or "{}") if body else {}
+        self.contacts += payload.get("contact") or []
         if request.path == "/dir":
             added = {"renewalInfo": f"{self._url}/ari", "meta": {"profiles": {"shortlived": "For addresses."}}}
         elif request.path == "/order-plz":
-            order = json.loads(base64.urlsafe_b64decode(json.loads(body)["payload"] + "=="))
+            order = payload
             self.asked.append(order)
             added = {"replaces": order.get("replaces")}
             if refusal := self.refuse(order):

@@ -363,13 +363,42 @@ def test_handshake_orders_no_certificate_for_a_private_bucket():
         wait_until(lambda: answers(home, host, authority.root), 60, home.log)
 
 
+MAC_KEY = "c2VjcmV0LW9mLXRoZS1leHRlcm5hbC1hY2NvdW50LS0t"
+
+
+def configure_account(home, user, key=MAC_KEY):
+    config = home.own / "node.toml"
+    if not config.exists():
+        home.arguments += ["--config", config]
+    config.write_text(
+        f'[https]\nacme_email = "{user}@example.org"\nacme_eab_key_id = "home"\nacme_eab_hmac_key = "{key}"\n'
+    )
+
+
+@pytest.mark.long
+def test_wrong_binding_is_named_and_the_contact_is_updated():
+    with node_with_authority(mac_keys={"home": MAC_KEY}) as (home, authority, _):
+        host = f"s3.{DOMAIN}"
+        configure_account(home, "me", MAC_KEY[::-1])
+        home.run()
+        wait_for_finding(home, "cannot create the ACME account", "acme_eab_hmac_key")
+        for issued, user in enumerate(["me", "you"], 1):
+            home.stop()
+            configure_account(home, user)
+            home.run().ask("certificate", "renew", host)
+            wait_until(lambda: home.log().count(f"{host} is valid until") == issued, 60, home.log)
+            assert authority.contacts[-1] == f"mailto:{user}@example.org"
+
+
 def test_certificate_of_another_ca_is_renewed():
+    """The new CA requires external account binding."""
     with node_with_authority() as (home, staging, outside):
         host = f"s3.{DOMAIN}"
         home.run()
         wait_until(lambda: listed(home).get(host, {}).get("valid_until"), 60, home.log)
         home.stop()
-        with Authority(outside, home.http_port, home.https_port) as production:
+        with Authority(outside, home.http_port, home.https_port, mac_keys={"home": MAC_KEY}) as production:
+            configure_account(home, "me")
             # Boulder's response to a certificate that it has not issued.
             production.refuse = lambda order: "replaces" in order and (404, "malformed", {})
             home.arguments[home.arguments.index(staging.options[1])] = production.options[1]
@@ -377,6 +406,7 @@ def test_certificate_of_another_ca_is_renewed():
             wait_until(lambda: home.log().count(f"{host} is valid until") == 2, 60, home.log)
             assert "replaces" in production.asked[0] and "replaces" not in production.asked[-1]
             assert answers(home, host, production.root)
+            assert set(production.contacts) == {"mailto:me@example.org"} and MAC_KEY not in home.log()
 
 
 def test_certificate_expires_while_the_ca_is_unreachable():

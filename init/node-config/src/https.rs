@@ -1,7 +1,9 @@
 //! `[https]`: client-facing TLS and certificates.
 
 use crate::dns::https_destination;
-use crate::{Violation, is_host, list};
+use crate::webhooks::is_mailbox;
+use crate::{Secret, Violation, is_host, list};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use manifests::Destination;
 use protocol::addresses::is_public_address;
 use serde::Deserialize;
@@ -28,6 +30,12 @@ pub struct Https {
     pub domains: Vec<String>,
     /// The CA; `None`: Let's Encrypt.
     pub acme: Option<AcmeDirectory>,
+    /// The contact address of the ACME account.
+    pub acme_email: Option<String>,
+    /// The key identifier for external account binding (RFC 8555, 7.3.4).
+    pub acme_eab_key_id: Option<String>,
+    /// The MAC key for external account binding, in base64url.
+    pub acme_eab_hmac_key: Option<Secret>,
     /// Asks the home router to forward the standard ports to these two addresses; `None`: no port
     /// forwarding.
     pub open_ports: Option<bool>,
@@ -95,6 +103,16 @@ impl Https {
             .filter(|acme| acme.0 != "none")
     }
 
+    /// The key identifier and the MAC key for external account binding; `None` unless both are
+    /// valid.
+    pub fn external_account(&self) -> Option<(String, Vec<u8>)> {
+        let id = self.acme_eab_key_id.clone().filter(|id| !id.is_empty())?;
+        // Some CAs show the key with padding, or in the standard alphabet.
+        let key = self.acme_eab_hmac_key.as_ref()?.0.trim_end_matches('=');
+        let key = BASE64_URL_SAFE_NO_PAD.decode(key.replace('+', "-").replace('/', "_"));
+        Some((id, key.ok().filter(|key| !key.is_empty())?))
+    }
+
     /// Each port that the router should forward, with its listener.
     pub fn forwarded_ports(&self) -> Vec<(u16, SocketAddr)> {
         let listeners = [(HTTPS_PORT, self.listen), (HTTP_PORT, self.http)];
@@ -112,6 +130,9 @@ impl Https {
             http: overrides.http.or(self.http),
             domains: list(overrides.domains, self.domains),
             acme: overrides.acme.or(self.acme),
+            acme_email: overrides.acme_email.or(self.acme_email),
+            acme_eab_key_id: overrides.acme_eab_key_id.or(self.acme_eab_key_id),
+            acme_eab_hmac_key: overrides.acme_eab_hmac_key.or(self.acme_eab_hmac_key),
             open_ports: overrides.open_ports.or(self.open_ports),
             public_addresses: list(overrides.public_addresses, self.public_addresses),
             certificates: list(overrides.certificates, self.certificates),
@@ -159,8 +180,33 @@ impl Https {
                 "public_addresses: expected one or two public IP addresses".into(),
             );
         }
-        let invalid = self.domains.iter().find(|name| !is_host(name))?;
-        violation("domains", format!("{invalid:?} is not a host name"))
+        if let Some(invalid) = self.domains.iter().find(|name| !is_host(name)) {
+            return violation("domains", format!("{invalid:?} is not a host name"));
+        }
+        self.account_error()
+    }
+
+    fn account_error(&self) -> Option<Violation> {
+        let violation = |key, message: &str| Some(("https", key, format!("{key}: {message}")));
+        if self.acme_email.as_ref().is_some_and(|one| !is_mailbox(one)) {
+            return violation(
+                "acme_email",
+                "expected a mail address such as me@example.org",
+            );
+        }
+        match (&self.acme_eab_key_id, &self.acme_eab_hmac_key) {
+            (None, None) => None,
+            (Some(_), None) => violation("acme_eab_key_id", "needs acme_eab_hmac_key"),
+            _ if self.external_account().is_none() => violation(
+                "acme_eab_hmac_key",
+                "expected the CA's key in base64url, together with acme_eab_key_id",
+            ),
+            _ if self.acme.is_none() => violation(
+                "acme_eab_key_id",
+                "needs the CA that issued it: --acme URL, or `acme` in [https]",
+            ),
+            _ => None,
+        }
     }
 }
 
@@ -193,6 +239,30 @@ mod tests {
             let why = AcmeDirectory::try_from(invalid.to_owned()).unwrap_err();
             assert!(why.contains("expected https://"), "{why}");
         }
+    }
+
+    #[test]
+    fn account_settings_are_checked_without_revealing_the_key() {
+        let check = |settings: &[&str], expected: Result<&[u8], &str>| {
+            let read = crate::NodeConfig::parse(&format!("[https]\n{}", settings.join("\n")));
+            assert!(!format!("{read:?}").contains("c2Vj"));
+            match expected {
+                Ok(key) => assert_eq!(read.unwrap().https.external_account().unwrap().1, key),
+                Err(part) => assert!(read.unwrap_err().to_string().contains(part), "{part}"),
+            }
+        };
+        let (ca, id) = ("acme = 'https://ca.a.org/'", "acme_eab_key_id = 'k'");
+        let key = "acme_eab_hmac_key = 'c2Vj-_8'";
+        check(&[ca, id, key], Ok(b"sec\xfb\xff"));
+        check(
+            &[ca, id, "acme_eab_hmac_key = 'c2Vj+/8='"],
+            Ok(b"sec\xfb\xff"),
+        );
+        check(&[ca, id, "acme_eab_hmac_key = 'c2Vj!'"], Err("base64url"));
+        check(&[ca, id], Err("needs acme_eab_hmac_key"));
+        check(&[ca, key], Err("together with acme_eab_key_id"));
+        check(&[id, key], Err("--acme URL"));
+        check(&["acme_email = 'me'"], Err("a mail address"));
     }
 
     #[test]

@@ -256,7 +256,7 @@ fn mailboxes_of(user: Option<&str>, target: &str) -> Result<String, String> {
 
 /// Whether `text` is a mail address of the usual form: RFC 5321's Mailbox without quotes and
 /// without numeric hosts.
-fn is_mailbox(text: &str) -> bool {
+pub(crate) fn is_mailbox(text: &str) -> bool {
     let is_dot_atom = |text: &str, punctuation: &[u8]| {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || punctuation.contains(&byte);
         text.split('.')

@@ -160,7 +160,14 @@ pub(super) fn certificates(&Facts { node, policy, .. }: &Facts<'_>) -> certifica
         web_domains: lowercase(&web_domains(node)),
         server_sites: sites.map(String::from).collect(),
         preordered_names: wildcards(node).unwrap_or_else(|| lowercase(&public_s3_hosts(node))),
-        acme_directory: node.https.authority().map(|url| url.as_str().into()),
+        acme: node
+            .https
+            .authority()
+            .map(|url| certificates::AcmeSettings {
+                directory: url.as_str().into(),
+                email: node.https.acme_email.clone(),
+                external_account: node.https.external_account(),
+            }),
         has_http: node.https.http.is_some(),
     }
 }

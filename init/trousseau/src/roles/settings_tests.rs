@@ -49,11 +49,14 @@ fn on_node(text: &str, extra: &[(&str, &str)], test: impl FnOnce(&Facts<'_>)) {
 
 #[test]
 fn each_secret_goes_to_one_service() {
-    on_node(NODE, &[], |facts| {
+    let account =
+        "[https]\nacme = 'https://b.org/'\nacme_eab_key_id = 'k'\nacme_eab_hmac_key = 'AQIDBAUG'";
+    on_node(&NODE.replace("[https]", account), &[], |facts| {
         for (secret, service) in [
             ("secret-of-root", "console"),
             ("secret-of-hook", "notifier"),
             ("secretOfDns0", "names"),
+            ("[1,2,3,4,5,6]", "certificates"),
         ] {
             let has_it =
                 |name: &&str| settings_of(name, facts).is_some_and(|text| text.contains(secret));

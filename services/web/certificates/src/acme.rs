@@ -3,11 +3,12 @@
 //! The whole cluster shares one account: its key is in the vault, and the first node to place an
 //! order creates it.
 
+use crate::AcmeSettings;
 use crate::http_client::Client;
 use crate::vault::{Vault, new_entry};
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeHandle, ChallengeType, Error,
-    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    ExternalAccountKey, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use outside::Tls;
 use protocol::certificates::CertifiedKey;
@@ -91,8 +92,7 @@ pub(crate) async fn challenge_certificate(
 
 /// The CA that the operator has configured.
 pub(crate) struct Authority {
-    /// The URL of its ACME directory.
-    directory: String,
+    settings: AcmeSettings,
     challenges: Vec<Challenge>,
     bus: Bus,
     tls: Tls,
@@ -105,14 +105,14 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new(
-        directory: String,
+        settings: AcmeSettings,
         challenges: Vec<Challenge>,
         bus: Bus,
         tls: Tls,
         vault: Rc<Vault>,
     ) -> Self {
         Self {
-            directory,
+            settings,
             challenges,
             names: Link::in_scope(bus.clone(), "names", PROOFS),
             not_before_ms: Rc::default(),
@@ -131,7 +131,7 @@ impl Authority {
     }
 
     fn account_entry(&self) -> String {
-        format!("{ACCOUNT}{}", self.directory)
+        format!("{ACCOUNT}{}", self.settings.directory)
     }
 
     async fn account(&self) -> Result<&Account, String> {
@@ -140,21 +140,30 @@ impl Authority {
 
     async fn find_account(&self) -> Result<Account, String> {
         let name = self.account_entry();
+        let directory = &self.settings.directory;
+        let contact = self.settings.email.as_deref().map(mailto);
+        let contact = contact.as_deref();
         let builder = || {
             let (bus, tls) = (self.bus.clone(), self.tls.clone());
-            let client = Client::new(&self.directory, bus, tls, self.not_before_ms.clone())?;
+            let client = Client::new(directory, bus, tls, self.not_before_ms.clone())?;
             Ok::<_, String>(Account::builder_with_http(Box::new(client)))
         };
         if self.vault.get(&name).await?.is_none() {
             let new = NewAccount {
-                contact: &[],
+                contact: contact.as_slice(),
                 // The operator has accepted the terms by configuring the CA
                 // (docs/operations/https.md).
                 terms_of_service_agreed: true,
                 only_return_existing: false,
             };
-            let created = builder()?.create(&new, self.directory.clone(), None).await;
-            let (account, credentials) = created.map_err(describe)?;
+            let binding = self.settings.external_account.as_ref();
+            let binding = binding.map(|(id, key)| ExternalAccountKey::new(id.clone(), key));
+            let created = builder()?.create(&new, directory.clone(), binding.as_ref());
+            let (account, credentials) = created.await.map_err(|error| match error {
+                // `status` recognises this prefix.
+                Error::Api(_) => format!("cannot create the ACME account: {}", describe(error)),
+                _ => describe(error),
+            })?;
             let secret = serde_json::to_vec(&credentials).map_err(|error| error.to_string())?;
             let entry = new_entry(&name, account.key_thumbprint().as_bytes(), secret);
             if self.vault.put(entry).await? {
@@ -168,7 +177,14 @@ impl Authority {
         let credentials =
             credentials.map_err(|error| format!("the ACME account is damaged: {error}"))?;
         let account = builder()?.from_credentials(credentials).await;
-        account.map_err(describe)
+        let account = account.map_err(describe)?;
+        // The account can be older than the setting. Orders work without a contact.
+        if let Some(contact) = contact
+            && let Err(error) = account.update_contacts(&[contact]).await
+        {
+            runtime::warn!("cannot set acme_email: {}", describe(error));
+        }
+        Ok(account)
     }
 
     /// Orders a certificate for one host. `attempts` counts earlier failures and rotates through
@@ -346,6 +362,15 @@ impl Authority {
             Err(_) => default_ms,
         }
     }
+}
+
+/// The URL of a mail address (RFC 6068, 2).
+fn mailto(address: &str) -> String {
+    let encode = |letter: char| match letter {
+        _ if "#%&/=?^`{|}".contains(letter) => format!("%{:02X}", u32::from(letter)),
+        _ => letter.into(),
+    };
+    format!("mailto:{}", String::from_iter(address.chars().map(encode)))
 }
 
 /// Whether the status of a refused order means that a second order would fail, too.

@@ -64,10 +64,21 @@ pub struct Settings {
     pub server_sites: Vec<String>,
     /// The names for which certificates are ordered before a client connects.
     pub preordered_names: Vec<String>,
-    /// The URL of the CA's directory; `None`: nothing is ordered.
-    pub acme_directory: Option<String>,
+    /// The CA; `None`: nothing is ordered.
+    pub acme: Option<AcmeSettings>,
     /// Whether the node has a plain HTTP listener, which can answer HTTP-01 challenges.
     pub has_http: bool,
+}
+
+/// The CA, and the cluster's account there.
+#[derive(Serialize, Deserialize)]
+pub struct AcmeSettings {
+    /// The URL of the CA's directory.
+    pub directory: String,
+    /// The account's contact address.
+    pub email: Option<String>,
+    /// The key identifier and the MAC key for external account binding (RFC 8555, 7.3.4).
+    pub external_account: Option<(String, Vec<u8>)>,
 }
 
 /// Takes the descriptors, and answers `https` until the supervisor ends the process.
@@ -95,8 +106,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             servers: settings.server_sites.into(),
             buckets: Link::in_scope(bus.clone(), "metadata", PUBLIC_OBJECTS),
         });
-        let orders = settings.acme_directory.map(|directory| {
-            let authority = Authority::new(directory, challenges, bus.clone(), tls, vault.clone());
+        let orders = settings.acme.map(|acme| {
+            let authority = Authority::new(acme, challenges, bus.clone(), tls, vault.clone());
             let (vault, hosts, names) = (vault.clone(), hosts.clone(), settings.preordered_names);
             Rc::new(Orders::new(authority, vault, hosts, bus, names))
         });

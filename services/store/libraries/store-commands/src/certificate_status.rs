@@ -152,6 +152,8 @@ pub(crate) fn advice(why: &str) -> &'static str {
         "Set the clock of this node, or give it a time server."
     } else if mentions(&["cannot be asked", "serverinternal"]) {
         "Check that this node can reach the internet. If the CA stays unreachable, select another with `--acme URL`."
+    } else if mentions(&["create the acme account"]) {
+        "Compare acme_email, acme_eab_key_id and acme_eab_hmac_key in [https] of node.toml with your account at the CA."
     } else if mentions(&["provider of the domain", "proof in the zone"]) {
         "Compare [dns] in node.toml with the settings of the name server."
     } else if mentions(&["caa "]) {
