@@ -172,6 +172,9 @@ def test_dyndns_follows_the_address_and_wrong_logins_are_named():
         home = homes.add_home("a", f'[dns]\nurl = "{url}"\nuser = "me"\npassword = "open sesame"\n')
         assert_diagnosis(home, "check `user` and `password`", "Correct [dns]")
         password = "open sesame"
+        assert_diagnosis(home, "updates have stopped", " restart names`")
+        assert not changes
+        home.ask("restart", "names")
         for address in ("9.9.0.2", None, "9.9.0.77"):
             home.router.restart(address)
             home.ask("reach")

@@ -21,6 +21,7 @@ pub struct Dns {
     pub url: Option<String>,
     user: Option<String>,
     password: Option<String>,
+    ipv6_parameter: Option<String>,
 }
 
 /// Omits the secrets.
@@ -46,6 +47,11 @@ impl Dns {
         self.key.clone().or(basic)
     }
 
+    /// The dyndns2 query parameter for an IPv6 address that accompanies an IPv4 address.
+    pub fn ipv6_parameter(&self) -> &str {
+        self.ipv6_parameter.as_deref().unwrap_or("myipv6")
+    }
+
     pub(crate) fn validation_error(&self, https: &Https) -> Option<Violation> {
         let violation = |key, message: &str| Some(("dns", key, message.to_owned()));
         let given = [
@@ -55,10 +61,15 @@ impl Dns {
             &self.url,
             &self.user,
             &self.password,
+            &self.ipv6_parameter,
         ];
         let (address, form) = match given.map(Option::is_some) {
-            [true, true, _, false, false, false] => ("server", "server: expected HOST[:PORT]"),
-            [false, false, false, true, true, true] => ("url", "url: expected https://HOST/PATH"),
+            [true, true, _, false, false, false, false] => {
+                ("server", "server: expected HOST[:PORT]")
+            }
+            [false, false, false, true, true, true, _] => {
+                ("url", "url: expected https://HOST/PATH")
+            }
             _ => {
                 return violation(
                     "",
@@ -73,6 +84,12 @@ impl Dns {
             return violation(
                 "key",
                 "key: expected hmac-sha256:NAME:SECRET (or sha384, sha512), with SECRET in Base64",
+            );
+        }
+        if !is_host(&self.ipv6_parameter().replace('_', "-")) {
+            return violation(
+                "ipv6_parameter",
+                "ipv6_parameter: expected a name such as myipv6",
             );
         }
         if https.domains.is_empty() {

@@ -239,8 +239,14 @@ pub(super) fn names(&Facts { node, .. }: &Facts<'_>) -> names::Settings {
         domains: lowercase(&node.https.domains),
         hosts: lowercase(&public_s3_hosts(node)),
         login: dns.login().unwrap_or_default(),
+        protocol: match dns.url {
+            None => names::Protocol::Rfc2136,
+            Some(_) => names::Protocol::Dyndns {
+                ipv6_parameter: dns.ipv6_parameter().into(),
+            },
+        },
+        url: dns.url.unwrap_or_default(),
         zone: dns.zone,
-        dyndns_url: dns.url,
     }
 }
 

@@ -8,10 +8,11 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod dyndns;
+mod endpoint;
 mod update;
 
 use dyndns::Dyndns;
-use outside::OutsideStream;
+use endpoint::Endpoint;
 use protocol::bus::Accept;
 use protocol::dns_records::{Records, RecordsCall};
 use runtime::{Bus, Error, Given, Serve};
@@ -36,10 +37,24 @@ pub struct Settings {
     pub hosts: Vec<String>,
     /// The zone that contains the domains; `None`: each domain is a zone.
     pub zone: Option<String>,
-    /// The URL for dyndns2; `None`: RFC 2136.
-    pub dyndns_url: Option<String>,
-    /// `USER:PASSWORD` for dyndns2, or the key for RFC 2136 as `nsupdate -y` takes it.
+    /// How the records are changed.
+    pub protocol: Protocol,
+    /// The provider's URL; empty for RFC 2136.
+    pub url: String,
+    /// The credentials, in the form that [`Protocol`] describes.
     pub login: String,
+}
+
+/// The interface of a provider.
+#[derive(Serialize, Deserialize)]
+pub enum Protocol {
+    /// The login is a key as `nsupdate -y` takes it.
+    Rfc2136,
+    /// The login is `USER:PASSWORD`.
+    Dyndns {
+        /// The query parameter for an IPv6 address that accompanies an IPv4 address.
+        ipv6_parameter: String,
+    },
 }
 
 /// Takes the descriptors, and changes records until the supervisor stops the process.
@@ -49,14 +64,11 @@ pub struct Settings {
 pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let authorities = given.setting("authorities")?;
-    let provider = match &settings.dyndns_url {
-        None => Key::parse(&settings.login).map(Provider::Server),
-        Some(url) => Dyndns::new(url, &settings.login, &authorities).map(Provider::Dyndns),
-    };
-    let url = settings.dyndns_url.unwrap_or_default();
-    let provider = provider.ok_or(Error::Setting("[dns]".into(), url))?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
+        let provider = Provider::new(&settings, &authorities, &bus);
+        // The value is omitted, because a URL can contain a token.
+        let provider = provider.ok_or(Error::Setting("[dns]".into(), String::new()))?;
         supervisor.ready("")?;
         let names = Names {
             bus,
@@ -72,6 +84,19 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
 enum Provider {
     Server(Key),
     Dyndns(Dyndns),
+}
+
+impl Provider {
+    fn new(settings: &Settings, authorities: &str, bus: &Bus) -> Option<Self> {
+        let endpoint = || Endpoint::new(&settings.url, authorities, bus.clone());
+        let login = settings.login.as_str();
+        Some(match &settings.protocol {
+            Protocol::Rfc2136 => Self::Server(Key::parse(login)?),
+            Protocol::Dyndns { ipv6_parameter } => {
+                Self::Dyndns(Dyndns::new(endpoint()?, login, ipv6_parameter.clone()))
+            }
+        })
+    }
 }
 
 /// [`Settings`] explains the fields.
@@ -116,10 +141,9 @@ impl Names {
         let mut domains = self.domains.iter();
         let domain = domains.find(|domain| self.names_of(domain).any(|one| one == name));
         let domain = domain.ok_or(format!("{name} is not a domain of this node"))?;
-        let stream = OutsideStream::connect(&self.bus, "dns-provider", "dns").await?;
         match (&self.provider, call) {
             (Provider::Dyndns(provider), RecordsCall::Addresses { addresses, .. }) => {
-                provider.set(stream, domain, addresses).await
+                provider.set(domain, addresses).await
             }
             (Provider::Dyndns(_), RecordsCall::Proof { .. }) => {
                 Err("dyndns2 does not support DNS-01 challenges".into())
@@ -127,6 +151,7 @@ impl Names {
             (Provider::Server(key), call) => {
                 let now_s = runtime::unix_ms() / 1_000;
                 let signed = self.update(domain, call)?.sign(key, now_s)?;
+                let stream = endpoint::connect(&self.bus).await?;
                 let answer = stream.query_dns(&signed.message).await;
                 signed.check(key, &answer.map_err(|error| error.to_string())?)
             }
