@@ -38,16 +38,24 @@ def mail(outside):
 
 
 @pytest.fixture(scope="module")
-def cluster(outside, hooks, mail):
+def relays(outside):
+    """One relay with STARTTLS, and one without TLS."""
+    with MailRelay(outside, tls="starttls") as starttls, MailRelay(outside, tls=None) as plain:
+        yield {"starttls": starttls, "plain": plain}
+
+
+@pytest.fixture(scope="module")
+def cluster(outside, hooks, mail, relays):
     """Every node has the receivers of alerts, and only the last one has that of events."""
     phone, orders = hooks
     with Cluster() as cluster:
         for number in range(3):
             receivers = [f"phone={phone.url}", f"mail={mail.url}/me@example.test,you@example.test"]
+            receivers += [f"{name}={relay.url}/me@example.test" for name, relay in relays.items()]
             cluster.add(
                 zone=f"z{number}",
                 webhook=receivers + [f"orders={orders.url}"] * (number == 2),
-                alert=["phone", "mail"],
+                alert=["phone", "mail", *relays],
                 nameserver=outside.nameserver,
                 authorities=outside.authorities,
             )
@@ -114,6 +122,14 @@ def test_alerts_are_sent_by_mail(mail):
     loss, back = (message.get_content() for _, _, message in mail.mails)
     assert "n1 in zone z1 does not answer" in loss and "-> Start it again" in loss
     assert re.search("Resolved: n1 .* does not answer", back)
+
+
+def test_mail_uses_starttls_and_never_clear_text(cluster, relays):
+    starttls, plain = relays.values()
+    wait_until(lambda: starttls.mails, ALERT_TIMEOUT, "the alert is mailed")
+    assert "n1 in zone z1 does not answer" in starttls.mails[0][2].get_content()
+    assert any("webhook plain: mail relay: it does not offer STARTTLS" in home.log() for home in cluster)
+    assert (plain.logins, plain.mails) == (0, [])
 
 
 def test_unknown_host_and_invalid_certificate_are_logged(outside):

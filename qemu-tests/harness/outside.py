@@ -124,22 +124,27 @@ class MailRelay:
 
     USER, PASSWORD = f"node@{DOMAIN}", "open sesame"
 
-    def __init__(self, outside, host=f"mail.{DOMAIN}"):
+    def __init__(self, outside, host=f"mail.{DOMAIN}", tls="implicit"):
+        """`tls`: "implicit", "starttls" or None."""
+        self.logins = 0
         self.mails = []
         """Sender, recipients and message."""
         self._controller = Controller(
             self,
             hostname="127.0.0.1",
             port=free_port(),
-            ssl_context=outside.tls(host),
+            ssl_context=outside.tls(host) if tls == "implicit" else None,
+            tls_context=outside.tls(host) if tls == "starttls" else None,
             authenticator=self._log_in,
             auth_required=True,
-            auth_require_tls=False,  # for STARTTLS; the connection has TLS from its start
+            auth_require_tls=tls == "starttls",  # The library does not detect implicit TLS.
         )
-        self.url = f"smtps://{self.USER}:{self.PASSWORD.replace(' ', '%20')}@{host}:{self._controller.port}"
+        scheme = "smtps" if tls == "implicit" else "smtp"
+        self.url = f"{scheme}://{self.USER}:{self.PASSWORD.replace(' ', '%20')}@{host}:{self._controller.port}"
         """Of the relay, with its user; the recipients follow."""
 
     def _log_in(self, _server, _session, _envelope, _mechanism, login):
+        self.logins += 1
         return AuthResult(success=(login.login, login.password) == (self.USER.encode(), self.PASSWORD.encode()))
 
     async def handle_DATA(self, _server, _session, envelope):  # The library defines this name.

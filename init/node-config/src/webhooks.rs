@@ -28,6 +28,8 @@ pub enum Scheme {
     Https,
     /// Mail, by SMTP over TLS.
     Smtps,
+    /// Mail, by SMTP with mandatory STARTTLS.
+    Smtp,
 }
 
 impl Scheme {
@@ -36,15 +38,21 @@ impl Scheme {
             Self::Http => "http",
             Self::Https => "https",
             Self::Smtps => "smtps",
+            Self::Smtp => "smtp",
         }
     }
 
-    /// The default port (RFC 9110, 4.2; RFC 8314, 7.3).
+    fn is_mail(self) -> bool {
+        matches!(self, Self::Smtps | Self::Smtp)
+    }
+
+    /// The default port (RFC 9110, 4.2; RFC 8314, 7.3; RFC 6409, 3.1).
     fn port(self) -> u16 {
         match self {
             Self::Http => 80,
             Self::Https => 443,
             Self::Smtps => 465,
+            Self::Smtp => 587,
         }
     }
 }
@@ -134,7 +142,7 @@ impl Webhooks {
 
     /// The names of the webhooks that send mail.
     pub(crate) fn mail_names(&self) -> impl Iterator<Item = &str> {
-        let mail_names = |(_, url): &(&WebhookName, &Url)| url.scheme == Scheme::Smtps;
+        let mail_names = |(_, url): &(&WebhookName, &Url)| url.scheme.is_mail();
         let mail_names = self.0.iter().filter(mail_names);
         mail_names.map(|(name, _)| name.0.as_str())
     }
@@ -153,7 +161,7 @@ impl Webhooks {
 
     /// The webhook names that bucket notification rules can refer to.
     pub fn names(&self) -> Vec<String> {
-        let receivers = self.0.iter().filter(|(_, url)| url.scheme != Scheme::Smtps);
+        let receivers = self.0.iter().filter(|(_, url)| !url.scheme.is_mail());
         receivers.map(|(name, _)| name.0.clone()).collect()
     }
 
@@ -209,8 +217,8 @@ impl Url {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
             "smtps" => Scheme::Smtps,
-            "smtp" => return Err("smtp:// is not encrypted: use smtps:// with the mail server's implicit TLS port (465)".into()),
-            _ => return Err("expected https://HOST/PATH, or smtps://HOST/ADDRESS for alerts by mail: no other scheme is supported".into()),
+            "smtp" => Scheme::Smtp,
+            _ => return Err("expected https://HOST/PATH, or smtp[s]://HOST/ADDRESS for alerts by mail: no other scheme is supported".into()),
         };
         let (authority, target) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (user, host) = match authority.rsplit_once('@') {
@@ -219,7 +227,7 @@ impl Url {
         };
         let (ip, host, port) = host_of(host)?;
         let target = match scheme {
-            Scheme::Smtps => mailboxes_of(user, target)?,
+            Scheme::Smtps | Scheme::Smtp => mailboxes_of(user, target)?,
             Scheme::Http | Scheme::Https => target_of(target)?,
         };
         let at = port.unwrap_or(scheme.port());
@@ -250,7 +258,7 @@ fn mailboxes_of(user: Option<&str>, target: &str) -> Result<String, String> {
     let sender = sender.as_deref().unwrap_or(first);
     match recipients.split(',').all(is_mailbox) {
         true => Ok(format!("{sender},{recipients}")),
-        false => Err("expected smtps://USER:PASSWORD@HOST/ADDRESS, with a mail address such as me@example.org at the end; separate several by commas".into()),
+        false => Err("expected smtp[s]://USER:PASSWORD@HOST/ADDRESS, with a mail address such as me@example.org at the end; separate several by commas".into()),
     }
 }
 

@@ -17,7 +17,7 @@ fn each_process_gets_its_part_of_a_url() {
         let webhooks = read(url).unwrap();
         assert_eq!(webhooks.addresses(), format!("hook={address}"), "{url}");
         assert_eq!(webhooks.requests(), format!("hook {request}\n"), "{url}");
-        let is_mail = url.starts_with("smtps:");
+        let is_mail = url.starts_with("smtp");
         assert_eq!(
             webhooks.names().join(" "),
             if is_mail { "" } else { "hook" }
@@ -69,6 +69,11 @@ fn each_process_gets_its_part_of_a_url() {
         "http 10.0.0.5 /@b:c dTpwOnE=",
     );
     check(
+        "smtp://u:p@mail.example.org/me@example.org",
+        "mail.example.org:587",
+        "smtp mail.example.org me@example.org,me@example.org dTpw",
+    );
+    check(
         "smtps://u:p@mail.example.org/me@example.org",
         "mail.example.org:465",
         "smtps mail.example.org me@example.org,me@example.org dTpw",
@@ -86,7 +91,7 @@ fn each_process_gets_its_part_of_a_url() {
 #[test]
 fn unreachable_urls_are_refused_with_a_hint() {
     for (url, expected) in [
-        ("smtp://10.0.0.5/me@example.org", "use smtps://"),
+        ("smtp://10.0.0.5/", "a mail address"),
         ("smtps://10.0.0.5/", "a mail address"),
         ("smtps://10.0.0.5/me", "a mail address"),
         ("smtps://10.0.0.5/a@b..c", "a mail address"),
@@ -172,7 +177,7 @@ fn webhook_names_are_unique_and_their_number_is_bounded() {
 proptest! {
     #[test]
     fn no_accepted_text_breaks_the_line_format(
-        text in prop_oneof!["\\PC{0,300}", "(a|hook)=(https?|smtps)://[a-z0-9:%@\\[\\]\\.]{0,20}[\\PC\\n ]{0,40}"],
+        text in prop_oneof!["\\PC{0,300}", "(a|hook)=(https?|smtps?)://[a-z0-9:%@\\[\\]\\.]{0,20}[\\PC\\n ]{0,40}"],
     ) {
         let begun = Instant::now();
         let mut webhooks = Webhooks::default();

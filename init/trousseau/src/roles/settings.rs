@@ -201,9 +201,13 @@ pub(super) fn notifier(&Facts { node, .. }: &Facts<'_>) -> notifier::Settings {
         target: match url.scheme {
             Scheme::Http => notifier::Target::Http(url.target.clone()),
             Scheme::Https => notifier::Target::Https(url.target.clone()),
-            Scheme::Smtps => {
+            Scheme::Smtps | Scheme::Smtp => {
                 let (from, to) = url.mailboxes();
-                notifier::Target::Mail { from, to }
+                notifier::Target::Mail {
+                    from,
+                    to,
+                    uses_starttls: url.scheme == Scheme::Smtp,
+                }
             }
         },
         credentials: url.credentials.clone(),

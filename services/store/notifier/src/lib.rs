@@ -20,6 +20,7 @@ mod client;
 mod delivery;
 mod mail;
 mod receivers;
+mod starttls;
 #[cfg(test)]
 mod tests;
 

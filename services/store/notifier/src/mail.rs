@@ -1,10 +1,11 @@
 //! Alerts by mail, through the relay that the operator has configured.
 
 use crate::receivers::{KIND, MailRelay};
+use crate::starttls::{self, Upgraded};
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
-use lettre::transport::smtp::client::AsyncSmtpConnection;
+use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, Message};
 use outside::{OutsideStream, Tls};
@@ -24,11 +25,16 @@ pub(crate) async fn send(
     text: &str,
 ) -> Result<(), String> {
     let message = compose(relay, subject, text)?;
-    let stream = OutsideStream::connect(bus, KIND, &relay.name).await?;
-    let stream = tls.connect(&relay.server, stream).await?;
+    let mut stream = OutsideStream::connect(bus, KIND, &relay.name).await?;
+    let stream: Box<dyn AsyncTokioStream> = if relay.uses_starttls {
+        let requested = starttls::request(&mut stream).await;
+        requested.map_err(|why| format!("mail relay: {why}"))?;
+        Box::new(Upgraded::new(tls.connect(&relay.server, stream).await?))
+    } else {
+        Box::new(tls.connect(&relay.server, stream).await?)
+    };
     let failed = |error: lettre::transport::smtp::Error| format!("mail relay: {error}");
-    let connected =
-        AsyncSmtpConnection::connect_with_transport(Box::new(stream), &ClientId::default()).await;
+    let connected = AsyncSmtpConnection::connect_with_transport(stream, &ClientId::default()).await;
     let mut connection = connected.map_err(failed)?;
     if let Some((user, password)) = &relay.login {
         let credentials = Credentials::new(user.clone(), password.clone());
@@ -85,6 +91,7 @@ mod tests {
             from: "node@example.org".parse().unwrap(),
             to: vec!["me@example.org".parse().unwrap()],
             login: None,
+            uses_starttls: false,
         };
         let mail = compose(&relay, subject, "text").unwrap().formatted();
         let mail = String::from_utf8(mail).unwrap();

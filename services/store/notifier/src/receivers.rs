@@ -39,6 +39,8 @@ pub enum Target {
         from: String,
         /// The recipients.
         to: Vec<String>,
+        /// Whether TLS starts with the STARTTLS command, instead of with the connection.
+        uses_starttls: bool,
     },
 }
 
@@ -71,6 +73,7 @@ pub(crate) struct MailRelay {
     pub(crate) name: String,
     /// The name that its certificate must match.
     pub(crate) server: ServerName<'static>,
+    pub(crate) uses_starttls: bool,
     pub(crate) from: Address,
     pub(crate) to: Vec<Address>,
     /// User and password. Never logged.
@@ -112,11 +115,16 @@ fn receiver(settings: &ReceiverSettings) -> Option<Receiver> {
                 }
             },
         }),
-        Target::Mail { from, to } => {
+        Target::Mail {
+            from,
+            to,
+            uses_starttls,
+        } => {
             let to: Result<Vec<Address>, _> = to.iter().map(|one| one.parse()).collect();
             Receiver::Mail(MailRelay {
                 name,
                 server: server_name(host)?,
+                uses_starttls: *uses_starttls,
                 from: from.parse().ok()?,
                 to: to.ok().filter(|to| !to.is_empty())?,
                 login: match credentials {
@@ -157,6 +165,7 @@ mod tests {
         Target::Mail {
             from: "from@example.org".into(),
             to: to.iter().map(ToString::to_string).collect(),
+            uses_starttls: false,
         }
     }
 
