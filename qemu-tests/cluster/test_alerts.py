@@ -45,17 +45,24 @@ def relays(outside):
 
 
 @pytest.fixture(scope="module")
-def cluster(outside, hooks, mail, relays):
+def discord(outside):
+    with Receiver("/api/webhooks/223704706495545344/token", tls=outside.tls(), host="chat.example.test") as discord:
+        yield discord
+
+
+@pytest.fixture(scope="module")
+def cluster(outside, hooks, mail, relays, discord):
     """Every node has the receivers of alerts, and only the last one has that of events."""
     phone, orders = hooks
     with Cluster() as cluster:
         for number in range(3):
             receivers = [f"phone={phone.url}", f"mail={mail.url}/me@example.test,you@example.test"]
             receivers += [f"{name}={relay.url}/me@example.test" for name, relay in relays.items()]
+            receivers += [f"discord={discord.url}"]
             cluster.add(
                 zone=f"z{number}",
                 webhook=receivers + [f"orders={orders.url}"] * (number == 2),
-                alert=["phone", "mail", *relays],
+                alert=["phone", "mail", "discord", *relays],
                 nameserver=outside.nameserver,
                 authorities=outside.authorities,
             )
@@ -130,6 +137,13 @@ def test_mail_uses_starttls_and_never_clear_text(cluster, relays):
     assert "n1 in zone z1 does not answer" in starttls.mails[0][2].get_content()
     assert any("webhook plain: mail relay: it does not offer STARTTLS" in home.log() for home in cluster)
     assert (plain.logins, plain.mails) == (0, [])
+
+
+def test_discord_gets_its_own_format(discord):
+    wait_until(lambda: discord.alerts, ALERT_TIMEOUT, "the alert is posted")
+    alert = discord.alerts[0]
+    assert "n1 in zone z1 does not answer" in alert["content"] and len(alert["content"]) <= 2000
+    assert alert["allowed_mentions"] == {"parse": []}
 
 
 def test_unknown_host_and_invalid_certificate_are_logged(outside):

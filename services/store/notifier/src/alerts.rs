@@ -9,6 +9,7 @@
 use crate::alert_message::{Findings, Message, Reported, into_reported, message};
 use crate::client::ReceiverClient;
 use crate::delivery::{LoggedFailure, Timing};
+use crate::discord;
 use crate::receivers::Receiver;
 use events::Duty;
 use outside::Tls;
@@ -176,6 +177,10 @@ impl Alerts {
     async fn send(&mut self, message: Message, findings: Findings) {
         let name = self.receiver.name();
         let sent = match &self.receiver {
+            Receiver::Webhook(webhook) if discord::is_webhook(webhook.target.path()) => {
+                let body = discord::body(&message.text);
+                self.client.post(webhook, body.into()).await
+            }
             Receiver::Webhook(webhook) => self.client.post(webhook, message.json.into()).await,
             Receiver::Mail(relay) => {
                 let (subject, text) = (&message.subject, &message.text);

@@ -8,8 +8,9 @@
 //! were not yet confirmed. It opens no socket and knows no address.
 //!
 //! Modules: [`receivers`] holds the configuration, [`delivery`] is the loop that serves one
-//! webhook, [`alerts`] reports problems to a receiver, [`alert_message`] formats those alerts,
-//! [`client`] and [`mail`] send HTTP requests and mail over connections from the bus.
+//! webhook, [`alerts`] reports problems to a receiver, [`alert_message`] and [`discord`] format
+//! those alerts, [`client`] and [`mail`] send HTTP requests and mail over connections from the
+//! bus.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -18,6 +19,7 @@ mod alert_message;
 mod alerts;
 mod client;
 mod delivery;
+mod discord;
 mod mail;
 mod receivers;
 mod starttls;
