@@ -37,6 +37,8 @@ class Outside:
         self.options = ["--nameserver", self.nameserver, "--authorities", str(self.authorities)]
         self.asked = []
         """The names that the name server was asked for."""
+        self.texts = lambda name: []
+        """Returns the TXT records of a name."""
 
     def tls(self, host=f"*.{DOMAIN}", **validity):
         """The context of a server with a certificate for this host."""
@@ -69,7 +71,7 @@ class Outside:
                 self._socket.sendto(self._reply(question), client)
 
     def _reply(self, question):
-        """RFC 1035, 4: echoes the question, with an address if it is of type A."""
+        """RFC 1035, 4: echoes the question, with an address for type A and texts for type TXT."""
         end, labels = 12, []
         while question[end]:
             labels.append(question[end + 1 : end + 1 + question[end]].decode())
@@ -78,18 +80,22 @@ class Outside:
         self.asked.append(name)
         (kind,) = struct.unpack(">H", question[end + 1 : end + 3])
         exists = name.lower().endswith(f".{DOMAIN}")
-        has_address = exists and kind == 1
-        header = question[:2] + struct.pack(">HHHHH", 0x8180 | (0 if exists else 3), 1, has_address, 0, 0)
-        address = struct.pack(">HHHIH", 0xC00C, 1, 1, 60, 4) + bytes([127, 0, 0, 1]) if has_address else b""
-        return header + question[12 : end + 5] + address
+        values = [bytes([127, 0, 0, 1])] if exists and kind == 1 else []
+        if kind == 16:
+            values = [bytes([len(text)]) + text.encode() for text in self.texts(name.lower())]
+        header = question[:2] + struct.pack(">HHHHH", 0x8180 | (0 if exists else 3), 1, len(values), 0, 0)
+        records = b"".join(struct.pack(">HHHIH", 0xC00C, kind, 1, 60, len(value)) + value for value in values)
+        return header + question[12 : end + 5] + records
 
 
 class WebServer(ThreadingHTTPServer):
     """Answers over TLS by `answer(request, body)`, which returns status, headers and body. Without
     `tls` it hangs up."""
 
-    def __init__(self, address, tls, answer):
+    def __init__(self, address, tls, answer, keep_alive=False):
         class Handler(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1" if keep_alive else "HTTP/1.0"
+
             def respond(self):
                 status, headers, body = answer(self, self.rfile.read(int(self.headers.get("Content-Length", 0))))
                 self.send_response_only(status)
@@ -98,7 +104,7 @@ class WebServer(ThreadingHTTPServer):
                 self.end_headers()
                 self.wfile.write(body)
 
-            do_GET = do_HEAD = do_POST = respond
+            do_GET = do_HEAD = do_POST = do_PUT = do_DELETE = respond
 
         super().__init__((address, 0), Handler)
         self.tls = tls

@@ -18,7 +18,7 @@ mod webhooks;
 pub use authorities::Authorities;
 pub use cluster::{Capacity, Cluster, Copies, Invitation, PeerAddress};
 pub use console::{Console, ConsoleAddress};
-pub use dns::Dns;
+pub use dns::{Dns, DnsProvider};
 pub use https::{AcmeDirectory, Https};
 pub use secret::Secret;
 pub use values::{

@@ -8,7 +8,9 @@ use super::variables;
 use crate::listeners;
 use init::Facts;
 use manifests::{Destination, Destinations, Manifest, OWN_S3, Outside};
-use node_config::{Copies, Invitation, Name, NodeConfig, ObjectOwnership, Platform, Scheme, Url};
+use node_config::{
+    Copies, DnsProvider, Invitation, Name, NodeConfig, ObjectOwnership, Platform, Scheme, Url,
+};
 use s3_wire::acl::Ownership;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroU64;
@@ -167,6 +169,7 @@ pub(super) fn certificates(&Facts { node, policy, .. }: &Facts<'_>) -> certifica
                 directory: url.as_str().into(),
                 email: node.https.acme_email.clone(),
                 external_account: node.https.external_account(),
+                dns_propagation_s: node.dns.as_ref().and_then(|dns| dns.propagation_s()),
             }),
         has_http: node.https.http.is_some(),
     }
@@ -243,14 +246,18 @@ pub(super) fn names(&Facts { node, .. }: &Facts<'_>) -> names::Settings {
         domains: lowercase(&node.https.domains),
         hosts: lowercase(&public_s3_hosts(node)),
         login: dns.login().unwrap_or_default(),
-        protocol: match dns.url {
-            None => names::Protocol::Rfc2136,
-            Some(_) => names::Protocol::Dyndns {
+        protocol: match dns.provider {
+            None if dns.server.is_some() => names::Protocol::Rfc2136,
+            None => names::Protocol::Dyndns {
                 ipv6_parameter: dns.ipv6_parameter().into(),
             },
+            Some(DnsProvider::Cloudflare) => names::Protocol::Cloudflare,
+            Some(DnsProvider::DuckDns) => names::Protocol::DuckDns,
+            Some(DnsProvider::Gandi) => names::Protocol::Gandi,
+            Some(DnsProvider::Ovh) => names::Protocol::Ovh,
         },
-        url: dns.url.unwrap_or_default(),
-        zone: dns.zone,
+        url: dns.url().unwrap_or_default().into(),
+        zone: dns.zone_name(),
     }
 }
 
@@ -388,9 +395,9 @@ pub(super) fn web_domains(node: &NodeConfig) -> Vec<String> {
         .collect()
 }
 
-/// The names of wildcard certificates. Only RFC 2136 can write the DNS challenge record for them.
+/// The names of wildcard certificates. dyndns2 cannot write the DNS challenge record for them.
 pub(super) fn wildcards(node: &NodeConfig) -> Option<Vec<String>> {
-    node.dns.as_ref()?.server.as_ref()?;
+    node.dns.as_ref()?.propagation_s()?;
     let names = lowercase(&[node.https.domains.clone(), public_s3_hosts(node)].concat());
     Some(names.iter().map(|name| format!("*.{name}")).collect())
 }

@@ -60,7 +60,7 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         "nameservers" => destinations(Outside::Nameserver),
         "dns_provider" => destinations(Outside::DnsProvider),
         "dns_login" => join_spaced(dns.and_then(|dns| dns.login())),
-        "dns_url" => join_spaced(dns.and_then(|dns| dns.url.as_ref())),
+        "dns_url" => join_spaced(dns.and_then(|dns| dns.url())),
         "dns_zone" => join_spaced(dns.and_then(|dns| dns.zone.as_ref())),
 
         "webhooks" => node.webhooks.addresses(),

@@ -56,6 +56,11 @@ impl Endpoint {
         self.url.authority().map_or("", |host| host.as_str())
     }
 
+    /// The request target of a resource below the URL.
+    pub(crate) fn with_path(&self, path: &str) -> String {
+        format!("{}{path}", self.url.path().trim_end_matches('/'))
+    }
+
     /// The request target of the URL with further parameters.
     pub(crate) fn with_query(&self, parameters: &str) -> String {
         match self.url.query() {

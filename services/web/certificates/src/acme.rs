@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use stored_certificates::{Source, StoredCertificate};
-use tokio::sync::OnceCell;
+use tokio::sync::{Mutex, OnceCell};
 
 /// The account's vault entry is named by this prefix plus the CA's URL. The entry's value is the
 /// thumbprint of the account key.
@@ -32,9 +32,9 @@ const CHALLENGE: &str = "challenge/";
 const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(300))
     .timeout(Duration::from_secs(90));
-/// How long to wait for a challenge record to reach the secondary name servers. It grows with each
-/// failed order.
-const DNS_DELAY: Duration = Duration::from_secs(5);
+/// The wait for a challenge record to reach all name servers grows with each failed order, up to this
+/// limit.
+const DNS_DELAY_MAX: Duration = Duration::from_secs(320);
 /// The only Let's Encrypt profile that issues certificates for IP addresses.
 const SHORT_LIVED: &str = "shortlived";
 const NO_ACCOUNT: &str = "the cluster has no ACME account";
@@ -99,6 +99,8 @@ pub(crate) struct Authority {
     vault: Rc<Vault>,
     account: OnceCell<Account>,
     names: Link<Records>,
+    /// Held during a DNS-01 order, because Duck DNS has one TXT record for all names.
+    dns_turn: Mutex<()>,
     /// Set when the CA refuses requests until a given time.
     pub(crate) not_before_ms: Rc<Cell<u64>>,
 }
@@ -115,6 +117,7 @@ impl Authority {
             settings,
             challenges,
             names: Link::in_scope(bus.clone(), "names", PROOFS),
+            dns_turn: Mutex::default(),
             not_before_ms: Rc::default(),
             bus,
             tls,
@@ -200,10 +203,17 @@ impl Authority {
     ) -> Result<(StoredCertificate, Vec<u8>), String> {
         let count = u32::try_from(self.challenges.len()).unwrap_or(1).max(1);
         let challenge = match host.starts_with("*.") {
-            true => Some(Challenge::Dns(DNS_DELAY * 4_u32.pow(attempts.min(3)))),
+            true => self.settings.dns_propagation_s.map(|seconds| {
+                let delay = Duration::from_secs(seconds.into()) * 4_u32.pow(attempts.min(3));
+                Challenge::Dns(delay.min(DNS_DELAY_MAX))
+            }),
             false => self.challenges.get((attempts % count) as usize).copied(),
         };
         let challenge = challenge.ok_or("no ACME challenge type is available")?;
+        let _turn = match challenge {
+            Challenge::Dns(_) => Some(self.dns_turn.lock().await),
+            _ => None,
+        };
         let mut order = self.begin(host, previous).await?;
         let done = self.prove(host, &mut order, challenge).await;
         // If the cleanup fails, the next order replaces the leftover challenge.

@@ -79,6 +79,8 @@ pub struct AcmeSettings {
     pub email: Option<String>,
     /// The key identifier and the MAC key for external account binding (RFC 8555, 7.3.4).
     pub external_account: Option<(String, Vec<u8>)>,
+    /// The seconds that a DNS-01 record needs to reach all name servers; `None`: no DNS-01.
+    pub dns_propagation_s: Option<u32>,
 }
 
 /// Takes the descriptors, and answers `https` until the supervisor ends the process.

@@ -155,7 +155,7 @@ pub(crate) fn advice(why: &str) -> &'static str {
     } else if mentions(&["create the acme account"]) {
         "Compare acme_email, acme_eab_key_id and acme_eab_hmac_key in [https] of node.toml with your account at the CA."
     } else if mentions(&["provider of the domain", "proof in the zone"]) {
-        "Compare [dns] in node.toml with the settings of the name server."
+        "Compare [dns] in node.toml with the settings of the name server or provider. If its records are slow to appear, raise propagation_seconds."
     } else if mentions(&["caa "]) {
         "A CAA record of the domain excludes this CA; change or remove it at your DNS provider."
     } else if mentions(&[

@@ -1,0 +1,86 @@
+"""`[dns]` with the APIs of DNS providers: address records and wildcard certificates. Everything
+runs on the loopback interface of a network without any other."""
+
+import pytest
+
+from authority import Authority
+from dns_providers import SECRET, Cloudflare, DuckDns, Gandi, Ovh
+from home import Home, free_port, wait_until
+from internet import Network
+from outside import DOMAIN, Outside, WebServer
+from variants import long
+
+V4, V6 = "9.9.0.2", "2a01:9::2"
+HOME = f"home.{DOMAIN}"
+HOSTS = [f"*.{HOME}", f"s3.{HOME}", f"*.s3.{HOME}"]
+FOREIGN = {
+    (f"www.{DOMAIN}", "A", "9.9.9.1"),
+    (f"s3.{HOME}", "TXT", '"a"'),
+    (f"xacme-challenge.{HOME}", "TXT", '"b"'),  # In OVH's filters, `_` matches `x`.
+}
+"""Records that the node must keep."""
+
+
+@pytest.fixture(scope="module")
+def outside():
+    with Network() as network, network.entered(), Outside() as outside:
+        yield outside
+
+
+@pytest.fixture(scope="module")
+def authority(outside):
+    with Authority(outside, 80, 443) as authority:
+        yield authority
+
+
+@pytest.fixture
+def provider(request, outside):
+    provider = request.param()
+    for record in [*FOREIGN, (HOSTS[0], "A", "9.9.0.7"), (HOSTS[0], "A", V4), (HOSTS[1], "AAAA", "2a01:9::7")]:
+        provider.add(*record)
+    outside.texts = lambda host: provider.resolve(host, "TXT")
+    yield provider
+    assert FOREIGN.issubset(provider.records.values())
+
+
+@pytest.fixture
+def home(outside, authority, provider):
+    """A node that does not run yet."""
+    name = type(provider).__name__.lower()
+    with WebServer("127.0.0.1", outside.tls(), provider.answer, keep_alive=name != "gandi") as server, Home() as home:
+        config = home.own / "node.toml"
+        config.write_text(
+            f'[dns]\nprovider = "{name}"\n{provider.CREDENTIALS}\nzone = "{DOMAIN}"\npropagation_seconds = 1\n'
+            f'url = "https://api.{DOMAIN}:{server.server_port}{provider.PATH}"\n'
+        )
+        home.arguments += [*outside.options, *authority.options, "--config", config, "--domain", HOME]
+        home.arguments += ["--https", f"127.0.0.1:{free_port()}", "--public-address", V4]
+        yield home
+        assert SECRET not in home.log() and not [one["name"] for one in home.ask("caps") if one["alarm"]]
+
+
+def has_records(provider, *expected):
+    return all((provider.resolve(host, "A"), provider.resolve(host, "AAAA")) == expected for host in HOSTS)
+
+
+@pytest.mark.parametrize("provider", [Cloudflare, long(DuckDns), long(Gandi), Ovh], indirect=True)
+def test_provider_gets_addresses_and_challenges(home, provider):
+    home.arguments += ["--public-address", V6]
+    home.run()
+    wait_until(lambda: all(f"{host} is valid until" in home.log() for host in HOSTS[::2]), 60, home.log)
+    wait_until(lambda: has_records(provider, [V4], [V6]), 60, home.log)
+    assert provider.resolve(f"_acme-challenge.{HOME}", "TXT") == []
+
+
+@pytest.mark.parametrize("provider", [Cloudflare, DuckDns, Gandi, Ovh], indirect=True)
+def test_wrong_credentials_are_named_and_stale_records_are_deleted(home, provider):
+    def status():
+        home.ask("reach")
+        return home.trousseau("status").stdout
+
+    provider.secret = "another"
+    home.run()
+    wait_until(lambda: "changed: the provider of the domain: it rejected the credentials" in status(), 60, status)
+    provider.secret = SECRET
+    assert "cannot be changed" not in status()
+    assert has_records(provider, [V4], [])
