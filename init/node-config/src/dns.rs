@@ -10,8 +10,8 @@ use std::net::IpAddr;
 /// The longest wait for a challenge record. It must fit into a node's claim of an order.
 const PROPAGATION_S_MAX: u32 = 300;
 
-/// Either `server` and `key` (RFC 2136), or `url`, `user` and `password` (dyndns2), or `provider` and
-/// its credentials.
+/// Either `server` and `key` (RFC 2136), or `url`, `user` and `password` (dyndns2), or `provider`
+/// and its credentials.
 #[derive(Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Dns {
@@ -81,8 +81,8 @@ impl Dns {
         self.url.as_deref().or(self.provider.map(DnsProvider::url))
     }
 
-    /// The zone that contains the domains, in lower case and without a final dot; `None`: each domain
-    /// is a zone.
+    /// The zone that contains the domains, in lower case and without a final dot; `None`: each
+    /// domain is a zone.
     pub fn zone_name(&self) -> Option<String> {
         let default = (self.provider == Some(DnsProvider::DuckDns)).then_some("duckdns.org");
         let zone = self.zone.as_deref().or(default)?;

@@ -1,5 +1,6 @@
 //! names: changes the DNS records of the operator's domains, by RFC 2136 ([`update`]), by the
-//! dyndns2 protocol ([`dyndns`]), or by the API of [`cloudflare`], [`duckdns`], [`gandi`] or [`ovh`].
+//! dyndns2 protocol ([`dyndns`]), or by the API of [`cloudflare`], [`duckdns`], [`gandi`] or
+//! [`ovh`].
 //!
 //! Given: `door`, `bus` (restricted to the provider). Serves: `protocol::dns_records`. It is a
 //! separate process because the credentials usually give access to more than these records. It does
@@ -241,8 +242,8 @@ impl Names {
     /// The names that get address records.
     fn address_names(&self, domain: &String) -> Vec<String> {
         let wildcards = self.names_of(domain).map(|name| format!("*.{name}"));
-        // The domain itself often points to another server. A host needs explicit records, because a
-        // wildcard does not match a name that has subdomains.
+        // The domain itself often points to another server. A host needs explicit records, because
+        // a wildcard does not match a name that has subdomains.
         let hosts = self.names_of(domain).filter(|name| *name != domain);
         wildcards.chain(hosts.cloned()).collect()
     }

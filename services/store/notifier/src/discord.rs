@@ -24,8 +24,8 @@ pub(crate) fn is_webhook(path: &str) -> bool {
     }
 }
 
-/// The request body. Findings quote names that users have chosen, so the text is shown literally and
-/// notifies nobody.
+/// The request body. Findings quote names that users have chosen, so the text is shown literally
+/// and notifies nobody.
 pub(crate) fn body(text: &str) -> String {
     let (mut content, mut units) = (String::new(), 0);
     for letter in text.trim_end().chars() {

@@ -66,8 +66,8 @@ async fn exchange(
     }
 }
 
-/// The connection after the handshake. lettre waits for a greeting, which the relay does not repeat,
-/// so reading starts with a local one.
+/// The connection after the handshake. lettre waits for a greeting, which the relay does not
+/// repeat, so reading starts with a local one.
 #[derive(Debug)]
 pub(crate) struct Upgraded {
     greeting: &'static [u8],

@@ -32,8 +32,8 @@ const CHALLENGE: &str = "challenge/";
 const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(300))
     .timeout(Duration::from_secs(90));
-/// The wait for a challenge record to reach all name servers grows with each failed order, up to this
-/// limit.
+/// The wait for a challenge record to reach all name servers grows with each failed order, up to
+/// this limit.
 const DNS_DELAY_MAX: Duration = Duration::from_secs(320);
 /// The only Let's Encrypt profile that issues certificates for IP addresses.
 const SHORT_LIVED: &str = "shortlived";
@@ -253,8 +253,9 @@ impl Authority {
                 Err(Error::Api(problem)) if is_overload(problem.status) => {
                     return Err(describe(Error::Api(problem)));
                 }
-                // The certificate was already replaced (409), or is from another CA (404) or another
-                // account (403), or the CA does not support renewals. A new order works in all cases.
+                // The certificate was already replaced (409), or is from another CA (404) or
+                // another account (403), or the CA does not support renewals. A new order works in
+                // all cases.
                 Err(_) => {}
             }
         }
