@@ -11,14 +11,16 @@ mod cluster;
 mod console;
 mod dns;
 mod https;
+mod secret;
 mod values;
 mod webhooks;
 
 pub use authorities::Authorities;
 pub use cluster::{Capacity, Cluster, Copies, Invitation, PeerAddress};
 pub use console::{Console, ConsoleAddress};
-pub use dns::Dns;
+pub use dns::{Dns, DnsProvider};
 pub use https::{AcmeDirectory, Https};
+pub use secret::Secret;
 pub use values::{
     Address, Name, NameServer, ObjectOwnership, Proxies, PublicKey, SSH_KEY_KINDS, TimeServer,
 };

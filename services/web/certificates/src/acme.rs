@@ -3,11 +3,12 @@
 //! The whole cluster shares one account: its key is in the vault, and the first node to place an
 //! order creates it.
 
+use crate::AcmeSettings;
 use crate::http_client::Client;
 use crate::vault::{Vault, new_entry};
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeHandle, ChallengeType, Error,
-    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    ExternalAccountKey, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use outside::Tls;
 use protocol::certificates::CertifiedKey;
@@ -20,7 +21,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use stored_certificates::{Source, StoredCertificate};
-use tokio::sync::OnceCell;
+use tokio::sync::{Mutex, OnceCell};
 
 /// The account's vault entry is named by this prefix plus the CA's URL. The entry's value is the
 /// thumbprint of the account key.
@@ -31,11 +32,9 @@ const CHALLENGE: &str = "challenge/";
 const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(300))
     .timeout(Duration::from_secs(90));
-/// The status of an order for a certificate that was replaced already (RFC 9773, 5).
-const CONFLICT: u16 = 409;
-/// How long to wait for a challenge record to reach the secondary name servers. It grows with each
-/// failed order.
-const DNS_DELAY: Duration = Duration::from_secs(5);
+/// The wait for a challenge record to reach all name servers grows with each failed order, up to
+/// this limit.
+const DNS_DELAY_MAX: Duration = Duration::from_secs(320);
 /// The only Let's Encrypt profile that issues certificates for IP addresses.
 const SHORT_LIVED: &str = "shortlived";
 const NO_ACCOUNT: &str = "the cluster has no ACME account";
@@ -93,30 +92,32 @@ pub(crate) async fn challenge_certificate(
 
 /// The CA that the operator has configured.
 pub(crate) struct Authority {
-    /// The URL of its ACME directory.
-    directory: String,
+    settings: AcmeSettings,
     challenges: Vec<Challenge>,
     bus: Bus,
     tls: Tls,
     vault: Rc<Vault>,
     account: OnceCell<Account>,
     names: Link<Records>,
+    /// Held during a DNS-01 order, because Duck DNS has one TXT record for all names.
+    dns_turn: Mutex<()>,
     /// Set when the CA refuses requests until a given time.
     pub(crate) not_before_ms: Rc<Cell<u64>>,
 }
 
 impl Authority {
     pub(crate) fn new(
-        directory: String,
+        settings: AcmeSettings,
         challenges: Vec<Challenge>,
         bus: Bus,
         tls: Tls,
         vault: Rc<Vault>,
     ) -> Self {
         Self {
-            directory,
+            settings,
             challenges,
             names: Link::in_scope(bus.clone(), "names", PROOFS),
+            dns_turn: Mutex::default(),
             not_before_ms: Rc::default(),
             bus,
             tls,
@@ -133,7 +134,7 @@ impl Authority {
     }
 
     fn account_entry(&self) -> String {
-        format!("{ACCOUNT}{}", self.directory)
+        format!("{ACCOUNT}{}", self.settings.directory)
     }
 
     async fn account(&self) -> Result<&Account, String> {
@@ -142,21 +143,30 @@ impl Authority {
 
     async fn find_account(&self) -> Result<Account, String> {
         let name = self.account_entry();
+        let directory = &self.settings.directory;
+        let contact = self.settings.email.as_deref().map(mailto);
+        let contact = contact.as_deref();
         let builder = || {
             let (bus, tls) = (self.bus.clone(), self.tls.clone());
-            let client = Client::new(&self.directory, bus, tls, self.not_before_ms.clone())?;
+            let client = Client::new(directory, bus, tls, self.not_before_ms.clone())?;
             Ok::<_, String>(Account::builder_with_http(Box::new(client)))
         };
         if self.vault.get(&name).await?.is_none() {
             let new = NewAccount {
-                contact: &[],
+                contact: contact.as_slice(),
                 // The operator has accepted the terms by configuring the CA
                 // (docs/operations/https.md).
                 terms_of_service_agreed: true,
                 only_return_existing: false,
             };
-            let created = builder()?.create(&new, self.directory.clone(), None).await;
-            let (account, credentials) = created.map_err(describe)?;
+            let binding = self.settings.external_account.as_ref();
+            let binding = binding.map(|(id, key)| ExternalAccountKey::new(id.clone(), key));
+            let created = builder()?.create(&new, directory.clone(), binding.as_ref());
+            let (account, credentials) = created.await.map_err(|error| match error {
+                // `status` recognises this prefix.
+                Error::Api(_) => format!("cannot create the ACME account: {}", describe(error)),
+                _ => describe(error),
+            })?;
             let secret = serde_json::to_vec(&credentials).map_err(|error| error.to_string())?;
             let entry = new_entry(&name, account.key_thumbprint().as_bytes(), secret);
             if self.vault.put(entry).await? {
@@ -170,7 +180,14 @@ impl Authority {
         let credentials =
             credentials.map_err(|error| format!("the ACME account is damaged: {error}"))?;
         let account = builder()?.from_credentials(credentials).await;
-        account.map_err(describe)
+        let account = account.map_err(describe)?;
+        // The account can be older than the setting. Orders work without a contact.
+        if let Some(contact) = contact
+            && let Err(error) = account.update_contacts(&[contact]).await
+        {
+            runtime::warn!("cannot set acme_email: {}", describe(error));
+        }
+        Ok(account)
     }
 
     /// Orders a certificate for one host. `attempts` counts earlier failures and rotates through
@@ -186,10 +203,17 @@ impl Authority {
     ) -> Result<(StoredCertificate, Vec<u8>), String> {
         let count = u32::try_from(self.challenges.len()).unwrap_or(1).max(1);
         let challenge = match host.starts_with("*.") {
-            true => Some(Challenge::Dns(DNS_DELAY * 4_u32.pow(attempts.min(3)))),
+            true => self.settings.dns_propagation_s.map(|seconds| {
+                let delay = Duration::from_secs(seconds.into()) * 4_u32.pow(attempts.min(3));
+                Challenge::Dns(delay.min(DNS_DELAY_MAX))
+            }),
             false => self.challenges.get((attempts % count) as usize).copied(),
         };
         let challenge = challenge.ok_or("no ACME challenge type is available")?;
+        let _turn = match challenge {
+            Challenge::Dns(_) => Some(self.dns_turn.lock().await),
+            _ => None,
+        };
         let mut order = self.begin(host, previous).await?;
         let done = self.prove(host, &mut order, challenge).await;
         // If the cleanup fails, the next order replaces the leftover challenge.
@@ -226,11 +250,12 @@ impl Authority {
             let renewal = new().replaces(previous);
             match account.new_order(&renewal).await {
                 Ok(order) => return Ok(order),
-                // The certificate was already replaced, or the CA does not support renewals. A new
-                // order works in both cases.
-                Err(Error::Api(problem)) if problem.status != Some(CONFLICT) => {
+                Err(Error::Api(problem)) if is_overload(problem.status) => {
                     return Err(describe(Error::Api(problem)));
                 }
+                // The certificate was already replaced (409), or is from another CA (404) or
+                // another account (403), or the CA does not support renewals. A new order works in
+                // all cases.
                 Err(_) => {}
             }
         }
@@ -348,6 +373,20 @@ impl Authority {
             Err(_) => default_ms,
         }
     }
+}
+
+/// The URL of a mail address (RFC 6068, 2).
+fn mailto(address: &str) -> String {
+    let encode = |letter: char| match letter {
+        _ if "#%&/=?^`{|}".contains(letter) => format!("%{:02X}", u32::from(letter)),
+        _ => letter.into(),
+    };
+    format!("mailto:{}", String::from_iter(address.chars().map(encode)))
+}
+
+/// Whether the status of a refused order means that a second order would fail, too.
+fn is_overload(status: Option<u16>) -> bool {
+    matches!(status, Some(429 | 500..))
 }
 
 /// The vault entry name for [`Challenge::Tls`], keyed by the SNI name that the CA sends: for an
