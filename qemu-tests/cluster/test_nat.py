@@ -18,7 +18,7 @@ from nat import MESH_PORT, NatCluster, NatHome, paths
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 TIMEOUT = 120
 WEB_PORT = 3902
-UPLOAD_MIB = int(os.environ.get("UPLOAD_MIB", 1024))
+UPLOAD_MIB = int(os.environ.get("UPLOAD_MIB", "1024"))
 
 
 @pytest.fixture
@@ -171,7 +171,8 @@ def test_large_upload_and_changing_addresses_on_slow_lines(internet, tmp_path, r
             waits.append(time.monotonic() - begin)
 
         def aws(home, *words):
-            defaults = {name: value for name, value in environment(home, tmp_path).items() if name != "AWS_MAX_ATTEMPTS"}
+            defaults = environment(home, tmp_path)
+            del defaults["AWS_MAX_ATTEMPTS"]
             keys = {"AWS_ACCESS_KEY_ID": lille.ready["access_key"], "AWS_SECRET_ACCESS_KEY": lille.ready["secret_key"]}
             subprocess.run([*home.inside, "aws", "s3", "cp", "--no-progress", *words], env=defaults | keys, check=True)
 

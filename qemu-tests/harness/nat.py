@@ -32,8 +32,8 @@ class NatHome(Network):
 
     def __init__(self, internet, number, forwarded=False, carrier_grade=False, ipv4=True, ipv6=False, udp=True):
         """`forwarded`: the mesh port (TCP) of the first computer is open, over IPv4 and IPv6.
-        `carrier_grade`: behind a second router, which gives each connection a random port (symmetric
-        NAT). `udp`: whether the router passes UDP."""
+        `carrier_grade`: behind a second router, which gives each connection a random port
+        (symmetric NAT). `udp`: whether the router passes UDP."""
         super().__init__()
         internet.enter_context(self)
         self.number, self.computers = number, []
@@ -79,12 +79,13 @@ class NatHome(Network):
 
     def limit_uplink(self, rate):
         """`rate`: as for tc(8). The router's queue holds 200 ms."""
-        self.run("tc", "qdisc", "replace", "dev", "wan", "root", "tbf", "rate", rate, "burst", "32k", "latency", "200ms")
+        self.run(*f"tc qdisc replace dev wan root tbf rate {rate} burst 32k latency 200ms".split())
 
     def add_computer(self):
         computer, host = self.enter_context(Network()), 20 + len(self.computers)
         self.computers.append(computer)
-        self.ip(f"link add port{host} type veth peer name lan netns {computer.pid}", f"link set port{host} master lan up")
+        self.ip(f"link add port{host} type veth peer name lan netns {computer.pid}")
+        self.ip(f"link set port{host} master lan up")
         computer.ip("link set lan up")
         if self.families["ipv4"]:
             computer.ip(f"address add 192.168.1.{host}/24 dev lan", "route add default via 192.168.1.1")

@@ -555,3 +555,25 @@ fn call_waits_for_a_restarting_service_on_another_node() {
     let (_, server) = b.accept_client();
     passes(&client, &server, b"hello");
 }
+
+#[test]
+fn only_members_get_a_link() {
+    let (a, b) = two();
+    drop(a.open_with_retry("b"));
+    let link = ["bus", "bus", "link"];
+    let refused = node::request_as([9; 32], &b.mesh, b.key, link).unwrap();
+    assert_eq!(refused.err(), Some(BusError::UnknownToPeer));
+    assert!(a.request(&b.mesh, b.key, link).unwrap().is_ok());
+}
+
+#[test]
+fn connection_with_an_unknown_ticket_is_closed() {
+    let b = Node::start("b", 2);
+    let mut stream = std::net::TcpStream::connect(&b.mesh).unwrap();
+    super::session::present_ticket(std::os::fd::AsFd::as_fd(&stream), [7; 16]).unwrap();
+    // Shorter than the timeout of a handshake.
+    stream
+        .set_read_timeout(Some(Duration::from_secs(8)))
+        .unwrap();
+    assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+}
