@@ -19,6 +19,7 @@ mod guests;
 mod host;
 mod identity;
 mod log;
+mod name_files;
 mod processes;
 mod renewal;
 pub mod server_command;
@@ -31,6 +32,7 @@ mod upload;
 pub use appliance::Devices;
 pub use data::{ACCEPT_LOSS_PREFIX, DataDir, Identity, OpenError};
 pub use guests::{Guests, Listen};
+pub use name_files::NameFiles;
 pub use renewal::{InstalledProgram, UpgradeOutcome};
 pub use settings::{Facts, SettingsOf};
 
@@ -81,6 +83,8 @@ pub struct Config {
     pub guests: Guests,
     /// Reloads the guests after an operator has changed them.
     pub read_guests: Box<dyn FnMut() -> Guests>,
+    /// The host's files for name resolution; `None` on an appliance.
+    pub name_files: Option<NameFiles>,
     /// Opens a guest's listener.
     pub listen: Listen,
     /// The channel that reports readiness or failure to the launcher; `None` on an appliance.
@@ -267,6 +271,7 @@ impl Init {
             self.wait()?;
             self.read_signals();
             self.serve_devices();
+            self.follow_name_files();
             let events = self.daemons.turn(&mut self.log, &mut buffer);
             self.daemons.reap_orphans();
             if let Some(reason) = events.failed {

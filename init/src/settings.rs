@@ -4,6 +4,7 @@ use crate::{Identity, UpgradeOutcome};
 use manifests::Policy;
 use node_config::{NodeConfig, Platform};
 use protocol::cluster::NodeKey;
+use std::net::IpAddr;
 
 /// The encoded settings of the built-in process with this name; `None` if it has none.
 pub type SettingsOf = fn(&str, &Facts<'_>) -> Option<String>;
@@ -16,6 +17,8 @@ pub struct Facts<'a> {
     pub platform: Platform,
     /// All manifests.
     pub policy: &'a Policy,
+    /// The entries of the host's `/etc/hosts`.
+    pub hosts: &'a [(String, IpAddr)],
     /// What the data directory records about the node.
     pub identity: &'a Identity,
     /// The node's public key.

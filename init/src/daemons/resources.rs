@@ -4,7 +4,7 @@ use super::{DAEMONS, starts_services};
 use crate::data::FIRST_USER;
 use crate::guests::GuestListeners;
 use crate::identity::Keys;
-use crate::{Config, DataDir, Error, Facts, Identity, Ssh, appliance};
+use crate::{Config, DataDir, Error, Facts, Identity, NameFiles, Ssh, appliance};
 use manifests::{ENCODED_SETTINGS, SETTING_PREFIX};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ impl DaemonResources {
         Ok(resources)
     }
 
-    /// Loads the parts of `config` that depend on the guests.
+    /// Loads the parts of `config` that depend on the guests and on the name files.
     pub(super) fn load(&mut self, config: &Config, identity: &Identity) -> Result<(), Error> {
         let listeners = config.listeners.iter();
         let listeners = listeners.map(|(name, one)| Ok((*name, duplicate(one.as_fd())?)));
@@ -80,6 +80,7 @@ impl DaemonResources {
             node: &config.node,
             platform: config.platform,
             policy: &config.guests.policy,
+            hosts: config.name_files.as_ref().map_or(&[], NameFiles::hosts),
             identity,
             node_key: self.keys.node_key,
             disk_bytes: self.disk_bytes,

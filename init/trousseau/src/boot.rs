@@ -83,6 +83,7 @@ fn run_node(
         guests: guests.read(),
         read_guests: Box::new(move || guests.read()),
         listen: crate::listeners::open_for_guest,
+        name_files: None,
         launcher: None,
         devices: Some(devices),
         root: true,

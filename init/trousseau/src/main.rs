@@ -13,7 +13,6 @@ mod installer;
 mod keeper;
 mod listeners;
 mod local_s3;
-mod nameservers;
 mod namespaces;
 mod nodes;
 mod output;

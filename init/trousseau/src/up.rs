@@ -7,8 +7,8 @@ use crate::keeper::{self, Handover};
 use crate::listeners::{self, Listeners};
 use crate::namespaces::User;
 use crate::ready::Announcement;
-use crate::{extra_services, nameservers, output, static_program, sys};
-use init::{Config, DataDir, InstalledProgram, UpgradeOutcome};
+use crate::{extra_services, output, static_program, sys};
+use init::{Config, DataDir, InstalledProgram, NameFiles, UpgradeOutcome};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitStatus, waitpid};
@@ -57,14 +57,11 @@ pub(crate) fn up(mut options: Options) -> Result<ExitCode, String> {
     }
 }
 
-/// Fills in missing settings from the host and the data directory. A member of a cluster that is
+/// Fills in missing settings from the data directory. A member of a cluster that is
 /// started without a mesh address keeps its last one, because it would be isolated otherwise.
 /// `name` is the node's name, if it has started before.
 fn complete_config(options: &Options, name: Option<String>) -> NodeConfig {
     let mut node = options.node.clone();
-    if node.nameservers.is_empty() {
-        node.nameservers = nameservers::from_host();
-    }
     if node.cluster.mesh.is_some() {
         return node;
     }
@@ -156,7 +153,8 @@ fn start(
     };
     let name = data.node_name();
     let is_new = name.is_none();
-    let node = complete_config(options, name);
+    let mut node = complete_config(options, name);
+    let name_files = Some(NameFiles::read("/etc".into(), &mut node));
     let listeners = listeners::open(&node, open);
     let config = Config {
         data,
@@ -167,6 +165,7 @@ fn start(
         guests: guests.read(),
         read_guests: Box::new(move || guests.read()),
         listen: listeners::open_for_guest,
+        name_files,
         launcher: Some(theirs),
         devices: None,
         root: user.is_root(),

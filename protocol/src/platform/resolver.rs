@@ -26,6 +26,19 @@ impl Conversation for Names {
 pub struct Resolve {
     /// The name: at most [`HOST_BYTES_MAX`] bytes.
     pub host: String,
+    /// Which addresses.
+    pub source: Source,
+}
+
+/// Where the addresses of a host come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// The host's `/etc/hosts`, or else DNS.
+    HostsOrDns,
+    /// The A and AAAA records.
+    Dns,
+    /// The A records. The answer is empty if a name server states that there are none.
+    DnsIpv4,
 }
 
 /// The conversation in which an installed server's init looks up records other than addresses.

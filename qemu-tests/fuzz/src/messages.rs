@@ -221,6 +221,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             about: "metadata to metadata on n2".into(),
         }),
         encode::<Names>(&numbered(Resolve {
+            source: protocol::resolver::Source::Dns,
             host: "hook.example.org".into(),
         })),
         encode::<Membership>(&numbered(MembershipAnswer::Members(vec![member]))),

@@ -209,7 +209,8 @@ pub(super) fn notifier(&Facts { node, .. }: &Facts<'_>) -> notifier::Settings {
 }
 
 /// The server list is empty if the node never needs to resolve a host name.
-pub(super) fn resolver(&Facts { node, policy, .. }: &Facts<'_>) -> resolver::Settings {
+pub(super) fn resolver(facts: &Facts<'_>) -> resolver::Settings {
+    let (node, policy) = (facts.node, facts.policy);
     let is_needed = node.uses_host_names()
         || [Outside::Internet, Outside::Host]
             .iter()
@@ -217,6 +218,7 @@ pub(super) fn resolver(&Facts { node, policy, .. }: &Facts<'_>) -> resolver::Set
     let servers = node.nameservers.iter().filter(|_| is_needed).enumerate();
     resolver::Settings {
         servers: servers.map(|(at, one)| (at.to_string(), one.0)).collect(),
+        hosts: facts.hosts.iter().filter(|_| is_needed).cloned().collect(),
     }
 }
 

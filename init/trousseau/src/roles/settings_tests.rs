@@ -33,6 +33,7 @@ fn on_node(text: &str, extra: &[(&str, &str)], test: impl FnOnce(&Facts<'_>)) {
         node: &NodeConfig::defaults(platform).overridden_by(NodeConfig::parse(text).unwrap()),
         platform,
         policy: &Policy::parse(manifests().into_iter().chain(extra.iter().copied())).unwrap(),
+        hosts: &[],
         identity: &Identity {
             name: "attic".into(),
             zone: "home".into(),

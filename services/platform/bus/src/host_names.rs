@@ -7,7 +7,7 @@ use manifests::Outside;
 use protocol::Channel;
 use protocol::bus::{BusError, REASON_BYTES_MAX};
 use protocol::channel::ReceiveBuffer;
-use protocol::resolver::{Names, Resolve};
+use protocol::resolver::{Names, Resolve, Source};
 use protocol::wire::{Conversation, Numbered};
 use rustix::net::{RecvFlags, SendFlags};
 use std::collections::BTreeMap;
@@ -65,7 +65,10 @@ impl Broker {
         let names = &mut self.host_names;
         let query = Numbered {
             id: names.next,
-            body: Resolve { host },
+            body: Resolve {
+                host,
+                source: Source::HostsOrDns,
+            },
         };
         let resolver = names.resolver.as_ref().ok_or_else(no_resolver)?;
         let sent = resolver.send_message::<Names>(&query, &[], SendFlags::DONTWAIT);

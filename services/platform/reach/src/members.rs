@@ -8,7 +8,7 @@ use protocol::membership::{
     Member, MemberState, Membership, MembershipAnswer, MembershipCall, scope,
 };
 use protocol::reach::{Home, Visit, Visits, VisitsAnswer, VisitsCall};
-use protocol::resolver::{Names, Resolve};
+use protocol::resolver::{Names, Resolve, Source};
 use runtime::{Bus, Link, Serve};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -103,7 +103,7 @@ impl Members {
                 return (Ok(found), true);
             }
         }
-        (self.resolve_here(host.into()).await, false)
+        (self.resolve_here(host.into(), Source::Dns).await, false)
     }
 
     /// Tests an address from nodes outside its zone. Returns the best result and that node's name.
@@ -130,8 +130,12 @@ impl Members {
         join_all(visits).await.into_iter().flatten().min()
     }
 
-    async fn resolve_here(&self, host: String) -> Result<Vec<IpAddr>, String> {
-        let answered = self.resolver.repeat(&Resolve { host }).await;
+    pub(crate) async fn resolve_here(
+        &self,
+        host: String,
+        source: Source,
+    ) -> Result<Vec<IpAddr>, String> {
+        let answered = self.resolver.repeat(&Resolve { host, source }).await;
         answered.map_err(|error| format!("resolver: {error}"))?.0
     }
 
@@ -159,7 +163,9 @@ impl Serve<Visits> for Members {
     ) -> (VisitsAnswer, Vec<OwnedFd>) {
         let answer = match call {
             VisitsCall::Home => VisitsAnswer::Home(self.own.borrow().clone()),
-            VisitsCall::Resolve(host) => VisitsAnswer::Addresses(self.resolve_here(host).await),
+            VisitsCall::Resolve(host) => {
+                VisitsAnswer::Addresses(self.resolve_here(host, Source::Dns).await)
+            }
             VisitsCall::Visit(host, address) => {
                 VisitsAnswer::Visited(self.visitor.visit(&host, address).await)
             }

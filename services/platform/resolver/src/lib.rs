@@ -14,7 +14,7 @@ mod question;
 
 use outside::{OutsideDatagrams, OutsideStream};
 use protocol::bus::Accept;
-use protocol::resolver::{Lookup, Lookups, Names, RecordKind, Resolve};
+use protocol::resolver::{ADDRESSES_MAX, Lookup, Lookups, Names, RecordKind, Resolve, Source};
 use question::{Answer, Question, TRUNCATED};
 use runtime::{Bus, Conversations, Given, Serve};
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,8 @@ const NO_RESPONSE: &str = "does not respond";
 pub struct Settings {
     /// The name servers in the order in which they are asked: the name for the bus, and the address.
     pub servers: Vec<(String, SocketAddr)>,
+    /// The entries of the host's `/etc/hosts`.
+    pub hosts: Vec<(String, IpAddr)>,
 }
 
 /// Takes the descriptors, and answers the bus until the supervisor stops the process.
@@ -54,10 +56,14 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
     let bus = given.channel("bus")?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
-        let servers = settings.servers;
+        let Settings { servers, hosts } = settings;
         let list = servers.iter().map(|(name, at)| format!("{name}={at}"));
         supervisor.ready(Vec::from_iter(list).join(" "))?;
-        let resolver = Rc::new(Resolver { bus, servers });
+        let resolver = Rc::new(Resolver {
+            bus,
+            servers,
+            hosts,
+        });
         let all = Conversations::of::<Names, _>(resolver.clone()).and::<Lookups, _>(resolver);
         runtime::serve_all(door, supervisor, all).await
     })
@@ -66,6 +72,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
 struct Resolver {
     bus: Bus,
     servers: Vec<(String, SocketAddr)>,
+    hosts: Vec<(String, IpAddr)>,
 }
 
 impl Serve<Names> for Resolver {
@@ -74,7 +81,7 @@ impl Serve<Names> for Resolver {
     fn connected(&self, _: Accept) {}
 
     async fn answer(&self, _: &(), call: Resolve, _: Vec<OwnedFd>) -> (Answer, Vec<OwnedFd>) {
-        (self.resolve(&call.host).await, Vec::new())
+        (self.resolve(&call.host, call.source).await, Vec::new())
     }
 }
 
@@ -112,15 +119,21 @@ impl Serve<Lookups> for Resolver {
 
 impl Resolver {
     /// Resolves a host. IPv4 addresses come first, because an IPv4 route is more likely to work.
-    async fn resolve(&self, host: &str) -> Answer {
+    async fn resolve(&self, host: &str, source: Source) -> Answer {
+        let listed = listed_addresses(&self.hosts, host);
+        let kinds: &[TYPE] = match source {
+            Source::HostsOrDns if !listed.is_empty() => return Ok(listed),
+            Source::HostsOrDns | Source::Dns => &[TYPE::A, TYPE::AAAA],
+            Source::DnsIpv4 => &[TYPE::A],
+        };
         let query = async |server: &str| {
-            let answers = self.query(server, host, &[TYPE::A, TYPE::AAAA], |question, bytes| {
+            let answers = self.query(server, host, kinds, |question, bytes| {
                 question.addresses(bytes)
             });
             combine(answers.await?.into_iter())
         };
         match self.first_response(host, query).await? {
-            (found, server) if found.is_empty() => {
+            (found, server) if found.is_empty() && source != Source::DnsIpv4 => {
                 Err(format!("{host} has no address (name server {server})"))
             }
             (found, _) => Ok(found),
@@ -200,6 +213,18 @@ impl Resolver {
     }
 }
 
+/// The addresses that `hosts` lists for a name, IPv4 first.
+fn listed_addresses(hosts: &[(String, IpAddr)], host: &str) -> Vec<IpAddr> {
+    let host = host.trim_end_matches('.');
+    let entries = hosts
+        .iter()
+        .filter(|(name, _)| name.eq_ignore_ascii_case(host));
+    let mut found = Vec::from_iter(entries.map(|(_, address)| *address));
+    found.sort_by_key(IpAddr::is_ipv6);
+    found.truncate(ADDRESSES_MAX);
+    found
+}
+
 /// Merges the IPv4 and IPv6 answers. If one has an address, an error in the other is ignored.
 fn combine(answers: impl Iterator<Item = (u16, Option<Answer>)>) -> Answer {
     let (mut found, mut error): (Vec<IpAddr>, _) = (Vec::new(), None);
@@ -242,6 +267,14 @@ mod tests {
             both(Some(Ok(Vec::new())), None).is_err(),
             "one query is unanswered"
         );
+    }
+
+    #[test]
+    fn listed_name_has_ipv4_first() {
+        let (v4, v6) = (IpAddr::from([10, 0, 0, 5]), IpAddr::from([1_u16; 8]));
+        let hosts = [("nas".to_owned(), v6), ("NAS".to_owned(), v4)];
+        assert_eq!(listed_addresses(&hosts, "Nas."), [v4, v6]);
+        assert!(listed_addresses(&hosts, "nas.lan").is_empty());
     }
 
     #[test]
