@@ -80,6 +80,14 @@ impl Homes {
             .collect()
     }
 
+    /// Whether `records` would delete A records that may be correct: it has only IPv6 addresses, and
+    /// a node of the domain does not know its IPv4 address.
+    pub(crate) fn lacks_ipv4(&self, domain: &String, records: &[IpAddr]) -> bool {
+        let mut serving = self.all().filter(|node| node.home.domains.contains(domain));
+        records.first().is_some_and(IpAddr::is_ipv6)
+            && serving.any(|node| !node.home.addresses.iter().any(IpAddr::is_ipv4))
+    }
+
     pub(crate) fn routes(&self) -> Routes {
         let domains = self.all().flat_map(|node| {
             let name = (node.name != self.own.name).then_some(&node.name);
@@ -159,6 +167,18 @@ mod tests {
         check(&["a -9.0.0.1", "a 9.0.0.2"], "[9.0.0.2]");
         check(&["a 2a01::1", "b 9.0.0.3 2a01::3"], "[9.0.0.3, 2a01::1]");
         check(&["a -9.0.0.1", "b -9.0.0.3"], "[9.0.0.1]");
+    }
+
+    #[test]
+    fn unknown_ipv4_address_differs_from_a_closed_one() {
+        let lacks_ipv4 = |nodes| {
+            let (homes, domain) = (homes(nodes), "a".to_owned());
+            homes.lacks_ipv4(&domain, &homes.records(&domain))
+        };
+        assert!(lacks_ipv4(&["a 2a01::1"]));
+        assert!(lacks_ipv4(&["a -9.0.0.1 2a01::1", "a"]));
+        assert!(!lacks_ipv4(&["a -9.0.0.1 2a01::1", "b"]));
+        assert!(!lacks_ipv4(&["a 2a01::1", "b 9.0.0.3"]));
     }
 
     #[test]

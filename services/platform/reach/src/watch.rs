@@ -12,6 +12,7 @@ use protocol::bus::Accept;
 use protocol::dns_records::{ADDRESSES, Records, RecordsCall};
 use protocol::port_forwarding::{ListPorts, PortProblem, Ports};
 use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, Test, Visit};
+use protocol::resolver::Source;
 use runtime::{Bus, Link, Serve};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -103,16 +104,29 @@ impl Watch {
                 last.addresses == addresses && last.next_at > Instant::now() && !should_retry
             };
             if !updates.get(domain).is_some_and(is_up_to_date) {
-                updates.insert(domain.clone(), self.update(domain, addresses).await);
+                updates.insert(domain.clone(), self.update(&homes, domain, addresses).await);
             }
         }
         homes
     }
 
-    async fn update(&self, domain: &str, addresses: Vec<IpAddr>) -> Update {
+    async fn update(&self, homes: &Homes, domain: &String, addresses: Vec<IpAddr>) -> Update {
+        let kept = match self.records_to_keep(homes, domain, &addresses).await {
+            Ok(kept) => kept,
+            Err(why) => {
+                let error = format!(
+                    "the public IPv4 address is unknown, and {why}; use --open-ports or --public-address"
+                );
+                return Update {
+                    addresses,
+                    next_at: Instant::now() + RETEST_DELAY,
+                    error: Some(error),
+                };
+            }
+        };
         let call = RecordsCall::Addresses {
             domain: domain.into(),
-            addresses: addresses.clone(),
+            addresses: [kept, addresses.clone()].concat(),
         };
         let error = match self.names.repeat(&call).await {
             Ok((answer, _)) => answer.err(),
@@ -130,15 +144,42 @@ impl Watch {
         }
     }
 
+    /// An update replaces the records of both families. If the IPv4 address is unknown, the update
+    /// must therefore repeat the current A records.
+    async fn records_to_keep(
+        &self,
+        homes: &Homes,
+        domain: &String,
+        addresses: &[IpAddr],
+    ) -> Result<Vec<IpAddr>, String> {
+        if !homes.lacks_ipv4(domain, addresses) {
+            return Ok(Vec::new());
+        }
+        let host = format!("s3.{domain}");
+        let current = self.members.resolve_here(host.clone(), Source::DnsIpv4);
+        let mut current = current
+            .await
+            .map_err(|why| format!("a lookup failed: {why}"))?;
+        // A local name server may hide the public records.
+        if !current.iter().all(|address| is_public_address(*address)) {
+            return Err(format!("{host} has a private address in this network"));
+        }
+        // An address that a node knows is missing from `addresses` because its port is closed.
+        current.retain(|address| homes.owner(*address).is_none());
+        Ok(current)
+    }
+
     async fn find_own_addresses(&self, ports: ListPorts) {
         let mut found = BTreeSet::new();
-        if self.settings.opens_ports
-            && let Ok((ports, _)) = self.portmap.repeat(&ports).await
-        {
-            let mut https = ports.iter().filter(|port| port.port == 443);
-            found.extend(https.clone().filter_map(|port| port.public));
-            // A router that does not respond usually still has the same address.
-            if ports.is_empty() || https.any(|port| port.problem == Some(PortProblem::Silent)) {
+        if self.settings.opens_ports {
+            let answer = self.portmap.repeat(&ports).await;
+            let ports = answer.map(|(ports, _)| ports).unwrap_or_default();
+            found.extend(ports.iter().filter_map(|port| port.public));
+            // A router that reports no address usually still has the same one.
+            let mut problems = ports.iter().filter_map(|port| port.problem.as_ref());
+            let has_none = problems
+                .any(|one| matches!(one, PortProblem::SharedAddress | PortProblem::NoRouter));
+            if !found.iter().any(IpAddr::is_ipv4) && !has_none {
                 let own = self.members.own.borrow();
                 found.extend(own.addresses.iter().filter(|one| one.is_ipv4()));
             }
