@@ -434,6 +434,12 @@ fn ignored_settings(node: &NodeConfig, identity: &Identity, disk: u64) -> Vec<St
             "the number of copies is ignored: this node joins an existing cluster; use `trousseau layout copies N` there".into(),
         );
     }
+    let has_ports = node.https.listen.or(node.cluster.mesh.map(|mesh| mesh.0));
+    if node.https.open_ports == Some(true) && has_ports.is_none() {
+        lines.push(
+            "open_ports is ignored: this node has neither an https nor a mesh address".into(),
+        );
+    }
     if let Some(bytes) = identity.capacity_bytes.filter(|bytes| *bytes > disk) {
         lines.push(format!(
             "the capacity is {disk} bytes, the size of the disk, instead of {bytes}"

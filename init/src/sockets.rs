@@ -143,7 +143,7 @@ fn inet_line(line: &str) -> Option<(u64, Socket)> {
     let mut fields = line.split_whitespace();
     let own = inet_address(fields.nth(1)?)?;
     let peer = inet_address(fields.next()?)?;
-    let peer = Some(peer).filter(|peer| peer.port() != 0);
+    let peer = Some(peer).filter(|peer| !peer.ip().is_unspecified());
     // After the addresses: state, queues, timer, retransmits, user, timeouts; then the inode.
     Some((fields.nth(6)?.parse().ok()?, Socket::Inet(own, peer)))
 }
@@ -170,6 +170,15 @@ mod tests {
     use super::*;
     use rustix::net::socketpair;
     use std::os::fd::{AsFd, AsRawFd};
+
+    #[test]
+    fn socket_that_is_connected_to_port_0_has_a_peer() {
+        let line = "0: 0100007F:0F3C 0101A8C0:0000 01 0:0 0:0 0 0 0 77";
+        assert!(matches!(
+            inet_line(line),
+            Some((77, Socket::Inet(_, Some(_))))
+        ));
+    }
 
     fn process(name: &str, sockets: &[&dyn AsFd]) -> Process {
         let inode = |one: &&dyn AsFd| rustix::fs::fstat(one.as_fd()).unwrap().st_ino;

@@ -66,10 +66,10 @@ def public_homes(built=None):
         yield homes
 
 
-def home_behind_carrier_nat(homes):
-    """Returns the home, and the address of its site."""
+def home_behind_carrier_nat(homes, **other):
+    """Returns the home, and the address of its site. `other`: the options of the second home."""
     home = homes.add_home("a", RFC_2136, public="100.64.3.4")
-    homes.add_home()
+    homes.add_home(**other)
     wait_until(lambda: homes.internet.records("photos.a") == ["9.9.0.3"], 90, home.log)
     published = homes.publish(home)
     assert published["reached_from_outside"]

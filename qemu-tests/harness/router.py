@@ -6,10 +6,15 @@
 The networks of the homes also reach each other without NAT, as over a VPN, for the mesh.
 """
 
+import re
+
 from home import TARGET, wait_until
 from internet import SERVERS, SERVERS_V6, Network
 
 DAEMON = TARGET / "qemu-tests" / "miniupnpd" / "usr" / "sbin" / "miniupnpd"
+DEFAULT_RULES = "allow 1024-65535 0.0.0.0/0 1024-65535\ndeny 0-65535 0.0.0.0/0 0-65535\n"
+"""As in OpenWrt, and in the sample configuration of MiniUPnPd."""
+IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "sh", "-c", '"$@" && exec sleep infinity', "sh"]
 TABLES = """flush ruleset
 table inet filter {
     chain miniupnpd { }
@@ -26,11 +31,12 @@ table inet filter {
 
 
 class Router(Network):
-    def __init__(self, internet, number=7, public=None, port_control=True, upnp=True):
+    def __init__(self, internet, number=7, public=None, port_control=True, upnp=True, low_ports=True):
         """`number`: in all its addresses. `public`: another address at the provider.
-        `port_control`: it speaks PCP and NAT-PMP."""
+        `port_control`: it speaks PCP and NAT-PMP. `low_ports`: it forwards ports below 1024."""
         super().__init__()
         self.internet, self.number, self.port_control, self.upnp = internet, number, port_control, upnp
+        self.rules = "" if low_ports else DEFAULT_RULES
         self.lan, self.daemon = self.enter_context(Network()), None
         self.node, self.node_v6 = f"192.168.{number}.20", f"2a01:9:{number}::20"
         self.ip(
@@ -62,11 +68,27 @@ class Router(Network):
             "ext_ifname": "wan", "listening_ip": "lan", "http_port": 5555, "secure_mode": "yes", "ipv6_disable": "no",
             "enable_natpmp": "yes" if self.port_control else "no", "enable_upnp": "yes" if self.upnp else "no",
         }
-        (self.own / "conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        (self.own / "conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()) + self.rules)
         if self.port_control or self.upnp:
-            self.daemon = self.start(DAEMON, "-d", "-f", self.own / "conf", "-P", self.own / "pid")
+            # -d keeps it in the foreground, but then it takes seconds to log each forbidden port.
+            command = [*IN_PID_NAMESPACE, DAEMON] if self.rules else [DAEMON, "-d"]
+            (self.own / "pid").unlink(missing_ok=True)
+            self.daemon = self.start(*command, "-f", self.own / "conf", "-P", self.own / "pid")
             port = ":5351" if self.port_control else ":1900"
             wait_until(lambda: port in self.run("ss", "-uln"), 30, (self.own / "log").read_text)
+
+    def add_temporary_address(self):
+        """The node's host gets an IPv6 privacy address, and prefers it."""
+        self.lan.run("sysctl", "-qw", "net.ipv6.conf.lan.use_tempaddr=2")
+        self.lan.ip(f"address change {self.node_v6}/64 dev lan nodad mngtmpaddr")
+        route = ["ip", "route", "get", "2001:db8::1"]
+        wait_until(lambda: f"{self.node_v6} " not in self.lan.run(*route), 30, "the temporary address is preferred")
+
+    def mappings(self):
+        """The protocol and the external port of each IPv4 mapping."""
+        rules = self.run("nft", "list", "chain", "inet", "filter", "prerouting_miniupnpd")
+        found = re.findall(r"(0x6|0x11|tcp|udp)\b.* dport (\d+)", rules)
+        return {("tcp" if protocol in ("0x6", "tcp") else "udp", int(port)) for protocol, port in found}
 
     def block(self, *ports):
         """The provider drops connections to these ports, and to no others."""

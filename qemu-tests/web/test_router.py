@@ -9,7 +9,11 @@ import pytest
 
 from home import Home, wait_until
 from internet import Internet
+from outside import DOMAIN
+from public_homes import RFC_2136
+from quirky_upnp import quirky_upnp
 from router import Router
+from variants import long
 
 
 @pytest.fixture
@@ -18,10 +22,10 @@ def internet():
         yield internet
 
 
-def node_behind(router, built=None, https="0.0.0.0:8443"):
+def node_behind(router, built=None, https="0.0.0.0:8443", more=()):
     """A node whose https port the router should forward. `built`: another build."""
     options = ["--https", https, "--http", "0.0.0.0:8080", "--open-ports", "--nameserver", router.internet.nameserver]
-    return Home.start(inside=router.lan.inside, options=options, built=built)
+    return Home.start(inside=router.lan.inside, options=[*options, *more], built=built)
 
 
 def router_of(home):
@@ -91,3 +95,96 @@ def test_port_of_another_device_is_named(internet):
         with node_behind(router) as home:
             router_of(home)
             assert_finding(home, "forwards it to another device", "Remove the forwarding of port 443")
+
+
+@pytest.mark.long
+def test_firewall_is_opened_for_the_stable_ipv6_address(internet):
+    with Router(internet) as router:
+        router.add_temporary_address()
+        with node_behind(router, https="[::]:443") as home:
+            assert router.node_v6 in [port["public_address"] for port in router_of(home)]
+
+
+def test_pcp_nonce_survives_a_restart(internet):
+    """The test is the PCP server, because MiniUPnPd renews a mapping for any nonce."""
+
+    def nonce_of_next_start():
+        with router.entered(), socket.socket(type=socket.SOCK_DGRAM) as server:
+            server.bind(("192.168.7.1", 5351))
+            server.settimeout(60)
+            home.run()
+            request = server.recv(1100)
+        home.stop()
+        assert request[:2] == bytes([2, 1])  # version 2, MAP
+        return request[24:36]
+
+    options = ["--open-ports", "--mesh", "192.168.7.20:3901"]
+    with (
+        Router(internet, port_control=False, upnp=False) as router,
+        Home(inside=router.lan.inside, options=options) as home,
+    ):
+        first = nonce_of_next_start()
+        assert nonce_of_next_start() == first
+        (home.data / "portmap.nonce.record").unlink()
+        assert nonce_of_next_start() != first
+
+
+@pytest.mark.parametrize(
+    ("speaks", "https"),
+    [
+        long({"upnp": False}, "0.0.0.0:8443", id="port-control"),
+        pytest.param({"port_control": False}, "0.0.0.0:443", id="upnp"),
+        long({"upnp": False}, "0.0.0.0:443", id="port-control-to-443"),
+        pytest.param({}, "0.0.0.0:8443", id="both"),
+    ],
+)
+def test_default_rules_forbid_https_but_allow_the_mesh(internet, speaks, https):
+    with (
+        Router(internet, low_ports=False, **speaks) as router,
+        node_behind(router, https=https, more=["--mesh", f"{router.node}:3901"]) as home,
+    ):
+        assert [(port["public_address"], port["open"]) for port in router_of(home)] == [(router.public, False)] * 2
+        assert_finding(home, "443 and 80: the router forbids ports below 1024", "manually")
+        wait_until(lambda: router.mappings() == {("tcp", 3901), ("udp", 3901)}, 30, router.mappings)
+
+
+def test_mesh_port_is_forwarded_without_https_and_a_refusal_is_no_finding(internet):
+    with Router(internet) as router:
+        options = ["--open-ports", "--mesh", f"{router.node}:3901"]
+        with Home.start(inside=router.lan.inside, options=options) as home:
+            wait_until(lambda: router.mappings() == {("tcp", 3901), ("udp", 3901)}, 30, home.log)
+            with internet.entered():
+                socket.create_connection((router.public, 3901), 30).close()
+            router.rules = "deny 0-65535 0.0.0.0/0 0-65535\n"
+            router.restart()
+            home.kill("portmap")
+            refusal = "UDP port 3901 of the mesh is not forwarded: the router refused"
+            wait_until(lambda: refusal in home.log(), 60, home.log)
+            assert not home.ask("status").get("findings")
+
+
+def test_upnp_works_with_the_quirks_of_consumer_routers(internet):
+    with (
+        Router(internet, port_control=False, upnp=False) as router,
+        quirky_upnp(router) as mappings,
+        node_behind(router) as home,
+    ):
+        assert [(port["public_address"], port["open"]) for port in router_of(home)] == [(router.public, True)] * 2
+        assert mappings == {("/IP", 443), ("/IP", 80)}
+
+
+@pytest.mark.parametrize(
+    ("kind", "record"),
+    [({"low_ports": False}, "9.9.0.7"), ({"port_control": False, "upnp": False}, "9.9.0.66")],
+    ids=["refused", "unknown-address"],
+)
+def test_a_record_survives_without_a_mapping(internet, tmp_path, kind, record):
+    """The node corrects the record if the router tells its address, and keeps it otherwise."""
+    internet.set_records("*.a", "9.9.0.66")
+    (tmp_path / "node.toml").write_text(RFC_2136)
+    more = ["--config", tmp_path / "node.toml", "--domain", f"a.{DOMAIN}", "--acme", "none"]
+    with Router(internet, **kind) as router:
+        router.add_temporary_address()
+        with node_behind(router, https="[::]:443", more=more) as home:
+            wait_until(lambda: internet.records("photos.a", "AAAA") == [router.node_v6], 60, home.log)
+            assert internet.records("photos.a") == internet.records("s3.a") == [record]

@@ -28,8 +28,8 @@ pub struct Https {
     pub domains: Vec<String>,
     /// The CA; `None`: Let's Encrypt.
     pub acme: Option<AcmeDirectory>,
-    /// Asks the home router to forward the standard ports to these two addresses; `None`: no port
-    /// forwarding.
+    /// Asks the home router to forward the standard ports to these two addresses, and the mesh
+    /// port; `None`: no port forwarding.
     pub open_ports: Option<bool>,
     /// Public addresses whose ports 443 and 80 are forwarded to this node. If empty, the addresses
     /// of the router and this host are used.
@@ -79,7 +79,7 @@ impl Https {
     /// Whether the operator wants the node to be reachable from the internet.
     pub fn is_public(&self) -> bool {
         !self.domains.is_empty()
-            || self.open_ports == Some(true)
+            || !self.forwarded_ports().is_empty()
             || !self.public_addresses.is_empty()
     }
 
@@ -134,7 +134,6 @@ impl Https {
             return violation("open_ports", message.into());
         }
         let others = [
-            ("open_ports", self.open_ports == Some(true)),
             ("http", self.http.is_some()),
             ("public_addresses", !self.public_addresses.is_empty()),
             ("domains", !self.domains.is_empty()),

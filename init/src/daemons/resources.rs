@@ -56,7 +56,7 @@ impl DaemonResources {
                 first_user,
             },
             settings: BTreeMap::new(),
-            opens_ports: !config.node.https.forwarded_ports().is_empty(),
+            opens_ports: config.node.https.open_ports == Some(true),
             keys,
             disk_bytes: config.data.disk_bytes(),
             programs: Vec::new(),

@@ -16,7 +16,7 @@ impl Conversation for Ports {
     const VERSION: u8 = 1;
 }
 
-/// Asks for all ports.
+/// Asks for the ports of https. Those of the mesh are not reported, because they are optional.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListPorts {
     /// Returns the router's last response.
@@ -30,8 +30,8 @@ pub enum ListPorts {
 pub struct PortMapping {
     /// The external port on the router.
     pub port: u16,
-    /// The router's external address, if it has reported one. For a port in its IPv6 firewall: the
-    /// address of this host.
+    /// The router's external address, if it has reported one, even if the port is not open. For a
+    /// port in its IPv6 firewall: the address of this host.
     pub public: Option<IpAddr>,
     /// `None`: the port is open.
     pub problem: Option<PortProblem>,
@@ -58,4 +58,7 @@ pub enum PortProblem {
     /// What the router did, phrased to follow "the router".
     #[error("the router {0}")]
     Refused(String),
+    /// The router forwards only ports from 1024 up.
+    #[error("the router forbids ports below 1024")]
+    LowPort,
 }

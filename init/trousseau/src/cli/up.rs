@@ -66,8 +66,8 @@ pub(super) struct Options {
     /// whose terms you thereby accept.
     #[arg(long, help_heading = "HTTPS", value_name = "NAME")]
     domain: Vec<String>,
-    /// Set up port forwarding on the router, from ports 443 and 80 to --https and --http (PCP, NAT-PMP
-    /// or UPnP). See docs/operations/https.md#the-router.
+    /// Set up port forwarding on the router, from ports 443 and 80 to --https and --http, and for the
+    /// mesh port (PCP, NAT-PMP or UPnP). See docs/operations/https.md#the-router.
     #[arg(long, help_heading = "HTTPS")]
     open_ports: bool,
     /// A public IP address whose ports 443 and 80 reach this node; at most two. The default is those

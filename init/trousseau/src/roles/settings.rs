@@ -223,8 +223,14 @@ pub(super) fn resolver(facts: &Facts<'_>) -> resolver::Settings {
 }
 
 pub(super) fn portmap(facts: &Facts<'_>) -> portmap::Settings {
+    let https = &facts.node.https;
+    let bus = (https.open_ports == Some(true)).then(|| bus(facts));
+    let is_reachable = |at: &SocketAddr| !at.ip().is_loopback() && at.port() != 0;
+    let mesh = bus.as_ref().and_then(|bus| bus.mesh).filter(is_reachable);
     portmap::Settings {
-        ports: facts.node.https.forwarded_ports(),
+        ports: https.forwarded_ports(),
+        mesh,
+        gossip: mesh.and(bus).map(|bus| bus.gossip).filter(is_reachable),
     }
 }
 

@@ -100,6 +100,23 @@ fn services_run_only_if_they_are_configured() {
 }
 
 #[test]
+fn mesh_port_is_forwarded_without_https() {
+    for (mesh, open_ports, expected) in [
+        ("10.0.0.1:3901", true, true),
+        ("10.0.0.1:3901", false, false),
+        ("127.0.0.1:3901", true, false),
+    ] {
+        let text = format!("cluster.mesh = {mesh:?}\nhttps.open_ports = {open_ports}");
+        on_node(&text, &[], |facts| {
+            let services = settings::membership(facts).services;
+            let runs = |name: &str| services.iter().any(|one| one == name);
+            assert_eq!(runs("portmap"), expected, "{text}");
+            assert!(!runs("reach") && !runs("resolver"));
+        });
+    }
+}
+
+#[test]
 fn settings_that_manifests_name_keep_their_formats() {
     on_node(NODE, &[], |facts| {
         for (name, expected) in [

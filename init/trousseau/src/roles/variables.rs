@@ -53,6 +53,7 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         "public" => flag(https.is_public()),
         "public_addresses" => join_spaced(&https.public_addresses),
         "open_ports" => pairs(https.forwarded_ports()),
+        "router" => flag(settings::portmap(facts).has_ports()),
         "acme" => join_spaced(https.authority().as_ref().map(AcmeDirectory::as_str)),
         "authority" => destinations(Outside::Authority),
         "challenges" => https.http.map_or("tls", |_| "http tls").into(),

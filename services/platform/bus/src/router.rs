@@ -7,9 +7,10 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use protocol::addresses::is_private_address;
 use rustix::io::{Errno, IoSlice, IoSliceMut};
 use rustix::net::{
-    RecvAncillaryBuffer, RecvFlags, SendAncillaryBuffer, SendFlags, connect, recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, connect, recvmsg,
+    sendmsg, sendmsg_addr, shutdown,
 };
-use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
 
 /// The response contains one route.
@@ -18,6 +19,10 @@ const RESPONSE_BYTES_MAX: usize = 4096;
 const PORT_CONTROL_PORT: u16 = 5351;
 /// UPnP discovery.
 const SEARCH_PORT: u16 = 1900;
+const SEARCH_GROUP: Ipv4Addr = Ipv4Addr::new(239, 255, 255, 250);
+/// The request for the URL of a router's description (UPnP Device Architecture 1.1, 1.3.2).
+const SEARCH: &str = "M-SEARCH * HTTP/1.1\r\nHOST: 239.255.255.250:1900\r\nMAN: \"ssdp:discover\"\r\nMX: 1\r\n\
+                      ST: urn:schemas-upnp-org:device:InternetGatewayDevice:1\r\n\r\n";
 
 /// A route socket, which can only read (rtnetlink(7)).
 pub(crate) struct Router(OwnedFd);
@@ -37,11 +42,11 @@ impl Router {
                 // The router opens its firewall for the sender's address, so the source must be the
                 // public address, not the link-local one. The socket keeps the source address from
                 // its first connect(2).
-                let socket = sockets::dial_datagram(INTERNET_V6)?;
+                let socket = sockets::stable_ipv6_source()?;
                 connect(&socket, &self.address(INTERNET_V6.ip(), PORT_CONTROL_PORT)?)?;
                 Ok(socket)
             }
-            "search" => sockets::dial_datagram(at(SEARCH_PORT)?),
+            "search" => search(at(SEARCH_PORT)?),
             _ => {
                 let port = service.strip_prefix("http:").map(str::parse);
                 let port = port.and_then(Result::ok).ok_or(Errno::INVAL)?;
@@ -88,6 +93,29 @@ impl Router {
         bytes.truncate(received.bytes);
         Ok(bytes)
     }
+}
+
+/// Sends a UPnP search, and returns a socket that can only receive the router's responses.
+fn search(router: SocketAddr) -> Result<OwnedFd, Errno> {
+    // Some routers respond from a random port. Linux lets a socket that is connected to port 0
+    // receive from every port of that host, and from no other host.
+    let socket = sockets::dial_datagram(SocketAddr::new(router.ip(), 0))?;
+    // Some routers respond only to multicast, and some networks drop it. The socket's source
+    // address selects the interface.
+    let [multicast, unicast] = [(SEARCH_GROUP, SEARCH_PORT).into(), router].map(|to| {
+        let request = [IoSlice::new(SEARCH.as_bytes())];
+        let mut no_descriptors = SendAncillaryBuffer::default();
+        sendmsg_addr(
+            &socket,
+            &to,
+            &request,
+            &mut no_descriptors,
+            SendFlags::empty(),
+        )
+    });
+    multicast.or(unicast)?;
+    shutdown(&socket, Shutdown::Write)?;
+    Ok(socket)
 }
 
 /// The gateway of the route in a response.

@@ -197,13 +197,22 @@ pub(crate) fn dial_datagram(address: SocketAddr) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
+/// A UDP socket whose source is this host's stable IPv6 address for internet traffic. By default the
+/// kernel may choose a temporary address, which changes daily (RFC 8981).
+pub(crate) fn stable_ipv6_source() -> Result<OwnedFd, Errno> {
+    let socket = inet_socket(&INTERNET_V6, SocketType::DGRAM)?;
+    runtime::prefer_stable_source(socket.as_fd())?;
+    connect(&socket, &INTERNET_V6)?;
+    Ok(socket)
+}
+
 /// Connects to `IP:PORT` of a web server on the internet. `source:4` and `source:6` are UDP sockets
 /// that reach no peer and only reveal this host's source address for internet traffic.
 pub(crate) fn dial_public_web(name: &str) -> Result<OwnedFd, Errno> {
     let is_allowed = |at: &SocketAddr| is_public_address(at.ip()) && WEB_PORTS.contains(&at.port());
     match name {
         "source:4" => dial_datagram(INTERNET_V4),
-        "source:6" => dial_datagram(INTERNET_V6),
+        "source:6" => stable_ipv6_source(),
         _ => dial(name.parse().ok().filter(is_allowed).ok_or(Errno::ACCESS)?),
     }
 }

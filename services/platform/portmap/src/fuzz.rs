@@ -1,12 +1,13 @@
 //! Entry points for the fuzzer: router responses.
 
 use crate::port_control::{NatPmp, Pcp};
-use crate::{Port, upnp};
+use crate::{Port, Transport, http, upnp};
 use std::net::Ipv4Addr;
 
 pub(crate) const PORT: Port = Port {
     outer: 443,
     inner: 8443,
+    transport: Transport::Tcp,
 };
 const PCP: Pcp = Pcp {
     own: std::net::IpAddr::V4(Ipv4Addr::new(192, 168, 1, 20)),
@@ -22,7 +23,8 @@ pub fn answer(bytes: &[u8]) -> bool {
         NatPmp(PORT).decode(bytes).is_some(),
         NatPmp::decode_address(bytes).is_some(),
         upnp::read_search(&text).is_some(),
-        upnp::Control::find(bytes, &upnp::Url::default()).is_some(),
+        !upnp::Control::find_all(bytes, &upnp::Url::default()).is_empty(),
+        http::Response::parse(bytes, true).is_some(),
         upnp::error_code(bytes).is_some(),
     ];
     found.contains(&true)
@@ -50,6 +52,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         mapped.concat(),
         [&[0, 0x80, 0, 0, 0, 0, 0, 9][..], &public.octets()].concat(),
         found.into(),
+        "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok".into(),
+        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n".into(),
         upnp::samples::DESCRIPTION.into(),
         upnp::samples::CONFLICT.into(),
     ]

@@ -1,8 +1,9 @@
-//! portmap: sets up port forwarding for https from the home router to this node, and keeps it
-//! active.
+//! portmap: sets up port forwarding for https and the mesh from the home router to this node, and
+//! keeps it active.
 //!
-//! Given: `door` (the `console` service asks what is open) and `bus` (restricted to sockets to the
-//! router). Serves: `protocol::port_forwarding`. It is a separate process because the router's
+//! Given: `door` (the `console` service asks what is open), `bus` (restricted to sockets to the
+//! router) and `nonce` (a file for the secret of PCP).
+//! Serves: `protocol::port_forwarding`. It is a separate process because the router's
 //! responses are untrusted. It speaks PCP, NAT-PMP and UPnP, in this order. The protocols are
 //! implemented here, because the existing libraries all open their own sockets. IPv6 firewall
 //! control over UPnP is not supported, because it accepts calls only over IPv6. Mappings are not
@@ -13,17 +14,24 @@
 
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
+mod http;
+mod nonce;
 mod port_control;
+mod port_control_client;
+mod resets;
 mod router;
 mod upnp;
+mod upnp_client;
 
+use nonce::Secret;
 use protocol::addresses::is_private_address;
 use protocol::bus::Accept;
 use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
-use router::Router;
-use runtime::{Given, Serve};
+use router::{History, Router};
+use runtime::{Bus, Given, Serve};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -40,12 +48,41 @@ const LEASE_S: u32 = 600;
 const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 /// The time to the next attempt after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// The kind of address in the manifest's `dials` section.
+const KIND: &str = "router";
+/// The longest datagram: PCP's limit is 1,100 bytes, and a UPnP search response fits in one packet.
+const DATAGRAM_BYTES_MAX: usize = 1_500;
 
 /// An external port on the router, and the local port to which it is forwarded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Port {
     outer: u16,
     inner: u16,
+    transport: Transport,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Transport {
+    Tcp,
+    Udp,
+}
+
+impl Transport {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Tcp => "TCP",
+            Self::Udp => "UDP",
+        }
+    }
+}
+
+/// What happens to a mapping that the router grants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lease {
+    /// It lasts for [`LEASE_S`].
+    Keep,
+    /// It is deleted at once.
+    Probe,
 }
 
 /// A port mapping that the router has created.
@@ -67,6 +104,10 @@ enum Failure {
     Unsupported,
     /// The port is forwarded to another device in the LAN.
     Taken,
+    /// The port is taken or forbidden; the router does not say which.
+    Unavailable,
+    /// The router forbids ports below 1024.
+    LowPort,
     /// There is another router between this host and the one that responded.
     DoubleNat,
     /// Any other failure. The text completes a sentence that starts with "the router".
@@ -78,6 +119,17 @@ enum Failure {
 pub struct Settings {
     /// Each external port, with the listener to which it is forwarded.
     pub ports: Vec<(u16, SocketAddr)>,
+    /// The TCP listener for other nodes. The external port has the same number.
+    pub mesh: Option<SocketAddr>,
+    /// The UDP socket for other nodes. The external port has the same number.
+    pub gossip: Option<SocketAddr>,
+}
+
+impl Settings {
+    /// Whether there is anything to forward.
+    pub fn has_ports(&self) -> bool {
+        !self.ports.is_empty() || self.mesh.is_some()
+    }
 }
 
 /// Takes the descriptors, and keeps the ports open until the supervisor stops the process.
@@ -87,15 +139,20 @@ pub struct Settings {
 pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
+    let secret = Secret::load(given.descriptor("nonce").ok().map(Into::into));
+    let secret = secret.map_err(|why| runtime::Error::Setting("nonce".into(), why.to_string()))?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         let ports = settings.ports.iter();
         let ports = ports.map(|(port, at)| format!("{port}={at}"));
         supervisor.ready(Vec::from_iter(ports).join(" "))?;
         let state = Rc::new(State {
-            router: Mutex::new(Router::new(bus)),
-            wanted: settings.ports,
+            bus,
+            secret,
+            settings,
+            history: Mutex::default(),
             last: RefCell::default(),
+            mesh_results: RefCell::default(),
         });
         tokio::task::spawn_local(state.clone().keep_open());
         runtime::serve::<Ports, _>(door, supervisor, state).await
@@ -103,11 +160,15 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
 }
 
 struct State {
-    router: Mutex<Router>,
-    /// Each external port, with its listener.
-    wanted: Vec<(u16, SocketAddr)>,
-    /// The result of the last request for each port.
+    bus: Bus,
+    secret: Secret,
+    settings: Settings,
+    /// Locked during a round of requests.
+    history: Mutex<History>,
+    /// The result of the last request for each port of https.
     last: RefCell<Vec<PortMapping>>,
+    /// The last log line about each port of the mesh.
+    mesh_results: RefCell<BTreeMap<Port, String>>,
 }
 
 impl Serve<Ports> for State {
@@ -122,6 +183,7 @@ impl Serve<Ports> for State {
         _: Vec<OwnedFd>,
     ) -> (Vec<PortMapping>, Vec<OwnedFd>) {
         if call == ListPorts::Fresh {
+            self.history.lock().await.probe = None;
             self.renew().await;
         }
         (self.last.borrow().clone(), Vec::new())
@@ -138,23 +200,61 @@ impl State {
     }
 
     async fn renew(&self) {
-        let router = self.router.lock().await;
+        let mut history = self.history.lock().await;
+        let mut router = Router::connect(&self.bus, &self.secret, &mut history).await;
+        self.renew_https(&mut router).await;
+        let Settings { mesh, gossip, .. } = self.settings;
+        for (transport, socket) in [(Transport::Tcp, mesh), (Transport::Udp, gossip)] {
+            if let Some(socket) = socket {
+                self.renew_mesh(&mut router, transport, socket).await;
+            }
+        }
+    }
+
+    /// A failure is only logged, because the mesh does not depend on the mapping.
+    async fn renew_mesh(&self, router: &mut Router<'_>, transport: Transport, socket: SocketAddr) {
+        let (number, ip) = (socket.port(), socket.ip());
+        let port = Port {
+            outer: number,
+            inner: number,
+            transport,
+        };
+        if ip.is_ipv6() {
+            router.open_firewall(port, ip).await;
+        }
+        // The router forwards to this host's address in its network. If the mesh uses another
+        // address, such as that of a VPN, the mapping would expose some other program.
+        if !ip.is_unspecified() && Some(ip) != router.own_address() {
+            return;
+        }
+        let result = router.open(port).await;
+        let line = match port_status(number, router.public_address(), result).problem {
+            None => "is forwarded to this node".to_owned(),
+            Some(problem) => format!("is not forwarded: {problem}"),
+        };
+        if self.mesh_results.borrow_mut().insert(port, line.clone()) != Some(line.clone()) {
+            runtime::info!("{} port {number} of the mesh {line}", transport.name());
+        }
+    }
+
+    async fn renew_https(&self, router: &mut Router<'_>) {
         let mut all = Vec::new();
-        for (outer, listener) in &self.wanted {
+        for (outer, listener) in &self.settings.ports {
             let port = Port {
                 outer: *outer,
                 inner: listener.port(),
+                transport: Transport::Tcp,
             };
-            let mut opened = port_status(port.outer, router.open(port).await);
-            opened.was_forgotten = opened.problem.is_none() && router.was_reset();
+            let result = router.open(port).await;
+            let mut opened = port_status(port.outer, router.public_address(), result);
+            opened.was_forgotten = opened.problem.is_none() && router.history.resets.is_recent();
             all.push(opened);
-            // An IPv6 firewall does not translate ports. Many routers have no such firewall, so
-            // failures are ignored.
+            // An IPv6 firewall does not translate ports.
             if listener.is_ipv6()
                 && port.outer == port.inner
-                && let Ok(opened) = router.open_firewall(port).await
+                && let Some(own) = router.open_firewall(port, listener.ip()).await
             {
-                all.push(port_status(port.outer, Ok(opened)));
+                all.push(port_status(port.outer, Some(own), Ok(())));
             }
         }
         let before = self.last.replace(all.clone());
@@ -170,18 +270,16 @@ impl State {
     }
 }
 
-fn port_status(port: u16, result: Result<Mapping, Failure>) -> PortMapping {
-    let (public, problem) = match result {
-        Ok(Mapping { public, .. }) if public.is_unspecified() => (None, None),
-        Ok(Mapping { public, .. }) => {
-            let problem = is_private_address(public).then_some(PortProblem::SharedAddress);
-            (Some(public), problem)
-        }
-        Err(Failure::NoRouter) => (None, Some(PortProblem::NoRouter)),
-        Err(Failure::NoResponse | Failure::Unsupported) => (None, Some(PortProblem::Silent)),
-        Err(Failure::Taken) => (None, Some(PortProblem::Taken)),
-        Err(Failure::DoubleNat) => (None, Some(PortProblem::SharedAddress)),
-        Err(Failure::Other(why)) => (None, Some(PortProblem::Refused(why))),
+fn port_status(port: u16, public: Option<IpAddr>, result: Result<(), Failure>) -> PortMapping {
+    let problem = match result {
+        _ if public.is_some_and(is_private_address) => Some(PortProblem::SharedAddress),
+        Ok(()) => None,
+        Err(Failure::NoRouter) => Some(PortProblem::NoRouter),
+        Err(Failure::NoResponse | Failure::Unsupported) => Some(PortProblem::Silent),
+        Err(Failure::Taken | Failure::Unavailable) => Some(PortProblem::Taken),
+        Err(Failure::LowPort) => Some(PortProblem::LowPort),
+        Err(Failure::DoubleNat) => Some(PortProblem::SharedAddress),
+        Err(Failure::Other(why)) => Some(PortProblem::Refused(why)),
     };
     PortMapping {
         port,
@@ -197,10 +295,7 @@ mod tests {
 
     #[test]
     fn private_router_address_is_unreachable() {
-        let opened = |public: [u8; 4]| {
-            let public = public.into();
-            port_status(443, Ok(Mapping { outer: 443, public })).problem
-        };
+        let opened = |public: [u8; 4]| port_status(443, Some(public.into()), Ok(())).problem;
         assert_eq!(opened([9, 9, 0, 7]), None);
         for shared in [
             [192, 168, 0, 2],
@@ -214,6 +309,7 @@ mod tests {
                 "{shared:?}"
             );
         }
-        assert_eq!(opened([0; 4]), None, "the router reports no address");
+        let without_address = port_status(443, None, Ok(()));
+        assert_eq!(without_address.problem, None);
     }
 }

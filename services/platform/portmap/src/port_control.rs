@@ -1,16 +1,13 @@
 //! The datagrams with which a host requests a port mapping from a router: PCP (RFC 6887), and its
 //! predecessor NAT-PMP (RFC 6886). Both use the router's port 5351.
 
-use crate::{Failure, Mapping, Port};
+use crate::{Failure, Mapping, Port, Transport};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The protocol number of TCP in a PCP mapping.
-const PCP_TCP: u8 = 6;
 const PCP_VERSION: u8 = 2;
 const PCP_MAP: u8 = 1;
 const NAT_PMP_VERSION: u8 = 0;
 const NAT_PMP_ADDRESS: u8 = 0;
-const NAT_PMP_MAP_TCP: u8 = 2;
 /// Set in the opcode of a response.
 const RESPONSE: u8 = 0x80;
 
@@ -34,6 +31,14 @@ pub(crate) struct Pcp {
 }
 
 impl Pcp {
+    /// The IP protocol number.
+    fn protocol(&self) -> u8 {
+        match self.port.transport {
+            Transport::Tcp => 6,
+            Transport::Udp => 17,
+        }
+    }
+
     /// Requests the mapping for this lifetime; zero deletes it.
     pub(crate) fn encode(&self, seconds: u32) -> Vec<u8> {
         let (own, any) = match self.own {
@@ -45,7 +50,7 @@ impl Pcp {
             &seconds.to_be_bytes(),
             &own.octets(),
             &self.nonce,
-            &[PCP_TCP, 0, 0, 0],
+            &[self.protocol(), 0, 0, 0],
             &self.port.inner.to_be_bytes(),
             &self.port.outer.to_be_bytes(),
             &any.octets(),
@@ -72,7 +77,9 @@ impl Pcp {
             0 => {
                 let port = u16::from_be_bytes(rest.get(38..40)?.try_into().ok()?);
                 let address: [u8; 16] = rest.get(40..56)?.try_into().ok()?;
-                let is_ours = rest.get(20..32)? == self.nonce;
+                let is_ours = rest.get(20..32)? == self.nonce
+                    && *rest.get(32)? == self.protocol()
+                    && rest.get(36..38)? == self.port.inner.to_be_bytes();
                 return is_ours.then_some(Ok(Mapping {
                     outer: port,
                     public: Ipv6Addr::from(address).to_canonical(),
@@ -81,7 +88,7 @@ impl Pcp {
             2 => "does not allow port forwarding",
             7 => "has no internet connection",
             8 => "cannot forward more ports",
-            11 => return Some(Err(Failure::Taken)),
+            11 => return Some(Err(Failure::Unavailable)),
             12 => return Some(Err(Failure::DoubleNat)),
             _ => "refused the request",
         };
@@ -94,18 +101,25 @@ impl Pcp {
 pub(crate) struct NatPmp(pub(crate) Port);
 
 impl NatPmp {
+    fn operation(self) -> u8 {
+        match self.0.transport {
+            Transport::Udp => 1,
+            Transport::Tcp => 2,
+        }
+    }
+
     /// Requests the mapping for this lifetime; zero deletes it.
     pub(crate) fn encode(self, seconds: u32) -> Vec<u8> {
         // RFC 6886, 3.4: a request to delete a mapping has no external port.
         let outer = if seconds == 0 { 0 } else { self.0.outer };
-        let head = [NAT_PMP_VERSION, NAT_PMP_MAP_TCP, 0, 0];
+        let head = [NAT_PMP_VERSION, self.operation(), 0, 0];
         let ports = [self.0.inner.to_be_bytes(), outer.to_be_bytes()].concat();
         [&head[..], &ports, &seconds.to_be_bytes()].concat()
     }
 
     /// Decodes the external port. `None` if the datagram does not answer this request.
     pub(crate) fn decode(self, datagram: &[u8]) -> Option<Result<u16, Failure>> {
-        if let Err(refused) = Self::result(datagram, NAT_PMP_MAP_TCP)? {
+        if let Err(refused) = Self::result(datagram, self.operation())? {
             return Some(Err(refused));
         }
         let inner = u16::from_be_bytes(datagram.get(8..10)?.try_into().ok()?);
@@ -164,6 +178,7 @@ mod tests {
         port: Port {
             outer: 80,
             inner: 80,
+            transport: Transport::Tcp,
         },
     };
 
@@ -189,9 +204,13 @@ mod tests {
             ..PCP
         };
         assert_eq!(other.decode(&bytes(OPENED)), None, "of another request");
+        let mut udp = PCP;
+        udp.port.transport = Transport::Udp;
+        assert_eq!(udp.decode(&bytes(OPENED)), None, "of another protocol");
         let port = Port {
             outer: 443,
             inner: 443,
+            transport: Transport::Tcp,
         };
         let mapped = bytes("008200000000000101bb01bb00000258");
         assert_eq!(NatPmp(port).decode(&mapped), Some(Ok(443)));
@@ -211,7 +230,7 @@ mod tests {
             PCP.decode(&datagram).unwrap().unwrap_err()
         };
         assert_eq!(answer(12), Failure::DoubleNat);
-        assert_eq!(answer(11), Failure::Taken);
+        assert_eq!(answer(11), Failure::Unavailable);
         assert!(matches!(answer(2), Failure::Other(why) if why.contains("does not allow")));
         // RFC 6886, 3.5: the response of a router that supports only NAT-PMP.
         let old = [0, 0x81, 0, 1, 0, 0, 0, 9];
@@ -229,6 +248,15 @@ mod tests {
         #[test]
         fn no_answer_breaks_the_parsers(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..80)) {
             fuzz::answer(&bytes);
+        }
+
+        #[test]
+        fn no_changed_answer_breaks_the_parsers(at in 0_usize..500, byte: u8) {
+            for mut seed in fuzz::seeds() {
+                let length = seed.len();
+                seed[at % length] = byte;
+                fuzz::answer(&seed);
+            }
         }
     }
 }

@@ -1,288 +1,163 @@
-//! Talks to the router over sockets that the bus provides.
+//! Opens a port with the first protocol that works, and finds the cause of a refusal.
 
-use crate::port_control::{NatPmp, Pcp, epoch_s};
-use crate::upnp::{self, Control, Url};
-use crate::{Failure, LEASE_S, Mapping, Port};
-use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
-use http::{Request, StatusCode};
-use http_body_util::Full;
-use outside::{OutsideDatagrams, OutsideStream};
+use crate::nonce::Secret;
+use crate::port_control_client::{IPV4, IPV6, PortControlClient};
+use crate::resets::Resets;
+use crate::upnp_client::{Entry, UpnpClient};
+use crate::{Failure, Lease, Port, Transport};
 use protocol::addresses::is_private_address;
 use runtime::Bus;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
-/// The kind of address in the manifest's `dials` section, and the names of the router's services.
-const KIND: &str = "router";
-const PORT_CONTROL: &str = "port-control";
-const PORT_CONTROL_V6: &str = "port-control:6";
-const SEARCH: &str = "search";
-const HTTP: &str = "http:";
-/// The response timeout, which doubles with each retry (RFC 6886, 3.1).
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
-const ATTEMPTS: u32 = 4;
-/// The timeout for one HTTP request.
-const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to report that the router has lost its port mappings.
-const RESET_REPORT_TIME: Duration = Duration::from_secs(3_600);
-/// The maximum size of an HTTP response.
-const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
-/// The longest datagram: PCP's limit is 1,100 bytes, and a UPnP search response fits in one packet.
-const DATAGRAM_BYTES_MAX: usize = 1_500;
+/// The default rules of MiniUPnPd and OpenWrt forbid external and internal ports up to this one.
+const LOW_PORT_MAX: u16 = 1_023;
+/// How long the result of a probe is reused. Each probe changes the router's firewall.
+const PROBE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The home router.
-pub(crate) struct Router {
-    bus: Bus,
-    /// Proves to PCP that a later request comes from the same process.
-    nonce: [u8; 12],
-    /// The last epoch of the router, and when it arrived.
-    epoch: Cell<Option<(u32, Instant)>>,
-    /// The ports that are open by UPnP, which has no epoch.
-    upnp_ports: RefCell<BTreeSet<u16>>,
-    reset_at: Cell<Option<Instant>>,
+/// What one round of requests passes on to the next.
+#[derive(Default)]
+pub(crate) struct History {
+    pub(crate) resets: Resets,
+    /// The time of the last probe, and whether it found that low ports are forbidden.
+    pub(crate) probe: Option<(Instant, bool)>,
 }
 
-impl Router {
-    pub(crate) fn new(bus: Bus) -> Self {
-        let mut nonce = [0; 12];
-        // If this fails, other hosts in the LAN can guess the nonce. That is no worse than UPnP,
-        // which has none.
-        let _ = getrandom::fill(&mut nonce);
+/// The home router, for one round of requests. The next round reconnects, because the router or
+/// the addresses may have changed.
+pub(crate) struct Router<'a> {
+    bus: &'a Bus,
+    secret: &'a Secret,
+    pub(crate) history: &'a mut History,
+    port_control: Option<PortControlClient>,
+    firewall: Option<PortControlClient>,
+    /// `None` until UPnP is needed.
+    upnp: Option<Result<UpnpClient, Failure>>,
+}
+
+impl<'a> Router<'a> {
+    pub(crate) async fn connect(
+        bus: &'a Bus,
+        secret: &'a Secret,
+        history: &'a mut History,
+    ) -> Self {
         Self {
             bus,
-            nonce,
-            epoch: Cell::default(),
-            upnp_ports: RefCell::default(),
-            reset_at: Cell::default(),
+            secret,
+            history,
+            port_control: PortControlClient::connect(bus, IPV4, secret).await,
+            firewall: None,
+            upnp: None,
         }
     }
 
-    /// Whether the router has recently lost its port mappings, usually by a restart.
-    pub(crate) fn was_reset(&self) -> bool {
-        self.reset_at
-            .get()
-            .is_some_and(|at| at.elapsed() < RESET_REPORT_TIME)
+    /// The IPv4 address of this host in the router's network.
+    pub(crate) fn own_address(&self) -> Option<IpAddr> {
+        Some(self.port_control.as_ref()?.own.ip())
     }
 
-    /// Detects an epoch that is lower than expected, with the tolerance of RFC 6886, 3.6.
-    fn note_epoch(&self, answer: &[u8]) {
-        let Some(epoch_s) = epoch_s(answer) else {
-            return;
-        };
-        let before = self.epoch.replace(Some((epoch_s, Instant::now())));
-        let expected_s = before.map_or(0, |(then, at)| {
-            u64::from(then) + at.elapsed().as_secs() * 7 / 8
-        });
-        if u64::from(epoch_s) + 2 < expected_s {
-            self.reset_at.set(Some(Instant::now()));
+    /// The router's external address, if it has reported one. It may have refused all mappings.
+    pub(crate) fn public_address(&self) -> Option<IpAddr> {
+        let public = self.port_control.as_ref()?.public;
+        let public = public.filter(|address| !address.is_unspecified());
+        public.or_else(|| self.upnp.as_ref()?.as_ref().ok()?.public)
+    }
+
+    /// Opens a port in the router's IPv6 firewall, if `listener` includes the public address of
+    /// this host. Returns that address. Many routers have no such firewall, so a failure has no
+    /// reason.
+    pub(crate) async fn open_firewall(&mut self, port: Port, listener: IpAddr) -> Option<IpAddr> {
+        if self.firewall.is_none() {
+            self.firewall = PortControlClient::connect(self.bus, IPV6, self.secret).await;
         }
-    }
-
-    /// Opens a port of this host's IPv6 address in the router's firewall, by PCP.
-    pub(crate) async fn open_firewall(&self, port: Port) -> Result<Mapping, Failure> {
-        let socket = self.datagrams(PORT_CONTROL_V6).await?;
-        let own = socket.local_addr().map_err(|_| Failure::NoRouter)?.ip();
-        let nonce = self.nonce;
-        let pcp = Pcp { own, nonce, port };
-        let opened = exchange(&socket, &pcp.encode(LEASE_S), |bytes| pcp.decode(bytes)).await?;
-        Ok(Mapping {
-            public: own,
-            ..opened
-        })
-    }
-
-    /// Opens a port for [`LEASE_S`], or renews it.
-    pub(crate) async fn open(&self, port: Port) -> Result<Mapping, Failure> {
-        let first = match self.open_by_pcp(port).await {
-            Err(refused @ (Failure::Unsupported | Failure::NoResponse | Failure::Other(_))) => {
-                refused
-            }
-            done => return done,
-        };
-        match self.open_by_upnp(port).await {
-            // A refusal is more informative than no response.
-            Err(Failure::NoResponse | Failure::Unsupported) => Err(first),
-            done => done,
+        let firewall = self.firewall.as_mut()?;
+        let own = firewall.own.ip();
+        if !listener.is_unspecified() && listener != own {
+            return None;
         }
+        firewall.open(port, Lease::Keep).await.ok().map(|()| own)
     }
 
-    async fn open_by_pcp(&self, port: Port) -> Result<Mapping, Failure> {
-        let socket = self.datagrams(PORT_CONTROL).await?;
-        let (own, nonce) = (own_address(&socket)?.into(), self.nonce);
-        let pcp = Pcp { own, nonce, port };
-        let read = |bytes: &[u8]| pcp.decode(bytes).inspect(|_| self.note_epoch(bytes));
-        let opened = match exchange(&socket, &pcp.encode(LEASE_S), read).await {
-            Ok(opened) => {
-                if opened.outer != port.outer {
-                    exchange(&socket, &pcp.encode(0), |bytes| pcp.decode(bytes)).await?;
-                }
-                opened
-            }
-            Err(refused @ (Failure::Taken | Failure::DoubleNat)) => return Err(refused),
-            Err(refused) => {
-                let public = exchange(&socket, &NatPmp::ADDRESS, NatPmp::decode_address).await;
-                if let Ok(public) = public {
-                    check_public(public)?;
-                }
-                if let Failure::Other(_) = refused {
-                    return Err(refused);
-                }
-                let public = public?.into();
-                let nat_pmp = NatPmp(port);
-                let request = nat_pmp.encode(LEASE_S);
-                let outer = exchange(&socket, &request, |bytes| nat_pmp.decode(bytes)).await?;
-                if outer != port.outer {
-                    exchange(&socket, &nat_pmp.encode(0), |bytes| nat_pmp.decode(bytes)).await?;
-                }
-                Mapping { outer, public }
-            }
-        };
-        // A non-standard port is of no use to browsers.
-        match opened.outer == port.outer {
-            true => Ok(opened),
-            false => Err(Failure::Taken),
+    /// Opens or renews a port.
+    pub(crate) async fn open(&mut self, port: Port) -> Result<(), Failure> {
+        let result = self.request(port, Lease::Keep).await;
+        let is_low = port.outer.min(port.inner) <= LOW_PORT_MAX;
+        let is_unexplained = matches!(result, Err(Failure::Unavailable | Failure::Other(_)));
+        if is_low && is_unexplained && self.forbids_low_ports().await {
+            return Err(Failure::LowPort);
         }
+        result
     }
 
-    async fn open_by_upnp(&self, port: Port) -> Result<Mapping, Failure> {
-        let socket = self.datagrams(SEARCH).await?;
-        let own = own_address(&socket)?;
-        let read = |bytes: &[u8]| upnp::read_search(&String::from_utf8_lossy(bytes)).map(Ok);
-        let at = exchange(&socket, upnp::SEARCH.as_bytes(), read).await?;
-        let (_, description) = self.fetch_document(&at, None).await?;
-        let control = Control::find(&description, &at).ok_or(Failure::Unsupported)?;
-        let address = self.call(&control, "GetExternalIPAddress", "").await?;
-        let address = address
-            .ok()
-            .and_then(|answer| upnp::text_of(&answer, "NewExternalIPAddress"));
-        let public = address.and_then(|text| text.parse().ok());
-        let public = public.unwrap_or(Ipv4Addr::UNSPECIFIED);
-        check_public(public)?;
-        let was_open = self.upnp_ports.borrow_mut().remove(&port.outer);
-        let arguments = upnp::port(port.outer);
-        let lookup = self.call(&control, "GetSpecificPortMappingEntry", &arguments);
-        if was_open && lookup.await == Ok(Err(upnp::NO_SUCH_PORT)) {
-            self.reset_at.set(Some(Instant::now()));
-        }
-        let add = async |seconds| {
-            let arguments = upnp::mapping(port, own, seconds);
-            self.call(&control, "AddPortMapping", &arguments).await
-        };
-        let mut added = add(LEASE_S).await?;
-        if added == Err(upnp::ONLY_PERMANENT) {
-            added = add(0).await?;
-        }
-        match added {
-            Ok(_) => {
-                self.upnp_ports.borrow_mut().insert(port.outer);
-                Ok(Mapping {
-                    outer: port.outer,
-                    public: public.into(),
-                })
-            }
-            Err(upnp::CONFLICT) => Err(Failure::Taken),
-            // Without a public address, MiniUPnPd reports no address and refuses all mappings.
-            Err(_) if public.is_unspecified() => Err(Failure::DoubleNat),
-            Err(code) => Err(Failure::Other(format!(
-                "refused the request (UPnP, code {code})"
-            ))),
-        }
-    }
-
-    /// Calls the router by UPnP. Returns its response or its error code.
-    async fn call(
-        &self,
-        control: &Control,
-        action: &str,
-        arguments: &str,
-    ) -> Result<Result<Bytes, u16>, Failure> {
-        let call = control.call(action, arguments);
-        let (status, answer) = self.fetch_document(&control.url, Some(call)).await?;
-        Ok(match status {
-            StatusCode::OK => Ok(answer),
-            other => Err(upnp::error_code(&answer).unwrap_or(other.as_u16())),
-        })
-    }
-
-    /// Gets a document from the router, or the response to a call.
-    async fn fetch_document(
-        &self,
-        url: &Url,
-        call: Option<(String, String)>,
-    ) -> Result<(StatusCode, Bytes), Failure> {
-        let fetch = async {
-            let service = format!("{HTTP}{}", url.port);
-            let stream = OutsideStream::connect(&self.bus, KIND, &service).await;
-            let request = Request::builder().uri(&url.path).header(HOST, &url.host);
-            let request = match call {
-                None => request.body(Full::default()),
-                Some((action, body)) => request
-                    .method("POST")
-                    .header(CONTENT_TYPE, "text/xml; charset=\"utf-8\"")
-                    .header("SOAPAction", action)
-                    .body(Full::new(Bytes::from(body))),
+    /// No protocol has an error code for this, so it tries a low and a high external port. The
+    /// target is the socket for PCP, which accepts datagrams only from the router.
+    async fn forbids_low_ports(&mut self) -> bool {
+        self.history
+            .probe
+            .take_if(|(at, _)| at.elapsed() > PROBE_INTERVAL);
+        if let (None, Some(client)) = (self.history.probe, &self.port_control) {
+            let (inner, transport) = (client.own.port(), Transport::Udp);
+            let mut is_allowed = async |outer| {
+                let port = Port {
+                    outer,
+                    inner,
+                    transport,
+                };
+                self.request(port, Lease::Probe).await.is_ok()
             };
-            let response = stream.ok()?.http_request(request.ok()?, DOCUMENT_BYTES_MAX);
-            response.await.ok()
-        };
-        let response = timeout(HTTP_TIMEOUT, fetch).await;
-        response.ok().flatten().ok_or(Failure::NoResponse)
+            let forbids = !is_allowed(LOW_PORT_MAX).await && is_allowed(inner).await;
+            self.history.probe = Some((Instant::now(), forbids));
+        }
+        matches!(self.history.probe, Some((_, true)))
     }
 
-    async fn datagrams(&self, service: &str) -> Result<OutsideDatagrams, Failure> {
-        let socket = OutsideDatagrams::connect(&self.bus, KIND, service).await;
-        socket.map_err(|_| Failure::NoRouter)
-    }
-}
-
-/// Detects double NAT. A router without a public address may refuse with a misleading reason, or
-/// open ports that nobody can reach.
-fn check_public(address: Ipv4Addr) -> Result<(), Failure> {
-    match is_private_address(address.into()) {
-        true => Err(Failure::DoubleNat),
-        false => Ok(()),
-    }
-}
-
-/// The address of this host in the router's network.
-fn own_address(socket: &OutsideDatagrams) -> Result<Ipv4Addr, Failure> {
-    match socket.local_addr().map(|address| address.ip()) {
-        Ok(IpAddr::V4(own)) => Ok(own),
-        _ => Err(Failure::NoRouter),
-    }
-}
-
-/// Retries a request until its response arrives.
-async fn exchange<T>(
-    socket: &OutsideDatagrams,
-    request: &[u8],
-    read: impl Fn(&[u8]) -> Option<Result<T, Failure>>,
-) -> Result<T, Failure> {
-    let mut datagram = [0; DATAGRAM_BYTES_MAX];
-    for attempt in 0..ATTEMPTS {
-        // If the router's port is closed, the ICMP rejection surfaces as a socket error.
-        socket
-            .send(request)
-            .await
-            .map_err(|_| Failure::NoResponse)?;
-        let answer = async {
-            loop {
-                let count = socket
-                    .recv(&mut datagram)
-                    .await
-                    .or(Err(Failure::NoResponse))?;
-                if let Some(answer) = read(datagram.get(..count).unwrap_or_default()) {
-                    return answer;
-                }
-            }
-        };
-        if let Ok(answer) = timeout(RESPONSE_TIMEOUT * 2_u32.pow(attempt), answer).await {
-            return answer;
+    async fn request(&mut self, port: Port, lease: Lease) -> Result<(), Failure> {
+        let client = self.port_control.as_mut().ok_or(Failure::NoRouter)?;
+        let (own, first) = (client.own.ip(), client.open(port, lease).await);
+        if let Some(epoch_s) = client.epoch_s.take() {
+            self.history.resets.note_epoch(epoch_s);
+        }
+        self.check_public()?;
+        if let Ok(()) | Err(Failure::DoubleNat) = first {
+            return first;
+        }
+        match self.request_by_upnp(own, port, lease).await {
+            // A refusal is more informative than no response.
+            Err(Failure::NoResponse | Failure::Unsupported) => first,
+            second => second,
         }
     }
-    Err(Failure::NoResponse)
+
+    async fn request_by_upnp(
+        &mut self,
+        own: IpAddr,
+        port: Port,
+        lease: Lease,
+    ) -> Result<(), Failure> {
+        if self.upnp.is_none() {
+            self.upnp = Some(UpnpClient::discover(self.bus, own).await);
+        }
+        self.check_public()?;
+        let client = self.upnp.as_ref().ok_or(Failure::Unsupported)?;
+        let client = client.as_ref().map_err(Failure::clone)?;
+        let entry = client.look_up(port).await;
+        if lease == Lease::Probe && entry == Entry::Foreign {
+            // Some routers would replace the mapping of the other device.
+            return Ok(());
+        }
+        let result = client.open(port, entry, lease).await;
+        if lease == Lease::Keep {
+            self.history.resets.note_upnp(port, entry, result.is_ok());
+        }
+        result
+    }
+
+    /// Detects double NAT. A router without a public address may refuse with a misleading reason,
+    /// or open ports that nobody can reach.
+    fn check_public(&self) -> Result<(), Failure> {
+        match self.public_address().is_some_and(is_private_address) {
+            true => Err(Failure::DoubleNat),
+            false => Ok(()),
+        }
+    }
 }

@@ -4,12 +4,10 @@
 use crate::Port;
 use outside::xml::each_text;
 use quick_xml::escape::escape;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
-/// The discovery request for the URL of the description. It is unicast to the router, which every
-/// device must support (1.3.2).
-pub(crate) const SEARCH: &str = "M-SEARCH * HTTP/1.1\r\nHOST: 239.255.255.250:1900\r\nMAN: \"ssdp:discover\"\r\nMX: 1\r\n\
-                                 ST: urn:schemas-upnp-org:device:InternetGatewayDevice:1\r\n\r\n";
+/// The maximum number of WAN connections that are considered.
+const CONNECTIONS_MAX: usize = 4;
 /// The router has no mapping for the port.
 pub(crate) const NO_SUCH_PORT: u16 = 714;
 /// The port is forwarded to another device in the LAN.
@@ -47,7 +45,7 @@ impl Url {
     }
 }
 
-/// Reads the response to [`SEARCH`]: the address of the description.
+/// Reads the response to a search: the address of the description.
 pub(crate) fn read_search(answer: &str) -> Option<Url> {
     let headers = answer.lines().filter_map(|line| line.split_once(':'));
     let mut locations = headers.filter(|(name, _)| name.trim().eq_ignore_ascii_case("location"));
@@ -63,28 +61,32 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Finds the port mapping service in the description fetched from `at`.
-    pub(crate) fn find(description: &[u8], at: &Url) -> Option<Self> {
-        let (mut base, mut service, mut found) = (None, String::new(), None);
+    /// Finds the service of each WAN connection in the description fetched from `at`.
+    pub(crate) fn find_all(description: &[u8], at: &Url) -> Vec<Self> {
+        let (mut base, mut service, mut found) = (None, String::new(), Vec::new());
         // Many routers send a document that is malformed after the part that is needed.
         let _ = each_text(description, |name, text| match name {
             "URLBase" => base = Url::parse(text.trim()),
             "serviceType" => service = text.trim().to_owned(),
-            "controlURL" if found.is_none() => {
+            "controlURL" if found.len() < CONNECTIONS_MAX => {
                 let opens_ports = [":WANIPConnection:", ":WANPPPConnection:"];
                 if opens_ports.iter().any(|kind| service.contains(kind)) {
-                    found = Some((service.clone(), text.trim().to_owned()));
+                    found.push((service.clone(), text.trim().to_owned()));
                 }
             }
             _ => {}
         });
-        let (service, url) = found?;
         let base = base.as_ref().unwrap_or(at);
-        let url = match url.starts_with("http://") {
-            true => Url::parse(&url)?,
-            false => Url::new(&base.host, base.port, &url)?,
+        let control = |(service, url): (String, String)| {
+            let url = match url.starts_with("http://") {
+                true => Url::parse(&url)?,
+                false => Url::new(&base.host, base.port, &url)?,
+            };
+            // The name becomes part of a header.
+            let is_valid = service.bytes().all(|byte| byte.is_ascii_graphic());
+            is_valid.then_some(Self { url, service })
         };
-        Some(Self { url, service })
+        found.into_iter().filter_map(control).collect()
     }
 
     /// The header `SOAPAction` and the body of a call.
@@ -100,15 +102,16 @@ impl Control {
 }
 
 /// The SOAP arguments that identify an external port.
-pub(crate) fn port(outer: u16) -> String {
+pub(crate) fn port(port: Port) -> String {
+    let (outer, transport) = (port.outer, port.transport.name());
     format!(
-        "<NewRemoteHost></NewRemoteHost><NewExternalPort>{outer}</NewExternalPort><NewProtocol>TCP</NewProtocol>"
+        "<NewRemoteHost></NewRemoteHost><NewExternalPort>{outer}</NewExternalPort><NewProtocol>{transport}</NewProtocol>"
     )
 }
 
 /// The arguments of `AddPortMapping`. A duration of zero means permanent.
-pub(crate) fn mapping(port: Port, own: Ipv4Addr, seconds: u32) -> String {
-    let (outer, inner) = (self::port(port.outer), port.inner);
+pub(crate) fn mapping(port: Port, own: IpAddr, seconds: u32) -> String {
+    let (outer, inner) = (self::port(port), port.inner);
     format!(
         "{outer}<NewInternalPort>{inner}</NewInternalPort><NewInternalClient>{own}</NewInternalClient><NewEnabled>1</NewEnabled>\
          <NewPortMappingDescription>trousseau</NewPortMappingDescription><NewLeaseDuration>{seconds}</NewLeaseDuration>"
@@ -175,7 +178,7 @@ mod tests {
     #[test]
     fn the_service_that_opens_ports_is_found() {
         let at = url("10.0.0.1:5000", 5000, "/d.xml");
-        let control = Control::find(samples::DESCRIPTION.as_bytes(), &at).unwrap();
+        let control = &Control::find_all(samples::DESCRIPTION.as_bytes(), &at)[0];
         assert_eq!(
             control.url,
             url("10.0.0.1:5000", 5000, "/ctl/IPConn?a=1&b=2")
@@ -188,10 +191,12 @@ mod tests {
         assert!(body.contains("<u:GetExternalIPAddress xmlns:u=\"urn:schemas"));
         let elsewhere = samples::DESCRIPTION.replace("/ctl/IPConn", "http://10.0.0.1:49000/c");
         assert_eq!(
-            Control::find(elsewhere.as_bytes(), &at).unwrap().url.port,
+            Control::find_all(elsewhere.as_bytes(), &at)[0].url.port,
             49000
         );
-        assert_eq!(Control::find(b"<root><device/></root>", &at), None);
+        assert_eq!(Control::find_all(b"<root><device/></root>", &at), []);
+        let with_header = samples::DESCRIPTION.replace("Connection:1", "Connection:1\nA: b");
+        assert_eq!(Control::find_all(with_header.as_bytes(), &at), []);
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl Outside {
             Self::Webhook => "webhooks",
             Self::Nameserver | Self::Internet => "nameservers",
             Self::Authority => "authority",
-            Self::Router => "open_ports",
+            Self::Router => "router",
             Self::DnsProvider => "dns_provider",
             Self::PublicWeb => "https",
             // Every node has this setting. A host name that cannot be resolved fails when it is

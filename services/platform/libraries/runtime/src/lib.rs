@@ -41,4 +41,5 @@ pub use serve::{
     supervise_with_updates,
 };
 pub use stream::{Stream, receive_some, send_some};
+pub use sys::prefer_stable_source;
 pub use wait::{wait, wait_for, wait_on};

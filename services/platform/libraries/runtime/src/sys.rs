@@ -1,5 +1,6 @@
 //! The unsafe code of this crate, which handles raw descriptors: the start channel that the spawner
-//! passes as descriptor 3, the registration with tokio, and the control records of kernel TLS.
+//! passes as descriptor 3, the registration with tokio, the control records of kernel TLS, and a
+//! socket option that no library has.
 #![allow(
     unsafe_code,
     reason = "a number becomes an owned descriptor exactly once, here; and no library sends a record's type"
@@ -28,6 +29,23 @@ pub(crate) fn start_channel() -> Option<OwnedFd> {
     // process opened or took it before (this is the first statement of every role), and `TAKEN`
     // makes this the only owner.
     Some(unsafe { OwnedFd::from_raw_fd(3) })
+}
+
+/// Makes an unconnected IPv6 socket prefer a stable source address to a temporary one (RFC 5014).
+///
+/// # Errors
+/// Those of setsockopt(2).
+pub fn prefer_stable_source(socket: BorrowedFd<'_>) -> Result<(), Errno> {
+    use nix::libc::{IPPROTO_IPV6, IPV6_ADDR_PREFERENCES, IPV6_PREFER_SRC_PUBLIC, setsockopt};
+    let value: i32 = IPV6_PREFER_SRC_PUBLIC;
+    let (number, pointer) = (socket.as_raw_fd(), (&raw const value).cast());
+    // SAFETY: `socket` is borrowed, so it is open. The kernel reads 4 bytes from `value`, which has
+    // this size and outlives the call.
+    let result = unsafe { setsockopt(number, IPPROTO_IPV6, IPV6_ADDR_PREFERENCES, pointer, 4) };
+    match result {
+        0 => Ok(()),
+        _ => Err(Errno::from_raw_os_error(nix::errno::Errno::last_raw())),
+    }
 }
 
 /// tokio only registers types that expose their descriptor's number, which [`Channel`] deliberately

@@ -144,7 +144,7 @@ async fn test_until_settled(console: &Console, host: &str) -> Result<Test, Comma
 /// The obstacles, each followed by its remedy.
 async fn causes(console: &Console, tests: &[Test]) -> Vec<String> {
     let ports = router::ports(console).await;
-    let findings = router::findings(&ports)
+    let findings = router::findings(&ports, tests)
         .into_iter()
         .chain(reach::findings(tests));
     let public = ports.iter().find_map(|port| port.public);

@@ -16,7 +16,7 @@ const VALID_MS: u64 = 10 * 60_000;
 /// `reach [HOST]`.
 pub(crate) async fn reach(console: &Console, host: Option<&str>) -> Answer {
     let tests = test(console, host).await?;
-    let mut found = router::findings(&router::ports(console).await);
+    let mut found = router::findings(&router::ports(console).await, &tests);
     found.extend(findings(&tests));
     let mut lines: Vec<String> = tests.iter().map(sentence).collect();
     lines.extend(crate::status::lines(&found));

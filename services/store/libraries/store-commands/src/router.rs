@@ -5,6 +5,7 @@ use crate::publish::address;
 use crate::safety::{Finding, Level};
 use console::{Console, within};
 use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
+use protocol::reach::Test;
 use serde_json::{Value, json};
 
 /// The ports that the router was asked to forward. Empty if port forwarding is off, and until the
@@ -26,11 +27,21 @@ pub(crate) fn to_json(ports: &[PortMapping]) -> Option<Value> {
     (!ports.is_empty()).then(|| fields.collect())
 }
 
-/// One finding for each cause.
-pub(crate) fn findings(ports: &[PortMapping]) -> Vec<Finding> {
+/// One finding for each cause. A refusal is no problem if `tests` have reached the router's address
+/// from outside: the operator has then forwarded the ports manually.
+pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
+    let reached = tests.iter().filter(|test| test.reached_by.is_some());
+    let reached = Vec::from_iter(reached.flat_map(|test| &test.addresses));
+    // If another device has the port, the tests may have reached another node.
+    let is_manual = |port: &&PortMapping| {
+        matches!(
+            port.problem,
+            Some(PortProblem::LowPort | PortProblem::Refused(_))
+        ) && port.public.is_some_and(|public| reached.contains(&&public))
+    };
     let mut found: Vec<Finding> = Vec::new();
-    let problems = ports.iter().filter_map(|port| port.problem.as_ref());
-    for problem in problems {
+    let problems = ports.iter().filter(|port| !is_manual(port));
+    for problem in problems.filter_map(|port| port.problem.as_ref()) {
         let affected_ports = ports
             .iter()
             .filter(|port| port.problem.as_ref() == Some(problem));
@@ -65,6 +76,9 @@ fn advice(problem: &PortProblem, numbers: &str) -> String {
         PortProblem::Silent | PortProblem::Refused(_) => format!(
             "Allow UPnP or PCP in the router's settings, or set up port forwarding for port {numbers} manually."
         ),
+        PortProblem::LowPort => format!(
+            "Set up port forwarding for port {numbers} manually in the router's settings, or allow these ports in its UPnP and PCP rules."
+        ),
         PortProblem::Taken => format!(
             "Remove the forwarding of port {numbers} in the router's settings, or point it to this node."
         ),
@@ -87,7 +101,7 @@ mod tests {
             problem,
         };
         let both = [443, 80].map(|number| port(number, Some(PortProblem::Silent)));
-        let [finding] = findings(&both)
+        let [finding] = findings(&both, &[])
             .try_into()
             .unwrap_or_else(|all| panic!("{all:?}"));
         assert!(
@@ -96,7 +110,30 @@ mod tests {
             finding.what
         );
         let one = [port(443, None), port(80, Some(PortProblem::Taken))];
-        assert_eq!(findings(&one).len(), 1);
-        assert_eq!(findings(&[port(443, None)]).len(), 0);
+        assert_eq!(findings(&one, &[]).len(), 1);
+        assert_eq!(findings(&[port(443, None)], &[]).len(), 0);
+    }
+
+    #[test]
+    fn refusal_is_no_problem_if_the_address_is_reached() {
+        let ports = [PortMapping {
+            port: 443,
+            public: Some([9, 9, 0, 7].into()),
+            problem: Some(PortProblem::LowPort),
+            was_forgotten: false,
+        }];
+        let count = |last: u8, reached_by: Option<&str>| {
+            let test = Test {
+                host: "s3.a.org".into(),
+                at_ms: 0,
+                addresses: vec![[9, 9, 0, last].into()],
+                reached_by: reached_by.map(Into::into),
+                obstacles: Vec::new(),
+            };
+            findings(&ports, &[test]).len()
+        };
+        assert_eq!(count(7, Some("attic")), 0);
+        assert_eq!(count(7, None), 1);
+        assert_eq!(count(8, Some("attic")), 1);
     }
 }

@@ -176,7 +176,7 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
         fields.push(("public_hosts", tests.iter().map(reach::to_json).collect()));
     }
     let overdue = Vec::from_iter(backup_times::overdue(backups, runtime::unix_ms()));
-    let (ports, tests) = (router::findings(&ports), reach::findings(&tests));
+    let (ports, tests) = (router::findings(&ports, &tests), reach::findings(&tests));
     let notes = [overdue, survey.findings, ports, tests, clocks, policies];
     (fields, notes.concat())
 }
