@@ -19,6 +19,7 @@ mod guests;
 mod host;
 mod identity;
 mod log;
+mod name_files;
 mod processes;
 mod renewal;
 pub mod server_command;
@@ -31,6 +32,7 @@ mod upload;
 pub use appliance::Devices;
 pub use data::{ACCEPT_LOSS_PREFIX, DataDir, Identity, OpenError};
 pub use guests::{Guests, Listen};
+pub use name_files::NameFiles;
 pub use renewal::{InstalledProgram, UpgradeOutcome};
 pub use settings::{Facts, SettingsOf};
 
@@ -81,6 +83,8 @@ pub struct Config {
     pub guests: Guests,
     /// Reloads the guests after an operator has changed them.
     pub read_guests: Box<dyn FnMut() -> Guests>,
+    /// The host's files for name resolution; `None` on an appliance.
+    pub name_files: Option<NameFiles>,
     /// Opens a guest's listener.
     pub listen: Listen,
     /// The channel that reports readiness or failure to the launcher; `None` on an appliance.
@@ -267,6 +271,7 @@ impl Init {
             self.wait()?;
             self.read_signals();
             self.serve_devices();
+            self.follow_name_files();
             let events = self.daemons.turn(&mut self.log, &mut buffer);
             self.daemons.reap_orphans();
             if let Some(reason) = events.failed {
@@ -427,6 +432,12 @@ fn ignored_settings(node: &NodeConfig, identity: &Identity, disk: u64) -> Vec<St
     if node.cluster.copies.is_some() && !identity.founder {
         lines.push(
             "the number of copies is ignored: this node joins an existing cluster; use `trousseau layout copies N` there".into(),
+        );
+    }
+    let has_ports = node.https.listen.or(node.cluster.mesh.map(|mesh| mesh.0));
+    if node.https.open_ports == Some(true) && has_ports.is_none() {
+        lines.push(
+            "open_ports is ignored: this node has neither an https nor a mesh address".into(),
         );
     }
     if let Some(bytes) = identity.capacity_bytes.filter(|bytes| *bytes > disk) {

@@ -223,7 +223,8 @@ pub(super) fn notifier(&Facts { node, .. }: &Facts<'_>) -> notifier::Settings {
 }
 
 /// The server list is empty if the node never needs to resolve a host name.
-pub(super) fn resolver(&Facts { node, policy, .. }: &Facts<'_>) -> resolver::Settings {
+pub(super) fn resolver(facts: &Facts<'_>) -> resolver::Settings {
+    let (node, policy) = (facts.node, facts.policy);
     let is_needed = node.uses_host_names()
         || [Outside::Internet, Outside::Host]
             .iter()
@@ -231,12 +232,19 @@ pub(super) fn resolver(&Facts { node, policy, .. }: &Facts<'_>) -> resolver::Set
     let servers = node.nameservers.iter().filter(|_| is_needed).enumerate();
     resolver::Settings {
         servers: servers.map(|(at, one)| (at.to_string(), one.0)).collect(),
+        hosts: facts.hosts.iter().filter(|_| is_needed).cloned().collect(),
     }
 }
 
 pub(super) fn portmap(facts: &Facts<'_>) -> portmap::Settings {
+    let https = &facts.node.https;
+    let bus = (https.open_ports == Some(true)).then(|| bus(facts));
+    let is_reachable = |at: &SocketAddr| !at.ip().is_loopback() && at.port() != 0;
+    let mesh = bus.as_ref().and_then(|bus| bus.mesh).filter(is_reachable);
     portmap::Settings {
-        ports: facts.node.https.forwarded_ports(),
+        ports: https.forwarded_ports(),
+        mesh,
+        gossip: mesh.and(bus).map(|bus| bus.gossip).filter(is_reachable),
     }
 }
 

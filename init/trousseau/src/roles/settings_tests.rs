@@ -33,6 +33,7 @@ fn on_node(text: &str, extra: &[(&str, &str)], test: impl FnOnce(&Facts<'_>)) {
         node: &NodeConfig::defaults(platform).overridden_by(NodeConfig::parse(text).unwrap()),
         platform,
         policy: &Policy::parse(manifests().into_iter().chain(extra.iter().copied())).unwrap(),
+        hosts: &[],
         identity: &Identity {
             name: "attic".into(),
             zone: "home".into(),
@@ -99,6 +100,23 @@ fn services_run_only_if_they_are_configured() {
             ]
         );
     });
+}
+
+#[test]
+fn mesh_port_is_forwarded_without_https() {
+    for (mesh, open_ports, expected) in [
+        ("10.0.0.1:3901", true, true),
+        ("10.0.0.1:3901", false, false),
+        ("127.0.0.1:3901", true, false),
+    ] {
+        let text = format!("cluster.mesh = {mesh:?}\nhttps.open_ports = {open_ports}");
+        on_node(&text, &[], |facts| {
+            let services = settings::membership(facts).services;
+            let runs = |name: &str| services.iter().any(|one| one == name);
+            assert_eq!(runs("portmap"), expected, "{text}");
+            assert!(!runs("reach") && !runs("resolver"));
+        });
+    }
 }
 
 #[test]
