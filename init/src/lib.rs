@@ -434,7 +434,7 @@ fn ignored_settings(node: &NodeConfig, identity: &Identity, disk: u64) -> Vec<St
             "the number of copies is ignored: this node joins an existing cluster; use `trousseau layout copies N` there".into(),
         );
     }
-    let has_ports = node.https.listen.or(node.cluster.mesh.map(|mesh| mesh.0));
+    let has_ports = node.https.listen.or(node.cluster.mesh());
     if node.https.open_ports == Some(true) && has_ports.is_none() {
         lines.push(
             "open_ports is ignored: this node has neither an https nor a mesh address".into(),

@@ -5,6 +5,7 @@ import os
 import statistics
 import subprocess
 import time
+from types import SimpleNamespace
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
@@ -14,6 +15,7 @@ from cluster import Writers
 from home import wait_until
 from internet import Internet
 from nat import MESH_PORT, NatCluster, NatHome, paths
+from router import Router
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 TIMEOUT = 120
@@ -117,19 +119,21 @@ def test_relay_is_replaced_and_new_addresses_are_found(internet):
         wait_for_paths(nantes, **{other.name: "direct", "brest": f"relayed by {other.name}"})
 
 
-def test_nodes_in_one_home_use_its_lan(internet):
-    open_home, closed_home = NatHome(internet, 7, forwarded=True), NatHome(internet, 8)
-    invite = ["--address", f"{open_home.public}:{MESH_PORT}"]
-    with NatCluster() as cluster:
-        cluster.join(open_home, "lille")
-        cluster.join(closed_home, "nantes", "attic", invite=invite)
-        cellar = cluster.join(closed_home, "nantes", "cellar", invite=invite)
+def test_mapped_port_and_lan_addresses_are_used(internet):
+    closed_home = NatHome(internet, 8)
+    with Router(internet, 7) as router, NatCluster() as cluster:
+        internet.ip("route del 192.168.7.0/24")
+        lille = cluster.join(SimpleNamespace(add_computer=lambda: router.lan), "lille", options=["--open-ports"])
+        wait_until(lambda: "9.9.0.7:3901" in lille.ask("invite")["addresses"], TIMEOUT, "the port is mapped")
+        cluster.join(closed_home, "nantes", "attic")
+        cellar = cluster.join(closed_home, "nantes", "cellar")
         wait_for_paths(cellar, lille="direct", attic="direct")
         assert [one["address"] for one in cellar.ask("members")] == [
             "192.168.1.21:3901", "9.9.0.7:3901", "192.168.1.20:3901",
         ]
 
 
+@pytest.mark.long
 def test_reconnect_finds_the_only_reachable_home_at_its_new_address(internet):
     open_home = NatHome(internet, 7, forwarded=True)
     with NatCluster() as cluster:

@@ -23,6 +23,8 @@ pub enum ListPorts {
     Last,
     /// Queries the router again first.
     Fresh,
+    /// Returns the router's last response for the TCP port of the mesh.
+    Mesh,
 }
 
 /// One port that the node wants forwarded.

@@ -231,7 +231,16 @@ pub(crate) fn dial_public_web(name: &str) -> Result<OwnedFd, Errno> {
 
 /// The local source address for reaching `address`, if there is a route. Sends nothing.
 pub(crate) fn source_for(address: SocketAddr) -> Option<IpAddr> {
-    let source = dial_datagram(address).and_then(getsockname);
+    local_address(dial_datagram(address))
+}
+
+/// This host's stable IPv6 address, if it has a route to the internet.
+pub(crate) fn stable_ipv6_address() -> Option<IpAddr> {
+    local_address(stable_ipv6_source())
+}
+
+fn local_address(socket: Result<OwnedFd, Errno>) -> Option<IpAddr> {
+    let source = socket.and_then(getsockname);
     Some(source.and_then(SocketAddr::try_from).ok()?.ip())
 }
 

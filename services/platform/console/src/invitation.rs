@@ -41,10 +41,7 @@ pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer 
     token.mesh = own
         .and_then(|own| address_of(&own.mesh))
         .unwrap_or(token.mesh);
-    let (paths, mapped) = tokio::join!(
-        status::paths(console),
-        mapped_address(console, token.mesh.port())
-    );
+    let (paths, mapped) = tokio::join!(status::paths(console), mapped_address(console));
     token.others = other_contacts(&token, options.address, mapped, &paths);
 
     let addresses: Vec<SocketAddr> = token.contacts().iter().map(|(_, at)| *at).collect();
@@ -70,15 +67,14 @@ pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer 
     done(message, fields)
 }
 
-/// The address at which the router forwards `port` to this node.
-async fn mapped_address(console: &Console, port: u16) -> Option<SocketAddr> {
+/// The address at which the router forwards the mesh port to this node.
+async fn mapped_address(console: &Console) -> Option<SocketAddr> {
     let services = node::supervised(console).await.ok()?;
     services.iter().find(|service| service.name == "portmap")?;
-    let ports = console.call::<Ports>("portmap", "ports", &ListPorts::Last);
-    let ports = within(PORTMAP_TIMEOUT, ports).await?.into_iter();
-    let open = ports.filter(|one| one.port == port && one.problem.is_none());
-    let address = open.filter_map(|one| one.public).find(|ip| ip.is_ipv4())?;
-    Some((address, port).into())
+    let ports = console.call::<Ports>("portmap", "ports", &ListPorts::Mesh);
+    let mapping = within(PORTMAP_TIMEOUT, ports).await?.pop()?;
+    let address = mapping.public.filter(|_| mapping.problem.is_none())?;
+    Some((address, mapping.port).into())
 }
 
 /// The address that the operator has given. If the token's own address is not public, also the

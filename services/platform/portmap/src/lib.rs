@@ -167,8 +167,8 @@ struct State {
     history: Mutex<History>,
     /// The result of the last request for each port of https.
     last: RefCell<Vec<PortMapping>>,
-    /// The last log line about each port of the mesh.
-    mesh_results: RefCell<BTreeMap<Port, String>>,
+    /// The result of the last request for each port of the mesh.
+    mesh_results: RefCell<BTreeMap<Port, PortMapping>>,
 }
 
 impl Serve<Ports> for State {
@@ -182,11 +182,22 @@ impl Serve<Ports> for State {
         call: ListPorts,
         _: Vec<OwnedFd>,
     ) -> (Vec<PortMapping>, Vec<OwnedFd>) {
-        if call == ListPorts::Fresh {
-            self.history.lock().await.probe = None;
-            self.renew().await;
-        }
-        (self.last.borrow().clone(), Vec::new())
+        let ports = match call {
+            ListPorts::Last => self.last.borrow().clone(),
+            ListPorts::Fresh => {
+                self.history.lock().await.probe = None;
+                self.renew().await;
+                self.last.borrow().clone()
+            }
+            ListPorts::Mesh => {
+                let results = self.mesh_results.borrow();
+                let tcp = results
+                    .iter()
+                    .filter(|(port, _)| port.transport == Transport::Tcp);
+                tcp.map(|(_, status)| status.clone()).collect()
+            }
+        };
+        (ports, Vec::new())
     }
 }
 
@@ -228,11 +239,12 @@ impl State {
             return;
         }
         let result = router.open(port).await;
-        let line = match port_status(number, router.public_address(), result).problem {
+        let status = port_status(number, router.public_address(), result);
+        let line = match &status.problem {
             None => "is forwarded to this node".to_owned(),
             Some(problem) => format!("is not forwarded: {problem}"),
         };
-        if self.mesh_results.borrow_mut().insert(port, line.clone()) != Some(line.clone()) {
+        if self.mesh_results.borrow_mut().insert(port, status.clone()) != Some(status) {
             runtime::info!("{} port {number} of the mesh {line}", transport.name());
         }
     }

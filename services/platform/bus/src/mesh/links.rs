@@ -7,7 +7,7 @@ use super::link::{Link, PING_INTERVAL};
 use super::peer::Peer;
 use super::session::Session;
 use super::topology::Topology;
-use crate::sockets::{INTERNET_V4, INTERNET_V6, source_for};
+use crate::sockets::{INTERNET_V4, source_for, stable_ipv6_address};
 use protocol::cluster::{NodeKey, Roster, address_of};
 use protocol::mesh::{LinkMessage, View};
 use protocol::paths::{AddressBook, Contact, OnlyRelay, Path, Paths};
@@ -216,7 +216,7 @@ impl Links {
         let members = self.peers.values().filter_map(|peer| peer.listed());
         let mut members = members.chain(self.inviter.map(|(_, address)| address));
         let v4 = source_for(INTERNET_V4);
-        let v6 = source_for(INTERNET_V6).filter(|_| self.bound.is_ipv6());
+        let v6 = stable_ipv6_address().filter(|_| self.bound.is_ipv6());
         let first = v4.or(v6).or_else(|| members.find_map(source_for));
         let first = first.unwrap_or(Ipv4Addr::LOCALHOST.into());
         let all = [Some(first), v6.filter(|v6| *v6 != first)].into_iter();
