@@ -61,6 +61,11 @@ impl Frames {
         Ok(frame)
     }
 
+    /// The number of bytes that have not been returned in a frame.
+    pub fn len(&self) -> usize {
+        self.bytes.len() - self.consumed
+    }
+
     /// Whether the stream may end here, because no frame is incomplete.
     pub fn is_empty(&self) -> bool {
         self.consumed == self.bytes.len()

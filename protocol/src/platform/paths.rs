@@ -2,8 +2,8 @@
 
 use crate::cluster::NodeKey;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 /// The maximum number of addresses that a node keeps for each member.
 pub const ADDRESSES_MAX: usize = 6;
@@ -54,6 +54,8 @@ pub struct Paths {
     pub reachable: Vec<Contact>,
     /// Set if the connectivity of the cluster depends on one zone.
     pub only_relay: Option<OnlyRelay>,
+    /// The IP addresses from or to which there is a link.
+    pub connected: BTreeSet<IpAddr>,
     /// The known addresses of the other members.
     pub addresses: AddressBook,
 }

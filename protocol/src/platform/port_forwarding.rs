@@ -16,7 +16,7 @@ impl Conversation for Ports {
     const VERSION: u8 = 1;
 }
 
-/// Asks for the ports of https. Those of the mesh are not reported, because they are optional.
+/// Asks for the ports of https, or for that of the mesh, which is optional.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListPorts {
     /// Returns the router's last response.

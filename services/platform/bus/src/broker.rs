@@ -112,6 +112,10 @@ impl Broker {
         loop {
             if heartbeat <= Instant::now() {
                 supervisor.alive()?;
+                // Without membership, the bus would never learn that a node is revoked.
+                if self.membership.is_none() && self.doors.has("membership") {
+                    self.connect_membership();
+                }
                 self.request_roster();
                 heartbeat = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
             }

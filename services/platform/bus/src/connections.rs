@@ -112,7 +112,18 @@ impl Connections {
     /// The number of connections that the relay carries.
     pub(crate) fn relayed_count(&self) -> usize {
         let peer = self.all.iter().filter_map(|one| one.peer.as_ref());
-        peer.filter(|peer| peer.relayed).count()
+        // A forwarded connection has an entry for each end.
+        peer.filter(|peer| peer.relayed).count() - self.forwarded_count(|_| true) / 2
+    }
+
+    /// The number of ends of forwarded connections that belong to a matching node.
+    pub(crate) fn forwarded_count(&self, matches: impl Fn(&NodeKey) -> bool) -> usize {
+        let all = self
+            .all
+            .iter()
+            .filter(|one| one.client.is_none() && one.server.is_none());
+        all.filter(|one| one.peer.as_ref().is_some_and(|peer| matches(&peer.key)))
+            .count()
     }
 
     /// Whether `client` has a connection that requests admission to the cluster.

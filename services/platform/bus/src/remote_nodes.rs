@@ -38,6 +38,8 @@ const INCOMING_MAX: usize = 1_024;
 /// The number of connections in the relay from which it forwards no more for other members. The
 /// rest is reserved for this node's own.
 const FORWARDING_RELAYED_MAX: usize = RELAYED_MAX * 3 / 4;
+/// The maximum number of forwarded connections from and to one member.
+const FORWARDED_PER_NODE_MAX: usize = FORWARDING_RELAYED_MAX / 3;
 /// The maximum number of connections from non-members that request admission, and the time limit of
 /// each.
 const UNKNOWN_MAX: usize = 8;
@@ -141,7 +143,7 @@ impl Broker {
             match event {
                 Event::Dialled(dial, result) => self.finish_dial(&mut remote_nodes, dial, *result),
                 Event::Authorized(session) => self.deliver_incoming(&mut remote_nodes, *session),
-                Event::Crossing(crossing) => self.forward(&remote_nodes, &crossing),
+                Event::Crossing(crossing) => self.forward(&mut remote_nodes, &crossing),
                 Event::Gossip(datagram) => {
                     self.call_membership(MembershipCall::Datagram(datagram), &[]);
                 }
@@ -169,13 +171,26 @@ impl Broker {
 
     /// Hands a connection between two other members to the relay. Dropping it tells both that it
     /// has failed.
-    fn forward(&mut self, remote_nodes: &RemoteNodes, crossing: &Crossing) {
+    fn forward(&mut self, remote_nodes: &mut RemoteNodes, crossing: &Crossing) {
         let (Some(relay), Some(roster)) = (&remote_nodes.relay, remote_nodes.mesh.roster()) else {
             return;
         };
         let are_members = crossing.iter().all(|(key, _)| roster.member(key).is_some());
-        if !are_members || self.connections.relayed_count() >= FORWARDING_RELAYED_MAX {
+        if !are_members {
             return;
+        }
+        let [from, to] = crossing.each_ref().map(|(key, _)| roster.name_of(key));
+        let has_too_many = |(key, _): &(NodeKey, _)| {
+            self.connections.forwarded_count(|one| one == key) >= FORWARDED_PER_NODE_MAX
+        };
+        if self.connections.relayed_count() >= FORWARDING_RELAYED_MAX
+            || crossing.iter().any(has_too_many)
+        {
+            let why =
+                format!("cannot relay more connections for {from}: make more nodes reachable");
+            return remote_nodes
+                .mesh
+                .log_problem(&format!("relay for {from}"), &why);
         }
         let is_kept = crossing.iter().all(|(key, socket)| {
             let peer = RemotePeer {
@@ -190,7 +205,6 @@ impl Broker {
                 .keep_remote(None, None, peer, &[socket.as_fd()]);
             kept.is_ok()
         });
-        let [from, to] = crossing.each_ref().map(|(key, _)| roster.name_of(key));
         let ends = crossing.each_ref().map(|(_, socket)| socket.as_fd());
         let _ = send_to_relay(relay, is_kept, None, &format!("{from} to {to}"), ends);
     }

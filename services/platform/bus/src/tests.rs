@@ -101,7 +101,11 @@ impl TestBus {
             let doors = vec![first, second, ("membership", bus_membership)];
             let remote_nodes = seed.map(|seed| {
                 let identity = Identity::from_seed(&seed).unwrap();
-                RemoteNodes::new(identity, Records::detect())
+                RemoteNodes::new(
+                    identity,
+                    Records::detect(),
+                    sockets.mesh_address().parse().unwrap(),
+                )
             });
             Broker::new(policy, sockets, doors, bus_supply, clients, remote_nodes)
                 .serve(&supervisor, &[])

@@ -173,32 +173,3 @@ pub fn unknown_node(roster: &Roster, name: &str) -> CommandError {
         names.join(", ")
     ))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lifetimes_are_parsed_within_their_bounds() {
-        for (text, expected) in [
-            ("1m", Some(60_000)),
-            ("90m", Some(5_400_000)),
-            ("24h", Some(INVITATION_MS_DEFAULT)),
-            ("30d", Some(INVITATION_MS_MAX)),
-            ("31d", None),
-            ("0m", None),
-            ("h", None),
-            ("24", None),
-            ("-1h", None),
-            ("+1h", None),
-            ("1.5h", None),
-            ("99999999999999999999d", None),
-            ("9999999999999999d", None),
-            ("", None),
-        ] {
-            assert_eq!(lifetime_ms(text).ok(), expected, "{text}");
-        }
-        assert_eq!(exact_duration(INVITATION_MS_DEFAULT), "1 day");
-        assert_eq!(exact_duration(5_400_000), "90 minutes");
-    }
-}

@@ -125,3 +125,59 @@ fn exact_duration(ms: u64) -> String {
         ms => count(ms / 60_000, "minute"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifetimes_are_parsed_within_their_bounds() {
+        for (text, expected) in [
+            ("1m", Some(60_000)),
+            ("90m", Some(5_400_000)),
+            ("24h", Some(INVITATION_MS_DEFAULT)),
+            ("30d", Some(INVITATION_MS_MAX)),
+            ("31d", None),
+            ("0m", None),
+            ("h", None),
+            ("24", None),
+            ("-1h", None),
+            ("+1h", None),
+            ("1.5h", None),
+            ("99999999999999999999d", None),
+            ("9999999999999999d", None),
+            ("", None),
+        ] {
+            assert_eq!(lifetime_ms(text).ok(), expected, "{text}");
+        }
+        assert_eq!(exact_duration(INVITATION_MS_DEFAULT), "1 day");
+        assert_eq!(exact_duration(5_400_000), "90 minutes");
+    }
+
+    #[test]
+    fn token_gets_public_addresses_only_if_it_needs_them() {
+        use protocol::cluster::{ClusterId, NodeKey};
+        let (own, other) = (NodeKey([1; 32]), NodeKey([2; 32]));
+        let [lan, router, public] =
+            [[192, 168, 1, 20], [9, 9, 0, 1], [9, 9, 0, 2]].map(|ip| SocketAddr::from((ip, 3901)));
+        let paths = Paths {
+            own: vec![lan],
+            reachable: vec![(own, router), (other, public)],
+            ..Paths::default()
+        };
+        let contacts = |mesh, given, mapped| {
+            let token = Token {
+                cluster: ClusterId([1; 16]),
+                secret: [2; 32],
+                key: own,
+                mesh,
+                others: Vec::new(),
+            };
+            other_contacts(&token, given, mapped, &paths)
+        };
+        assert_eq!(contacts(lan, None, Some(router)), paths.reachable);
+        // Nodes of release 0.2 can read a token without further contacts.
+        assert_eq!(contacts(router, None, None), []);
+        assert_eq!(contacts(router, Some(lan), None), [(own, lan)]);
+    }
+}

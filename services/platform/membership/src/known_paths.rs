@@ -10,6 +10,12 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// The maximum number of writes per interval, because members can report any number of addresses.
+/// A change that is left out is saved with the next report after the interval.
+const SAVES_MAX: u32 = 20;
+const SAVES_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The addresses that the roster does not have. A node behind a router needs them after a restart,
 /// because the roster may have only the LAN addresses of the others.
@@ -32,6 +38,8 @@ pub(crate) struct KnownPaths {
     /// Set after a failed write. The addresses are only hints, so the node continues without
     /// saving them.
     is_read_only: bool,
+    /// The start of the current interval, and the number of writes in it.
+    saves: (Instant, u32),
 }
 
 impl KnownPaths {
@@ -40,6 +48,7 @@ impl KnownPaths {
             current: Paths::default(),
             file: RecordFile::open(file)?,
             is_read_only: false,
+            saves: (Instant::now(), 0),
         })
     }
 
@@ -85,10 +94,14 @@ impl KnownPaths {
     }
 
     fn save(&mut self, content: SavedAddresses) {
-        if !self.is_read_only
-            && content != *self.saved()
-            && let Err(errno) = self.file.save(content)
-        {
+        if self.saves.0.elapsed() >= SAVES_INTERVAL {
+            self.saves = (Instant::now(), 0);
+        }
+        if self.is_read_only || self.saves.1 >= SAVES_MAX || content == *self.saved() {
+            return;
+        }
+        self.saves.1 += 1;
+        if let Err(errno) = self.file.save(content) {
             runtime::warn!("cannot save the members' addresses: {}", os_error(&errno));
             self.is_read_only = true;
         }

@@ -124,12 +124,12 @@ impl Netfilter {
         let addresses = members.flat_map(|one| [&one.address, &one.mesh]);
         let addresses = addresses.filter_map(|text| text.parse::<SocketAddr>().ok());
         // The roster has only the LAN address of a member behind a router.
-        let learned = match self.membership.repeat(&MembershipCall::Paths).await {
-            Ok((MembershipAnswer::Paths(paths), _)) => paths.addresses,
+        let connected = match self.membership.repeat(&MembershipCall::Paths).await {
+            Ok((MembershipAnswer::Paths(paths), _)) => paths.connected,
             _ => Default::default(),
         };
-        let addresses = addresses.chain(learned.into_values().flatten());
-        Ok(addresses.map(|at| subscriber(at.ip())).collect())
+        let addresses = addresses.map(|at| at.ip()).chain(connected);
+        Ok(addresses.map(subscriber).collect())
     }
 
     async fn unban_members(self: Rc<Self>) {

@@ -4,6 +4,7 @@
 use super::session::{Opening, Session, present_ticket};
 use super::{Identity, MeshError};
 use crate::sockets;
+use protocol::addresses::subscriber;
 use protocol::bus::{BusError, Origin, REMOTE_TIMEOUT_MS};
 use protocol::cluster::{NodeKey, Roster};
 use protocol::mesh::{OpenRemote, Ticket};
@@ -139,7 +140,7 @@ impl IncomingSessions {
         identity: &Identity,
         now: Instant,
     ) -> Result<(), MeshError> {
-        if self.all.len() >= INCOMING_MAX || !self.has_room(&address, is_unknown) {
+        if self.all.len() >= INCOMING_MAX || !self.make_room(address, is_unknown) {
             return Err(MeshError::Busy);
         }
         self.all.push(IncomingSession {
@@ -152,13 +153,23 @@ impl IncomingSessions {
         Ok(())
     }
 
-    fn has_room(&self, address: &IpAddr, is_unknown: bool) -> bool {
-        let same_address = self.all.iter().filter(|entry| entry.address == *address);
-        let unknown = self.all.iter().filter(|entry| entry.is_unknown);
-        match is_unknown {
-            true => same_address.count() < PER_UNKNOWN_ADDRESS_MAX && unknown.count() < UNKNOWN_MAX,
-            false => same_address.count() < PER_ADDRESS_MAX,
+    /// Whether a session from `address` fits. One from an unknown address replaces the oldest such
+    /// session, because it may be a member whose address has changed.
+    fn make_room(&mut self, address: IpAddr, is_unknown: bool) -> bool {
+        let all = self.all.iter();
+        let same = all.filter(|entry| subscriber(entry.address) == subscriber(address));
+        if !is_unknown {
+            return same.filter(|entry| entry.address == address).count() < PER_ADDRESS_MAX;
         }
+        if same.filter(|entry| entry.is_unknown).count() >= PER_UNKNOWN_ADDRESS_MAX {
+            return false;
+        }
+        if self.all.iter().filter(|entry| entry.is_unknown).count() >= UNKNOWN_MAX
+            && let Some(oldest) = self.all.iter().position(|entry| entry.is_unknown)
+        {
+            self.all.remove(oldest);
+        }
+        true
     }
 
     /// Drops the sessions that were authorized with the old roster and not handed over yet. Their

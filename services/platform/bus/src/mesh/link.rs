@@ -27,6 +27,8 @@ pub(super) struct Link {
     /// When the ping was sent that is not answered yet.
     ping: Option<Instant>,
     pub(super) round_trip: Duration,
+    /// Whether a view of this node was sent on the link.
+    pub(super) has_view: bool,
     /// Why a message could not be sent. The next [`Link::receive`] returns it.
     failure: Option<MeshError>,
 }
@@ -41,6 +43,7 @@ impl Link {
             last_received: now,
             ping: None,
             round_trip: Duration::ZERO,
+            has_view: false,
             failure: None,
         };
         link.ping(now);

@@ -16,8 +16,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// How often the view is sent if only round-trip times have changed.
-const VIEW_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a changed view is sent, and one in which only round-trip times have changed.
+const VIEW_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const VIEW_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// How long a zone must be the only relay before that is reported. Failures of links look the same
 /// until they have timed out everywhere.
 const ONLY_RELAY_DELAY: Duration = Duration::from_secs(15);
@@ -91,7 +92,7 @@ impl Links {
     pub(super) fn add_outgoing(&mut self, (key, address): Contact, session: Session) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.add_outgoing(Link::new(session, address, Instant::now()));
-            (self.sent_view, self.is_outdated) = (None, true);
+            self.is_outdated = true;
         }
     }
 
@@ -99,13 +100,14 @@ impl Links {
     pub(super) fn add_incoming(&mut self, (key, address): Contact, session: Session) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.add_incoming(Link::new(session, address, Instant::now()));
-            (self.sent_view, self.is_outdated) = (None, true);
+            self.is_outdated = true;
         }
     }
 
-    /// Whether `address` leads to this node. Many homes use the same private addresses.
-    pub(super) fn is_own(&self, address: &SocketAddr) -> bool {
-        self.own_addresses.contains(address)
+    /// Whether `address` leads to this node instead of `to`. Many homes use the same private
+    /// addresses.
+    pub(super) fn is_misleading(&self, to: &NodeKey, address: &SocketAddr) -> bool {
+        *to != self.topology.own && self.own_addresses.contains(address)
     }
 
     /// The best path to a member.
@@ -124,14 +126,10 @@ impl Links {
         Some(self.peers.get(key)?.direct()?.remote)
     }
 
-    /// All IP addresses that members may have, apart from those in the roster.
-    pub(super) fn learned_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let peers = self.peers.values();
-        let all = peers.flat_map(|peer| {
-            let remotes = peer.links().map(|link| link.remote);
-            peer.candidates().into_iter().chain(remotes)
-        });
-        all.map(|address| address.ip())
+    /// The IP addresses of the links. Unlike the other addresses, a member has proved them.
+    pub(super) fn connected_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let links = self.peers.values().flat_map(Peer::links);
+        links.map(|link| link.remote.ip())
     }
 
     /// Sends a message over the link on which the member was heard last. Returns whether there is
@@ -249,15 +247,27 @@ impl Links {
         for neighbour in shape.neighbours.values_mut() {
             neighbour.round_trip_us = 0;
         }
-        let sent = self.sent_view.as_ref();
-        if sent.is_some_and(|(sent, at)| *sent == shape && now < *at + VIEW_INTERVAL) {
-            return;
-        }
+        let (is_changed, age) = match &self.sent_view {
+            Some((sent, at)) => (*sent != shape, now - *at),
+            None => (true, Duration::MAX),
+        };
+        let is_due = age
+            >= if is_changed {
+                VIEW_INTERVAL_MIN
+            } else {
+                VIEW_INTERVAL_MAX
+            };
         let message = LinkMessage::View(view);
         // All links carry it, because one may be dead without having timed out.
         let links = self.peers.values_mut().flat_map(Peer::links_mut);
-        links.for_each(|link| link.send(&message));
-        self.sent_view = Some((shape, now));
+        for link in links.filter(|link| is_due || !link.has_view) {
+            link.send(&message);
+            link.has_view = true;
+        }
+        match is_due {
+            true => self.sent_view = Some((shape, now)),
+            false => self.is_outdated = is_changed,
+        }
     }
 
     /// The members and addresses at which a link must be tried now.
@@ -281,6 +291,7 @@ impl Links {
         Paths {
             own: self.own_addresses.clone(),
             routes: routes.collect(),
+            connected: self.connected_addresses().collect(),
             reachable: self.topology.reachable(),
             only_relay: only_relay.map(|(found, _)| found.clone()),
             addresses: addresses.filter(|(_, all)| !all.is_empty()).collect(),

@@ -33,7 +33,7 @@ use outgoing::{Outgoing, State};
 use protocol::bus::{BusError, REASON_BYTES_MAX};
 use protocol::cluster::{NodeKey, Roster, address_of};
 use protocol::mesh::OpenRemote;
-use protocol::paths::{Contact, Path};
+use protocol::paths::{ADDRESSES_MAX, Contact, Path};
 use protocol::text::{count, os_error};
 use protocol::tls::SessionKeys;
 use rustix::event::PollFd;
@@ -44,6 +44,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
+/// The maximum number of attempts in progress to open a link to one member.
+const LINK_DIALS_MAX: usize = ADDRESSES_MAX + 2;
 /// The timeout for opening a link.
 const LINK_DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of nodes and addresses tracked for log deduplication.
@@ -381,11 +383,12 @@ impl Mesh {
 
     /// Tries to open a link at this address, unless that is in progress.
     fn dial_link(&mut self, (key, address): Contact, now: Instant) {
-        let is_same = |call: &Outgoing| {
-            (&call.dial.purpose, call.dial.key, call.path)
-                == (&Purpose::Link, key, Path::Direct(address))
-        };
-        if self.calls.iter().any(is_same) {
+        let calls = self.calls.iter();
+        let mut pending =
+            calls.filter(|call| call.dial.purpose == Purpose::Link && call.dial.key == key);
+        if pending.clone().count() >= LINK_DIALS_MAX
+            || pending.any(|call| call.path == Path::Direct(address))
+        {
             return;
         }
         let dial = Dial {
@@ -403,11 +406,11 @@ impl Mesh {
         self.calls.retain(|call| call.dial.purpose != Purpose::Join);
     }
 
-    /// The IP addresses that members have or have had.
+    /// The IP addresses of the members: those in the roster, and those of the links.
     pub(crate) fn member_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let members = self.roster.iter().flat_map(Roster::members);
         let listed = members.filter_map(|node| Some(address_of(&node.mesh)?.ip()));
-        listed.chain(self.links.learned_addresses())
+        listed.chain(self.links.connected_addresses())
     }
 
     /// The descriptors to poll. Includes the listener as long as there is room for more sessions.

@@ -40,7 +40,28 @@ impl Peer {
 
     /// The best outgoing link.
     pub(super) fn direct(&self) -> Option<&Link> {
-        self.outgoing.iter().min_by_key(|link| rank(link.remote))
+        self.outgoing
+            .iter()
+            .min_by_key(|link| self.rank(link.remote))
+    }
+
+    /// Orders addresses, the best one first. Among equals, that is the one in the roster.
+    fn rank(&self, address: SocketAddr) -> impl Ord + use<> {
+        (rank(address), Some(address) != self.listed)
+    }
+
+    /// Whether a link at `address` would be better than the one that its address family has.
+    fn would_improve(&self, address: SocketAddr) -> bool {
+        let links = self.outgoing.iter();
+        let mut family = links.filter(|link| link.remote.is_ipv4() == address.is_ipv4());
+        family.all(|link| self.rank(address) < self.rank(link.remote))
+    }
+
+    /// Ends the backoff, because an attempt is now more likely to succeed.
+    fn retry_soon(&mut self) {
+        if let Some((_, delay)) = &mut self.last_attempt {
+            *delay = RETRY_DELAY_MIN;
+        }
     }
 
     pub(super) fn listed(&self) -> Option<SocketAddr> {
@@ -57,25 +78,25 @@ impl Peer {
             // A link to the old address is dead.
             self.outgoing
                 .retain(|link| Some(link.remote) != self.listed);
-            (self.listed, self.last_attempt) = (listed, None);
+            self.listed = listed;
+            self.retry_soon();
         }
     }
 
     pub(super) fn learn(&mut self, addresses: impl IntoIterator<Item = SocketAddr>) {
         for address in addresses.into_iter().take(ADDRESSES_MAX) {
             if self.candidates.learn(address) {
-                self.last_attempt = None;
+                self.retry_soon();
             }
         }
     }
 
     /// Keeps the link unless its address family has one at a better address.
     pub(super) fn add_outgoing(&mut self, new: Link) {
-        let mut all = self.outgoing.iter_mut();
-        match all.find(|link| link.remote.is_ipv4() == new.remote.is_ipv4()) {
-            Some(link) if rank(new.remote) < rank(link.remote) => *link = new,
-            Some(_) => {}
-            None => self.outgoing.push(new),
+        if self.would_improve(new.remote) {
+            self.outgoing
+                .retain(|link| link.remote.is_ipv4() != new.remote.is_ipv4());
+            self.outgoing.push(new);
         }
     }
 
@@ -85,30 +106,20 @@ impl Peer {
         }
         self.incoming.push(link);
         // The member may just have started.
-        self.last_attempt = None;
+        self.retry_soon();
     }
 
     /// Reads all links, and closes those that have failed. Also returns whether one has.
     pub(super) fn receive(&mut self, now: Instant) -> (Vec<LinkMessage>, bool) {
         let (mut messages, before) = (Vec::new(), self.links().count());
-        let was_settled = self
-            .outgoing
-            .iter()
-            .filter(|link| link.is_settled(now))
-            .count();
         for links in [&mut self.outgoing, &mut self.incoming] {
             links.retain_mut(|link| link.receive(now).map(|new| messages.extend(new)).is_ok());
         }
-        if self
-            .outgoing
-            .iter()
-            .filter(|link| link.is_settled(now))
-            .count()
-            < was_settled
-        {
-            self.last_attempt = None;
+        let has_failed = self.links().count() < before;
+        if has_failed {
+            self.retry_soon();
         }
-        (messages, self.links().count() < before)
+        (messages, has_failed)
     }
 
     /// The addresses at which a link must be tried now, all at the same time.
@@ -125,12 +136,7 @@ impl Peer {
         self.last_attempt = Some((now, delay));
         let mut addresses = self.candidates();
         addresses.extend(self.listed.filter(|listed| !addresses.contains(listed)));
-        let has_link = |at: &SocketAddr| {
-            self.outgoing
-                .iter()
-                .any(|link| link.remote.is_ipv4() == at.is_ipv4())
-        };
-        addresses.retain(|address| !has_link(address));
+        addresses.retain(|address| self.would_improve(*address));
         addresses
     }
 

@@ -98,19 +98,23 @@ impl Session {
     /// Makes progress as far as possible. Returns the next message of the peer, or `None` if it has
     /// not arrived.
     pub(crate) fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, MeshError> {
+        let bytes_max = match self.is_link {
+            true => LINK_FRAME_BYTES_MAX,
+            false => MESH_FRAME_BYTES_MAX,
+        };
         loop {
             self.flush()?;
             if let Some(frame) = self.frames.next().map_err(|_| MeshError::InvalidMessage)? {
-                let bytes_max = match self.is_link {
-                    true => LINK_FRAME_BYTES_MAX,
-                    false => MESH_FRAME_BYTES_MAX,
-                };
                 if frame.len() > bytes_max {
                     return Err(MeshError::InvalidMessage);
                 }
                 return wire::decode::<Mesh, T>(frame)
                     .map(Some)
                     .map_err(|_| MeshError::InvalidMessage);
+            }
+            // The frame is incomplete, and already too long.
+            if self.frames.len() > bytes_max + size_of::<u32>() {
+                return Err(MeshError::InvalidMessage);
             }
             let Some(record) = self.read_record()? else {
                 return Ok(None);

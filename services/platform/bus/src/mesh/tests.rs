@@ -577,3 +577,24 @@ fn connection_with_an_unknown_ticket_is_closed() {
         .unwrap();
     assert_eq!(stream.read(&mut [0]).unwrap(), 0);
 }
+
+#[test]
+fn oversized_frame_on_a_link_is_refused_before_it_is_complete() {
+    let (a, b) = two();
+    drop(a.open_with_retry("b"));
+    let link = a.request(&b.mesh, b.key, ["bus", "bus", "link"]);
+    let (socket, keys) = link.unwrap().unwrap();
+    let mut stream = std::net::TcpStream::from(socket);
+    stream.set_nonblocking(false).unwrap();
+    let start = [&1_000_000_u32.to_le_bytes()[..], &[0; 20_000]].concat();
+    let mut sealed = Vec::new();
+    let mut sealer = tls_records::Sealer::new(&keys.seal).unwrap();
+    sealer.seal(&start, &mut sealed).unwrap();
+    stream.write_all(&sealed).unwrap();
+    // Shorter than the timeout of a silent link.
+    stream
+        .set_read_timeout(Some(Duration::from_secs(8)))
+        .unwrap();
+    let ended = stream.read_to_end(&mut Vec::new());
+    assert!(!matches!(ended, Err(error) if error.kind() == ErrorKind::WouldBlock));
+}
