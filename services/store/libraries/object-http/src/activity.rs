@@ -66,6 +66,8 @@ pub struct Activity {
     parks_next: Cell<bool>,
     /// Held until the current response is sent; set only for proxied responses.
     reservation: RefCell<Option<Box<dyn Any>>>,
+    /// Whether the socket must send an [interim response](crate::interim).
+    pub(crate) is_interim_due: Cell<bool>,
     instruction: Cell<Option<Instruction>>,
     notify: Notify,
 }
@@ -81,6 +83,7 @@ impl Activity {
             blocked_since_s: Cell::new(None),
             parks_next: Cell::new(false),
             reservation: RefCell::new(None),
+            is_interim_due: Cell::new(false),
             instruction: Cell::new(None),
             notify: Notify::new(),
         }

@@ -186,6 +186,11 @@ pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(10);
 pub const PUT_BYTES_MAX: u64 = 5 << 30;
 /// Blocks of one upload that may be written to disk while the next one arrives.
 pub const COMMITS_MAX: usize = 2;
+/// An upload that has waited this long for a block receives one more, so that the client's write
+/// does not time out while the blocks cross a slow line.
+pub const COMMIT_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The limit that then replaces [`COMMITS_MAX`].
+pub const SLOW_COMMITS_MAX: usize = 16;
 /// Block files that one thread writes at a time; below block-store's own limit of
 /// [`protocol::block::WRITERS_MAX`] per connection.
 pub const WRITERS_MAX: usize = 200;

@@ -7,6 +7,7 @@ use crate::body::client_stream::ClientStream;
 use crate::body::socket::Socket;
 use crate::client::Peer;
 use crate::connections::{Connections, Entry};
+use crate::interim;
 use crate::lending::{Lending, Loan, Partner};
 use crate::limits::{
     BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, LARGE_BUFFER_BYTES, LARGE_BUFFERS_MAX,
@@ -209,9 +210,12 @@ async fn requests<H: Handler>(
         // Boxed, so that an idle connection does not hold the memory of a request.
         Box::pin(async move {
             let request_id = worker.request_id();
-            let mut answer = handler
-                .answer(worker.clone(), peer, http, &request_id)
-                .await;
+            let supports_interim = interim::is_supported(&http);
+            let answer = pin!(handler.answer(worker.clone(), peer, http, &request_id));
+            let mut answer = match supports_interim {
+                true => interim::keep_waiting(activity, answer).await,
+                false => answer.await,
+            };
             let active = worker.connections.active_count();
             activity.park_after_answer(lending.on_response(answer.body().is_small(), active));
             answer::set_common_headers(&mut answer, &request_id);

@@ -3,7 +3,7 @@
 
 use super::Failure;
 use super::pins::{OpenWriter, Placement};
-use crate::limits::{COMMITS_MAX, WRITE_BYTES};
+use crate::limits::{COMMIT_WAIT_MAX, COMMITS_MAX, SLOW_COMMITS_MAX, WRITE_BYTES};
 use crate::worker::Worker;
 use protocol::block::{BLOCK_BYTES_MAX, BlockId, BlockRef, HashKey, PACKED_BYTES_MAX};
 use protocol::metadata::{Content, INLINE_BYTES_MAX};
@@ -250,13 +250,24 @@ impl BlockWriter {
                 let placement = self.placement.clone().ok_or(ErrorCode::InternalError)?;
                 self.placing
                     .push_back(placement.commit(writer, id, self.key, length));
-                // Limits the dirty pages of this upload in the page cache.
-                while self.placing.len() > COMMITS_MAX {
-                    self.wait_for_oldest().await?;
-                }
-                Ok(())
+                self.limit_commits().await
             }
         }
+    }
+
+    /// Slows the client down to the pace of the disks and lines. This also limits the dirty pages
+    /// of this upload in the page cache.
+    async fn limit_commits(&mut self) -> Result<(), S3Error> {
+        while self.placing.len() > SLOW_COMMITS_MAX {
+            self.wait_for_oldest().await?;
+        }
+        let deadline = tokio::time::Instant::now() + COMMIT_WAIT_MAX;
+        while self.placing.len() > COMMITS_MAX
+            && let Ok(placed) = tokio::time::timeout_at(deadline, self.wait_for_oldest()).await
+        {
+            placed?;
+        }
+        Ok(())
     }
 
     async fn wait_for_oldest(&mut self) -> Result<(), S3Error> {

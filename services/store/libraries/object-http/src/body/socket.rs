@@ -4,6 +4,7 @@
 use super::client_stream::ClientStream;
 use super::file_range::Placeholders;
 use crate::activity::Activity;
+use crate::interim;
 use hyper::rt::ReadBufCursor;
 use hyper_util::rt::TokioIo;
 use rustix::net::SendFlags;
@@ -22,6 +23,8 @@ pub struct Socket {
     stream: ClientStream,
     placeholders: Rc<Placeholders>,
     activity: Rc<Activity>,
+    /// The rest of an interim response, which precedes all other bytes.
+    unsent_interim: &'static [u8],
 }
 
 impl Socket {
@@ -35,6 +38,7 @@ impl Socket {
             stream,
             placeholders,
             activity,
+            unsent_interim: &[],
         }
     }
 
@@ -91,6 +95,18 @@ impl Socket {
             Poll::Ready(Err(error)) => Err(error),
             _ => Ok(plain.len()),
         }
+    }
+
+    /// Sends the rest of an interim response.
+    fn poll_interim(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.unsent_interim.is_empty() {
+            // Taken during the write, which would otherwise call this function again.
+            let rest = std::mem::take(&mut self.unsent_interim);
+            let written = hyper::rt::Write::poll_write(Pin::new(&mut *self), context, rest)?;
+            self.unsent_interim = rest;
+            self.unsent_interim = rest.get(ready!(written)..).unwrap_or_default();
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Flushes the TLS records queued by earlier writes.
@@ -168,6 +184,7 @@ impl hyper::rt::Write for Socket {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let slices = slices.get(..SLICES_MAX).unwrap_or(slices);
+        ready!(self.poll_interim(context))?;
         ready!(self.poll_send(context))?;
         // An unreadable range is always the first slice, because all earlier bytes were already
         // reported as written.
@@ -214,6 +231,11 @@ impl hyper::rt::Write for Socket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // hyper flushes only after it has written its own buffer, so no message is incomplete.
+        if self.activity.is_interim_due.take() && self.unsent_interim.is_empty() {
+            self.unsent_interim = interim::RESPONSE;
+        }
+        ready!(self.poll_interim(context))?;
         ready!(self.poll_send(context))?;
         self.activity.on_flush();
         Poll::Ready(Ok(()))
