@@ -55,12 +55,18 @@ class Disk:
         """Copies the disk as it is at this instant, even during writes, like a snapshot below the
         file system; returns the file of the copy."""
         copy = self.place / "copy"
+        with self.frozen():
+            subprocess.run(["cp", "--sparse=always", self.image, copy], check=True)
+        return copy
+
+    @contextmanager
+    def frozen(self):
+        """Every write to the disk hangs until the end of the block."""
         subprocess.run(["fsfreeze", "--freeze", self.path], check=True)
         try:
-            subprocess.run(["cp", "--sparse=always", self.image, copy], check=True)
+            yield
         finally:
             subprocess.run(["fsfreeze", "--unfreeze", self.path], check=True)
-        return copy
 
     def put_back(self, copy):
         """Restores a copy of the disk. Nothing may use the disk at this time."""

@@ -280,6 +280,13 @@ impl Disk {
         self.jobs.get()
     }
 
+    /// The number of the oldest write to the log for which somebody waits.
+    pub(super) fn oldest_awaited_job(&self) -> Option<u64> {
+        let pending = self.pending.borrow();
+        let job = pending.log_jobs.iter().find(|job| job.done.is_some());
+        job.map(|job| job.number)
+    }
+
     /// Handles the reports of the writer thread until that thread ends.
     async fn handle_progress(self: Rc<Self>, mut progress: mpsc::UnboundedReceiver<Progress>) {
         while let Some(progress) = progress.recv().await {

@@ -64,7 +64,9 @@ pub struct Group {
     pub(super) alone: Rc<Cell<bool>>,
     pub(super) others: Rc<OtherMembers>,
     pub(super) superblock: Rc<Superblock>,
-    peer_links: Rc<PeerLinks>,
+    pub(super) peer_links: Rc<PeerLinks>,
+    /// The node that was asked to lead because this node's disk hangs, as long as it hangs.
+    pub(super) successor: RefCell<Option<String>>,
     /// Whether this node may vote and acknowledge entries.
     pub(super) gate: Rc<Gate>,
     /// Set when this node rejoins the group: the leader's last entry at that time.
@@ -157,6 +159,7 @@ impl Group {
             others,
             superblock,
             peer_links: me.peer_links.clone(),
+            successor: RefCell::default(),
             gate: Rc::new(gate),
             rejoin_point: Cell::new(None),
             leader_marks: RefCell::default(),
@@ -196,7 +199,7 @@ impl Group {
     /// Whether this node is the leader, as far as it knows. [`Consensus::read`] and
     /// [`Consensus::propose`] verify this.
     pub fn leads(&self) -> bool {
-        self.alone.get() || self.raft.is_leader()
+        self.alone.get() || (self.raft.is_leader() && self.successor.borrow().is_none())
     }
 
     /// Whether this node is the only member.
@@ -206,6 +209,9 @@ impl Group {
 
     /// The leader's name, as far as this node knows.
     pub fn leader(&self) -> Option<String> {
+        if let Some(successor) = &*self.successor.borrow() {
+            return Some(successor.clone());
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
@@ -317,6 +323,7 @@ impl Consensus for Group {
     type State = Shard;
 
     async fn propose(&self, command: Command) -> Result<Outcome, Error> {
+        self.ensure_not_resigned()?;
         let written = self.raft.client_write(Proposal(Arc::new(command)));
         if self.alone.get() {
             return Ok(written.await.map_err(write_error)?.data);
@@ -331,6 +338,7 @@ impl Consensus for Group {
 
     async fn read(&self) -> Result<&Shard, Error> {
         if !self.alone.get() {
+            self.ensure_not_resigned()?;
             let lease = Duration::from_millis(LEADER_LEASE_MS * LEASE_USED_PERCENT / 100);
             let option = LinearizerOption::new(Some(lease), true).with_wait_timeout(READ_TIMEOUT);
             self.raft

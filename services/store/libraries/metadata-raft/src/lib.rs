@@ -16,6 +16,7 @@ mod gaps;
 mod gate;
 mod group;
 mod health;
+mod hung_disk;
 mod log;
 mod marks;
 mod members;

@@ -3,6 +3,7 @@
 use super::data_dir::{DataDir, NodeConfig};
 use super::disk::Disk;
 use super::group::Group;
+use super::hung_disk;
 use super::queue::Record;
 use crate::Error;
 use crate::peer_links::PeerLinks;
@@ -11,6 +12,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 use tokio::sync::{Notify, watch};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// This node's identity and settings in its groups.
@@ -68,6 +70,14 @@ impl OtherMembers {
         self.exist.set(true);
     }
 
+    /// Waits until there are other members.
+    pub(crate) async fn wait(&self) {
+        let added = self.added.notified();
+        if !self.exist.get() {
+            added.await;
+        }
+    }
+
     /// Records that the first other member is about to be added.
     pub(crate) fn announce_first(&self) {
         if !self.exist.replace(true) {
@@ -88,6 +98,13 @@ pub struct Store {
     others: Rc<OtherMembers>,
     /// A fatal error that comes from neither the disk nor a Raft group.
     end: watch::Sender<Option<Error>>,
+    disk_watch: AbortHandle,
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        self.disk_watch.abort();
+    }
 }
 
 impl Store {
@@ -130,7 +147,9 @@ impl Store {
             .first()
             .cloned()
             .ok_or(Error::Damaged("number of shards, which is 0"))?;
+        let disk_watch = hung_disk::watch(disk.clone(), groups.clone(), others.clone());
         Ok(Self {
+            disk_watch: tokio::task::spawn_local(disk_watch).abort_handle(),
             disk,
             groups,
             registry,
@@ -174,10 +193,7 @@ impl Store {
 
     /// Waits until this node is not the only member.
     pub async fn wait_for_other_members(&self) {
-        let added = self.others.added.notified();
-        if self.is_alone() {
-            added.await;
-        }
+        self.others.wait().await;
     }
 
     /// Saves a note, which replaces the previous one. Durable on return.
@@ -232,6 +248,7 @@ impl Store {
 
     /// Ends all groups and closes the database.
     pub async fn close(&self) {
+        self.disk_watch.abort();
         for group in &self.groups {
             group.close().await;
         }
@@ -241,6 +258,7 @@ impl Store {
     /// Ends this store as if the process were killed: all queued writes are lost.
     #[cfg(any(test, feature = "testing"))]
     pub fn kill(&self) {
+        self.disk_watch.abort();
         self.disk.abandon();
         self.disk.close();
     }

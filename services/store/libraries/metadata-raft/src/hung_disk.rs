@@ -1,0 +1,84 @@
+//! Hands over the leadership when this node's disk hangs.
+//!
+//! Such a leader still sends heartbeats, so its followers hold no election, but its shards
+//! stop as soon as one of their steps needs the disk. The handover needs no disk access here.
+
+use super::disk::Disk;
+use super::group::Group;
+use super::store::OtherMembers;
+use crate::Error;
+use openraft::async_runtime::WatchReceiver;
+use std::rc::Rc;
+use std::time::Duration;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The disk hangs if one write to the log is incomplete at this many further checks. Counting
+/// checks instead of time ignores periods in which the whole process did not run.
+const CHECKS_MAX: u32 = 8;
+
+/// Watches the disk until the task is aborted.
+pub(crate) async fn watch(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<OtherMembers>) {
+    others.wait().await;
+    let (mut oldest, mut checks) = (None, 0_u32);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let previous = std::mem::replace(&mut oldest, disk.oldest_awaited_job());
+        checks = match oldest.is_some() && oldest == previous {
+            true => checks.saturating_add(1),
+            false => 0,
+        };
+        for group in &groups {
+            if checks >= CHECKS_MAX {
+                group.resign().await;
+            } else if group.successor.borrow().is_some() {
+                group.successor.take();
+            }
+        }
+    }
+}
+
+impl Group {
+    /// Transfers the leadership, if this node leads and the other voters can do without it.
+    async fn resign(&self) {
+        let Some((number, name)) = self.choose_successor().filter(|_| self.leads()) else {
+            return;
+        };
+        let shard = self.number();
+        runtime::warn!("shard {shard}: the disk does not respond; {name} becomes the leader");
+        self.successor.replace(Some(name));
+        // An error means that the group has ended.
+        let _ = self.transfer(number).await;
+    }
+
+    /// The voter with the longest log, provided that a majority without this node is reachable and
+    /// has stored everything that this node has stored.
+    fn choose_successor(&self) -> Option<(u64, String)> {
+        let members = self.members()?;
+        let metrics = self.raft.metrics();
+        let stored = metrics.borrow_watched().replication.clone()?;
+        let stored = |number: &u64| stored.get(number).copied().flatten();
+        let is_healthy = |number: &&u64| {
+            **number != self.node
+                && members.reachable.contains(number)
+                && stored(number) >= self.shard.stored.get()
+        };
+        let mut configurations = members.voters.iter();
+        if !configurations.all(|voters| voters.iter().filter(is_healthy).count() > voters.len() / 2)
+        {
+            return None;
+        }
+        let voters = members.voters.last()?.iter().filter(is_healthy);
+        let number = *voters.max_by_key(|number| stored(number))?;
+        let peer = self.peers().remove(&number)?;
+        Some((number, self.peer_links.name(number, &peer.name)))
+    }
+
+    /// Fails after this node has resigned, until its disk responds again. openraft cannot redirect
+    /// callers then, because it waits for the disk to store the successor's vote.
+    pub(super) fn ensure_not_resigned(&self) -> Result<(), Error> {
+        match self.successor.borrow().clone() {
+            None => Ok(()),
+            leader => Err(Error::NotLeader { leader }),
+        }
+    }
+}
