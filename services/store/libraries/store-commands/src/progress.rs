@@ -34,7 +34,7 @@ pub(crate) fn progress(health: &Health, roster: &Roster) -> Vec<Progress> {
 }
 
 impl Progress {
-    fn of(node: &NodeReport, name: String) -> Self {
+    pub(crate) fn of(node: &NodeReport, name: String) -> Self {
         let report = node.said.as_ref().filter(|_| node.silent.is_none());
         let bytes_per_second = report.map_or(0, |report| report.received.rate());
         let blocks = node.lacking_blocks.filter(|_| node.silent.is_none());
@@ -68,11 +68,15 @@ impl Progress {
             0 => line += ", none received in the last minute",
             rate => line += &format!(", {}/s", format_bytes(rate)),
         }
-        if let Some(seconds) = self.seconds_left {
-            let left = format_duration(seconds.saturating_mul(1_000));
-            line += &format!(", about {left} left");
-        }
-        line
+        line + &self.time_left()
+    }
+
+    /// The time left as the end of a sentence; empty if it is not known.
+    pub(crate) fn time_left(&self) -> String {
+        let left = self
+            .seconds_left
+            .map(|seconds| format_duration(seconds.saturating_mul(1_000)));
+        left.map_or_else(String::new, |left| format!(", about {left} left"))
     }
 
     pub(crate) fn to_json(&self) -> Value {

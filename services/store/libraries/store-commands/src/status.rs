@@ -6,6 +6,7 @@ use crate::backup_times;
 use crate::buckets;
 use crate::certificate_status::Survey;
 use crate::disk;
+use crate::progress::Progress;
 use crate::reach;
 use crate::router;
 use crate::safety::{self, Assessment, Finding, Level};
@@ -406,7 +407,7 @@ fn row(
         "disk_bytes": usage.map(|usage| usage.capacity_bytes), "used_bytes": used,
         "capacity": match entry.capacity_bytes { 0 => "none".into(), bytes => format_bytes(bytes) }, "capacity_bytes": entry.capacity_bytes,
         "leads": leads.map(|shard| shard.shard).collect::<Vec<u16>>(),
-        "behind": node.lacking_blocks, "behind_bytes": safety::lacking_bytes(node, &safety.backlog), "owes": usage.map(|usage| usage.behind),
+        "behind": node.lacking_blocks, "behind_bytes": safety::lacking_bytes(node, &safety.backlog), "seconds_left": Progress::of(node, String::new()).seconds_left, "owes": usage.map(|usage| usage.behind),
         "damaged": usage.map(|usage| usage.damaged),
         "last_scrub": time_since(scrubbed_ms), "scrubbed_ms": (scrubbed_ms > 0).then_some(scrubbed_ms), "links": links,
         "version": member.map(|member| member.version.clone()).filter(|version| !version.is_empty()),

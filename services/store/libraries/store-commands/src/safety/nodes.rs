@@ -2,6 +2,7 @@
 
 use super::advice::Advice;
 use super::{Assessor, Level};
+use crate::progress::Progress;
 use console::report::{format_bytes, format_duration};
 use protocol::backlog::Backlog;
 use protocol::block::Usage;
@@ -168,8 +169,11 @@ impl<'a> Assessor<'a> {
             format!(", about {}", format_bytes(bytes))
         });
         let progress = match self.accepts_blocks(&node.key) {
-            true => "the other nodes are copying them",
-            false => "the other nodes copy them when it accepts blocks again",
+            true => {
+                let left = Progress::of(node, name.into()).time_left();
+                format!("the other nodes are copying them{left}")
+            }
+            false => "the other nodes copy them when it accepts blocks again".into(),
         };
         self.add(
             Level::Note,

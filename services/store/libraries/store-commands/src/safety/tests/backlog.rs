@@ -59,6 +59,17 @@ fn normal_lag_is_not_safe_and_raises_no_alert() {
 }
 
 #[test]
+fn missing_blocks_are_reported_with_the_time_left() {
+    let mut lagging = lagging();
+    let node = &mut lagging.health.nodes[2];
+    node.lacking_bytes = Some(42 << 20);
+    let received = &mut node.said.as_mut().unwrap().received;
+    (received.recent_bytes, received.recent_ms) = (21 << 20, 60_000);
+    let what = &assess(&lagging).findings[0].what;
+    assert!(what.ends_with("copying them, about 2 min left."), "{what}");
+}
+
+#[test]
 fn persistent_lag_is_a_risk() {
     let check = |change: fn(&mut Safety), expected: &[&str]| {
         let mut safety = lagging();
