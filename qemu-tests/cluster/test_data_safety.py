@@ -73,11 +73,16 @@ def test_data_behind_a_slow_line_is_reported_without_an_alert():
             cluster = cluster_of(home)
             assert len(far.blocks()) < 8
             assert not cluster["safe"] and "No single failure" not in cluster["summary"], cluster["summary"]
-        cluster = wait_for_cluster(near, lambda cluster: cluster["state"] == "catching up")
+        # The small block overtakes the large ones.
+        cluster = wait_for_cluster(
+            near,
+            lambda cluster: cluster["state"] == "catching up"
+            and all(lag["bytes"] % (4 * MIB) == 0 for lag in cluster["in_one_zone"]),
+        )
         assert "MiB written in the last" in cluster["summary"] and "in zone z0 only" in cluster["summary"]
         [lag] = cluster["in_one_zone"]
         assert lag["zone"] == "z0" and cluster["losses"]["data"] == ["z0"]
-        assert behind(cluster) == [0, lag["blocks"], 0] and lag["bytes"] % (4 * MIB) == 20_000
+        assert behind(cluster) == [0, lag["blocks"], 0] and lag["bytes"] == lag["blocks"] * 4 * MIB
         assert {one["level"] for one in cluster["findings"]} == {"note"}
         homes.heal()
         cluster = wait_for_cluster(near, is_whole)

@@ -26,7 +26,7 @@ SLOW_FILES = [
     "test_publish.py", "test_https.py", "test_hostile.py",
     "test_placement.py", "test_recovery.py", "test_faults.py", "test_full_disk.py", "test_data_safety.py",
     "test_cluster.py", "test_alerts.py", "test_monitoring.py", "test_neighbours.py", "test_home_servers.py",
-    "test_over_ssh.py", "test_idle.py", "test_scripts.py",
+    "test_over_ssh.py", "test_idle.py", "test_scripts.py", "test_slow_lines.py",
 ]
 """These start next, so that no worker runs one of them alone at the end."""
 

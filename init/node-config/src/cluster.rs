@@ -22,6 +22,8 @@ pub struct Cluster {
     /// The number of copies of each block and each shard in a cluster that this node creates;
     /// `None`: one, until `trousseau layout copies`.
     pub copies: Option<Copies>,
+    /// The rate at which this node's zone may send repairs to other zones; `None`: no fixed limit.
+    pub repair_rate: Option<crate::Rate>,
 }
 
 /// A token from `trousseau invite`.
@@ -58,6 +60,7 @@ impl Cluster {
             gossip: overrides.gossip.or(self.gossip),
             capacity: overrides.capacity.or(self.capacity),
             copies: overrides.copies.or(self.copies),
+            repair_rate: overrides.repair_rate.or(self.repair_rate),
         }
     }
 

@@ -11,6 +11,7 @@ mod cluster;
 mod console;
 mod dns;
 mod https;
+mod rate;
 mod values;
 mod webhooks;
 
@@ -19,6 +20,7 @@ pub use cluster::{Capacity, Cluster, Copies, Invitation, PeerAddress};
 pub use console::{Console, ConsoleAddress};
 pub use dns::Dns;
 pub use https::{AcmeDirectory, Https};
+pub use rate::Rate;
 pub use values::{
     Address, Name, NameServer, ObjectOwnership, Proxies, PublicKey, SSH_KEY_KINDS, TimeServer,
 };

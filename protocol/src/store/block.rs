@@ -313,6 +313,12 @@ pub enum BlockCall {
     },
     /// From metadata: the copies that this store owes to other nodes. No side effect.
     Backlog,
+    /// From metadata, repeatedly: the other nodes that run [`crate::release::V0_3`] or later. The
+    /// store forgets them when it restarts.
+    UpgradedPeers {
+        /// Their names.
+        nodes: Vec<String>,
+    },
 }
 
 impl BlockCall {
@@ -342,7 +348,8 @@ impl BlockCall {
             | Self::Unreadable
             | Self::ForgetDamage { .. }
             | Self::Missing { .. }
-            | Self::Backlog => &[UPKEEP],
+            | Self::Backlog
+            | Self::UpgradedPeers { .. } => &[UPKEEP],
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The conversation between the block-stores of two nodes: copies of blocks.
 //!
-//! A whole block travels in one frame ([`crate::stream`]). No call removes a block: each node
+//! A block travels in parts, or whole in one frame ([`crate::stream`]). No call removes a block: each node
 //! decides about its own blocks, after it has asked which nodes have copies. A node that reports a
 //! block also reports its current epoch, and removes the mark of the block if a sweep has condemned
 //! it.
@@ -29,8 +29,21 @@ impl Conversation for Copies {
             CopyCall::Get { .. } => &"Get",
             CopyCall::Lacking { .. } => &"Lacking",
             CopyCall::Sum { .. } => &"Sum",
+            CopyCall::PutPart { .. } => &"PutPart",
+            CopyCall::Assemble { .. } => &"Assemble",
+            CopyCall::GetPart { .. } => &"GetPart",
+            CopyCall::Fetch { .. } => &"Fetch",
         }
     }
+}
+
+/// Identifies one attempt to send a block in parts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TransferId {
+    /// The epoch of the sending store, which differs after each start.
+    pub sender: Epoch,
+    /// Counts the transfers of that store.
+    pub serial: u64,
 }
 
 /// A call to another node's block-store. Each is harmless to repeat.
@@ -68,6 +81,49 @@ pub enum CopyCall {
         /// The partition.
         partition: u8,
     },
+    /// A part of a block, which the node keeps in memory → [`CopyAnswer::Received`] or
+    /// [`CopyAnswer::Discarded`]. This and the following calls need [`crate::release::V0_3`].
+    PutPart {
+        /// The transfer.
+        transfer: TransferId,
+        /// The length of the whole block.
+        length: u32,
+        /// The position of the part in the block.
+        offset: u32,
+        /// The part.
+        #[serde(with = "crate::bytes")]
+        bytes: Vec<u8>,
+    },
+    /// Stores the parts of a transfer as a block, like [`CopyCall::Put`].
+    /// [`CopyAnswer::Discarded`] if parts are missing.
+    Assemble {
+        /// The transfer.
+        transfer: TransferId,
+        /// The name.
+        id: BlockId,
+        /// Its key.
+        key: HashKey,
+        /// See [`CopyCall::Put`].
+        repair: bool,
+    },
+    /// Reads a part of a block → [`CopyAnswer::Part`]. The caller verifies the whole block.
+    GetPart {
+        /// See [`CopyCall::Get`].
+        block: BlockRef,
+        /// The position of the part in the block.
+        offset: u32,
+        /// The length of the part.
+        length: u32,
+        /// No client waits for the part, so the node's limit for repairs applies.
+        repair: bool,
+    },
+    /// Asks the node to repair its missing copy from the nearest replica → [`CopyAnswer::Kept`] or
+    /// [`CopyAnswer::Fetching`]. [`BlockError::NoSuchBlock`] if no replica has sent the block.
+    /// Other errors as for [`CopyCall::Put`].
+    Fetch {
+        /// See [`CopyCall::Get`].
+        block: BlockRef,
+    },
 }
 
 impl std::fmt::Debug for CopyCall {
@@ -78,6 +134,12 @@ impl std::fmt::Debug for CopyCall {
             Self::Get { block } => write!(f, "Get {:?}", block.id),
             Self::Lacking { blocks } => write!(f, "Lacking of {}", blocks.len()),
             Self::Sum { partition } => write!(f, "Sum {partition}"),
+            Self::PutPart { offset, bytes, .. } => {
+                write!(f, "PutPart of {} bytes at {offset}", bytes.len())
+            }
+            Self::Assemble { id, .. } => write!(f, "Assemble {id:?}"),
+            Self::GetPart { block, offset, .. } => write!(f, "GetPart {:?} at {offset}", block.id),
+            Self::Fetch { block } => write!(f, "Fetch {:?}", block.id),
         }
     }
 }
@@ -109,4 +171,20 @@ pub enum CopyAnswer {
         /// The XOR of their names.
         names: [u8; 32],
     },
+    /// The node has the part in memory.
+    Received,
+    /// The node has not kept the parts of this transfer. The caller sends the block whole.
+    Discarded,
+    /// To [`CopyCall::GetPart`].
+    Part {
+        /// The key of the block.
+        key: HashKey,
+        /// The length of the whole block.
+        block_length: u32,
+        /// The part; shorter than requested at the end of the block.
+        #[serde(with = "crate::bytes")]
+        bytes: Vec<u8>,
+    },
+    /// The block is on its way. The caller repeats [`CopyCall::Fetch`].
+    Fetching,
 }

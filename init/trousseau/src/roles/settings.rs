@@ -96,6 +96,7 @@ fn supervisor_of(facts: &Facts<'_>, is_own: fn(&&Manifest) -> bool) -> orchestra
 pub(super) fn block_store(facts: &Facts<'_>) -> block_store::Settings {
     block_store::Settings {
         capacity_bytes: capacity_limit(facts).and_then(NonZeroU64::new),
+        repair_bytes_per_second: facts.node.cluster.repair_rate.map(|rate| rate.0),
     }
 }
 

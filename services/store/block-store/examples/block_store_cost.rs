@@ -72,6 +72,7 @@ fn serve(directory: &str) {
     let start = rustix::stdio::stdin().try_clone_to_owned().unwrap();
     std::os::unix::fs::chroot(directory).unwrap();
     let settings = block_store::Settings {
+        repair_bytes_per_second: None,
         capacity_bytes: None,
     };
     block_store::run(Given::over(Channel::from(start)).unwrap(), settings).unwrap();

@@ -3,6 +3,7 @@
 
 mod lease_support;
 pub(crate) mod publish;
+pub(crate) mod ranges;
 mod read;
 pub(crate) mod recount;
 pub(crate) mod transient;

@@ -91,6 +91,8 @@ pub enum Error {
 pub struct Settings {
     /// The space that blocks may occupy; `None`: only the disk limits it.
     pub capacity_bytes: Option<NonZeroU64>,
+    /// The rate at which this node's zone may send repairs to other zones; `None`: no fixed limit.
+    pub repair_bytes_per_second: Option<NonZeroU64>,
 }
 
 /// Takes the descriptors, opens the store, and serves until the supervisor stops it or the disk
@@ -112,6 +114,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             let bus = Bus::new(bus).map_err(Error::Ring)?;
             let peers = Rc::new(PeerLinks::new(bus));
             let store = Rc::new(Store::open(root, capacity, Ring, peers).await?);
+            let repair_rate = &store.replication.repair_rate;
+            repair_rate.bytes_per_second.set(settings.repair_bytes_per_second);
             supervisor.ready("blocks").map_err(Error::Given)?;
             tokio::task::spawn_local(store.clone().run_scrub());
             tokio::task::spawn_local(store.clone().run_replication());

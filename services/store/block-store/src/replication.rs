@@ -6,16 +6,19 @@
 //!
 //! - [`transfers`]: sends blocks to a node. A commit succeeds once a majority of the replicas has
 //!   the block
+//! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow line between transfers
 //! - [`pending`]: completes the remaining copies, which are recorded in `owed/`
 //! - [`backlog`]: reports which nodes are missing those copies
 //! - [`audit`]: compares all partitions between nodes, to replace lost copies and to move blocks to
 //!   a new placement
 //! - [`inquiries`]: asks metadata, before such a repair, which blocks are still referenced, so that
 //!   deleted ones are not restored
+//! - [`pull`], [`repair_rate`]: repair each copy once, from the nearest node, at a limited rate
 //! - [`fetch`], [`round_trips`]: read a missing block from the nearest node that has it
 //! - [`confirm`]: proves to metadata, before a write, that enough nodes have its blocks
 //! - [`strays`]: removes blocks that belong to other nodes only
 
+mod assembly;
 mod audit;
 mod backlog;
 mod confirm;
@@ -23,10 +26,14 @@ mod fetch;
 mod in_flight;
 mod inquiries;
 mod inventory;
+mod lanes;
+mod parts;
 mod pending;
 mod placement_file;
+mod pull;
 mod reconcile;
 mod repair;
+mod repair_rate;
 mod replica_set;
 mod round_trips;
 mod serve;
@@ -35,6 +42,7 @@ mod tombstones;
 mod transfers;
 mod unreadable;
 mod unreferenced;
+mod window;
 
 #[cfg(test)]
 mod tests;
@@ -47,13 +55,18 @@ use crate::packs::Packs;
 use crate::peers::{PeerError, Peers};
 use crate::pins::{LocalId, SessionId};
 use crate::shared::Shared;
+use assembly::Assemblies;
 pub(crate) use fetch::FetchOutcome;
 use in_flight::InFlight;
 use inquiries::Inquiries;
 use inventory::ReceivedCopies;
+pub(crate) use lanes::Lane;
+use lanes::{Budget, PerLane};
 use pending::PendingCopies;
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, HashKey};
 use protocol::placement::Placement;
+use pull::Pulls;
+use repair_rate::RepairRate;
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,18 +76,20 @@ use strays::Strays;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tombstones::Tombstones;
-use transfers::TransferQueue;
+use transfers::{TransferQueue, unless_stalled};
 use unreadable::UnreadableBlocks;
 
 pub(crate) use replica_set::{Holders, ReplicaSet};
 pub use serve::CopyService;
 
-/// How long a commit waits for enough copies. Shorter than client timeouts.
+/// How long a commit waits for enough copies while no bytes move. Shorter than client timeouts.
 const REPLICATE_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long a commit without a quorum retries unreachable nodes. Their services may be restarting,
 /// and many clients give up after less than a second.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The most retries of one commit. Progress of a node restarts its [`RETRY_PERIOD`].
+const RETRIES_MAX: u32 = 256;
 
 /// What a store knows about the placement.
 enum PlacementState {
@@ -95,6 +110,15 @@ pub(crate) struct Replication<D: Disk> {
     placement_state: RefCell<PlacementState>,
     transfer_queues: RefCell<BTreeMap<String, Rc<TransferQueue>>>,
     fetches: InFlight<Result<FetchOutcome, BlockError>>,
+    /// The memory for blocks that are being fetched for readers.
+    fetch_budgets: PerLane<Budget<4>>,
+    /// See [`protocol::block::BlockCall::UpgradedPeers`].
+    pub(crate) upgraded_peers: RefCell<Vec<String>>,
+    /// Number of blocks that were sent in parts.
+    transfer_count: Cell<u64>,
+    assemblies: Assemblies,
+    pulls: Pulls,
+    pub(crate) repair_rate: RepairRate,
     /// Number of prefetches in progress, which no read has requested yet.
     prefetch_count: Cell<usize>,
     pending: PendingCopies,
@@ -114,6 +138,8 @@ pub(crate) struct Replication<D: Disk> {
     found_garbage: Cell<bool>,
     /// Wakes the audit after a placement change.
     placement_changed: Notify,
+    /// Wakes the measurement of round trip times after a placement change.
+    peers_changed: Notify,
     /// Wakes the audit when a copy may be missing but has no pending marker.
     audit_requested: Notify,
 }
@@ -148,6 +174,12 @@ impl<D: Disk> Replication<D> {
             placement_state: RefCell::new(state),
             transfer_queues: RefCell::default(),
             fetches: InFlight::default(),
+            fetch_budgets: PerLane::default(),
+            upgraded_peers: RefCell::default(),
+            transfer_count: Cell::new(0),
+            assemblies: Assemblies::default(),
+            pulls: Pulls::default(),
+            repair_rate: RepairRate::default(),
             prefetch_count: Cell::new(0),
             pending,
             strays: RefCell::default(),
@@ -160,6 +192,7 @@ impl<D: Disk> Replication<D> {
             settled_version: Cell::new(0),
             found_garbage: Cell::new(false),
             placement_changed: Notify::new(),
+            peers_changed: Notify::new(),
             audit_requested: Notify::new(),
         })
     }
@@ -248,6 +281,7 @@ impl<D: Disk> Replication<D> {
             self.shared.pins.borrow_mut().unmark_all();
         }
         self.placement_changed.notify_one();
+        self.peers_changed.notify_one();
         Ok(())
     }
 
@@ -278,12 +312,21 @@ impl<D: Disk> Replication<D> {
         queues.entry(node.to_owned()).or_default().clone()
     }
 
+    /// Whether a node supports transfers in parts, and [`pull`].
+    fn supports_parts(&self, node: &str) -> bool {
+        self.upgraded_peers.borrow().iter().any(|name| name == node)
+    }
+
     /// Copies a block from this disk to its replicas. On success a majority has the block, and a
     /// durable marker records any copies that are still pending.
     ///
-    /// Fails with [`BlockError::TooFewCopies`] if too few nodes accept the block in time. Some may
+    /// Fails with [`BlockError::TooFewCopies`] if too few nodes accept the block. Some may
     /// have stored it nevertheless.
-    pub(crate) async fn replicate(self: &Rc<Self>, block: &BlockRef) -> Result<(), BlockError> {
+    pub(crate) async fn replicate(
+        self: &Rc<Self>,
+        block: &BlockRef,
+        lane: Lane,
+    ) -> Result<(), BlockError> {
         let Some(replicas) = self.replicas(&block.id) else {
             return Ok(());
         };
@@ -304,7 +347,7 @@ impl<D: Disk> Replication<D> {
                         return; // The quorum was reached in the meantime.
                     }
                 }
-                let sent = replication.send(&name, &block).await;
+                let sent = replication.send(&name, &block, lane).await;
                 let _ = results.send((node, sent));
             });
         };
@@ -312,10 +355,12 @@ impl<D: Disk> Replication<D> {
             send(*node, false);
         }
         let start_time = Instant::now();
+        let mut retries = 0;
         let (mut failures, mut all_full) = (Vec::new(), true);
-        let mut outstanding = others.len();
+        let mut outstanding = BTreeSet::from_iter(others.iter().copied());
+        let progress = |node: &u8| self.last_progress(replicas.name(*node), lane, start_time);
         while !replicas.has_quorum(&holders) {
-            if outstanding == 0 {
+            if outstanding.is_empty() {
                 // If all disks are full, a retry cannot succeed before something is deleted.
                 return Err(match all_full && !failures.is_empty() {
                     true => {
@@ -325,22 +370,24 @@ impl<D: Disk> Replication<D> {
                     false => self.too_few_copies(&replicas, &holders, failures),
                 });
             }
-            match tokio::time::timeout_at(start_time + REPLICATE_TIMEOUT, finished.recv()).await {
-                Ok(Some((node, Ok(epoch)))) => {
-                    outstanding -= 1;
+            let latest = || outstanding.iter().map(progress).max();
+            match unless_stalled(REPLICATE_TIMEOUT, latest, finished.recv()).await {
+                Some(Some((node, Ok(epoch)))) => {
+                    outstanding.remove(&node);
                     holders.insert(node, epoch);
                 }
-                Ok(Some((node, Err(PeerError::Unreachable(_)))))
-                    if start_time.elapsed() < RETRY_PERIOD =>
+                Some(Some((node, Err(PeerError::Unreachable(_)))))
+                    if progress(&node).elapsed() < RETRY_PERIOD && retries < RETRIES_MAX =>
                 {
+                    retries += 1;
                     send(node, true);
                 }
-                Ok(Some((node, Err(error)))) => {
-                    outstanding -= 1;
+                Some(Some((node, Err(error)))) => {
+                    outstanding.remove(&node);
                     all_full &= error == PeerError::Refused(BlockError::Full);
                     failures.push(format!("{}: {error}", replicas.name(node)));
                 }
-                Ok(None) | Err(_) => {
+                Some(None) | None => {
                     failures.push(format!("timed out after {} s", REPLICATE_TIMEOUT.as_secs()));
                     return Err(self.too_few_copies(&replicas, &holders, failures));
                 }

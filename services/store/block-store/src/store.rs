@@ -15,8 +15,9 @@ use crate::occupancy::Occupancy;
 use crate::packs::Packs;
 use crate::peers::Peers;
 use crate::pins::{LocalId, SessionId};
-use crate::replication::{CopyService, FetchOutcome, Replication};
+use crate::replication::{CopyService, FetchOutcome, Lane, Replication};
 use crate::shared::Shared;
+use protocol::applications::VOLUME_SERVICE;
 use protocol::block::{
     BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks, HashKey,
     PACKED_BYTES_MAX, Usage, WRITERS_MAX,
@@ -45,6 +46,8 @@ pub struct Session {
     writers: RefCell<HashSet<u64>>,
     /// Create calls in progress, which count against the limit of writers.
     pending_creates: Cell<usize>,
+    /// Whether the client serves a volume.
+    is_volume: bool,
 }
 
 impl Drop for Session {
@@ -207,7 +210,8 @@ impl<D: Disk> Store<D> {
 
     /// Replicates a pinned local block, and waits for a quorum.
     async fn replicate_pinned(&self, session: &Session, block: BlockRef) -> CallResult {
-        if let Err(error) = self.replication.replicate(&block).await {
+        let lane = Lane::of(block.length, session.is_volume);
+        if let Err(error) = self.replication.replicate(&block, lane).await {
             let local_id = LocalId::from(&block);
             self.shared.pins.borrow_mut().unpin(session.id, local_id);
             return Err(error);
@@ -400,6 +404,10 @@ impl<D: Disk> Store<D> {
                 BlockAnswer::Missing(self.replication.find_missing(blocks).await?)
             }
             BlockCall::Backlog => BlockAnswer::Backlog(self.replication.backlog()?),
+            BlockCall::UpgradedPeers { nodes } => {
+                self.replication.upgraded_peers.replace(nodes);
+                BlockAnswer::Done
+            }
             BlockCall::NextInquiry => {
                 BlockAnswer::Inquiry(self.replication.inquiries.next(session.id).await)
             }
@@ -427,12 +435,13 @@ type CallResult = Result<(BlockAnswer, Vec<OwnedFd>), BlockError>;
 impl<D: Disk> Serve<Blocks> for Store<D> {
     type Session = Session;
 
-    fn connected(&self, _accept: Accept) -> Session {
+    fn connected(&self, accept: Accept) -> Session {
         Session {
             shared: self.shared.clone(),
             id: self.shared.pins.borrow_mut().begin_session(),
             writers: RefCell::default(),
             pending_creates: Cell::new(0),
+            is_volume: accept.client.starts_with(VOLUME_SERVICE),
         }
     }
 

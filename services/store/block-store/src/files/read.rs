@@ -79,7 +79,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Opens the file of a block, and returns it with its current metadata.
-    fn find(&self, id: &BlockId) -> Result<(OwnedFd, Stat), BlockError> {
+    pub(super) fn find(&self, id: &BlockId) -> Result<(OwnedFd, Stat), BlockError> {
         let local_id = LocalId::File(*id);
         let found = self.shared.data_dir.open_block(id);
         let found = found.and_then(|file| rustix::fs::fstat(&file).map(|stat| (file, stat)));
@@ -104,7 +104,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Whether the file was checked recently and has not changed since.
-    fn is_checked(&self, id: &BlockId, stat: &Stat) -> bool {
+    pub(super) fn is_checked(&self, id: &BlockId, stat: &Stat) -> bool {
         self.shared
             .check_cache
             .borrow()

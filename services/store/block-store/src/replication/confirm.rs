@@ -9,7 +9,8 @@
 //! 2. A sweep that marks the block after the answer has a later epoch, so the shards can tell that
 //!    the write's confirmation is too old for it.
 
-use super::{Holders, ReplicaSet, Replication};
+use super::transfers::unless_stalled;
+use super::{Holders, Lane, ReplicaSet, Replication};
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use crate::pins::LocalId;
@@ -20,8 +21,9 @@ use protocol::placement::Placement;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::Instant;
 
-/// How long a write waits until enough nodes have confirmed or stored its blocks.
+/// How long a write waits for nodes to confirm or store its blocks while no bytes move.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A block that is being confirmed, and the nodes that have it.
@@ -109,8 +111,16 @@ impl<D: Disk> Replication<D> {
             );
         }
         let requests = self.confirm_with_nodes(&mut candidates, sweep_epochs);
-        let failures = tokio::time::timeout(CONFIRM_TIMEOUT, requests).await;
-        let mut failures = failures.unwrap_or_else(|_| {
+        let start = Instant::now();
+        let latest = || {
+            let nodes = placement.nodes.iter().map(|node| &node.name);
+            let lanes = nodes.flat_map(|node| Lane::CLIENTS.map(|lane| (node, lane)));
+            lanes
+                .map(|(node, lane)| self.last_progress(node, lane, start))
+                .max()
+        };
+        let failures = unless_stalled(CONFIRM_TIMEOUT, latest, requests).await;
+        let mut failures = failures.unwrap_or_else(|| {
             let reason = format!("timed out after {} s", CONFIRM_TIMEOUT.as_secs());
             vec![reason]
         });
@@ -217,7 +227,7 @@ impl<D: Disk> Replication<D> {
         let mut present = Vec::new();
         for block in blocks {
             if missing.contains(&block.id) {
-                match self.send(node, block).await {
+                match self.send(node, block, Lane::of(block.length, false)).await {
                     Ok(_) => {}
                     Err(PeerError::Refused(BlockError::NoSuchBlock)) => continue,
                     Err(error) => return Err(error),

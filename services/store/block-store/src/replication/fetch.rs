@@ -1,8 +1,9 @@
 //! Fetches a block from the nearest node, with a hedged request to the next node if no data
 //! arrives.
 
+use super::parts::FETCH_TIMEOUT;
 use super::transfers::unexpected_response;
-use super::{ReplicaSet, Replication};
+use super::{Lane, ReplicaSet, Replication};
 use crate::check::matches_id;
 use crate::disk::Disk;
 use crate::files::transient::TransientBlock;
@@ -14,8 +15,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time limit for one block from one node.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// The length in the reference to a block whose length is not known.
+pub(super) const UNKNOWN_LENGTH: u32 = 1;
 /// The delay before the next node is asked, in round trips to the first one.
 const HEDGE_ROUND_TRIPS: u32 = 3;
 /// The lower bound of the hedge delay.
@@ -107,11 +108,16 @@ impl<D: Disk> Replication<D> {
         replicas: &ReplicaSet,
         block: &BlockRef,
     ) -> Result<(HashKey, Vec<u8>), BlockError> {
+        let lane = match block.length {
+            UNKNOWN_LENGTH => Lane::Medium,
+            length => Lane::of(length, false),
+        };
+        let _room = self.fetch_budgets.get(lane).admit(block.length).await;
         let mut requests = FuturesUnordered::new();
         let mut errors = FetchErrors::default();
         let request = |node: u8| {
             let name = replicas.name(node).to_owned();
-            async move { (node, self.fetch_from(&name, block).await) }
+            async move { (node, self.fetch_from(&name, block, lane).await) }
         };
         // The bytes that must arrive in each hedge delay.
         let progress_bytes_min = u64::from(block.length.div_ceil(HEDGE_DELAYS_MAX)).max(1);
@@ -190,11 +196,20 @@ impl<D: Disk> Replication<D> {
             .clamp(HEDGE_DELAY_MIN, HEDGE_DELAY_MAX)
     }
 
-    async fn fetch_from(
+    /// Fetches a block from one node, and verifies it.
+    pub(super) async fn fetch_from(
         &self,
         node: &str,
         block: &BlockRef,
+        lane: Lane,
     ) -> Result<(HashKey, Vec<u8>), PeerError> {
+        if lane != Lane::Small && self.supports_parts(node) {
+            let (key, bytes) = self.fetch_parts(node, block, lane).await?;
+            if matches_id(&block.id, &key, &bytes) {
+                return Ok((key, bytes));
+            }
+            // A request for the whole block makes the node verify its copy.
+        }
         let answer = self
             .call_peer(node, CopyCall::Get { block: *block }, FETCH_TIMEOUT)
             .await?;

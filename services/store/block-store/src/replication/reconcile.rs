@@ -2,7 +2,7 @@
 //! blocks.
 
 use super::transfers::Transfer;
-use super::{Replication, block_ref};
+use super::{Lane, Replication, block_ref};
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use crate::pins::LocalId;
@@ -11,7 +11,7 @@ use protocol::block::{BlockError, BlockId, BlockRef, LIST_MAX};
 use protocol::copies::IDS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of concurrent transfers per round. [`Replication::transfer_block`] limits
+/// The maximum number of concurrent transfers per round. [`Replication::repair_copy`] limits
 /// their bytes.
 const CONCURRENT_TRANSFERS_MAX: usize = 16;
 
@@ -140,10 +140,13 @@ impl<D: Disk> Replication<D> {
         let sent = transfers.chain(absent.map(|block| (None, block))).map(
             |(transfer, block)| async move {
                 let sent = match transfer {
-                    Some(transfer) => self.join_transfer(&transfer, node, &block).await,
+                    Some(transfer) => {
+                        let lane = Lane::of(block.length, false);
+                        self.join_transfer(&transfer, node, &block, lane).await
+                    }
                     // This is a repair, so no write waits for it. A concurrent write of the same
                     // block sends it separately.
-                    None => self.transfer_block(node, &block, true).await,
+                    None => self.repair_copy(node, &block).await,
                 };
                 (block.id, sent)
             },

@@ -1,6 +1,7 @@
 //! Replaces damaged blocks with intact copies from other nodes, whether a reader, another node or
 //! the scrub has found the damage.
 
+use super::fetch::UNKNOWN_LENGTH;
 use super::{FetchOutcome, Replication, block_ref};
 use crate::check::Unthrottled;
 use crate::disk::Disk;
@@ -44,7 +45,7 @@ impl<D: Disk> Replication<D> {
     async fn forget_unreferenced(&self, id: &BlockId) -> bool {
         let request = self
             .inquiries
-            .unreferenced(vec![block_ref(*id, 1)], Vec::new());
+            .unreferenced(vec![block_ref(*id, UNKNOWN_LENGTH)], Vec::new());
         let is_unreferenced = request.await.contains(id);
         // A client may have sent the block again meanwhile. Then it is not damaged any more.
         if is_unreferenced {
@@ -87,11 +88,11 @@ impl<D: Disk> Replication<D> {
         }
         let fetched = match self.has_space_for(BLOCK_BYTES_MAX as usize) {
             // The length is unknown, but fetching a block by its id does not need it.
-            Ok(true) => self.fetch(&block_ref(*id, 1)).await,
+            Ok(true) => self.fetch(&block_ref(*id, UNKNOWN_LENGTH)).await,
             Ok(false) => Err(BlockError::Full),
             Err(error) => Err(error),
         };
-        self.record_fetch(&block_ref(*id, 1), &fetched);
+        self.record_fetch(&block_ref(*id, UNKNOWN_LENGTH), &fetched);
         match fetched {
             Ok(FetchOutcome::Stored) => {
                 runtime::info!("repaired damaged block {id:?}");

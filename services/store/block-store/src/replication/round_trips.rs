@@ -24,7 +24,8 @@ impl<D: Disk> Replication<D> {
                 true => PROBE_INTERVAL,
                 false => RETRY_INTERVAL,
             };
-            tokio::time::sleep(delay).await;
+            self.assemblies.remove_abandoned();
+            let _ = tokio::time::timeout(delay, self.peers_changed.notified()).await;
         }
     }
 

@@ -2,9 +2,10 @@
 
 use super::Replication;
 use super::audit::sum;
+use super::window::PART_BYTES_MAX;
 use crate::disk::Disk;
 use crate::pins::LocalId;
-use protocol::block::BlockError;
+use protocol::block::{BlockError, BlockId, BlockRef, HashKey};
 use protocol::bus::{Accept, Origin};
 use protocol::copies::{Copies as Conversation, CopyAnswer, CopyCall, IDS_MAX};
 use runtime::Serve;
@@ -15,22 +16,25 @@ use std::rc::Rc;
 pub struct CopyService<D: Disk>(pub(crate) Rc<Replication<D>>);
 
 impl<D: Disk> Serve<Conversation> for CopyService<D> {
-    /// Whether the client is a cluster member's block-store.
-    type Session = bool;
+    /// The client's node, if it is another member of the cluster.
+    type Session = Option<String>;
 
-    fn connected(&self, accept: Accept) -> bool {
-        matches!(accept.origin, Origin::Member { .. })
+    fn connected(&self, accept: Accept) -> Option<String> {
+        match accept.origin {
+            Origin::Member { name, .. } => Some(name),
+            Origin::Here | Origin::Stranger { .. } => None,
+        }
     }
 
     async fn answer(
         &self,
-        is_member: &bool,
+        member: &Option<String>,
         call: CopyCall,
         _descriptors: Vec<OwnedFd>,
     ) -> (Result<CopyAnswer, BlockError>, Vec<OwnedFd>) {
-        let answer = match is_member {
-            true => self.0.answer_peer(call).await,
-            false => Err(BlockError::Refused(
+        let answer = match member {
+            Some(node) => self.0.answer_peer(node, call).await,
+            None => Err(BlockError::Refused(
                 "only other nodes may use this service".into(),
             )),
         };
@@ -40,7 +44,11 @@ impl<D: Disk> Serve<Conversation> for CopyService<D> {
 
 impl<D: Disk> Replication<D> {
     /// Handles one request from another node.
-    pub(crate) async fn answer_peer(&self, call: CopyCall) -> Result<CopyAnswer, BlockError> {
+    pub(crate) async fn answer_peer(
+        self: &Rc<Self>,
+        node: &str,
+        call: CopyCall,
+    ) -> Result<CopyAnswer, BlockError> {
         self.shared.ensure_healthy()?;
         match call {
             CopyCall::Put {
@@ -48,23 +56,42 @@ impl<D: Disk> Replication<D> {
                 key,
                 bytes,
                 repair,
+            } => self.store_copy(id, key, bytes, repair).await,
+            CopyCall::PutPart {
+                transfer,
+                length,
+                offset,
+                bytes,
             } => {
-                let is_new = !self.has_block(&id)?;
-                if !repair {
-                    self.tombstones.borrow_mut().remove(&id);
-                } else if is_new && self.tombstones.borrow().contains(&id) {
-                    let reason = "the block was recently garbage-collected on this node";
-                    return Err(BlockError::Refused(reason.into()));
+                if !self.assemblies.contains(&transfer) && !self.has_space_for(length as usize)? {
+                    return Err(BlockError::Full);
                 }
-                let length = self.store_block(&id, key, bytes).await?;
-                if is_new {
-                    self.received_copies.borrow_mut().add(length);
-                }
-                if self.is_stray(&id) {
-                    self.strays.borrow_mut().add(id, length);
-                }
-                Ok(CopyAnswer::Kept(self.shared.epochs.current()))
+                Ok(
+                    match self.assemblies.add(transfer, length, offset, &bytes)? {
+                        true => CopyAnswer::Received,
+                        false => CopyAnswer::Discarded,
+                    },
+                )
             }
+            CopyCall::Assemble {
+                transfer,
+                id,
+                key,
+                repair,
+            } => match self.assemblies.take(&transfer).await {
+                Some(bytes) => self.store_copy(id, key, bytes, repair).await,
+                None => Ok(CopyAnswer::Discarded),
+            },
+            CopyCall::GetPart {
+                block,
+                offset,
+                length,
+                repair,
+            } => {
+                self.read_part(&block, offset, length, repair.then_some(node))
+                    .await
+            }
+            CopyCall::Fetch { block } => self.answer_fetch(block).await,
             CopyCall::Get { block } => {
                 let (key, bytes) = self.read_block(&block).await?;
                 Ok(CopyAnswer::Block { key, bytes })
@@ -92,5 +119,68 @@ impl<D: Disk> Replication<D> {
                 Ok(CopyAnswer::Sum { files, names })
             }
         }
+    }
+
+    /// See [`CopyCall::Put`].
+    pub(super) async fn store_copy(
+        &self,
+        id: BlockId,
+        key: HashKey,
+        bytes: Vec<u8>,
+        repair: bool,
+    ) -> Result<CopyAnswer, BlockError> {
+        let is_new = !self.has_block(&id)?;
+        if !repair {
+            self.tombstones.borrow_mut().remove(&id);
+        } else if is_new {
+            self.check_tombstone(&id)?;
+        }
+        let length = self.store_block(&id, key, bytes).await?;
+        if is_new {
+            self.received_copies.borrow_mut().add(length);
+        }
+        if self.is_stray(&id) {
+            self.strays.borrow_mut().add(id, length);
+        }
+        Ok(CopyAnswer::Kept(self.shared.epochs.current()))
+    }
+
+    /// Refuses the repair of a block that this node has recently removed as garbage.
+    pub(super) fn check_tombstone(&self, id: &BlockId) -> Result<(), BlockError> {
+        if self.tombstones.borrow().contains(id) {
+            let reason = "the block was recently garbage-collected on this node";
+            return Err(BlockError::Refused(reason.into()));
+        }
+        Ok(())
+    }
+
+    /// See [`CopyCall::GetPart`]. `repaired_node` is the caller, if the part is for a repair.
+    async fn read_part(
+        &self,
+        block: &BlockRef,
+        offset: u32,
+        length: u32,
+        repaired_node: Option<&str>,
+    ) -> Result<CopyAnswer, BlockError> {
+        if length > PART_BYTES_MAX {
+            return Err(BlockError::Refused(format!(
+                "a part has at most {PART_BYTES_MAX} bytes"
+            )));
+        }
+        let mut source = self.open_ranges(block).await?;
+        if let Some(node) = repaired_node {
+            self.limit_repair(node, length).await;
+        }
+        let mut bytes = source.read(offset, length).await;
+        if bytes.is_err() {
+            // Reading the whole block records the damage.
+            source = self.read_block(block).await?.into();
+            bytes = source.read(offset, length).await;
+        }
+        Ok(CopyAnswer::Part {
+            key: source.key,
+            block_length: source.length,
+            bytes: bytes?,
+        })
     }
 }

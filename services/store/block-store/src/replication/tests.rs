@@ -8,6 +8,7 @@ mod garbage;
 mod moves;
 mod random;
 mod reads;
+mod slow_lines;
 mod writes;
 
 use super::*;
@@ -40,6 +41,10 @@ struct Network {
     rates: RefCell<BTreeMap<String, u64>>,
     /// … from this time on.
     start_time: Cell<Option<Instant>>,
+    /// The emulated uplinks of nodes; the others have no limit.
+    uplinks: RefCell<BTreeMap<String, Rc<slow_lines::Uplink>>>,
+    /// The bytes of blocks that have arrived, by sender and receiver.
+    arrived: RefCell<BTreeMap<(String, String), u64>>,
     /// Number of blocks that were sent …
     puts: Cell<u64>,
     /// … and requested.
@@ -78,7 +83,10 @@ impl Peers for PeerNetwork {
     fn call<'a>(&'a self, node: &'a str, call: CopyCall) -> PeerAnswer<'a> {
         Box::pin(async move {
             let network = &self.network;
-            if matches!(call, CopyCall::Get { .. }) {
+            if matches!(
+                call,
+                CopyCall::Get { .. } | CopyCall::GetPart { offset: 0, .. }
+            ) {
                 network.gets.set(network.gets.get() + 1);
             }
             let delay = network
@@ -97,10 +105,18 @@ impl Peers for PeerNetwork {
             let Some(store) = store.filter(|_| !is_cut(&self.from, node)) else {
                 return Err(lost());
             };
-            if matches!(call, CopyCall::Put { .. }) {
+            if let CopyCall::Put { bytes, .. } | CopyCall::PutPart { bytes, .. } = &call {
+                network.transmit(&self.from, node, bytes.len()).await;
+            } else if matches!(call, CopyCall::Assemble { .. }) {
+                network.transmit(&self.from, node, 0).await;
+            }
+            if matches!(call, CopyCall::Put { .. } | CopyCall::Assemble { .. }) {
                 network.puts.set(network.puts.get() + 1);
             }
-            let answer = store.replication.answer_peer(call).await;
+            let answer = store.replication.answer_peer(&self.from, call).await;
+            if let Ok(CopyAnswer::Block { bytes, .. } | CopyAnswer::Part { bytes, .. }) = &answer {
+                network.transmit(node, &self.from, bytes.len()).await;
+            }
             // The answer can be lost as well as the call.
             if is_cut(node, &self.from) {
                 return Err(lost());
@@ -111,12 +127,13 @@ impl Peers for PeerNetwork {
 
     fn bytes_received(&self, node: &str) -> u64 {
         let rate = self.network.rates.borrow().get(node).copied();
-        rate.unwrap_or(0)
-            * self
-                .network
-                .start_time
-                .get()
-                .map_or(0, |start_time| start_time.elapsed().as_secs())
+        self.network.transmitted(node, &self.from)
+            + rate.unwrap_or(0)
+                * self
+                    .network
+                    .start_time
+                    .get()
+                    .map_or(0, |start_time| start_time.elapsed().as_secs())
     }
 }
 
@@ -125,6 +142,8 @@ struct Cluster {
     network: Rc<Network>,
     directories: Vec<tempfile::TempDir>,
     nodes: Vec<Option<Node>>,
+    /// Whether the nodes know of each other that they run the current release.
+    is_upgraded: bool,
     /// The blocks of stopped nodes, as of their crash.
     stopped: BTreeMap<usize, BTreeSet<BlockId>>,
 }
@@ -135,7 +154,12 @@ fn name(node: usize) -> String {
 
 impl Cluster {
     async fn of(nodes: usize) -> Self {
+        Self::with_release(nodes, true).await
+    }
+
+    async fn with_release(nodes: usize, is_upgraded: bool) -> Self {
         let mut cluster = Self {
+            is_upgraded,
             network: Rc::default(),
             directories: (0..nodes).map(|_| directory()).collect(),
             nodes: (0..nodes).map(|_| None).collect(),
@@ -154,6 +178,12 @@ impl Cluster {
         };
         let data = self.directories[node].path();
         let started = Node::start_with_peers(data, TestDisk::default(), Rc::new(peers)).await;
+        let upgraded = (0..self.nodes.len()).filter(|_| self.is_upgraded).map(name);
+        started
+            .store
+            .replication
+            .upgraded_peers
+            .replace(upgraded.collect());
         let stores = &self.network.stores;
         stores
             .borrow_mut()
@@ -325,7 +355,7 @@ fn invalid_peer_calls_are_refused() {
             bytes,
             repair,
         };
-        let put = replication.answer_peer(put).await;
+        let put = replication.answer_peer("n1", put).await;
         assert_eq!(put, Err(BlockError::Damaged));
         let empty = CopyCall::Put {
             id,
@@ -333,18 +363,23 @@ fn invalid_peer_calls_are_refused() {
             bytes: vec![],
             repair,
         };
-        assert!(replication.answer_peer(empty).await.is_err());
+        assert!(replication.answer_peer("n1", empty).await.is_err());
         let block = block_ref(id, 100);
-        let found = replication.answer_peer(CopyCall::Get { block }).await;
+        let found = replication.answer_peer("n1", CopyCall::Get { block }).await;
         assert_eq!(found, Err(BlockError::NoSuchBlock));
         let blocks = vec![id; IDS_MAX + 1];
-        let many = replication.answer_peer(CopyCall::Lacking { blocks }).await;
+        let many = replication
+            .answer_peer("n1", CopyCall::Lacking { blocks })
+            .await;
         assert!(matches!(many, Err(BlockError::Refused(_))));
         let blocks = vec![id];
         let missing = replication
-            .answer_peer(CopyCall::Lacking {
-                blocks: blocks.clone(),
-            })
+            .answer_peer(
+                "n1",
+                CopyCall::Lacking {
+                    blocks: blocks.clone(),
+                },
+            )
             .await;
         let epoch = replication.shared.epochs.current();
         assert_eq!(missing, Ok(CopyAnswer::Lacking { blocks, epoch }));

@@ -3,24 +3,23 @@
 
 use super::Replication;
 use super::in_flight::InFlight;
+use super::lanes::{Budget, Lane, LaneState, PerLane};
+use super::window::{BaseDelay, Policy, Window};
 use crate::disk::Disk;
 use crate::peers::PeerError;
-use protocol::block::{BLOCK_BYTES_MAX, BlockError, BlockId, BlockRef, Epoch};
+use protocol::block::{BlockError, BlockId, BlockRef, Epoch};
 use protocol::copies::{CopyAnswer, CopyCall};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-/// The maximum amount of data in flight to one node, in KiB: two large blocks (each uses twice its
-/// size in memory), or many small ones.
-const IN_FLIGHT_KIB: u32 = 2 * (BLOCK_BYTES_MAX >> 10) as u32;
-/// The maximum number of blocks that wait for a transfer to one node. Further ones become pending
+/// The maximum number of blocks that wait in one lane to one node. Further ones become pending
 /// copies.
 const QUEUE_LENGTH_MAX: usize = 1_024;
-/// The time for a block of 4 MiB at 0.5 Mbit/s.
-const SEND_TIMEOUT: Duration = Duration::from_secs(70);
+/// Time limit for one call that sends a block or a part: the time for 4 MiB at 0.5 Mbit/s.
+pub(super) const SEND_TIMEOUT: Duration = Duration::from_secs(70);
 /// Time limit for a call without block contents.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,8 +28,17 @@ pub(super) type Transfer = Rc<OnceCell<Result<Epoch, PeerError>>>;
 
 /// The transfers to one node, and its measured round trip time.
 pub(crate) struct TransferQueue {
-    permits: Semaphore,
-    length: Cell<usize>,
+    pub(super) lanes: PerLane<LaneState>,
+    /// The windows for clients and for repairs, in each direction.
+    outgoing: [Window; 2],
+    incoming: [Window; 2],
+    pub(super) base_delay: BaseDelay,
+    /// The large blocks that are being sent in one message. Each uses twice its size in memory.
+    whole_blocks: Budget<2>,
+    /// The blocks that this node is being asked to fetch.
+    pub(super) pull_requests: Budget<4>,
+    /// Whether the last call got no answer.
+    pub(super) is_unreachable: Cell<bool>,
     /// Blocks that are being sent to this node.
     pub(super) transfers: InFlight<Result<Epoch, PeerError>>,
     /// Smoothed as in TCP (RFC 6298, section 2.3); `None` before the first measurement.
@@ -41,9 +49,15 @@ pub(crate) struct TransferQueue {
 
 impl Default for TransferQueue {
     fn default() -> Self {
+        let windows = || [Policy::CLIENTS, Policy::REPAIRS].map(Window::new);
         Self {
-            permits: Semaphore::new(IN_FLIGHT_KIB as usize),
-            length: Cell::new(0),
+            lanes: PerLane::default(),
+            outgoing: windows(),
+            incoming: windows(),
+            base_delay: BaseDelay::default(),
+            whole_blocks: Budget::default(),
+            pull_requests: Budget::default(),
+            is_unreachable: Cell::new(false),
             transfers: InFlight::default(),
             round_trip: Cell::new(None),
             last_accepted: Cell::new(None),
@@ -63,14 +77,33 @@ impl TransferQueue {
             .get()
             .map_or(time, |previous| previous * 7 / 8 + time / 8);
         self.round_trip.set(Some(smoothed));
+        self.base_delay.add(time);
+    }
+
+    pub(super) fn outgoing(&self, lane: Lane) -> &Window {
+        let [clients, repairs] = &self.outgoing;
+        if lane == Lane::Repair {
+            repairs
+        } else {
+            clients
+        }
+    }
+
+    pub(super) fn incoming(&self, lane: Lane) -> &Window {
+        let [clients, repairs] = &self.incoming;
+        if lane == Lane::Repair {
+            repairs
+        } else {
+            clients
+        }
     }
 }
 
 /// A guard that counts one block toward the queue length until it is dropped.
-struct QueueSlot<'a>(&'a TransferQueue);
+struct QueueSlot<'a>(&'a LaneState);
 
 impl<'a> QueueSlot<'a> {
-    fn begin(queue: &'a TransferQueue) -> Self {
+    fn begin(queue: &'a LaneState) -> Self {
         queue.length.set(queue.length.get() + 1);
         Self(queue)
     }
@@ -90,20 +123,39 @@ impl<D: Disk> Replication<D> {
         call: CopyCall,
         timeout: Duration,
     ) -> Result<CopyAnswer, PeerError> {
-        match tokio::time::timeout(timeout, self.peers.call(node, call)).await {
+        let answer = match tokio::time::timeout(timeout, self.peers.call(node, call)).await {
             Ok(answer) => answer,
             Err(_) => Err(PeerError::Unreachable(format!(
                 "no response within {} s",
                 timeout.as_secs()
             ))),
-        }
+        };
+        let is_unreachable = matches!(answer, Err(PeerError::Unreachable(_)));
+        self.transfer_queue(node).is_unreachable.set(is_unreachable);
+        answer
+    }
+
+    /// When a node last accepted bytes in this lane, but no earlier than `start`.
+    pub(super) fn last_progress(&self, node: &str, lane: Lane, start: Instant) -> Instant {
+        let progress = self
+            .transfer_queue(node)
+            .lanes
+            .get(lane)
+            .last_progress
+            .get();
+        progress.map_or(start, |progress| progress.max(start))
     }
 
     /// Sends a block from this disk to a node, or joins a transfer of it. Returns the epoch of the
     /// node's answer.
-    pub(super) async fn send(&self, node: &str, block: &BlockRef) -> Result<Epoch, PeerError> {
+    pub(super) async fn send(
+        &self,
+        node: &str,
+        block: &BlockRef,
+        lane: Lane,
+    ) -> Result<Epoch, PeerError> {
         let transfer = self.transfer_queue(node).transfers.get_or_insert(&block.id);
-        self.join_transfer(&transfer, node, block).await
+        self.join_transfer(&transfer, node, block, lane).await
     }
 
     /// Waits for the result of a transfer. Takes over if the original caller was cancelled.
@@ -112,45 +164,73 @@ impl<D: Disk> Replication<D> {
         transfer: &OnceCell<Result<Epoch, PeerError>>,
         node: &str,
         block: &BlockRef,
+        lane: Lane,
     ) -> Result<Epoch, PeerError> {
-        let sent = transfer.get_or_init(|| self.transfer_block(node, block, false));
+        let sent = transfer.get_or_init(|| self.transfer_block(node, block, lane));
         sent.await.clone()
     }
 
-    /// Sends a block without looking for a concurrent transfer. With `repair` the node may refuse a
+    /// Sends a block without looking for a concurrent transfer. In [`Lane::Repair`] the node may refuse a
     /// block that it has recently swept.
     pub(super) async fn transfer_block(
         &self,
         node: &str,
         block: &BlockRef,
-        repair: bool,
+        lane: Lane,
     ) -> Result<Epoch, PeerError> {
         let queue = self.transfer_queue(node);
-        if queue.length.get() >= QUEUE_LENGTH_MAX {
+        let state = queue.lanes.get(lane);
+        if state.length.get() >= QUEUE_LENGTH_MAX {
             return Err(PeerError::Unreachable("the transfer queue is full".into()));
         }
-        let slot = QueueSlot::begin(&queue);
-        let kib = block.length.div_ceil(1 << 10).clamp(1, IN_FLIGHT_KIB);
-        let permit = queue.permits.acquire_many(kib).await;
+        let slot = QueueSlot::begin(state);
+        let _room = state.budget.admit(block.length).await;
         drop(slot);
-        let (key, bytes) = self.read_block(block).await.map_err(PeerError::Refused)?;
-        let id = block.id;
+        let answer = match lane != Lane::Small && self.supports_parts(node) {
+            // Boxed, because thousands of these futures may wait in the queues.
+            true => match Box::pin(self.send_parts(node, block, lane)).await {
+                // Reading the whole block also finds and records damage on this disk.
+                Ok(CopyAnswer::Discarded) | Err(PeerError::Refused(BlockError::Damaged)) => None,
+                answer => Some(answer?),
+            },
+            false => None,
+        };
+        let answer = match answer {
+            Some(answer) => answer,
+            None => self.send_whole(node, block, lane).await?,
+        };
+        let CopyAnswer::Kept(epoch) = answer else {
+            return Err(unexpected_response());
+        };
+        state.last_progress.set(Some(Instant::now()));
+        queue.last_accepted.set(Some(Instant::now()));
+        self.record_holder(&block.id, node, true);
+        Ok(epoch)
+    }
+
+    async fn send_whole(
+        &self,
+        node: &str,
+        block: &BlockRef,
+        lane: Lane,
+    ) -> Result<CopyAnswer, PeerError> {
+        let (id, repair) = (block.id, lane == Lane::Repair);
+        if repair {
+            self.limit_repair(node, block.length).await;
+        }
+        let queue = self.transfer_queue(node);
+        let _room = match lane {
+            Lane::Small => None,
+            _ => queue.whole_blocks.admit(block.length).await,
+        };
+        let (key, bytes) = self.read_block(block).await?;
         let put = CopyCall::Put {
             id,
             key,
             bytes,
             repair,
         };
-        let answer = self.call_peer(node, put, SEND_TIMEOUT).await;
-        drop(permit);
-        match answer? {
-            CopyAnswer::Kept(epoch) => {
-                queue.last_accepted.set(Some(Instant::now()));
-                self.record_holder(&id, node, true);
-                Ok(epoch)
-            }
-            _ => Err(unexpected_response()),
-        }
+        self.call_peer(node, put, SEND_TIMEOUT).await
     }
 
     /// Asks a node which of these blocks it is missing. Also returns the epoch of its reply.
@@ -186,6 +266,23 @@ impl<D: Disk> Replication<D> {
             CopyAnswer::Sum { files, names } => Ok((files, names)),
             _ => Err(unexpected_response()),
         }
+    }
+}
+
+/// Waits for `work`. Gives up with `None` when `last_progress` is older than `timeout`, so that a
+/// long queue on a slow line is no failure.
+pub(super) async fn unless_stalled<T>(
+    timeout: Duration,
+    last_progress: impl Fn() -> Option<Instant>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let mut work = std::pin::pin!(work);
+    let mut progress = last_progress().unwrap_or_else(Instant::now);
+    loop {
+        if let Ok(result) = tokio::time::timeout_at(progress + timeout, &mut work).await {
+            return Some(result);
+        }
+        progress = last_progress().filter(|latest| *latest > progress)?;
     }
 }
 

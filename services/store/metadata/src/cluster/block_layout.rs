@@ -93,6 +93,7 @@ impl BlockLayout {
     pub(crate) async fn run(&self) {
         let mut has_warned = false;
         loop {
+            self.report_upgraded_peers().await;
             match self.sync().await {
                 Ok(()) => has_warned = false,
                 Err(why) if !has_warned => {
@@ -102,6 +103,16 @@ impl BlockLayout {
                 Err(_) => {}
             }
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Tells the block-store which nodes support its newer messages. Repeated even without a change,
+    /// because the store may have restarted.
+    async fn report_upgraded_peers(&self) {
+        if self.shared.get() == Some(true) {
+            let nodes = self.proposer.others_with(protocol::release::V0_3);
+            // After a failure, the next call follows within the poll interval.
+            let _ = block_store::ask(&self.blocks, &BlockCall::UpgradedPeers { nodes }).await;
         }
     }
 

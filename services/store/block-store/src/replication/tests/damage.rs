@@ -108,7 +108,7 @@ fn damage_found_by_a_peer_is_repaired_in_background() {
         // This call compares only ids, but notices that the file has changed.
         flip_bit(&cluster.file(2, &block), 70_000);
         let (peer, blocks) = (cluster.replication(2), vec![block.id]);
-        let response = peer.answer_peer(CopyCall::Lacking { blocks }).await;
+        let response = peer.answer_peer("n0", CopyCall::Lacking { blocks }).await;
         let Ok(CopyAnswer::Lacking { blocks, .. }) = response else {
             panic!("no answer");
         };

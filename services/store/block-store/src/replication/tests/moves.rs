@@ -66,9 +66,10 @@ fn replaced_disk_is_filled_without_duplicate_transfers() {
         cluster.start(1).await;
         cluster.place(2, THREE, None).await;
         cluster.network.puts.set(0);
+        cluster.network.gets.set(0);
         assert_eq!(cluster.replication(0).audit().await, Ok(0));
         assert_eq!(cluster.replication(2).audit().await, Ok(0));
-        assert_eq!(cluster.network.puts.get(), 12);
+        assert_eq!(cluster.network.puts.get() + cluster.network.gets.get(), 12);
         assert!(
             blocks
                 .iter()

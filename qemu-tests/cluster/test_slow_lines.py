@@ -1,0 +1,85 @@
+"""Uploads, downloads and moves of blocks over slow uplinks."""
+
+import io
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from home import wait_until
+from homes import Homes
+from samples import MIB, bytes_of
+from variants import long
+
+MBIT = 1_000_000
+TIMEOUT = 180
+
+
+@pytest.mark.parametrize("mebibytes", [4, long(160)])
+def test_upload_with_default_settings_leaves_room_for_small_writes(mebibytes):
+    """The long variant has ten parts in flight, whose responses take longer than the client's read
+    timeout."""
+    with Homes.of(3) as homes, ThreadPoolExecutor() as pool:
+        writer = homes[0]
+        writer.put("first", b"makes the bucket")
+        homes.uplink(0, 10 * MBIT)
+        body = bytes_of(mebibytes * MIB)
+        client = writer.client(connect_timeout=60, read_timeout=60)
+        upload = pool.submit(client.upload_fileobj, io.BytesIO(body), "home", "film")
+        times = []
+        while not upload.done():
+            begin = time.monotonic()
+            writer.put("small", bytes_of(30_000, len(times)))
+            times.append(time.monotonic() - begin)
+            time.sleep(0.5)
+        upload.result()
+        print(f"{len(times)} small writes, median {sorted(times)[len(times) // 2]:.2f} s, slowest {max(times):.2f} s")
+        print(homes.traffic())
+        # In one queue with the upload, at most one of them would end with each block.
+        assert len(times) > mebibytes / 2
+        assert homes.traffic()["sent"][0] < 2.2 * len(body) + 70_000 * len(times) + MIB
+        homes.uplink(0, 0)
+        assert homes[2].get("film") == body
+
+
+@pytest.mark.long
+def test_copy_and_download_outlast_the_read_timeout():
+    with Homes.of(2, copies=1) as homes:
+        body = bytes_of(96 * MIB)
+        homes[0].put("film", body)
+        client = homes[1].client(homes[0].ready, connect_timeout=60, read_timeout=60)
+        client.create_bucket(Bucket="other")
+        for number in range(2):
+            homes.uplink(number, 4 * MBIT)
+        client.copy_object(Bucket="other", Key="film", CopySource="home/film")
+        received = io.BytesIO()
+        homes[0].client(read_timeout=60).download_fileobj("other", "film", received)
+        assert received.getvalue() == body
+
+
+@pytest.mark.long
+def test_move_sends_each_block_once_at_the_configured_rate(tmp_path):
+    config = tmp_path / "node.toml"
+    config.write_text('[cluster]\nrepair_rate = "4Mbit"\n')
+    with Homes(at_most=3) as homes:
+        for zone in ("z0", "z1"):
+            homes.add(zone, config=config)
+        homes.apply_layout(2)
+        first = homes[0]
+        for number in range(12):
+            first.put(f"large/{number}", bytes_of(MIB, number))
+        homes.wait_until_replicas_match()
+        new = homes.add("z2")
+        homes.assign(new)
+        before, begin = sum(homes.traffic()["sent"]), time.monotonic()
+        for words in (("layout", "copies", "3"), ("layout", "apply")):
+            assert first.trousseau(*words).returncode == 0
+
+        def shows_time_left():
+            findings = first.ask("status")["cluster"]["findings"]
+            return any(one["what"].startswith("n2 is missing") and one["what"].endswith(" left.") for one in findings)
+
+        wait_until(shows_time_left, TIMEOUT, lambda: first.trousseau("status").stdout)
+        wait_until(lambda: len(new.blocks()) == 12, TIMEOUT, "the new node has all blocks")
+        assert time.monotonic() - begin > 11, "two zones send 12 MiB at 4 Mbit/s each"
+        assert sum(homes.traffic()["sent"]) - before < 18 * MIB

@@ -1,0 +1,74 @@
+//! Reads a block range by range, so that a transfer holds only its parts in flight in memory.
+
+use crate::check::Unthrottled;
+use crate::disk::{Disk, DiskFile};
+use crate::files::Files;
+use crate::footer::{FOOTER_BYTES, Footer};
+use protocol::block::{BlockError, BlockId, HashKey};
+
+/// An open block. It was verified recently; the receiver verifies the bytes that it gets.
+pub(crate) struct BlockRanges<D: Disk> {
+    pub(crate) key: HashKey,
+    pub(crate) length: u32,
+    source: Source<D>,
+}
+
+enum Source<D: Disk> {
+    File(D::File),
+    Memory(Vec<u8>),
+}
+
+impl<D: Disk> Files<D> {
+    /// Opens a block, and verifies it unless that was done since its last change.
+    pub(crate) async fn open_ranges(&self, id: &BlockId) -> Result<BlockRanges<D>, BlockError> {
+        if self.packs.locate(id)?.is_none() {
+            let (file, stat) = self.find(id)?;
+            let length = match self.is_checked(id, &stat) {
+                true => u32::try_from(stat.st_size - FOOTER_BYTES as i64).unwrap_or(0),
+                false => self.check(id, &Unthrottled).await?,
+            };
+            let file = self.disk.adopt(file);
+            let (_, footer) = file.read_at(Vec::new(), length.into(), FOOTER_BYTES).await;
+            if let Some(Footer { length, key }) = Footer::decode(&footer, id) {
+                let source = Source::File(file);
+                return Ok(BlockRanges {
+                    key,
+                    length,
+                    source,
+                });
+            }
+        }
+        // For a file with an unreadable footer, this reports the damage.
+        self.read_block(id).await.map(BlockRanges::from)
+    }
+}
+
+impl<D: Disk> BlockRanges<D> {
+    /// Reads `length` bytes from `offset`, or fewer at the end of the block.
+    ///
+    /// # Errors
+    /// [`BlockError::Damaged`] if the disk fails. Only reading the whole block records the damage.
+    pub(crate) async fn read(&self, offset: u32, length: u32) -> Result<Vec<u8>, BlockError> {
+        let length = length.min(self.length.saturating_sub(offset)) as usize;
+        match &self.source {
+            Source::Memory(bytes) => {
+                let rest = bytes.get(offset as usize..).unwrap_or_default();
+                Ok(rest.get(..length).unwrap_or_default().to_vec())
+            }
+            Source::File(file) => match file.read_at(Vec::new(), offset.into(), length).await {
+                (Ok(()), bytes) if bytes.len() == length => Ok(bytes),
+                _ => Err(BlockError::Damaged),
+            },
+        }
+    }
+}
+
+impl<D: Disk> From<(HashKey, Vec<u8>)> for BlockRanges<D> {
+    fn from((key, bytes): (HashKey, Vec<u8>)) -> Self {
+        Self {
+            key,
+            length: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
+            source: Source::Memory(bytes),
+        }
+    }
+}

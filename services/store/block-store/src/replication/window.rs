@@ -1,0 +1,300 @@
+//! Limits the bytes in flight to or from one node, so that the queue in a home router stays short.
+//!
+//! TCP alone fills that queue, and every other packet of the household then waits in it. A window
+//! compares the round trip time of each part with that of an idle path, and adjusts its size until
+//! the difference is its target delay (compare FAST TCP, and LEDBAT in RFC 6817).
+
+use std::cell::Cell;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify};
+use tokio::time::Instant;
+
+/// The smallest and the largest part of a block, in bytes.
+const PART_BYTES_MIN: u32 = 8 << 10;
+pub(super) const PART_BYTES_MAX: u32 = 256 << 10;
+/// A window has room for this many parts, unless they would exceed the limits above.
+const PARTS_PER_WINDOW: u32 = 4;
+/// The largest window in bytes: enough for 600 Mbit/s at a round trip time of 100 ms.
+const BYTES_MAX: u32 = 8 << 20;
+/// The most parts that a window holds.
+pub(super) const PARTS_MAX: usize = (BYTES_MAX / PART_BYTES_MAX) as usize;
+/// The bytes that a window adds in each round trip. This makes the windows of one line converge to
+/// equal rates.
+const INCREASE_BYTES: u32 = 8 << 10;
+/// A round trip time counts towards the minimum for one to two of these periods.
+const BASE_PERIOD: Duration = Duration::from_secs(120);
+/// Busy windows pause once in this interval, to measure the idle path. Otherwise their own queue
+/// would become part of the minimum, and would grow with each [`BASE_PERIOD`].
+const PAUSE_INTERVAL_MS: u64 = 60_000;
+const PAUSE_MS: u64 = 300;
+
+/// How much of a line a window takes.
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    target_delay: Duration,
+    initial_bytes: u32,
+    bytes_min: u32,
+}
+
+impl Policy {
+    /// For reads and writes of clients.
+    pub(super) const CLIENTS: Self = Self {
+        target_delay: Duration::from_millis(80),
+        initial_bytes: 256 << 10,
+        bytes_min: 32 << 10,
+    };
+    /// For repairs. The lower target makes them yield to clients and to other traffic on the line.
+    pub(super) const REPAIRS: Self = Self {
+        target_delay: Duration::from_millis(30),
+        initial_bytes: 32 << 10,
+        bytes_min: 16 << 10,
+    };
+}
+
+/// The round trip time of the idle path to a node: the minimum of the recent measurements.
+#[derive(Default)]
+pub(super) struct BaseDelay {
+    /// The start and the minimum of the current period.
+    current: Cell<Option<(Instant, Duration)>>,
+    previous: Cell<Option<Duration>>,
+}
+
+impl BaseDelay {
+    /// Adds a measurement, and returns the minimum.
+    pub(super) fn add(&self, time: Duration) -> Duration {
+        let (start, minimum) = match self.current.get() {
+            Some((start, minimum)) if start.elapsed() < BASE_PERIOD => (start, minimum.min(time)),
+            ended => {
+                self.previous.set(ended.map(|(_, minimum)| minimum));
+                (Instant::now(), time)
+            }
+        };
+        self.current.set(Some((start, minimum)));
+        self.previous.get().map_or(minimum, |old| old.min(minimum))
+    }
+}
+
+/// The bytes in flight of one kind of traffic, in one direction.
+pub(super) struct Window {
+    policy: Policy,
+    bytes: Cell<u32>,
+    in_flight: Cell<u32>,
+    /// Serves the waiting parts in order.
+    entrance: Mutex<()>,
+    freed: Notify,
+    round: Cell<Round>,
+    /// Whether the last round has found a queue.
+    is_congested: Cell<bool>,
+    /// The window doubles in each round, until one finds a queue.
+    is_starting: Cell<bool>,
+    /// Parts that are sent before this time do not resize the window. They find the queue empty only
+    /// because of a pause.
+    ignore_until: Cell<Instant>,
+    /// An instant and its wall clock time. All nodes pause at the same wall clock time, because
+    /// their transfers share lines.
+    origin: (Instant, u64),
+}
+
+/// The measurements of one round trip.
+#[derive(Clone, Copy)]
+struct Round {
+    start: Instant,
+    /// The minimum ignores delays that affect only some parts, such as a disk's seek.
+    time_min: Duration,
+    /// Whether a part had to wait. A window that is not used up does not grow.
+    was_full: bool,
+}
+
+impl Round {
+    fn begin() -> Self {
+        Self {
+            start: Instant::now(),
+            time_min: Duration::MAX,
+            was_full: false,
+        }
+    }
+}
+
+/// Room for one part; freed when dropped.
+pub(super) struct Slot<'a> {
+    window: &'a Window,
+    /// The size of the part.
+    pub(super) bytes: u32,
+}
+
+impl Window {
+    pub(super) fn new(policy: Policy) -> Self {
+        let unix_ms = if cfg!(test) { 0 } else { runtime::unix_ms() };
+        Self {
+            policy,
+            bytes: Cell::new(policy.initial_bytes),
+            in_flight: Cell::new(0),
+            entrance: Mutex::new(()),
+            freed: Notify::new(),
+            round: Cell::new(Round::begin()),
+            is_congested: Cell::new(false),
+            is_starting: Cell::new(true),
+            ignore_until: Cell::new(Instant::now()),
+            origin: (Instant::now(), unix_ms),
+        }
+    }
+
+    /// Waits for room for the next part of a block, of which `remaining` bytes are left.
+    pub(super) async fn reserve(&self, remaining: u32) -> Slot<'_> {
+        let _turn = self.entrance.lock().await;
+        let mut part_bytes_max = PART_BYTES_MAX;
+        if let Some(pause) = self.pause() {
+            tokio::time::sleep(pause).await;
+            self.ignore_until
+                .set(Instant::now() + Duration::from_millis(PAUSE_MS));
+            // A small part, because its own transmission time adds to the measurement.
+            part_bytes_max = PART_BYTES_MIN;
+        }
+        loop {
+            let bytes = (self.bytes.get() / PARTS_PER_WINDOW).clamp(PART_BYTES_MIN, part_bytes_max);
+            let bytes = bytes.min(remaining);
+            if self.in_flight.get() + bytes <= self.bytes.get() {
+                self.in_flight.set(self.in_flight.get() + bytes);
+                return Slot {
+                    window: self,
+                    bytes,
+                };
+            }
+            self.round.set(Round {
+                was_full: true,
+                ..self.round.get()
+            });
+            self.freed.notified().await;
+        }
+    }
+
+    /// The rest of the pause, if one is due.
+    fn pause(&self) -> Option<Duration> {
+        let (instant, unix_ms) = self.origin;
+        let elapsed_ms = u64::try_from(instant.elapsed().as_millis()).ok()?;
+        let left_ms = PAUSE_INTERVAL_MS - unix_ms.wrapping_add(elapsed_ms) % PAUSE_INTERVAL_MS;
+        (left_ms <= PAUSE_MS && self.is_congested.get()).then(|| Duration::from_millis(left_ms))
+    }
+
+    /// Records the answer to a part. A round ends with the first part that was sent during it.
+    fn add_sample(&self, sent: Instant, base: &BaseDelay) {
+        let time = sent.elapsed();
+        let base = base.add(time);
+        if sent < self.ignore_until.get() {
+            return;
+        }
+        let mut round = self.round.get();
+        round.time_min = round.time_min.min(time);
+        if sent >= round.start {
+            self.resize(round, base);
+            round = Round::begin();
+        }
+        self.round.set(round);
+    }
+
+    fn resize(&self, round: Round, base: Duration) {
+        let (bytes, target) = (self.bytes.get(), self.policy.target_delay);
+        let is_congested = round.time_min.saturating_sub(base) > target / 4;
+        self.is_congested.set(is_congested);
+        self.is_starting
+            .set(self.is_starting.get() && !is_congested);
+        let wanted = match self.is_starting.get() {
+            true => 2 * bytes,
+            false => {
+                let ratio = (base + target).div_duration_f64(round.time_min).min(2.0);
+                // Half of the step, because its effect shows only in the round after the next.
+                (bytes + (f64::from(bytes) * ratio) as u32 + INCREASE_BYTES) / 2
+            }
+        };
+        let bytes_max = if round.was_full { BYTES_MAX } else { bytes };
+        self.bytes
+            .set(wanted.clamp(self.policy.bytes_min, bytes_max));
+    }
+}
+
+impl Slot<'_> {
+    /// Runs the call that carries the part, and measures its round trip time if it succeeds.
+    pub(super) async fn carry<T, E>(
+        self,
+        base: &BaseDelay,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let sent = Instant::now();
+        let answer = call.await?;
+        self.window.add_sample(sent, base);
+        Ok(answer)
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        let window = self.window;
+        window.in_flight.set(window.in_flight.get() - self.bytes);
+        window.freed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::stream::{StreamExt, repeat};
+
+    /// Sends through one window for `seconds`. Returns the used share of the line, and the longest
+    /// queue after the first ten seconds.
+    async fn simulate(policy: Policy, rate: u32, path_ms: u64, seconds: u64) -> (f64, Duration) {
+        let (window, base) = (Window::new(policy), BaseDelay::default());
+        let (start, path) = (Instant::now(), Duration::from_millis(path_ms));
+        base.add(path);
+        let (free, sent) = (Cell::new(start), Cell::new(0.0));
+        let queue_max = Cell::new(Duration::ZERO);
+        let transmit = async |bytes: u32| {
+            let time = Duration::from_secs(1) * bytes / rate;
+            free.set(free.get().max(Instant::now()) + time);
+            if start.elapsed() > Duration::from_secs(10) {
+                queue_max.set(queue_max.get().max(free.get() - Instant::now()));
+            }
+            tokio::time::sleep_until(free.get() + path).await;
+            sent.set(sent.get() + time.as_secs_f64());
+            Ok::<(), ()>(())
+        };
+        let parts = repeat(()).then(|()| window.reserve(u32::MAX)).map(|slot| {
+            let call = transmit(slot.bytes);
+            slot.carry(&base, call)
+        });
+        let sending = parts.buffer_unordered(PARTS_MAX).count();
+        let _ = tokio::time::timeout(Duration::from_secs(seconds), sending).await;
+        (sent.get() / seconds as f64, queue_max.get())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn window_fills_the_line_and_keeps_the_queue_short() {
+        for (policy, queue_ms_max) in [(Policy::CLIENTS, 200), (Policy::REPAIRS, 120)] {
+            for (rate, path_ms, seconds) in [
+                (250_000, 30, 60),
+                (1_250_000, 2, 60),
+                (1_250_000, 40, 900),
+                (12_500_000, 100, 60),
+            ] {
+                let (used, queue) = simulate(policy, rate, path_ms, seconds).await;
+                let found = format!("{rate} B/s, {path_ms} ms: {used}, {queue:?}");
+                // After a pause, the whole window enters the queue at once.
+                let burst = policy.target_delay + Duration::from_millis(path_ms + 30);
+                let queue_max = burst.max(Duration::from_millis(queue_ms_max));
+                assert!(used > 0.9 && queue < queue_max, "{found}");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repairs_yield_to_a_queue_of_other_traffic() {
+        let (window, base) = (Window::new(Policy::REPAIRS), BaseDelay::default());
+        window.bytes.set(BYTES_MAX);
+        base.add(Duration::from_millis(20));
+        for _ in 0..30 {
+            let sent = Instant::now();
+            tokio::time::sleep(Duration::from_millis(220)).await;
+            window.add_sample(sent, &base);
+        }
+        assert_eq!(window.bytes.get(), Policy::REPAIRS.bytes_min);
+    }
+}
