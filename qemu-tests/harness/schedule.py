@@ -27,7 +27,7 @@ SLOW_FILES = [
     "test_nat.py",
     "test_placement.py", "test_recovery.py", "test_faults.py", "test_full_disk.py", "test_data_safety.py",
     "test_cluster.py", "test_alerts.py", "test_monitoring.py", "test_neighbours.py", "test_home_servers.py",
-    "test_over_ssh.py", "test_idle.py", "test_scripts.py",
+    "test_over_ssh.py", "test_idle.py", "test_scripts.py", "test_slow_lines.py",
 ]
 """These start next, so that no worker runs one of them alone at the end."""
 
