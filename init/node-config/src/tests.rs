@@ -220,8 +220,8 @@ fn a_cluster_member_has_an_address_and_a_capacity() {
     let cluster = NodeConfig::parse(&text).unwrap().cluster;
     assert_eq!(cluster.gossip(), Some("192.168.1.20:3902".parse().unwrap()));
     let alone = text.replace("mesh = \"192.168.1.20:3901\"\n", "");
-    let cluster = NodeConfig::parse(&alone).unwrap().cluster;
-    assert_eq!(cluster.mesh(), Some("[::]:3901".parse().unwrap()));
+    let joining = NodeConfig::parse(&alone).unwrap().cluster;
+    assert_eq!(joining.mesh(), Some("[::]:3901".parse().unwrap()));
     let salvaged = NodeConfig::salvage(&format!("name = 1\n{text}"));
     assert_eq!(salvaged.cluster, cluster);
 }

@@ -62,7 +62,7 @@ impl KnownPaths {
     }
 
     /// Whether a datagram to `address` may reach the member. A private address in another home
-    /// would lead to some device in this one.
+    /// would reach some device in this one.
     pub(crate) fn may_be_at(&self, key: &NodeKey, address: SocketAddr) -> bool {
         match self.current.routes.get(key).map(|route| route.path) {
             _ if !is_private_address(address.ip()) => true,

@@ -13,7 +13,7 @@ impl Candidates {
     /// Adds or confirms an address. Returns whether it is new.
     pub(super) fn learn(&mut self, address: SocketAddr) -> bool {
         let ip = address.ip();
-        // These would lead to the host that dials, or nowhere.
+        // These do not identify another host.
         if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || address.port() == 0 {
             return false;
         }

@@ -104,9 +104,9 @@ impl Links {
         }
     }
 
-    /// Whether `address` leads to this node instead of `to`. Many homes use the same private
+    /// Whether `address` belongs to this node as well as to `to`. Many homes use the same private
     /// addresses.
-    pub(super) fn is_misleading(&self, to: &NodeKey, address: &SocketAddr) -> bool {
+    pub(super) fn is_ambiguous(&self, to: &NodeKey, address: &SocketAddr) -> bool {
         *to != self.topology.own && self.own_addresses.contains(address)
     }
 

@@ -77,7 +77,7 @@ impl State {
     /// Takes the first step on `path` to the node `to`.
     pub(super) fn begin(path: Path, to: NodeKey, links: &mut Links) -> Result<Self, MeshError> {
         let (peer, request, state) = match path {
-            Path::Direct(address) if links.is_misleading(&to, &address) => {
+            Path::Direct(address) if links.is_ambiguous(&to, &address) => {
                 return Err(MeshError::OwnAddress);
             }
             Path::Direct(address) => return Ok(Self::Connecting(sockets::dial(address)?, None)),

@@ -13,7 +13,7 @@ use crate::mesh::Records;
 use crate::tests::{answer, open, received};
 use node::{Node, ask_on, request_as, roster, two};
 use protocol::bus::{BusError, Origin, REMOTE_TIMEOUT_MS};
-use protocol::cluster::{NodeKey, NodeStatus};
+use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::membership::MembershipAnswer;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -353,7 +353,8 @@ fn traffic_between_nodes_is_encrypted() {
     let mut on_the_way = b.entry();
     on_the_way.mesh = address;
     a.set_answer(roster(1, vec![a.entry(), on_the_way]));
-    b.set_answer(roster(1, vec![a.entry(), b.entry()]));
+    // Otherwise `b` could connect back, past the recorder.
+    b.set_answer(roster(1, vec![a.unreachable_entry(), b.entry()]));
     let client = a.open_with_retry("berta");
     let (_, server) = b.accept_client();
     let secret = b"a secret between the voters ".repeat(4_000);
@@ -508,6 +509,7 @@ fn connections_to_a_former_address_are_cut_at_once() {
     passes(&back, &theirs, b"still");
     // A connection to an unchanged address is not cut.
     a.set_answer(roster(3, vec![a.entry(), b.entry()]));
+    std::thread::sleep(Duration::from_millis(2_500)); // the reverse path works before it is applied
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
     a.set_answer(roster(4, vec![a.entry(), b.entry()]));
@@ -522,19 +524,12 @@ fn calls_to_a_revoked_node_fail_at_once() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut entry = b.entry();
     entry.mesh = silent.local_addr().unwrap().to_string();
+    drop(b); // and its links, which would be another path
     a.set_answer(roster(2, vec![a.entry(), entry]));
-    // The bus dials the new address as soon as it has the roster.
-    silent.set_nonblocking(true).unwrap();
-    let limit = Instant::now() + TIMEOUT;
-    let _held = loop {
-        a.ask_on("b", "metadata", "peers");
-        std::thread::sleep(Duration::from_millis(300));
-        if let Ok(accepted) = silent.accept() {
-            break accepted;
-        }
-        assert!(Instant::now() < limit, "the old address is still used");
-        drop(answer(&a.metadata["bus"]));
-    };
+    // The bus tries a link at the new address as soon as it has the roster.
+    let _link = silent.accept().unwrap();
+    a.ask_on("b", "metadata", "peers");
+    let _call = silent.accept().unwrap();
     let begun = Instant::now();
     a.set_answer(roster(3, vec![a.entry()]));
     let refused = answer(&a.metadata["bus"]).unwrap_err();
@@ -597,4 +592,41 @@ fn oversized_frame_on_a_link_is_refused_before_it_is_complete() {
         .unwrap();
     let ended = stream.read_to_end(&mut Vec::new());
     assert!(!matches!(ended, Err(error) if error.kind() == ErrorKind::WouldBlock));
+}
+
+#[test]
+fn unreachable_node_connects_back() {
+    let (a, b) = (Node::start("a", 1), Node::start("b", 2));
+    for node in [&a, &b] {
+        node.set_answer(roster(1, vec![a.entry(), b.unreachable_entry()]));
+    }
+    let client = a.open_with_retry("b");
+    let (accept, server) = b.accept_client();
+    assert!(matches!(accept.origin, Origin::Member { key, .. } if key == a.key));
+    passes(&client, &server, b"hello");
+    passes(&server, &client, b"again");
+}
+
+#[test]
+fn relaying_member_sees_no_plain_text_and_cuts_a_revoked_node() {
+    let [a, b, c] = [("a", 1), ("b", 2), ("c", 3)].map(|(name, seed)| Node::start(name, seed));
+    let (address, seen) = recorder(&c.mesh);
+    let relay = NodeEntry {
+        mesh: address,
+        ..c.entry()
+    };
+    let entries = vec![a.unreachable_entry(), relay, b.unreachable_entry()];
+    for node in [&a, &b, &c] {
+        node.set_answer(roster(1, entries.clone()));
+    }
+    let client = a.open_with_retry("b");
+    let (accept, server) = b.accept_client();
+    assert!(matches!(accept.origin, Origin::Member { key, .. } if key == a.key));
+    let secret = b"a secret between the voters ".repeat(4_000);
+    passes(&client, &server, &secret);
+    let seen = seen.lock().unwrap().clone();
+    assert!(seen.len() > 2 * secret.len(), "it enters and leaves `c`");
+    assert!(!seen.windows(16).any(|part| part == b"a secret between"));
+    c.set_answer(roster(2, entries[..2].to_vec()));
+    assert!(ends(&client) && ends(&server));
 }

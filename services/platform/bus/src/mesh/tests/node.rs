@@ -128,6 +128,14 @@ impl Node {
         }
     }
 
+    /// Its entry without an address, as if it were behind NAT.
+    pub(super) fn unreachable_entry(&self) -> NodeEntry {
+        NodeEntry {
+            mesh: String::new(),
+            ..self.entry()
+        }
+    }
+
     /// Sets the answer of its membership service. The bus requests it about every second.
     pub(super) fn set_answer(&self, answer: MembershipAnswer) {
         *self.answer.lock().unwrap() = answer;

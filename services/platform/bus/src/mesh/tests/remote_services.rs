@@ -222,7 +222,8 @@ fn attempts_for_an_unresponsive_service_are_limited() {
     std::thread::sleep(Duration::from_millis(500));
     listener.set_nonblocking(true).unwrap();
     under_way.extend(std::iter::from_fn(|| listener.accept().ok()));
-    assert!(under_way.len() <= 4, "{} at a time", under_way.len());
+    // Four for the calls, and one for a link.
+    assert!(under_way.len() <= 4 + 1, "{} at a time", under_way.len());
     // No call waits for the unresponsive node any longer, including those with an attempt in
     // progress.
     a.greeter_is_on(None);
