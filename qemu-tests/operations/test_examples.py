@@ -201,7 +201,11 @@ PAGES = {
         },
         skip={"systemctl": SYSTEMD, "rsync": "the tests do not install rsync"},
     ),
-    "docs/operations/cluster.md": Page(copy=TOKENS, retry=("invite", "layout assign")),
+    "docs/operations/cluster.md": Page(
+        before={"--name lille": "ip route add default dev lan"},
+        copy=TOKENS,
+        retry=("invite", "layout assign"),
+    ),
     "docs/operations/containers.md": Page(
         replace={
             "sudo trousseau up": "trousseau up",
