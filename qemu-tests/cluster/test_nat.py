@@ -79,7 +79,9 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
         cluster.wait_until_replicas_match()
         for home in cluster:
             wait_until(lambda: only_relay(home), TIMEOUT, "the only relay is reported")
-            assert "Zone lille is the only way between" in home.trousseau("status").stdout
+            shown = home.trousseau("status").stdout
+            assert "Zone lille is the only way between" in shown and "Any one zone may be lost" not in shown
+            assert "lille" in home.ask("status")["cluster"]["losses"]["service"]
             assert not [row for row in home.ask("caps") if row["alarm"]]
 
         # After a restart without options, a node still knows the router's address.

@@ -1,12 +1,11 @@
 //! The finding for a cluster whose nodes reach each other only through one zone.
 
 use crate::safety::{Finding, Level};
-use console::Console;
 use protocol::paths::OnlyRelay;
 
-pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
-    let only_relay = console::status::paths(console).await.only_relay;
-    let finding = only_relay.map(|OnlyRelay { zone, between: [one, other] }| Finding {
+pub(crate) fn finding(OnlyRelay { zone, between }: OnlyRelay) -> Finding {
+    let [one, other] = between;
+    Finding {
         level: Level::Note,
         subject: "only relay".into(),
         what: format!(
@@ -15,6 +14,5 @@ pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
         todo: format!(
             "Make a node in another zone reachable: start {one} or {other} with `--open-ports`, or set up port forwarding for its mesh port (TCP)."
         ),
-    });
-    Vec::from_iter(finding)
+    }
 }

@@ -183,11 +183,12 @@ pub(crate) fn assess_one(name: &str, usage: Usage, is_capped: bool, damage: Dama
 
 /// Assesses the state of a cluster whose only data is in the store.
 pub(crate) fn assess(safety: &Safety) -> Assessment {
-    assess_as(safety, "data")
+    assess_as(safety, "data", None)
 }
 
-/// Assesses the store. `noun` is what the summary calls its content.
-pub(crate) fn assess_as(safety: &Safety, noun: &str) -> Assessment {
+/// Assesses the store. `noun` is what the summary calls its content. `relay_zone`: the only
+/// zone through which some nodes reach each other.
+pub(crate) fn assess_as(safety: &Safety, noun: &str, relay_zone: Option<&str>) -> Assessment {
     let health = &safety.health;
     let mut assessor = Assessor {
         health,
@@ -197,6 +198,7 @@ pub(crate) fn assess_as(safety: &Safety, noun: &str) -> Assessment {
     };
     let mut data = assessor.blocks();
     let mut service = assessor.shards();
+    service.zones.extend(relay_zone.map(str::to_owned));
     assessor.metadata_in_one_zone(&mut data);
     let lag = assessor.lag(&mut data);
     let uploads = assessor.uploads();

@@ -182,7 +182,7 @@ mod tests {
             is_standalone: false,
             now_ms: 5 * HOUR_MS,
         };
-        servers.amend(assess_as(&cluster(zones).into(), servers.noun()))
+        servers.amend(assess_as(&cluster(zones).into(), servers.noun(), None))
     }
 
     #[test]

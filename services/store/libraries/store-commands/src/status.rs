@@ -96,8 +96,8 @@ impl Membership {
         }
     }
 
-    /// Assesses the store. `name` is this node's; for `noun` see [`safety::assess_as`].
-    fn assess(&self, name: &str, noun: &str) -> Assessment {
+    /// Assesses the store. `name` is this node's; for the rest see [`safety::assess_as`].
+    fn assess(&self, name: &str, noun: &str, relay_zone: Option<&str>) -> Assessment {
         match self {
             Self::Alone {
                 disk,
@@ -111,7 +111,7 @@ impl Membership {
                 let is_capped = backlog.nodes.iter().any(|node| node.is_capped);
                 safety::assess_one(name, *usage, is_capped, damage.clone())
             }
-            Self::Cluster(safety) => safety::assess_as(safety, noun),
+            Self::Cluster(safety) => safety::assess_as(safety, noun, relay_zone),
             Self::Excluded(exclusion) => Assessment::of(Finding {
                 level: Level::OutOfReach,
                 subject: "excluded".into(),
@@ -134,11 +134,12 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))
     };
-    let (store, (fields, notes), servers, applications) = tokio::join!(
+    let (store, (fields, notes), servers, applications, paths) = tokio::join!(
         store,
         auxiliary_checks(console),
         Servers::read(console),
-        Applications::read(console)
+        Applications::read(console),
+        console::status::paths(console)
     );
     let (membership, mut node) = store?;
     for (name, value) in fields
@@ -147,23 +148,26 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
     {
         node.add(name, value);
     }
-    let mut assessment =
-        applications.amend(servers.amend(membership.assess(node.name(), servers.noun())));
+    let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());
+    let store = membership.assess(node.name(), servers.noun(), relay_zone);
+    let mut assessment = applications.amend(servers.amend(store));
+    assessment
+        .findings
+        .extend(paths.only_relay.map(crate::relaying::finding));
     assessment.findings.extend(notes);
     Ok((node, membership, assessment))
 }
 
 /// Output fields and notes that are unrelated to replication: backups, certificates, port
-/// forwarding, reachability, relaying, clocks and policies.
+/// forwarding, reachability, clocks and policies.
 async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
-    let (clocks, policies, backups, survey, ports, tests, relaying) = tokio::join!(
+    let (clocks, policies, backups, survey, ports, tests) = tokio::join!(
         crate::clock::findings(console),
         crate::policy_status::findings(console),
         within(QUERY_TIMEOUT, console.read(request::BackupTimes)),
         Survey::recent(console),
         router::ports(console),
-        reach::recent(console),
-        crate::relaying::findings(console)
+        reach::recent(console)
     );
     let backups = backups.flatten();
     let mut fields: Vec<_> = survey.fields().collect();
@@ -179,15 +183,7 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
     }
     let overdue = Vec::from_iter(backup_times::overdue(backups, runtime::unix_ms()));
     let (ports, tests) = (router::findings(&ports, &tests), reach::findings(&tests));
-    let notes = [
-        overdue,
-        relaying,
-        survey.findings,
-        ports,
-        tests,
-        clocks,
-        policies,
-    ];
+    let notes = [overdue, survey.findings, ports, tests, clocks, policies];
     (fields, notes.concat())
 }
 
