@@ -131,8 +131,10 @@ def exercise_orchestrator(home):
     have their own supervisors. That slows down every call of every service, so this runs while the
     node is idle."""
     with traced(home.pid("orchestrator"), home.own / "calls"):
-        home.kill("metadata")
-        home.wait_until_serving(120)
+        # A client of the orchestrator hangs up. metadata may not have connected yet, the console has.
+        for name in "console", "metadata":
+            home.kill(name)
+            home.wait_until_serving(120)
         (home.data / "counter/large").write_bytes(bytes_of(64 * MIB))
         wait_until(lambda: "more than 1 MiB" in home.log(), 60, "the orchestrator counts the data of a service")
         (home.data / "counter/large").unlink()
