@@ -91,7 +91,12 @@ impl RemoteNodes {
             key: entry.key,
             open,
         };
-        self.mesh.dial(dial, address_of(&entry.mesh), deadline)
+        let address = self
+            .mesh
+            .links
+            .last_reached(&entry.key)
+            .or(address_of(&entry.mesh));
+        self.mesh.dial(dial, address, deadline)
     }
 }
 

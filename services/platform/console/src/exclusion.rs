@@ -18,7 +18,7 @@ pub struct Exclusion {
 
 const NOT_ADMITTED: Exclusion = Exclusion {
     what: "No cluster has admitted this node yet, so it serves no requests.",
-    todo: "`trousseau logs membership` on this node shows the reason. `trousseau invite` on a node of the cluster creates a new invitation, and shows how to start this node with it.",
+    todo: "`trousseau logs bus` on this node shows whether it reaches the cluster, and `trousseau logs membership` whether it was refused. `trousseau invite` on a node of the cluster creates a new invitation; from another home, it needs a public address (`--address`).",
 };
 
 const REMOVED: Exclusion = Exclusion {

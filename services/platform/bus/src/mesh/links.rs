@@ -121,6 +121,11 @@ impl Links {
         peer.is_some_and(|peer| peer.links().next().is_some())
     }
 
+    /// Where a member without a path was reached last. The roster may have only its LAN address.
+    pub(crate) fn last_reached(&self, key: &NodeKey) -> Option<SocketAddr> {
+        self.peers.get(key)?.last_reached()
+    }
+
     /// The address of the outgoing link to a member.
     pub(super) fn direct_address(&self, key: &NodeKey) -> Option<SocketAddr> {
         Some(self.peers.get(key)?.direct()?.remote)
@@ -251,12 +256,7 @@ impl Links {
             Some((sent, at)) => (*sent != shape, now - *at),
             None => (true, Duration::MAX),
         };
-        let is_due = age
-            >= if is_changed {
-                VIEW_INTERVAL_MIN
-            } else {
-                VIEW_INTERVAL_MAX
-            };
+        let is_due = age >= VIEW_INTERVAL_MAX || (is_changed && age >= VIEW_INTERVAL_MIN);
         let message = LinkMessage::View(view);
         // All links carry it, because one may be dead without having timed out.
         let links = self.peers.values_mut().flat_map(Peer::links_mut);

@@ -21,6 +21,8 @@ pub(super) struct Peer {
     /// Its address in the roster.
     listed: Option<SocketAddr>,
     candidates: Candidates,
+    /// The address of the last outgoing link, unless the roster has a newer one.
+    last_reached: Option<SocketAddr>,
     /// At most one for each address family, so that the member sees both addresses of this node.
     outgoing: Vec<Link>,
     /// The oldest first.
@@ -68,6 +70,10 @@ impl Peer {
         self.listed
     }
 
+    pub(super) fn last_reached(&self) -> Option<SocketAddr> {
+        self.last_reached
+    }
+
     /// The addresses that this node has learned.
     pub(super) fn candidates(&self) -> Vec<SocketAddr> {
         self.candidates.sorted()
@@ -78,7 +84,7 @@ impl Peer {
             // A link to the old address is dead.
             self.outgoing
                 .retain(|link| Some(link.remote) != self.listed);
-            self.listed = listed;
+            (self.listed, self.last_reached) = (listed, None);
             self.retry_soon();
         }
     }
@@ -97,6 +103,7 @@ impl Peer {
             self.outgoing
                 .retain(|link| link.remote.is_ipv4() != new.remote.is_ipv4());
             self.outgoing.push(new);
+            self.last_reached = self.direct().map(|link| link.remote);
         }
     }
 
