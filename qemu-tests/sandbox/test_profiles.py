@@ -131,7 +131,7 @@ def exercise_orchestrator(home):
     have their own supervisors. That slows down every call of every service, so this runs while the
     node is idle."""
     with traced(home.pid("orchestrator"), home.own / "calls"):
-        # A client of the orchestrator hangs up. metadata may not have connected yet, the console has.
+        # A client of the orchestrator hangs up: metadata may not have connected yet.
         for name in "console", "metadata":
             home.kill(name)
             home.wait_until_serving(120)
