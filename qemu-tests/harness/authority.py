@@ -1,5 +1,5 @@
-"""A certificate authority that speaks ACME (Debian's `pebble`), behind a proxy that adds what this
-version lacks: profiles, advice on renewals (ARI), and refusals.
+"""An ACME certificate authority (Debian's `pebble`), behind a proxy that adds what this version
+lacks: profiles, renewal information (ARI), and error responses.
 
     with Outside() as outside, Authority(outside, http=80, https=443) as authority:
         Home.start(options=[*outside.options, *authority.options, …])
@@ -59,11 +59,11 @@ class Authority:
         self.contacts = []
         """The contacts in all requests that create or change an account."""
         self.refuse = lambda order: None
-        """Returns the status, the type and the headers of a refusal."""
+        """Returns the status, the type and the headers of an error response."""
         self.renew_now = 0
-        """How many times it suggests an immediate renewal."""
+        """The number of times that the CA suggests an immediate renewal."""
         self.root = own / "root.pem"
-        """The root of the certificates that it issues."""
+        """The root certificate of the issued certificates."""
 
     def __enter__(self):
         with self._log.open("wb") as log:

@@ -1,4 +1,4 @@
-"""A browser that speaks https to a node on the loopback interface, whatever the host's name is."""
+"""An HTTPS client that connects to a node on the loopback interface, for any host name."""
 
 import http.client
 import socket
@@ -7,7 +7,7 @@ from contextlib import closing
 
 
 def connect(port, host, context):
-    """A connection with TLS to this port, as if its address was that of `host`."""
+    """Opens a TLS connection to this loopback port, with `host` as the server name."""
     plain = socket.create_connection(("127.0.0.1", port), timeout=60)
     return context.wrap_socket(plain, server_hostname=host)
 

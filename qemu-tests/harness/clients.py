@@ -14,7 +14,7 @@ from home import TARGET
 from samples import MIB, SIZES, bytes_of
 
 BIN = Path(sys.executable).parent
-"""The clients from PyPI are installed beside the Python interpreter that runs the tests."""
+"""The clients from PyPI are installed next to the Python interpreter that runs the tests."""
 
 JAVASCRIPT = TARGET / "qemu-tests/javascript"
 """The clients from npm are installed here."""
@@ -27,7 +27,7 @@ def need(program):
 
 
 def environment(home, tmp_path):
-    """The environment of a client: the credentials, and nothing of this machine's configuration."""
+    """The environment of a client: the credentials, and none of the host's configuration."""
     return {
         "PATH": f"{BIN}:{os.environ['PATH']}",
         "HOME": str(tmp_path),

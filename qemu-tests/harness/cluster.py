@@ -40,8 +40,8 @@ class Cluster:
         self.homes = []
 
     def add(self, zone, data=None, **options):
-        """Starts one more node, invited by the first, and returns it when it serves. `data` is its
-        data directory instead of a new one. An option whose value is a list is passed once per
+        """Starts one more node, invited by the first, and returns it when it is ready. `data` is an
+        existing data directory to use. An option whose value is a list is passed once per
         element."""
         name = f"n{len(self.homes)}"
         home = self.new_home()
@@ -80,7 +80,7 @@ class Cluster:
         return home
 
     def invitation(self):
-        """A join token of the first node."""
+        """A join token from the first node."""
         return self.homes[0].invitation(MEMBERSHIP_TIMEOUT)
 
     def assign(self, home, within=MEMBERSHIP_TIMEOUT):
@@ -144,8 +144,8 @@ class Cluster:
 
 
 class Writers:
-    """Several clients in the background. Each calls `write(number, turn)` in a loop until the block
-    ends, with `pause` seconds between the calls.
+    """Several clients in the background. Each calls `write(number, turn)` in a loop until the
+    `with` block ends, with `pause` seconds between the calls.
 
     A client stops when a call fails, and then the `with` block fails on exit.
     """
@@ -176,5 +176,5 @@ class Writers:
         for thread in self.threads:
             thread.join()
         if self.failures:
-            # An exception of the block itself is shown before this one.
+            # An exception from the `with` block takes precedence over this one.
             raise BaseExceptionGroup("writers have failed", self.failures)

@@ -15,7 +15,7 @@ from clients import JAVASCRIPT
 from home import free_port
 
 PICTURES = os.environ.get("PICTURES")
-"""A directory for pictures of each view that a test examines."""
+"""A directory for screenshots of each view that a test examines."""
 
 
 def console_options():
@@ -56,7 +56,8 @@ def command(home, key, *words):
 
 
 class Person:
-    """Finds everything by its role and its name, as a screen reader does."""
+    """Drives the browser like a user. Finds elements by ARIA role and name, as a screen reader
+    does."""
 
     def __init__(self, page, key):
         self.page, self.main, self.dialog = page, page.get_by_role("main"), page.get_by_role("dialog")
@@ -75,8 +76,8 @@ class Person:
             self.settle()
 
     def do(self, action, row=None, read=(), **fields):
-        """Opens the dialog of a button, fills it and confirms. Returns the fields `read` of its
-        result; `command` is the one that it has shown."""
+        """Clicks a button, fills in its dialog and confirms. Returns the result fields named in
+        `read`. Stores the command that the dialog displayed in `self.command`."""
         place = self.main.get_by_role("row").filter(has_text=row) if row else self.main
         place.get_by_role("button", name=action, exact=True).click()
         for label, value in fields.items():
@@ -97,8 +98,8 @@ class Person:
         expect(self.main).to_contain_text(text)
 
     def examine(self, name):
-        """The view fits phone and desktop screens, and passes the accessibility checks in both
-        colour schemes."""
+        """Checks that the view fits phone and desktop screens, and passes the accessibility checks
+        in both colour schemes."""
         self.page.evaluate((JAVASCRIPT / "node_modules/axe-core/axe.min.js").read_text())
         both = [(380, "dark"), (1400, "light")]
         for width, scheme in [(380, "light"), (1400, "dark"), *both] if PICTURES else both:

@@ -1,8 +1,8 @@
 """Mixed load for the crash tests, with an exact record of all acknowledged operations.
 
 Each thread writes only its own keys. So it knows every content that a read of a key may return: the
-last acknowledged one, and those of later operations without an answer, which took effect completely
-or not at all.
+last acknowledged one, and those of later operations that got no response, each of which took effect
+completely or not at all.
 """
 
 import random
@@ -36,15 +36,15 @@ WEIGHTS = [1, 4, 6, 6, 4, 2, 1]
 
 
 def body_of(name, size):
-    """Bytes that only this write has: its name, then a slice of the pool whose offset depends on
-    the name."""
+    """Content that is unique to this write: its name, then a slice of the pool whose offset depends
+    on the name."""
     begin = random.Random(name).randrange(len(POOL) - size + 1) if size else 0
     head = name.encode()[:size]
     return head + POOL[begin + len(head):begin + size]
 
 
 def status_of(error):
-    """The HTTP status of an error; 0 if there was no answer."""
+    """The HTTP status of an error; 0 if there was no response."""
     answer = getattr(error, "response", None) or {}
     return answer.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
 
@@ -102,7 +102,7 @@ class Worker(threading.Thread):
 
     def attempt(self, key, content, call):
         """Changes a key and records its new content, or a further possible content if there was no
-        answer."""
+        response."""
         name = content.name if content else ABSENT
         try:
             call()
@@ -152,7 +152,7 @@ class Worker(threading.Thread):
     # Reads.
 
     def read(self, key, settle=False):
-        """Compares an object with its possible contents; returns True if there was an answer."""
+        """Compares an object with its possible contents; returns True if there was a response."""
         possible = dict(self.possible[key])
         try:
             answer = self.client.get_object(Bucket=self.bucket, Key=key)
@@ -179,7 +179,7 @@ class Worker(threading.Thread):
                 f"{key}: {name} has {len(body)} of {len(expected)} bytes, other ones from byte {at} on"
             )
         elif settle or name in list(possible)[1:]:
-            # A value that was read once is committed: older values cannot return.
+            # A value that was read once is committed: older values must not reappear.
             self.possible[key] = {name: possible[name]}
         return True
 
@@ -224,7 +224,7 @@ class Load:
         return self
 
     def stop(self):
-        """Stops the load after the running operations."""
+        """Stops the load once the operations in progress have finished."""
         for worker in self.workers:
             worker.done.set()
         for worker in self.workers:

@@ -1,4 +1,5 @@
-"""Damages a running kernel through QEMU's debugger, which uses GDB's remote serial protocol.
+"""Crashes or hangs a running kernel through QEMU's debugger, which uses GDB's remote serial
+protocol.
 
 This needs no support from the machine's software: it changes registers and memory while the CPUs
 are stopped.
@@ -27,11 +28,11 @@ class Debugger:
         self.ask("qXfer:features:read:target.xml:0,fff")
 
     def ask(self, words):
-        """Sends a packet and returns the text of the answer."""
+        """Sends a packet and returns the text of the reply."""
         data = words.encode()
         self.socket.sendall(b"$" + data + b"#%02x" % (sum(data) % 256))
         while (answer := self._packet()).startswith("T"):
-            pass  # A stop notification can arrive between request and answer.
+            pass  # A stop notification can arrive between request and reply.
         return answer
 
     def _packet(self):

@@ -1,4 +1,5 @@
-"""Mocks of the APIs of DNS providers, after their documentation. Each has the one zone DOMAIN."""
+"""Mocks of the APIs of DNS providers, based on their documentation. Each has a single zone,
+DOMAIN."""
 
 import hashlib
 import json

@@ -17,13 +17,13 @@ STOPPED_MAX_S = 60
 
 
 class Faults:
-    """Injects faults of these `kinds` into `homes`, and repairs all of them at the end. `say` gets
-    a line for each fault."""
+    """Injects faults of these `kinds` into `homes`, and repairs all of them at the end. `say` is
+    called with a log line for each fault."""
 
     def __init__(self, homes, rng, say, kinds=KINDS):
         self.homes, self.rng, self.say, self.kinds = homes, rng, say, kinds
         self.stopped = {}  # pid → when it resumes.
-        self.since = {}  # Number of a node → since when it reaches no other node.
+        self.since = {}  # Node number → time at which it was cut off.
         self.begin = time.monotonic()
         self.down = set()
         self.zones = {}
@@ -59,7 +59,7 @@ class Faults:
         return [number for number in range(len(self.homes)) if number not in self.down]
 
     def record_unreachable(self):
-        """Records since when each node is unreachable, for tests that check `status`."""
+        """Records when each node became unreachable, for tests that check `status`."""
         for number, _ in enumerate(self.homes):
             if number in self.down or self.homes.is_cut_off(number):
                 self.since.setdefault(number, time.monotonic())
@@ -80,7 +80,7 @@ class Faults:
                 os.kill(pid, signal.SIGKILL)
                 self.log(f"n{number}: {name} is killed")
                 if name == "init":
-                    # The node ends with its init.
+                    # The node exits when its init does.
                     home.kill_tree()
                     self.down.add(number)
 
@@ -99,7 +99,7 @@ class Faults:
                 self.log(f"n{number}: {name} is stopped for {seconds} s")
 
     def resume_processes(self, all_of_them=False):
-        """Resumes the processes whose time is over."""
+        """Resumes the processes whose pause has elapsed."""
         for pid, until in list(self.stopped.items()):
             if all_of_them or until <= time.monotonic():
                 del self.stopped[pid]
@@ -130,7 +130,8 @@ class Faults:
         self.kill(self.up())
 
     def restart_some(self):
-        """Usually restarts all nodes: a cluster without a majority can do nothing wrong."""
+        """Usually restarts all nodes: a cluster without a majority makes no progress, so it reveals
+        no bugs."""
         numbers = sorted(self.down)
         self.rng.shuffle(numbers)
         if numbers and self.rng.random() < 0.3:

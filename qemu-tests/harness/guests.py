@@ -26,12 +26,12 @@ HTTPD = "exec httpd -f -p 8080 -h /srv"
 DEBIANS_PYTHON = "/usr/bin/python3"  # the tests may run in another build
 CACHE = TARGET / "qemu-tests/servers"
 UNUSED = re.compile(r"(libllvm\d+|libz3-4|libperl.*|perl.*|locales|libc-l10n|dpkg|tar|passwd)_")
-"""Large packages that only the scripts of packages and PostgreSQL's JIT compiler need."""
+"""Large packages that only package maintainer scripts and PostgreSQL's JIT compiler need."""
 
 
 @contextmanager
 def locked(name):
-    """Only one worker at a time runs a block with this name."""
+    """A lock that lets only one worker at a time run the `with` block with this name."""
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / f"{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -53,12 +53,12 @@ def cached(name, fill):
 
 
 def packages(*names):
-    """Debian's packages with all that they depend on."""
+    """Debian packages with all their dependencies."""
 
     def download(directory):
         (directory / "partial").mkdir(exist_ok=True)
         options = ["-oDir::State::status=/dev/null", f"-oDir::Cache::archives={directory}", "-oDebug::NoLocking=1"]
-        options += [f"-oDir::Cache::srcpkgcache={CACHE}/index"]  # or apt parses its lists each time
+        options += [f"-oDir::Cache::srcpkgcache={CACHE}/index"]  # otherwise apt parses its lists each time
         command = ["apt-get", "install", "-dqqy", "--no-install-recommends", *options, *names]
         with locked("index"):  # All downloads share the index.
             if subprocess.run(command).returncode:  # The package lists are missing or outdated.
@@ -69,8 +69,8 @@ def packages(*names):
 
 
 def python():
-    """Debian's Python and a shell as one archive. Its library is compiled, as the scripts of the
-    packages would do it, so that no test decompresses or compiles it again."""
+    """Debian's Python and a shell as one archive. The standard library is precompiled, as the
+    maintainer scripts would do, so that no test has to decompress or compile it again."""
 
     def unpack(directory):
         tree = directory / "tree"
@@ -95,7 +95,7 @@ def needed(*names):
 
 
 def wheels(name):
-    """An archive with the packages of PyPI that servers/NAME.txt lists, in /app."""
+    """An archive with the PyPI packages that servers/NAME.txt lists, in /app."""
     listed = REPOSITORY / f"qemu-tests/servers/{name}.txt"
 
     def download(directory):
@@ -108,7 +108,7 @@ def wheels(name):
 
 
 def archive(files):
-    """A tar archive. Each value is a content, or a Path as the target of a link."""
+    """A tar archive. Each value is file content, or a Path as the target of a link."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         for name, value in files.items():
@@ -121,8 +121,8 @@ def archive(files):
 
 
 def image(path, script, *layers, as_docker=False, name=None, **more):
-    """Writes an image with BusyBox that runs a script, and keeps /srv. `more` overrides fields of
-    its configuration."""
+    """Writes an image with BusyBox that runs a script, with /srv as a volume. `more` overrides
+    fields of its configuration."""
     [package] = packages("busybox-static")
     base = subprocess.run(["dpkg-deb", "--fsys-tarfile", package], capture_output=True, check=True).stdout
     files, oci = {}, "application/vnd.oci.image"
@@ -164,14 +164,14 @@ def get(address, path="", body=None):
 
 
 def compiled(source, directory):
-    """The static program of a file in C."""
+    """Compiles a C file into a static executable."""
     program = directory / source.stem
     subprocess.run(["cc", "-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o", program, source], check=True)
     return program
 
 
 def probe_in(directory):
-    """A function that does what the query of a request says."""
+    """A function that performs the action named in the query string."""
     return compiled(REPOSITORY / "benches/src/probe.c", directory)
 
 
@@ -182,7 +182,7 @@ def at_free_port(manifest):
 
 
 def counter_in(directory):
-    """Builds the example in C. Returns its manifest and its port."""
+    """Builds the C example. Returns its manifest and its port."""
     compiled(EXAMPLES / "counter.c", directory)
     shutil.copy(EXAMPLES / "counter.toml", directory)
     return directory / "counter.toml", at_free_port(directory / "counter.toml")

@@ -15,7 +15,7 @@ KINDS = ["pages", "blocks", "bytes", "inodes", "copies"]
 PAGE = 4 * KIB
 DISK_MIB = 1536
 ALONE_S = 8
-"""The time for which only two of three nodes run: enough for the election of a new leader."""
+"""How long only two of the three nodes run: long enough to elect a new leader."""
 START_TIMEOUT = 180
 PROGRESS_DELAY = 3
 """The time after which the nodes have exchanged their progress and stored it on disk."""
@@ -121,7 +121,8 @@ class Harm:
     def harm_copies(self):
         """Restores an old copy of the disk in the worst case: the last acknowledged writes are only
         on this disk and on one other, and that node is down when the old copy returns. The third
-        node has heard from this one since the copy was made: otherwise nothing shows its age."""
+        node has heard from this one since the copy was made: otherwise the rollback cannot be
+        detected."""
         behind, knows = self.rng.sample(sorted({0, 1, 2} - {self.number}), 2)
         self.faults.heal()
         self.faults.resume_processes(all_of_them=True)

@@ -59,7 +59,7 @@ class Registers:
             self.answered += operation.end != NEVER
 
     def choose(self, rng):
-        """Returns a random key, and replaces it if it had enough operations."""
+        """Returns a random key, and replaces it if it has reached its operation limit."""
         with self.lock:
             place = rng.randrange(KEYS)
             key = self.active[place]
@@ -122,8 +122,8 @@ class Client(threading.Thread):
         return name, self.registers.new_value(name, self.rng.randint(low, high))
 
     def change(self, key, call, happened, refused=None):
-        """Makes a change and records its result. `refused` makes the operation that a failed
-        condition proves."""
+        """Makes a change and records its result. `refused` builds the operation to record if the
+        precondition fails."""
         begin = time.monotonic()
         try:
             call()
@@ -141,7 +141,8 @@ class Client(threading.Thread):
                 return  # A concurrent write came first; this one did not happen.
             if status in REJECTED:
                 self.registers.add_violation(f"{key}: a valid request was refused: {error}")
-            # It has happened, will happen later, or never happens.
+            # The outcome is unknown: the change has happened, will happen later, or will never
+            # happen.
             return self.registers.record(key, happened(begin, NEVER))
         self.registers.record(key, happened(begin, time.monotonic()))
 
@@ -176,7 +177,7 @@ class Client(threading.Thread):
         self.change(key, lambda: s3.delete_object(Bucket=self.registers.bucket, Key=key), deleted)
 
     def get(self, key, s3):
-        """Reads and records the value; returns True if there was an answer."""
+        """Reads and records the value; returns True if there was a response."""
         begin = time.monotonic()
         try:
             body = s3.get_object(Bucket=self.registers.bucket, Key=key)["Body"].read()
@@ -198,8 +199,8 @@ class Client(threading.Thread):
         return True
 
     def list(self, _key, s3):
-        """Records a listing as one read of every key, by ETag; returns True if there was an
-        answer."""
+        """Records a listing as one read of every key, by ETag; returns True if there was a
+        response."""
         begin = time.monotonic()
         with self.registers.lock:
             keys = sorted(self.registers.keys)

@@ -1,5 +1,5 @@
-"""One real node, started from the built program as a user starts it, with the views of its operator
-and of its clients.
+"""One real node, started from the built program as a user would start it, with methods for the
+operator's commands and for client requests.
 
     with Home.start() as home:
         home.put("hello", b"bytes")
@@ -61,8 +61,7 @@ def program(name="trousseau"):
 
 
 def free_port(*behind):
-    """A port of 127.0.0.1 on which nothing listens now, nor on the ports at the distances `behind`
-    after it."""
+    """A free port on 127.0.0.1. The ports at the offsets `behind` from it are free, too."""
     for _ in PORTS:
         port = random.choice(PORTS)
         with ExitStack() as probes, suppress(OSError):
@@ -73,8 +72,8 @@ def free_port(*behind):
 
 
 def wait_until(condition, within, what, interval_max=POLL_INTERVAL_MAX):
-    """Polls `condition` and returns its first true value; fails after `within` seconds with `what`
-    did not happen. `what` can be a function, which is called then.
+    """Polls `condition` and returns its first true value; fails after `within` seconds with a
+    message that `what` did not happen. `what` can be a function, which is called on failure.
 
     Many conditions start a process or query a whole cluster. The interval is therefore a tenth of
     the time waited so far: short waits stay short, and long ones cost little CPU time."""
@@ -98,7 +97,7 @@ def is_alive(pid):
 
 
 class DidNotStart(Exception):
-    """The program ended, or printed nothing, instead of becoming ready."""
+    """The program exited, or printed nothing, instead of becoming ready."""
 
     def __init__(self, status, log):
         super().__init__(f"exit status {status}\n{log[-4000:]}")
@@ -142,7 +141,7 @@ open_files = 64
 
 
 def hostile_manifest(directory, name, number, attempt, profile, top="", **settings):
-    """Writes the manifest of a service that makes one attempt under the profile of another
+    """Writes the manifest of a service that attempts one action under the profile of another
     service."""
     tables = """
 [[grant]]
@@ -204,9 +203,9 @@ class Home(Store):
     ):
         """`user`: one of USERS. `data`: a directory instead of a new one. `services`: manifests for
         --service. `built`: another build. `web_domains`: a list, even an empty one, enables web
-        sites. `webhooks`: each `NAME=URL`. `mesh`: other nodes can reach it. `open_files`: the
-        host's limit for each process. `host`: the address for clients. `inside`: a prefix for every
-        command that runs it in another network. `options`: further words for `up`."""
+        sites. `webhooks`: each `NAME=URL`. `mesh`: listen for other nodes. `open_files`: the host's
+        limit for each process. `host`: the address for clients. `inside`: a prefix for every
+        command that runs it in another network. `options`: further arguments for `up`."""
         self.user = user
         self.open_files = open_files
         self.host, self.inside = host, list(inside)
@@ -247,7 +246,7 @@ class Home(Store):
     # Starting and stopping.
 
     def run(self, await_ready=True):
-        """Starts the program with this node's data and waits until it reports that it serves."""
+        """Starts the program with this node's data and waits until it reports that it is ready."""
         up = ["up", "--json", "--data", self.data, "--s3", f"{self.host}:{self.port}"]
         with self.log_path.open("ab") as log:
             self.launcher = subprocess.Popen(
@@ -258,7 +257,7 @@ class Home(Store):
             return self
         line = self._read_line(START_TIMEOUT)
         if not line:
-            # The output ends just before the process does.
+            # The output closes just before the process exits.
             with suppress(subprocess.TimeoutExpired):
                 self.launcher.wait(5)
             status = self.launcher.poll()
@@ -295,18 +294,19 @@ class Home(Store):
         return status
 
     def certificate_authority(self, within=30):
-        """The certificate of the local authority in PEM, as soon as it exists."""
+        """The certificate of the local CA in PEM, as soon as it exists."""
         return wait_until(lambda: self.trousseau("certificate", "authority").stdout, within, self.log)
 
     def kill_tree(self):
-        """Sends SIGKILL to the launcher; all processes that it started must end with it."""
+        """Sends SIGKILL to the launcher; all processes that it started must exit with it."""
         self.launcher.kill()
         self.launcher.wait()
         self.launcher.stdout.close()
 
     @contextmanager
     def paused(self):
-        """Stops all processes of the node during the block, as for a snapshot of its disk."""
+        """Stops all processes of the node during the `with` block, as for a snapshot of its
+        disk."""
         pids = [int(pid) for pid in self._tree()]
         for pid in pids:
             with suppress(ProcessLookupError):  # A short-lived process of a guest.
@@ -349,8 +349,8 @@ class Home(Store):
         self.end()
 
     def leave_unfinished_keyspace(self):
-        """Creates what a power cut leaves of metadata's database while a keyspace is being created;
-        returns its directory."""
+        """Simulates a power cut while metadata's database creates a keyspace; returns the
+        keyspace's directory."""
         keyspaces = self.data / "metadata/db/keyspaces"
         owner = keyspaces.stat()
         unfinished = keyspaces / "9999"
@@ -368,7 +368,7 @@ class Home(Store):
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within)
 
     def ask(self, *words):
-        """Runs a command with --json; returns the parsed answer, and fails if the command does."""
+        """Runs a command with --json; returns the parsed output, and fails if the command does."""
         done = self.trousseau(*words, "--json")
         assert done.returncode == 0, f"trousseau {' '.join(map(str, words))}: {done.stderr}"
         return json.loads(done.stdout)
@@ -398,7 +398,7 @@ class Home(Store):
 
     @contextmanager
     def without_restarts(self):
-        """No process may restart during the block."""
+        """Asserts that no process restarts during the `with` block."""
         before = self.restarts()
         yield
         assert self.restarts() == before, f"a process was restarted during these tests: {self.services()}"
@@ -442,7 +442,8 @@ class Home(Store):
         return self.log_path.read_text(errors="replace")
 
     def keep_log(self):
-        """Keeps the log for the report of a failed test, because this node is removed before."""
+        """Saves the log for the failure report, because this node is removed before the report is
+        written."""
         Home.last_output = (
             (Home.last_output or "") + f"{self.own.name}:\n" + "\n".join(self.log().splitlines()[-150:]) + "\n"
         )
@@ -457,12 +458,12 @@ class Home(Store):
 
     @property
     def address(self):
-        """The address of S3, for a socket."""
+        """The S3 socket address."""
         return (self.host, self.port)
 
     @property
     def url(self):
-        """The URL of S3, for a client."""
+        """The S3 endpoint URL."""
         return self.ready["s3"]
 
     def client(self, key=None, url=None, **config):
@@ -495,7 +496,7 @@ class Home(Store):
 
     def wait_until_serving(self, within=START_TIMEOUT):
         """Waits until objects of three size classes can be written and read, and the web service
-        answers if there is one; returns the seconds that it took."""
+        responds if there is one; returns the elapsed seconds."""
         begin = time.monotonic()
 
         def serves():
@@ -508,7 +509,7 @@ class Home(Store):
                 return self.web_port is None or self.visit("nobody.example")[0] == 404
             except AssertionError:
                 raise
-            except Exception:  # After any client error: it does not serve yet.
+            except Exception:  # Any client error means that it is not ready yet.
                 return False
 
         wait_until(serves, within, "the node serves again")

@@ -1,8 +1,8 @@
-"""Images in the format of `docker save`, built from packages of Debian and conda-forge.
+"""Images in the format of `docker save`, built from Debian and conda-forge packages.
 
 An image has a layer with a Debian base system, one with its packages, and one with the files of
-guests/images/NAME. No script of a package runs, so these files include all configuration. Layers
-are copied from archive to archive, which keeps owners and modes and needs no root.
+guests/images/NAME. No maintainer script runs, so these files include all configuration. Layers are
+copied from archive to archive, which keeps owners and modes and needs no root.
 """
 
 import hashlib
@@ -42,7 +42,7 @@ def fingerprint(*values: object) -> str:
 
 
 def add(tar: tarfile.TarFile, name: str, value: bytes | Path | None, mode: int = 0o755, owner: int = 0) -> None:
-    """Adds a file with a content, a link to a Path, or a directory for None."""
+    """Adds a file (for content), a symlink (for a Path) or a directory (for None)."""
     entry = tarfile.TarInfo(name)
     entry.mode, entry.uid, entry.gid = mode, owner, owner
     if isinstance(value, bytes):
@@ -122,7 +122,7 @@ def program(package: str, name: str) -> list[str]:
 
 
 def conda(*specifications: str) -> Path:
-    """A directory with packages of conda-forge, without their dependencies."""
+    """A directory with conda-forge packages, without their dependencies."""
     if not shutil.which("micromamba"):
         pytest.skip("micromamba is not installed")
 
@@ -150,7 +150,7 @@ def copied(name: str, sources: dict[str, Path]) -> Path:
 
 
 def own_files(name: str, users: dict[str, tuple[int, str]], directories: dict[str, str]) -> Path:
-    """A layer with guests/images/NAME, the users, and directories by the name of their owner."""
+    """A layer with guests/images/NAME, the users, and directories, keyed by owner name."""
     users = USERS | users
     files = {
         str(path.relative_to(FILES / name)): path.read_bytes() if path.is_file() else None
@@ -314,13 +314,14 @@ def java() -> Path:
 
 
 def dotnet() -> Path:
-    """An ASP.NET Core application. The compiler runs alone, because `dotnet build` needs NuGet."""
+    """An ASP.NET Core application. The compiler is invoked directly, because `dotnet build` needs
+    NuGet."""
     home = conda("dotnet-runtime=8.0", "dotnet-aspnetcore=8.0", "dotnet-sdk=8.0") / "lib/dotnet"
     source = FILES / "dotnet/app/Server.cs"
 
     def compile_server(directory: Path) -> None:
         [compiler] = home.glob("sdk/*/Roslyn/bincore/csc.dll")
-        # The paths are relative, because the compiler takes a "=" in them for an alias.
+        # The paths are relative, because the compiler interprets a "=" in a path as an alias.
         references = [f"-r:{library.relative_to(home)}" for library in home.glob("shared/*/*/*.dll")]
         command = [home / "dotnet", compiler, "-nologo", f"-out:{directory}/Server.dll", *references, source]
         subprocess.run(command, cwd=home, env=os.environ | {"DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1"}, check=True)

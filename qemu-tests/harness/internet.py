@@ -1,4 +1,4 @@
-"""A small internet in network namespaces of the test's own, with a name server (Knot). It has no
+"""A small simulated internet in private network namespaces, with a name server (Knot). It has no
 connection to the host's network.
 
     with Internet() as internet, Router(internet) as router:
@@ -38,12 +38,13 @@ def entered(namespace):
 
 
 def host_network():
-    """Returns this thread to the network in which the tests were started, for a block."""
+    """Moves this thread back to the tests' original network namespace during the `with` block."""
     return entered(HOST_NETWORK)
 
 
 class Network(ExitStack):
-    """One namespace, which ends with the processes that were started in it."""
+    """One network namespace. The processes that were started in it are stopped when it is
+    removed."""
 
     def __init__(self):
         super().__init__()
@@ -82,8 +83,8 @@ class Network(ExitStack):
 
     @contextmanager
     def entered(self):
-        """The sockets, threads and processes that this thread makes in the block are in this
-        network."""
+        """The sockets, threads and processes that this thread creates in the `with` block are in
+        this network."""
         with open(f"/proc/{self.pid}/ns/net") as here, entered(here.fileno()):
             yield
 
@@ -131,18 +132,18 @@ zone:
         )
 
     def set_records(self, name, *addresses):
-        """Replaces them by hand."""
+        """Replaces the records of a name directly on the name server."""
         name = f"{name}.{DOMAIN}."
         added = "".join(f"add {name} 60 {'AAAA' if ':' in one else 'A'} {one}\n" for one in addresses)
         self.run("knsupdate", "-v", "-y", KEY, text=f"server {SERVERS}\nzone {DOMAIN}.\ndel {name}\n{added}send\n")
 
     def client(self, *words, check=True):
-        """Runs a program that asks this name server."""
+        """Runs a program that uses this name server."""
         (self.own / "resolv.conf").write_text(f"nameserver {SERVERS}\n")
         script = f"mount --bind {self.own}/resolv.conf /etc/resolv.conf"
         script += f' && exec env -i PATH="$PATH" HOME={self.own} "$@"'
         return self.run("unshare", "--mount", "sh", "-c", script, "sh", *words, check=check)
 
     def fetch(self, *words):
-        """What curl prints; None if it fails."""
+        """The output of curl; None if it fails."""
         return self.client("curl", "-sS", "--connect-timeout", "10", "--max-time", "60", *words, check=False)

@@ -20,11 +20,11 @@ histories."""
 
 @dataclass(frozen=True)
 class Operation:
-    """One call of one client, from `begin` to `end` (`NEVER` without an answer: it may take effect
-    at any later time, or not at all).
+    """One call of one client, from `begin` to `end` (`NEVER` if there was no response: it may take
+    effect at any later time, or not at all).
 
     It can take effect if the register meets `needs`, which is `("is", value)`, `("is not", value)`
-    or ANY. Then the register `becomes` a value or keeps its own (KEEP).
+    or ANY. The register then takes the value `becomes`, or is unchanged (KEEP).
     """
 
     what: str
@@ -83,8 +83,8 @@ def merge_unread_values(history):
 
 def candidates(operations, done, first, value):
     """The operations that can be next, each with the register's value afterwards. An operation
-    cannot be next if it began after the end of another one that has not happened yet. Those with an
-    answer come first, the earliest end first."""
+    cannot be next if it began after the end of another one that has not happened yet. Those with a
+    response come first, the earliest end first."""
     possible, until = [], NEVER
     for number in range(first, len(operations)):
         operation = operations[number]
@@ -99,8 +99,8 @@ def candidates(operations, done, first, value):
     for number, then in after:
         operation = operations[number]
         if operation.end == NEVER:
-            # An operation without an answer can be left out if it changes nothing. Of two that do
-            # the same, only the first has to be tried.
+            # An operation without a response can be left out if it changes nothing. Of two
+            # equivalent ones, only the first has to be tried.
             same = (operation.needs, operation.becomes)
             if then in (None, value) or same in unanswered:
                 continue
@@ -167,22 +167,22 @@ def deleted(begin, end):
 
 
 def created(value, begin, end):
-    """A put with `If-None-Match: *` that was answered with 200, or not at all."""
+    """A put with `If-None-Match: *` that got status 200 or no response."""
     return Operation(f"create {value}", begin, end, ("is", ABSENT), value)
 
 
 def not_created(begin, end):
-    """The same put, answered with 412."""
+    """The same put with status 412."""
     return Operation("create: there is one", begin, end, ("is not", ABSENT), KEEP)
 
 
 def replaced(old, value, begin, end):
-    """A put with If-Match that was answered with 200, or not at all."""
+    """A put with If-Match that got status 200 or no response."""
     return Operation(f"replace {old} by {value}", begin, end, ("is", old), value)
 
 
 def not_replaced(old, begin, end):
-    """The same put, answered with 412 or 404."""
+    """The same put with status 412 or 404."""
     return Operation(f"replace {old}: it is another", begin, end, ("is not", old), KEEP)
 
 

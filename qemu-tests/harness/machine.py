@@ -6,7 +6,7 @@ as a PC does.
         machine.press_power_button()
         machine.wait_until_off()
 
-The machine has only the content of the image. Tests see its serial console, its S3 and its ssh
+The machine has only the content of the image. Tests see its serial console, its S3 and ssh services
 through forwarded ports of 127.0.0.1, and its power button. QEMU is killed only by the pid that the
 test started.
 """
@@ -34,7 +34,7 @@ SECRET_KEY = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 
 BOOT_TIMEOUT = 240
 POWER_OFF_TIMEOUT = 120
-"""Seconds, for an emulated CPU on a busy machine; the measured times are printed."""
+"""Timeouts in seconds, for an emulated CPU on a busy machine; the measured times are printed."""
 
 READY = re.compile(r"trousseau: ready name=(\S+) s3=(\S+)")
 SERVES = re.compile(r"trousseau: boot took (\d+) ms, of which (\d+) ms in init")
@@ -43,10 +43,10 @@ FIRMWARE_LINE = "BdsDxe: starting "
 
 WITHOUT_TSC = "-tsc,-tsc-deadline"
 BOARD = "q35,hpet=off"
-"""The machines lack two clocks. The kernel measures the speed of the time stamp counter against
-another timer. If the emulation is preempted, the result is wrong by a factor, and so is the
-kernel's clock. An emulated HPET that misses its own first tick never ticks. Without them, the
-kernel uses the ACPI timer and the i8254."""
+"""Two clock sources are disabled, the TSC and the HPET. The kernel measures the speed of the time
+stamp counter against another timer. If the emulation is preempted, the result is wrong by a factor,
+and so is the kernel's clock. An emulated HPET that misses its own first tick never ticks. Without
+them, the kernel uses the ACPI timer and the i8254."""
 
 DISKS = {
     "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on"],
@@ -220,9 +220,9 @@ class Machine(Store):
         return match
 
     def wait_until_ready(self):
-        """Waits until the machine reports that it serves, and keeps the boot times: `boot_s` since
-        the kernel's first line, measured here, and `kernel_ms` and `init_ms` since the start of the
-        kernel and of init, measured by the machine."""
+        """Waits until the machine reports that it is ready, and keeps the boot times: `boot_s`
+        since the kernel's first line, measured here, and `kernel_ms` and `init_ms` since the start
+        of the kernel and of init, measured by the machine."""
         self.wait_until_console(KERNEL_ENTRY)
         begin = time.monotonic()
         self.firmware_s = begin - self.switched_on
@@ -269,7 +269,7 @@ class Machine(Store):
 
     def wait_until_ready_again(self):
         """Waits for the next boot. Connections of the previous boot are unusable: QEMU keeps them
-        open, but the machine does not know them."""
+        open, but the machine has lost their state."""
         self.wait_until_console(FIRMWARE_LINE)
         self._s3 = None
         self.switched_on = time.monotonic()
@@ -359,5 +359,5 @@ def ssh_key(name="admin"):
 
 
 def public(key):
-    """The line for node.toml with the public key."""
+    """The public key, as a line for node.toml."""
     return key.with_suffix(".pub").read_text().strip()

@@ -21,7 +21,7 @@ class Mixture(Cluster):
 
     @contextmanager
     def without(self, home):
-        """During the block, clients avoid this node, which is about to restart."""
+        """During the `with` block, clients avoid this node, which is about to restart."""
         self.away.add(home)
         try:
             yield
@@ -43,8 +43,8 @@ class Mixture(Cluster):
     def wait_until_caught_up(self):
         """Waits until all nodes are alive, and the replicas that are missing now have been made.
 
-        The number `behind` cannot show this while clients delete. Release 0.1 removes garbage at
-        other moments than its neighbours, and counts the difference as missing blocks.
+        The `behind` counter cannot show this while clients delete. Release 0.1 collects garbage at
+        different times than its peers, and counts the difference as missing blocks.
         """
         self.wait_until_each_reports(state="alive")
         for home in self:

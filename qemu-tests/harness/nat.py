@@ -28,7 +28,7 @@ table inet nat {{
 
 
 class NatHome(Network):
-    """A router with its LAN. It belongs to `internet`, and ends with it."""
+    """A router with its LAN. It belongs to `internet`, and is removed with it."""
 
     def __init__(self, internet, number, forwarded=False, carrier_grade=False, ipv4=True, ipv6=False, udp=True):
         """`forwarded`: the mesh port (TCP) of the first computer is open, over IPv4 and IPv6.
@@ -106,7 +106,8 @@ def rules(address, forwarded=False, udp=True, is_symmetric=False):
 
 
 class NatCluster(Cluster):
-    """Each node is named after its zone unless it gets a name, and has `computer`, its network."""
+    """Each node is named after its zone unless a name is given. Its attribute `computer` is its
+    network namespace."""
 
     def join(self, place, zone, name=None, inviter=0, invite=(), options=()):
         """Starts a node on a new computer in the home `place`. `invite`: options for `invite`."""

@@ -22,7 +22,7 @@ from aiosmtpd.smtp import AuthResult
 from home import free_port
 
 DOMAIN = "example.test"
-"""Each name below it has the address 127.0.0.1. Other names do not exist."""
+"""Each name in this domain has the address 127.0.0.1. Other names do not exist."""
 
 
 class Outside:
@@ -36,24 +36,24 @@ class Outside:
         self.nameserver = f"127.0.0.1:{self._socket.getsockname()[1]}"
         self.options = ["--nameserver", self.nameserver, "--authorities", str(self.authorities)]
         self.asked = []
-        """The names that the name server was asked for."""
+        """The names that the name server has been queried for."""
         self.texts = lambda name: []
         """Returns the TXT records of a name."""
 
     def tls(self, host=f"*.{DOMAIN}", **validity):
-        """The context of a server with a certificate for this host."""
+        """The TLS context of a server with a certificate for this host."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._authority.issue_cert(host, **validity).configure_cert(context)
         return context
 
     def write_certificate(self, host, chain, key):
-        """Writes the files of a server with a certificate for this host."""
+        """Writes a server certificate for this host, and its key."""
         issued = self._authority.issue_cert(host)
         chain.write_bytes(b"".join(pem.bytes() for pem in issued.cert_chain_pems))
         issued.private_key_pem.write_to_path(str(key))
 
     def client_tls(self):
-        """The context of a client that accepts these certificates."""
+        """The TLS context of a client that accepts these certificates."""
         return ssl.create_default_context(cafile=str(self.authorities))
 
     def __enter__(self):
@@ -89,8 +89,8 @@ class Outside:
 
 
 class WebServer(ThreadingHTTPServer):
-    """Answers over TLS by `answer(request, body)`, which returns status, headers and body. Without
-    `tls` it hangs up."""
+    """An HTTPS server. The callback `answer(request, body)` returns status, headers and body.
+    Without `tls`, it closes each connection."""
 
     def __init__(self, address, tls, answer, keep_alive=False):
         class Handler(BaseHTTPRequestHandler):
@@ -126,7 +126,7 @@ class WebServer(ThreadingHTTPServer):
 
 
 class MailRelay:
-    """Accepts mail of one user by SMTP over TLS, and keeps it."""
+    """Accepts mail from one user by SMTP over TLS, and stores it."""
 
     USER, PASSWORD = f"node@{DOMAIN}", "open sesame"
 
@@ -147,7 +147,7 @@ class MailRelay:
         )
         scheme = "smtps" if tls == "implicit" else "smtp"
         self.url = f"{scheme}://{self.USER}:{self.PASSWORD.replace(' ', '%20')}@{host}:{self._controller.port}"
-        """Of the relay, with its user; the recipients follow."""
+        """The relay's URL, including its credentials. The caller appends the recipients."""
 
     def _log_in(self, _server, _session, _envelope, _mechanism, login):
         self.logins += 1

@@ -2,8 +2,8 @@
 flushes of a machine.
 
 QEMU's driver `blklogwrites` logs each write and each flush in the order in which the disk finished
-them (in the format of Linux's dm-log-writes). A disk may lose any write that no flush followed, and
-may have kept any other: `CutDisk.after` chooses.
+them (in the format of Linux's dm-log-writes). A disk may lose any write that no flush followed, or
+may keep it: `CutDisk.after` chooses at random.
 """
 
 import os
@@ -36,7 +36,7 @@ class WriteLog:
         self.path = Path(path)
 
     def position(self):
-        """The present size of the log. Everything that the machine has acknowledged so far depends
+        """The current size of the log. Everything that the machine has acknowledged so far depends
         only on entries before this position."""
         return os.stat(self.path).st_size
 
@@ -62,8 +62,8 @@ class WriteLog:
 
 
 class CutDisk:
-    """The disk before the log began, and the log: makes the disks that cuts may leave, from the
-    first cut to the last."""
+    """Builds the disk images that power cuts may leave, from the initial disk and the write log, in
+    the order of the cuts."""
 
     def __init__(self, before, log):
         self.log = log
@@ -86,8 +86,8 @@ class CutDisk:
         be requested in ascending order.
 
         All writes before the last flush are there. Each later write, which the disk held in its
-        cache, is there, missing, or torn at a sector: so later ones may have arrived before earlier
-        ones.
+        cache, is complete, missing, or torn at a sector boundary. Writes can therefore appear
+        reordered.
         """
         flushed = max((number + 1 for number in self.flushes() if number < cut), default=0)
         assert flushed >= self.applied, "cuts must be requested in ascending order"

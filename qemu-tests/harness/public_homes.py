@@ -1,5 +1,5 @@
 """A cluster whose nodes are behind home routers, with a CA and a name server on the simulated
-internet between them. Inside the block, the test itself runs on that internet."""
+internet between them. Inside the `with` block, the test itself runs on that internet."""
 
 import time
 from contextlib import ExitStack, contextmanager
@@ -51,7 +51,7 @@ class PublicHomes(Cluster):
         return f"{self.router.node}:3901"
 
     def publish(self, home):
-        """Publishes one page. Returns the answer, with the seconds of the command."""
+        """Publishes one page. Returns the command's output and its duration in seconds."""
         home.put("index.html", PAGE, bucket="photos", ContentType="text/html")
         begin = time.monotonic()
         return home.ask("publish", "photos") | {"seconds": time.monotonic() - begin}

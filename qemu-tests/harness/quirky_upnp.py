@@ -3,7 +3,7 @@
 - It ignores unicast searches, and answers multicast searches from a random port.
 - Another host answers each search first.
 - Its first WAN connection is down, but reports its last address and accepts mappings.
-- It knows the header `SOAPAction` only in this spelling.
+- It accepts the header `SOAPAction` only in this spelling.
 """
 
 import re

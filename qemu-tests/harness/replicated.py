@@ -1,4 +1,5 @@
-"""A small replicated application that runs shell commands, and where an application runs."""
+"""A small replicated application that runs shell commands, and helpers that find the node on which
+an application runs."""
 
 import http.client
 import json
@@ -16,7 +17,7 @@ FAILOVER_TIMEOUT = 120
 
 
 def shell_image(path, before="", **options):
-    """An image whose web server runs the body of a request as a script. `before` runs at its start.
+    """An image whose web server runs the body of a request as a script. `before` runs at startup.
     Its volume is /srv."""
     return image(path, f"{before}\n{SERVE}", {"www/cgi-bin/sh": SHELL}, **options)
 

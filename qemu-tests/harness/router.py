@@ -32,8 +32,8 @@ table inet filter {
 
 class Router(Network):
     def __init__(self, internet, number=7, public=None, port_control=True, upnp=True, low_ports=True):
-        """`number`: in all its addresses. `public`: another address at the provider.
-        `port_control`: it speaks PCP and NAT-PMP. `low_ports`: it forwards ports below 1024."""
+        """`number`: part of all its addresses. `public`: overrides its WAN address. `port_control`:
+        enables PCP and NAT-PMP. `low_ports`: allows forwarding of ports below 1024."""
         super().__init__()
         self.internet, self.number, self.port_control, self.upnp = internet, number, port_control, upnp
         self.rules = "" if low_ports else DEFAULT_RULES

@@ -1,4 +1,4 @@
-"""Test data (bytes and names), and the common way to expect a refusal."""
+"""Test data (bytes and names), and a helper that expects an S3 error."""
 
 import random
 from contextlib import contextmanager
@@ -18,7 +18,7 @@ SIZES = [
     0, 1, 15, 4 * KIB, INLINE_MAX, INLINE_MAX + 1, 40_000, PACKED_MAX, PACKED_MAX + 1, 128 * KIB + 1,
     MIB, BLOCK_MAX - 1, BLOCK_MAX, BLOCK_MAX + 1, 2 * BLOCK_MAX + PACKED_MAX, 11 * MIB + 7,
 ]
-"""Both sides of every limit between the ways to store an object."""
+"""Sizes on both sides of each threshold between storage formats."""
 
 ODD_KEYS = [
     "plain", "with space", " leading space", "trailing space ", "  ", "a+b", "a%b", "a%2Fb",
@@ -44,8 +44,8 @@ def bytes_of(size, seed=0):
 
 @contextmanager
 def refused(code, status=None):
-    """Expects the client's call in the block to be refused with this code (for HEAD, whose answer
-    has no body, the status)."""
+    """Expects the call in the `with` block to fail with this error code (for HEAD, whose response
+    has no body, with this status)."""
     with pytest.raises(ClientError) as caught:
         yield caught
     answer = caught.value.response

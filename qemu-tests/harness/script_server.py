@@ -1,4 +1,4 @@
-"""A web application for test_servers.py. It knows nothing of Trousseau."""
+"""A web application for test_servers.py. It does not depend on Trousseau."""
 
 import http.server
 import json
@@ -6,7 +6,7 @@ import json
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
-        """Runs the body as Python. Answers with its variable `result`, or with its error."""
+        """Runs the body as Python. Responds with its variable `result`, or with its error."""
         names = {}
         try:
             exec(self.rfile.read(int(self.headers["Content-Length"])), names)

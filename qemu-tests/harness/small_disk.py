@@ -18,7 +18,7 @@ from samples import MIB
 
 DISK_MIB = 768
 BYTES_PER_INODE = 65_536
-"""The ratio on a machine that boots the image (init/machine/ext4/make-template.py)."""
+"""The same ratio as on an appliance (init/machine/ext4/make-template.py)."""
 
 
 class Disk:
@@ -44,7 +44,7 @@ class Disk:
         return ["mount", "-o", "loop", self.image, self.path]
 
     def _unmount(self):
-        # The last process of a killed node may still be ending.
+        # The last process of a killed node may still be exiting.
         wait_until(
             lambda: subprocess.run(["umount", self.path], capture_output=True).returncode == 0,
             STOP_TIMEOUT,
@@ -61,7 +61,7 @@ class Disk:
 
     @contextmanager
     def frozen(self):
-        """Every write to the disk hangs until the end of the block."""
+        """Every write to the disk hangs until the end of the `with` block."""
         subprocess.run(["fsfreeze", "--freeze", self.path], check=True)
         try:
             yield

@@ -1,4 +1,4 @@
-"""OpenSSH's own client for a node, with keys made for one test run.
+"""A node with the real OpenSSH client, with keys made for one test run.
 
     with SshHome.start(keys=Keys(directory)) as home:
         assert home.ssh("status").returncode == 0
@@ -11,7 +11,8 @@ from pathlib import Path
 from home import NOBODY, Home, free_port, wait_until
 
 ROLES = {"admin": "admin", "inspect": "inspect", "rsa": "admin", "ecdsa": "inspect", "no-role": "", "weak": "admin"}
-"""Name of each authorised key → the role in front of it. `unknown` is in no line."""
+"""Name of each authorised key → the role that prefixes its line. The key `unknown` is not
+authorised."""
 
 KINDS = {"rsa": ["rsa", "-b", "3072"], "ecdsa": ["ecdsa", "-b", "384"], "weak": ["rsa", "-b", "1024"]}
 

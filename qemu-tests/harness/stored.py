@@ -22,7 +22,7 @@ from samples import MIB, PART_MIN, bytes_of, refused
 RELEASED = REPOSITORY / "qemu-tests/released"
 RELEASE_0_1, RELEASE_0_2 = "85fcad5", "ad8588a"
 CLUSTER_PORT = 3990
-"""Nodes on one machine know each other by ports that follow this one."""
+"""The base port of a stored cluster. Its nodes find each other on the ports that follow it."""
 FREE_PORT_TIMEOUT = 300
 ALIAS = "www.example.org"
 QUOTA_OBJECTS = 1_000

@@ -1,4 +1,5 @@
-"""A user's shell on a computer without a network connection, for commands as people type them.
+"""A user's shell on a computer without a network connection, which runs commands as a user would
+type them.
 
     with Terminal() as terminal:
         terminal.type("trousseau up")

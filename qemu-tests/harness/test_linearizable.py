@@ -1,4 +1,4 @@
-"""The linearizability checker accepts valid histories and refuses all others."""
+"""The linearizability checker accepts valid histories and rejects all others."""
 
 import random
 
@@ -28,7 +28,7 @@ from linearizable import (
     [wrote("a", 0, 3), read(ABSENT, 1, 2)],
     [wrote("a", 0, 3), read("a", 1, 2)],
     [wrote("a", 0, 9), wrote("b", 0, 9), read("b", 1, 2), read("a", 3, 4)],
-    # Without an answer: at any time, or never.
+    # Without a response: at any time, or never.
     [wrote("a", 0, NEVER), read(ABSENT, 1, 2), read("a", 3, 4)],
     [wrote("a", 0, NEVER), read(ABSENT, 1, 2), read(ABSENT, 3, 4)],
     [wrote("a", 0, 1), deleted(2, NEVER), read("a", 3, 4), read(ABSENT, 5, 6), read(ABSENT, 7, 8)],
@@ -44,7 +44,7 @@ def test_linearizable_histories_are_accepted(history):
 
 
 @pytest.mark.parametrize("history", [
-    # Lost, stale, never written, and returned values.
+    # Lost writes, stale reads, values that were never written, and old values that reappear.
     [wrote("a", 0, 1), read(ABSENT, 2, 3)],
     [wrote("a", 0, 1), wrote("b", 2, 3), read("a", 4, 5)],
     [read("a", 0, 1)],
@@ -52,7 +52,7 @@ def test_linearizable_histories_are_accepted(history):
     [wrote("a", 0, 1), deleted(2, 3), read("a", 4, 5)],
     [wrote("a", 0, 9), read("a", 1, 2), read(ABSENT, 3, 4)],
     [wrote("a", 0, 9), wrote("b", 0, 9), read("b", 1, 2), read("a", 3, 4), read("b", 5, 6)],
-    # A write without an answer happens at most once.
+    # A write without a response happens at most once.
     [wrote("a", 0, NEVER), wrote("b", 1, 2), read("a", 3, 4), wrote("c", 5, 6), read("a", 7, 8)],
     # Conditions.
     [created("a", 0, 1), created("b", 2, 3)],
@@ -84,7 +84,7 @@ def simulated_history(rng, operations, clients=5):
         if kind == "read":
             history.append(read(value, begin, end))
         elif lost and rng.random() < 0.5:
-            history.append(wrote(new, begin, NEVER))  # It has no answer, and did not happen.
+            history.append(wrote(new, begin, NEVER))  # It got no response, and did not happen.
         elif kind == "create" and value != ABSENT:
             history.append(not_created(begin, end))
         else:

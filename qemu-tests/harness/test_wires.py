@@ -1,4 +1,4 @@
-"""The emulated links between nodes: each fault does what it says, only in its direction, and
+"""The emulated links between nodes: each fault works as specified, only in its direction, and
 everything is removed at the end."""
 
 import os
@@ -37,7 +37,7 @@ def send(ends, one, other, count=1):
 
 
 def received(end, quiet_for=0.5):
-    """All packets until none has come for a while."""
+    """Receives packets until none has arrived for a while."""
     end.settimeout(quiet_for)
     came = []
     try:

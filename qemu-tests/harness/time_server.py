@@ -11,8 +11,8 @@ TO_UNIX = 2_208_988_800
 
 
 class TimeServer:
-    """`address` is the value for the machine's node.toml. `refusal`: a code of RFC 5905, 7.4,
-    instead of the time."""
+    """`address` is the value for the machine's node.toml. `refusal`: a kiss-o'-death code (RFC
+    5905, 7.4) to send instead of the time."""
 
     def __init__(self, ahead_s=0, refusal=None):
         self.ahead_s, self.refusal = ahead_s, refusal
@@ -33,5 +33,5 @@ class TimeServer:
                 )
                 continue
             now = struct.pack("!Q", int((time.time() + self.ahead_s + TO_UNIX) * (1 << 32)))
-            # Version 4, a server's answer, stratum 2; the request's own time is returned.
+            # Version 4, server mode, stratum 2; the request's timestamp is echoed.
             self.socket.sendto(bytes([0x24, 2, 0, 0xEC]) + bytes(20) + question[40:48] + now + now, client)

@@ -1,5 +1,5 @@
 """A webhook for tests: an HTTP server on the loopback interface that records its events, and
-answers as the test wants.
+responds as the test specifies.
 
     with Receiver() as hook, Home.start(webhooks=[f"hook={hook.url}"]) as home:
         rules = notification_to("hook", "s3:ObjectCreated:*")
@@ -59,7 +59,7 @@ class Receiver:
         self.tls = tls
         self.url = f"http{'s' if tls else ''}://{user + '@' if user else ''}{host}:{self.port}{path}"
         self.answer_with = 200
-        """The answer to the next requests: a status, or HANG."""
+        """The response to the next requests: a status, or HANG."""
         self.asked = 0
         self._events = []
         self.alerts = []
@@ -73,7 +73,7 @@ class Receiver:
         return [event for event in list(self._events) if event.bucket == bucket]
 
     def release(self, way):
-        """Answers `way` to the hanging requests and to all later ones."""
+        """Sends the response `way` to the hanging requests and to all later ones."""
         self.answer_with = way
         self._released.set()
 

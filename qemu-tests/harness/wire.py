@@ -57,7 +57,7 @@ class Request:
     query: list = field(default_factory=list)
     headers: dict = field(default_factory=dict)
     body: bytes = b""
-    signature: str = ""  # set by `sign`; the signatures of a chunked body continue it
+    signature: str = ""  # set by `sign`; the signatures of a chunked body are chained to it
     time: str = ""
 
     def target(self):
@@ -166,7 +166,8 @@ def presigned(key, method, host, path, expires=600, when=None, query=()):
 
 
 class Chunks:
-    """The body of an aws-chunked upload; the signature of each chunk continues the previous one.
+    """The body of an aws-chunked upload; the signature of each chunk is chained to the previous
+    one.
 
     Source: https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-streaming.html
     and sigv4-streaming-trailers.html

@@ -5,8 +5,8 @@ homes.py runs this as a separate process. Only this process refers to the namesp
 disappear with it, whatever happens to the tests. The network of the host does not change. Each node
 has a TUN device whose other end is here: every packet between two nodes passes `Wires.forward`.
 (tc-netem(8) is no alternative: most kernels of test machines lack it, and it applies to a device,
-not to one direction between two nodes.) Each node also has a device that leads only to the clients,
-for S3.
+not to one direction between two nodes.) Each node also has a device that connects only to the
+clients, for S3.
 
 The process reads commands as lines of JSON from standard input, and writes one line for each to
 standard output.
@@ -30,11 +30,12 @@ TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000  # linux/if_tun.h
 MTU = 9000
 """Large, because each packet costs one iteration of this program."""
 HELD_MAX = 20_000
-"""The maximum of packets in transit; more are lost, as in a router."""
+"""The maximum number of packets in transit; further ones are dropped, as in a router."""
 ECHO_S = 0.05
 """A duplicated packet arrives for the second time within this time."""
 QUEUE_S = 0.25
-"""The longest queue before a limited uplink, as in a home router; packets beyond it are dropped."""
+"""The longest queue of a rate-limited uplink, as in a home router; packets beyond it are
+dropped."""
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 
@@ -67,13 +68,13 @@ def ip(*words):
 
 
 def mesh_address(number, line=0):
-    """The address of a node for other nodes; another `line` gives another address. The range is for
-    network tests (RFC 2544)."""
+    """The address at which other nodes reach a node; another `line` gives another address. The
+    range is reserved for network tests (RFC 2544)."""
     return f"198.18.{line}.{number + 1}"
 
 
 def clients_address(number):
-    """The address of a node for its clients."""
+    """The address at which clients reach a node."""
     return f"198.19.{number}.1"
 
 
@@ -87,9 +88,9 @@ def tun():
 
 
 class Wires:
-    """The links between nodes, which are numbers from 0 on. A `fault` applies to one direction
-    between two nodes: `cut`, `delay` and `jitter` in seconds, `loss` and `twice` as
-    probabilities, `rate` in bits per second."""
+    """The links between nodes, which are numbered from 0. A `fault` applies to one direction
+    between two nodes: `cut`, `delay` and `jitter` in seconds, `loss` and `twice` as probabilities,
+    `rate` in bits per second."""
 
     def __init__(self, homes):
         self.clients = new_namespace()
@@ -120,14 +121,14 @@ class Wires:
         self.capture = None
         self.under_way, self.count = [], 0
         self.last_due = {}
-        self.busy_until = {}  # Of each direction with a limited `rate`.
-        # Of each node's uplink: bits per second (0: unlimited), when its queue will be empty, and
+        self.busy_until = {}  # For each direction with a limited `rate`.
+        # For each node's uplink: bits per second (0: unlimited), when its queue will be empty, and
         # the bytes that it has sent.
         self.rates, self.free, self.sent = [0] * homes, [0.0] * homes, [0] * homes
         self.dropped = 0
 
     def change_address(self, number, line):
-        """Replaces the address of a node for other nodes."""
+        """Changes the address at which other nodes reach a node."""
         enter(self.homes[number])
         ip("address", "flush", "dev", "mesh")
         ip("address", "add", f"{mesh_address(number, line)}/32", "dev", "mesh")
@@ -137,8 +138,9 @@ class Wires:
 
     def execute(self, order):
         """Executes a command: `faults` replaces all faults, `line` gives a node another address,
-        `capture` writes every packet to a file, `uplink` limits the rate of a node, `traffic` asks
-        for the bytes that each node has sent and the packets that did not fit before an uplink."""
+        `capture` writes every packet to a file, `uplink` limits the rate of a node, `traffic`
+        returns the bytes that each node has sent and the packets that an uplink's queue has
+        dropped."""
         if "faults" in order:
             self.rng = random.Random(order.get("seed"))
             self.faults = {(one, other): fault for one, other, fault in order["faults"]}

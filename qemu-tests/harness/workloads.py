@@ -40,7 +40,7 @@ def connect(home, timeout=5):
 
 
 def query(home, statements):
-    """The rows of statements that are safe to repeat, as soon as the database responds."""
+    """Runs idempotent statements as soon as the database responds, and returns their rows."""
 
     def attempt():
         with suppress(*CONNECTION_ERRORS), connect(home, 60) as database:
@@ -131,7 +131,7 @@ class Files:
 
 
 def check_file_system(home):
-    """e2fsck finds nothing in the volume of `db`, which runs on this node."""
+    """Checks that e2fsck finds no errors in the volume of `db`, which runs on this node."""
     mount = f"/proc/{home.pid('db')}/root/data"
     device = f"/dev/loop{os.minor(os.stat(mount).st_dev)}"
     subprocess.run(["fsfreeze", "--freeze", mount], check=True)
