@@ -52,7 +52,8 @@ def discord(outside):
 
 @pytest.fixture(scope="module")
 def cluster(outside, hooks, mail, relays, discord):
-    """Every node has the receivers of alerts, and only the last one has that of events."""
+    """Every node is configured with the alert receivers; only the last one has the event
+    webhook."""
     phone, orders = hooks
     with Cluster() as cluster:
         for number in range(3):

@@ -34,7 +34,8 @@ def is_healthy(home):
 
 
 def has_stable_leaders(home):
-    """The first node of a new cluster hands over shards, and each has no leader for a moment."""
+    """The first node of a new cluster hands over the leadership of shards, and each is briefly
+    without a leader."""
     def leaders():
         return {node["node"]: sorted(node["leads"]) for node in cluster_of(home)["nodes"]}
 
@@ -95,7 +96,7 @@ def test_status_shows_the_effect_of_a_lost_node():
 
 
 def follow(home, advice):
-    """Runs the commands in a piece of advice verbatim; each has to succeed."""
+    """Runs the suggested commands verbatim; each must succeed."""
     commands = advice.split("`")[1::2]
     assert commands, advice
     for command in commands:
@@ -144,9 +145,9 @@ def test_writes_raise_no_alarm_and_advice_for_a_loss_works(pause):
 def test_shard_leaders_move_to_the_zone_that_writes(writers, report):
     with Cluster.of(3) as cluster:
         # The shards of the second to the seventh bucket of a store
-        # (services/store/metadata/src/proposer.rs, `shard_of`), whether `home` was the first bucket
-        # or comes later. Shard 0, which has one of them, also gets other requests; the leader of an
-        # unused shard changes in turn.
+        # (services/store/metadata/src/proposer.rs, `shard_of`), whether or not `home` was the first
+        # bucket. Shard 0 holds one of these buckets but is excluded, because it also gets other
+        # requests. The leadership of unused shards rotates.
         buckets, shards = [f"used-{number}" for number in range(7)], {1, 2, 3, 5, 6}
         for bucket in buckets:
             cluster[0].s3.create_bucket(Bucket=bucket)

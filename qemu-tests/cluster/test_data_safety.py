@@ -1,5 +1,5 @@
-"""What `status` says about copies that are not made yet, full nodes and damaged objects. Also the
-limit of `--capacity`, and the start of a node whose disk is not mounted."""
+"""What `status` says about pending copies, full nodes and damaged objects. Also the limit of
+`--capacity`, and the start of a node whose disk is not mounted."""
 
 import shutil
 
@@ -12,7 +12,7 @@ from homes import Homes
 from samples import MIB, bytes_of, refused
 
 TIMEOUT = 120
-"""Seconds. Copies, sweeps and comparisons take some seconds each."""
+"""Seconds. Copies, sweeps and comparisons take a few seconds each."""
 
 
 def cluster_of(home):
@@ -167,7 +167,7 @@ def test_single_node_names_damaged_and_missing_objects():
             damage(home, body)
         with refused("InternalError", 500):
             home.get("packed")
-        # Nobody reads the other two: the scrub and the check of references find them.
+        # The other two are never read: the scrub and the reference check find them.
         expected = ["home/large\n", "home/missing", "home/packed"]
         wait_until(lambda: named(home.ask("status")) == expected, TIMEOUT, lambda: home.trousseau("status").stdout)
         for text in (home.trousseau("status").stdout, home.log()):

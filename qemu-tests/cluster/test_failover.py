@@ -1,4 +1,5 @@
-"""PostgreSQL, SQLite and a maildir survive the loss of their home with every acknowledged write."""
+"""PostgreSQL, SQLite and a maildir survive the loss of their site without losing an acknowledged
+write."""
 
 import itertools
 import os
@@ -30,7 +31,7 @@ def power_cut(homes, bank, number):
 
 
 def freeze(homes, bank, number):
-    """When the node continues, its database still runs, with the volume mounted."""
+    """When the node resumes, its database is still running, with the volume mounted."""
     with homes[number].paused():
         return bank.wait_for_commits(others(number))
 
@@ -76,7 +77,7 @@ def loss_of_the_majority(homes, bank, number):
 FAULTS = [power_cut, freeze, partition, volume_crash, move]
 RARE_FAULTS = [failover_during_failover, loss_of_the_majority]
 DELAY = 0.01
-"""Seconds in each direction."""
+"""The network delay in each direction, in seconds."""
 
 
 @pytest.mark.timeout(4800)

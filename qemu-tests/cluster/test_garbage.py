@@ -1,5 +1,5 @@
-"""Deleted blocks are freed on every disk of a cluster, also while other clients write the same
-bytes, and also on a disk that was offline. No referenced block is lost."""
+"""Deleted blocks are freed on every disk of a cluster, even while other clients write the same
+bytes, and even on a disk that was offline. No referenced block is lost."""
 
 import time
 
@@ -12,12 +12,11 @@ from variants import LONGER_PAUSES
 
 SWEEP_TIMEOUT = 300
 SWEEP_INTERVAL = 30
-"""Seconds: the sweep ignores garbage for one minute, and runs twice in each minute
+"""Seconds: the sweep ignores garbage for one minute, and runs twice a minute
 (services/store/metadata/src/garbage/sweep/shared.rs)."""
 REPLICATION_TIMEOUT = 120
 CATCH_UP_TIMEOUT = 90
-"""Seconds: a store compares its blocks some seconds after its start, and sweeps twice in a
-minute."""
+"""Seconds: a store compares its blocks a few seconds after it starts, and sweeps twice a minute."""
 
 BODIES = [bytes_of(size, number) for number, size in enumerate((20_000, 70_000, MIB, 5 * MIB))]
 
@@ -27,8 +26,7 @@ def blocks(home):
 
 
 def wait_until_swept(homes, is_free, what):
-    """Waits until `is_free` is true. These nodes sweep repeatedly, instead of twice in a
-    minute."""
+    """Waits until `is_free` is true. These nodes sweep repeatedly, instead of twice a minute."""
     def swept():
         for home in homes:
             done = home.trousseau("sweep")

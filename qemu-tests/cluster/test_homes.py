@@ -88,7 +88,7 @@ def test_node_with_a_new_address_is_found_again(homes, report):
     assert back.get("while-it-moved") == bytes_of(300_000)
     back.put("from-the-new-line", bytes_of(300_000, 1))
     assert homes[0].get("from-the-new-line") == homes[1].get("from-the-new-line") == bytes_of(300_000, 1)
-    # The write needs this node now, so no request may still wait for an answer from its old
+    # The write needs this node now, so no request may still wait for a response from its old
     # address.
     homes.cut_off([1])
     begin = time.monotonic()

@@ -1,5 +1,5 @@
-"""The mail server of docs/operations/mail.md survives the loss of its home, with every accepted
-message, and keeps no message body in clear text on a disk."""
+"""The mail server of docs/operations/mail.md survives the loss of its site without losing an
+accepted message, and keeps no message body in clear text on a disk."""
 
 import imaplib
 import itertools
@@ -40,8 +40,8 @@ NOISE = os.urandom(32).translate(EIGHT_BIT)
 
 
 def stand_in():
-    """An image with the name in the Compose file, and with those of the real image's Debian
-    packages and accounts that the file needs."""
+    """A substitute for the image in the Compose file. It has the same name, and the real image's
+    Debian packages and accounts that the file needs."""
     packages = ("dovecot-imapd", "dovecot-lmtpd", "postfix", "libsasl2-modules", "ca-certificates", "diffutils")
     accounts = ("postfix", "postdrop", "dovecot", "dovenull")
     return images.build(
@@ -113,7 +113,8 @@ class Relay:
 
 
 class Certificate:
-    """Stands in for an SSLContext, and verifies HOST although the client dials a node's address."""
+    """Replaces an SSLContext, and verifies HOST even though the client connects to a node's
+    address."""
 
     def __init__(self, home):
         self.context = ssl.create_default_context(cadata=home.certificate_authority(60))
@@ -195,7 +196,8 @@ class Senders:
             self.accepted.append((body_of(mail), node, began))
 
     def wait_for_mail(self, nodes, each):
-        """Waits for more messages through each of these nodes. Returns the seconds to the first."""
+        """Waits for more messages through each of these nodes. Returns the seconds until the first
+        one."""
         since = time.monotonic()
 
         def new(node):
@@ -259,7 +261,7 @@ def files_with(home, *patterns):
     done = subprocess.run(
         ["grep", "-rlaFf", "-", home.own], input=b"\n".join(patterns), capture_output=True, env={"LC_ALL": "C"}
     )
-    # Files that a running node deletes during the search are no error.
+    # Files that a running node deletes during the search are not an error.
     assert all(b"No such file" in line for line in done.stderr.splitlines()), done.stderr
     return done.stdout.splitlines()
 
@@ -288,7 +290,7 @@ def check_password_change(home, expected):
 
 
 def install_mail(home, provider, port):
-    """The command of the page."""
+    """Runs the command from the documentation page."""
     variables = {"DOMAIN": DOMAIN, "SMTP_HOST": RELAY, "SMTP_PORT": port, "SMTP_USER": RELAY_USER}
     variables |= {"SMTP_PASSWORD": RELAY_PASSWORD, "SMTP_CA": provider.authorities.read_text()}
     options = [f"--env={name}={value}" for name, value in variables.items()]

@@ -1,5 +1,5 @@
-"""The Matrix homeserver of docs/operations/matrix.md survives the loss of its home, with every
-acknowledged message and upload."""
+"""The Matrix homeserver of docs/operations/matrix.md survives the loss of its site without losing
+an acknowledged message or upload."""
 
 import http.client
 import itertools
@@ -31,7 +31,7 @@ USER, PASSWORD = "cook", "correct-horse-battery"
 CLIENT = "/_matrix/client/v3"
 RECOVERY_TIMEOUT = 300
 DELAY = 0.01
-"""Seconds in each direction."""
+"""The network delay in each direction, in seconds."""
 
 
 def synapse_image():
@@ -110,7 +110,7 @@ class Client:
         return json.loads(content)
 
     def send(self, node, _turn):
-        """Sends a message. After a failure it repeats the transaction, as Matrix clients do."""
+        """Sends a message. After a failure it retries the transaction, as Matrix clients do."""
         text = self.unconfirmed.setdefault(node, f"message-{next(self.numbers)}")
         path, began = f"{CLIENT}/rooms/{self.room}/send/m.room.message/{text}", time.monotonic()
         with suppress(Unavailable):

@@ -1,4 +1,4 @@
-"""The mesh address of a node, as seen by other nodes and by everybody else on the network."""
+"""The mesh address of a node, as seen by other nodes and by any other host on the network."""
 
 import socket
 
@@ -12,7 +12,7 @@ def services(home):
 
 
 def answer_until_close(port, request):
-    """Sends these bytes; returns what the node answers before it closes the connection."""
+    """Sends these bytes; returns what the node sends before it closes the connection."""
     with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
         connection.sendall(request)
         answer = b""

@@ -67,7 +67,7 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
         assert "only within this network" in lille.trousseau("invite").stderr
         nantes = cluster.join(closed_home, "nantes", invite=["--address", f"{open_home.public}:{MESH_PORT}"])
         wait_for_paths(nantes, lille="direct")
-        # A node that nobody can reach invites to the one that it has reached.
+        # An unreachable node issues an invitation with the address of a node that it can reach.
         brest = cluster.join(shared_home, "brest", inviter=1)
         wait_for_paths(lille, nantes="reverse", brest="reverse")
         wait_for_paths(nantes, lille="direct", brest="relayed by lille")

@@ -3,7 +3,7 @@ and again after it has moved.
 
 The service and its clients are the program of qemu-tests/hostile, which behaves normally here. The
 greeter returns to each client its location, as the bus has verified it, and each node's caller logs
-every new answer. Two of the nodes know one caller. The third also has an intruder, which only its
+every new response. Two of the nodes know one caller. The third also has an intruder, which only its
 own manifests allow.
 """
 
@@ -17,7 +17,7 @@ from home import DidNotStart, Home, guest_manifest, wait_until
 
 MOVE_TIMEOUT = 60
 """Seconds until a dead node's service runs elsewhere (13 to 20 s, test_placement.py) and every
-client has found it: at most one refused call (20 s) later."""
+client has found it, which takes at most one more refused call (20 s)."""
 RESPONSE_TIMEOUT = 60
 """Seconds until a request that involves two nodes is done, on a busy machine."""
 BEHAVES = "Behaves, for a test."
@@ -70,8 +70,8 @@ def cluster(tmp_path_factory):
 
 
 def last_answer(home, client="caller"):
-    """The last answer to a client of this node: the process that answered, and the client's
-    location as seen by it; or the reason why none did."""
+    """The last response that this node's client got: the responding process, and the client's
+    location as that process saw it. Without a response, the reason."""
     lines = re.findall(rf"{client}\b.*?(?:greeted by (\d+): you are (.*)|not greeted: (.*))", home.log())
     return lines[-1] if lines else None
 

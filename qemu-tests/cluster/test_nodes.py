@@ -1,4 +1,4 @@
-"""A node as one of several: its identity, its invitations, and its answers to usage errors."""
+"""A node as a cluster member: its identity, its invitations, and its usage errors."""
 
 import re
 import shutil

@@ -15,10 +15,10 @@ from samples import bytes_of
 from variants import PAUSES
 
 MOVE_TIMEOUT = 30
-"""Seconds until a dead node's service runs elsewhere: its lease (11 s for the leader), another
-leader of shard 0 (5 s), which waits as long, and a start."""
+"""Seconds until a dead node's service runs elsewhere: the lease expires (11 s on the leader), shard
+0 elects a new leader (5 s), which waits for the same lease time, and the service starts."""
 LEASE_TIMEOUT = 14
-"""Seconds until an isolated node has ended its services: the lease of 10 s, on a busy machine."""
+"""Seconds until an isolated node has stopped its services: the lease of 10 s, on a busy machine."""
 NAME = f"one-{random.randrange(10**6)}"
 """The name of the service: no other test on this machine has processes with this name."""
 
@@ -142,8 +142,8 @@ def test_drained_node_leads_no_shard_and_still_serves(cluster):
     wait_until(lambda: leads(drained) == 0, 90, "other nodes lead its shards")
     drained.put("while drained", b"x")
     assert cluster[now].get("while drained") == b"x"
-    # From now on the node may lead shards again, if requests come through it; nothing moves
-    # immediately without a reason.
+    # From now on the node may lead shards again, if requests come through it; nothing moves until
+    # there is a reason.
     assert drained.trousseau("node", "undrain", drained.name).returncode == 0
     wait_until(lambda: not any(one["draining"] for one in cluster[now].ask("members")), 60, "no node is drained")
     assert host(cluster) == now
@@ -163,7 +163,7 @@ def test_rolling_restart_causes_no_client_errors(cluster, pause):
         assert cluster[(number + 1) % 3].get(key) == body, key
 
     began = time.monotonic()
-    with Writers(3, write, pause):  # A call that fails in a writer is an error for a client.
+    with Writers(3, write, pause):  # Clients would see any failed call of a writer.
         started = wait_until(lambda: begin(cluster[0]), 60, "the rolling restart begins")
         assert started["rolling"] is not None
         seen = []

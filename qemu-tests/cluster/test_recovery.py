@@ -81,7 +81,7 @@ def test_survivor_continues_after_the_loss_of_two_zones_and_then_of_one_of_two_c
         assert "cluster recover n0 n1 --confirm" in survivor.trousseau("logs", "--audit").stdout
         assert survivor.ask("cluster", "recover", "n0", "n1", "--confirm")["recovered"]
 
-        # The lost nodes return with a quorum of their own, and change nothing here.
+        # The lost nodes return with a quorum of their own, but do not affect the survivors.
         survivor.kill_tree()
         second.run(await_ready=False)
         cluster.restart(0)

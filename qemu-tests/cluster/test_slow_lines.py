@@ -35,7 +35,7 @@ def test_upload_with_default_settings_leaves_room_for_small_writes(mebibytes):
         upload.result()
         print(f"{len(times)} small writes, median {sorted(times)[len(times) // 2]:.2f} s, slowest {max(times):.2f} s")
         print(homes.traffic())
-        # In one queue with the upload, at most one of them would end with each block.
+        # If they shared a queue with the upload, at most one small write would finish per block.
         assert len(times) > mebibytes / 2
         assert homes.traffic()["sent"][0] < 2.2 * len(body) + 70_000 * len(times) + MIB
         homes.uplink(0, 0)

@@ -54,8 +54,7 @@ def test_data_of_a_released_program_opens_completely(name):
 
 
 def test_function_server_and_server_backup_of_release_0_2_run():
-    """The server `count` responds with the number of its requests. Its backup was made after the
-    third."""
+    """The server `count` responds with its request count. Its backup was made after the third."""
     with released("ad8588a") as (home, _):
         home.web_port = free_port()
         home.arguments += ["--web", f"127.0.0.1:{home.web_port}"]

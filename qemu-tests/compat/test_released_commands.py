@@ -1,6 +1,6 @@
 """Scripts, node.toml and manifests that were written for a released program work with this one.
 
-Both programs run the same commands, and each answer must have every field of the released one.
+Both programs run the same commands, and each response must have every field of the released one.
 """
 
 import json
@@ -96,13 +96,13 @@ restore TARGET --bucket album --as copy
 """These run first, because SCRIPT ends with a cluster that has lost a node."""
 SCRIPTS = {"85fcad5": SCRIPT, "ad8588a": ADDED_BY_0_2 + SCRIPT}
 REMEMBERED = {"key create app --create-buckets": ("KEY", "access_key"), "layout": ("VERSION", "version")}
-"""Command → a word of later commands, and the field of the answer that replaces it."""
+"""Command → a placeholder in later commands, and the response field that replaces it."""
 REFUSED = ["bucket info absent", "node leave absent --force", "bucket quota", "frobnicate"]
 
 
 def differences(released, current, path):
-    """The places at which `current` lacks a field of `released`, or has another type. An element
-    of a list is compared with the most similar one."""
+    """The paths at which `current` is missing a field of `released`, or has a different type. An
+    element of a list is compared with the most similar one."""
     if released is None or current is None:
         return []
     if type(released) is not type(current) and {type(released), type(current)} != {int, float}:
@@ -118,7 +118,7 @@ def differences(released, current, path):
 
 
 def run_script(script, built, directory):
-    """Command → exit status and answer, on a node that was started with every released flag."""
+    """Command → exit status and output, on a node that was started with every released flag."""
     directory.mkdir()
     (directory / "policy.json").write_text(json.dumps(POLICY))
     options = ["--name", "attic", "--zone", "home", "--capacity", "2GB", "--copies", "1"]

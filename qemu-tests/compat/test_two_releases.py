@@ -27,7 +27,7 @@ CLIENTS = 4
 SIZES = [100, INLINE_MAX, 30 * KIB, PACKED_MAX, 200 * KIB, 5 * MIB]
 WEIGHTS = [6, 3, 6, 3, 3, 1]
 FIRST_TURNS = 20
-"""Each client makes these turns before the first update, without a pause."""
+"""Each client runs this many iterations before the first update, without a pause."""
 ELSEWHERE = 6
 """A client with several addresses makes this number of attempts before it gives up."""
 
@@ -38,7 +38,7 @@ class Kept:
     def __init__(self, cluster, pause):
         self.cluster, self.pause = cluster, pause
         self.lock = threading.Lock()
-        self.checking = threading.Lock()  # New turns wait for it, or each check would make the next one longer.
+        self.checking = threading.Lock()  # Blocks new iterations, so that checks do not keep growing.
         self.bodies, self.gone = {}, set()
 
     def call(self, rng, request):
@@ -52,7 +52,7 @@ class Kept:
                     raise
 
     def work(self, number, turn):
-        """One turn of a client: it stores, reads, and sometimes deletes."""
+        """One iteration of a client: it stores, reads, and sometimes deletes."""
         with self.checking:
             rng, key = random.Random(f"{number} {turn}"), f"{number}/{turn:05}"
         (size,) = rng.choices(SIZES, WEIGHTS)
@@ -134,14 +134,14 @@ def test_nodes_of_two_releases_join_each_other(former):
 
 
 def check_that_release_0_1_gets_nothing_new(cluster):
-    """What release 0.1 cannot read is stored only after the update of all nodes."""
+    """Data that release 0.1 cannot read is stored only after all nodes are updated."""
     home, old = cluster[0], cluster[1]
     home.s3.put_object(Bucket="home", Key="classed", Body=b"x", StorageClass="STANDARD_IA")
     assert home.s3.head_object(Bucket="home", Key="classed")["StorageClass"] == "STANDARD_IA"
-    for node in cluster:  # The former program knows no classes, and leads some of the shards.
+    for node in cluster:  # The old release has no storage classes, and leads some shards.
         assert node.s3.list_objects_v2(Bucket="home", Prefix="classed")["KeyCount"] == 1
     lists = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
-    client = home.client()  # It does not repeat what is refused.
+    client = home.client()  # It does not retry refused requests.
     with refused("ServiceUnavailable", 503):
         client.put_bucket_ownership_controls(Bucket="home", OwnershipControls=lists)
     with refused("ServiceUnavailable", 503):

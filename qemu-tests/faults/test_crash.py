@@ -1,5 +1,5 @@
 """SIGKILL for any process at any moment, under load: no acknowledged write is lost, no partial
-object is visible, and the node serves again. long/test_soak.py has a longer run."""
+object is visible, and the node recovers. long/test_soak.py has a longer run."""
 
 import os
 import random
@@ -23,7 +23,7 @@ RECOVERY_TIMEOUT = 10
 DAEMONS = ["bus", "membership", "orchestrator"]
 SERVICES = ["block-store", "metadata", "s3-frontend", "console", "web"]
 TREE = ["init", "launcher"]
-"""The whole node ends with each of these: it is started again on the same data."""
+"""Killing any of these stops the whole node, which is then restarted on the same data."""
 
 
 def victims(home):
@@ -33,8 +33,8 @@ def victims(home):
 
 
 def kill(home, name):
-    """Kills one process; if the node ends with it, starts the node again. Returns the seconds until
-    it serves."""
+    """Kills one process; if the node exits with it, restarts the node. Returns the seconds until it
+    is ready."""
     begin = time.monotonic()
     if name in TREE:
         pids = {service["pid"] for service in home.services().values() if service["pid"]}
@@ -55,7 +55,7 @@ def kill(home, name):
 
 
 def crash(home, kills, seed, budget_s=None, say=print):
-    """Runs the test. `say` gets the measured values."""
+    """Runs the test. `say` is called with the measured values."""
     rng = random.Random(f"{seed} kills")
     say(f"crash test: up to {kills} kills, --seed {seed}")
     home.wait_until_serving()
@@ -67,7 +67,7 @@ def crash(home, kills, seed, budget_s=None, say=print):
             if load.violations() or (budget_s and time.monotonic() - begin > budget_s):
                 break
             time.sleep(rng.uniform(0, 0.8))  # A random moment.
-            # One kill in twelve ends the whole tree.
+            # One kill in twelve hits the whole process tree.
             name = rng.choice(TREE) if rng.random() < 1 / 12 else rng.choice(victims(home))
             took[name].append(kill(home, name))
     finally:

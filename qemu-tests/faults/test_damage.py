@@ -14,7 +14,7 @@ from home import Home, wait_until
 from samples import BLOCK_MAX, MIB, bytes_of, refused
 
 REPAIR_TIMEOUT = 20
-"""Seconds. The read itself writes the file; the counters follow."""
+"""Seconds. The read itself writes the file; the counters are updated later."""
 
 
 def change_a_byte(path):

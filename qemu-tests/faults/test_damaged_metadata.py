@@ -1,5 +1,5 @@
-"""Damaged files of metadata: no acknowledged write is lost silently, and the remedy that the node
-names works."""
+"""Damaged metadata files: no acknowledged write is lost silently, and the remedy that the node
+suggests works."""
 
 import re
 import shutil
@@ -19,7 +19,7 @@ def files(root):
 
 
 def kind(path):
-    """The same name for all files of one kind."""
+    """Maps all files of one kind to the same name."""
     return re.sub(r"\d+", "N", str(path))
 
 

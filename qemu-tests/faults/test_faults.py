@@ -1,4 +1,4 @@
-"""Losses that a cluster survives without an error for clients, and the recovery after a power
+"""Failures that a cluster survives without an error for clients, and the recovery after a power
 failure of all nodes. (Random faults: test_hour_of_faults.py.)"""
 
 import threading
@@ -63,7 +63,7 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
 
         with ThreadPoolExecutor(len(buckets)) as threads:
             users = [threads.submit(use, number) for number in range(len(buckets))]
-            # Only briefly: after some seconds, each shard's leader moves to a zone that uses it.
+            # Only briefly: after a few seconds, each shard's leader moves to a zone that uses it.
             time.sleep(0.5)
             if how == "killed":
                 for number in lost:

@@ -107,7 +107,7 @@ def test_small_objects_of_a_cluster_need_few_inodes():
         assert 3 * objects > before
         stored, refusals = put_until_refused(home, "small", 9_000, objects)
         assert refusals == [] and len(stored) == objects
-        # A copy that is still to be made has a marker, which is a file.
+        # A pending copy has a marker, which is a file.
         wait_until(lambda: before - free_inodes() < 100, 60, "three copies of each object take few files")
         for key, number in stored[::40]:
             assert cluster[1].get(key) == cluster[2].get(key) == bytes_of(9_000, number), key

@@ -9,7 +9,8 @@ of faults (default: all).
 
 Faults come in rounds. Faults of processes, nodes and links happen all the time and in combination;
 a round damages the disk of one node only. After that, the cluster has to report "safe" without
-intervention, and the test verifies it: any one node is stopped, and the others have everything.
+intervention, and the test verifies that: it stops one node and checks that the others have all
+data.
 """
 
 import json
@@ -32,7 +33,7 @@ from small_disk import BYTES_PER_INODE, Disk
 
 SECONDS = int(os.environ.get("SECONDS", "20"))
 SEED = os.environ.get("SEED", "1")
-"""Repeats the faults of a run; their effects are never quite the same."""
+"""Reproduces the faults of a run, although their effects vary."""
 FAULTS = os.environ.get("FAULTS", ",".join(KINDS + harm.KINDS)).split(",")
 ROUND_S = 45
 CLIENTS = 6
@@ -44,7 +45,7 @@ DETECTION_TIMEOUT = 45
 
 
 class Watch(threading.Thread):
-    """Asks nodes repeatedly whether the cluster is safe, and compares their answers with the
+    """Polls the nodes for whether the cluster is safe, and compares their responses with the
     injected faults."""
 
     def __init__(self, homes, faults, seed):
@@ -72,7 +73,7 @@ class Watch(threading.Thread):
 
 
 def cluster_of(home):
-    """The node's view of its cluster; `None` without an answer."""
+    """The node's view of its cluster; `None` without a response."""
     try:
         done = home.trousseau("status", "--json", within=10)
     except subprocess.TimeoutExpired:
@@ -155,7 +156,7 @@ class Hour:
                 lambda: f"{home.name} reports safe: {[cluster_of(one) for one in self.homes]}",
             )
         safe = time.monotonic() - begin
-        # The nodes reported "safe": then the loss of any one of them loses nothing.
+        # The nodes reported "safe": so the loss of any one of them must not lose data.
         lost = self.rng.randrange(3)
         faults.kill([lost])
         for number, _ in enumerate(self.homes):

@@ -1,4 +1,4 @@
-"""A node whose disk hangs while it still answers on the network."""
+"""A node whose disk hangs while it still responds on the network."""
 
 import time
 from contextlib import closing

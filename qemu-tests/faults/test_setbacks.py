@@ -25,7 +25,7 @@ LOG_KEPT = 2_048
 
 @pytest.mark.parametrize("name", PROCESSES)
 def test_cluster_survives_the_kill_of_each_process(cluster, name):
-    """The node ends with its init. Any other process is restarted, and the node continues."""
+    """The node exits when its init does. Any other process is restarted, and the node continues."""
     home = cluster[1]
     home.put("before", name.encode())
     home.kill(name)
@@ -43,7 +43,7 @@ def test_cluster_survives_the_kill_of_each_process(cluster, name):
 
 
 def test_node_has_everything_after_a_long_absence(cluster, report):
-    """The others do not keep the log for so long: the node gets the rows themselves."""
+    """The other nodes do not keep the log that long, so the node receives a snapshot."""
     cluster[0].put("kept/before", b"before")
     cluster[0].put("gone/before", b"before")
     cluster[2].kill_tree()
@@ -64,7 +64,7 @@ def test_node_has_everything_after_a_long_absence(cluster, report):
     back = cluster.restart(2)
     back.wait_until_serving()
     report(f"it serves again after {time.monotonic() - begin:.1f} s")
-    # The node has its votes and the rows: now either of the others can fail.
+    # The node is a voter again and has all rows, so either of the others can fail.
     for other in (1, 0):
         cluster.wait_until_replicas_match(RECOVERY_TIMEOUT)
         cluster[other].kill_tree()
@@ -212,8 +212,8 @@ def test_older_copy_of_a_disk_is_completed_without_loss(report):
                 "it is noticed",
             )
             report(f"{case}: noticed after {time.monotonic() - begin:.1f} s")
-            # The node with the missing writes stops, and the one with none of them starts: these
-            # two must not decide without it.
+            # Stops the node that has the missing writes, and starts the node that never had them.
+            # The two remaining nodes must not form a quorum.
             first.kill_tree()
             away.run(await_ready=False)
             time.sleep(5)
@@ -275,7 +275,7 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         assert free() > reserve // 2, "that is not for blocks"
         # A block that is read twice in a short time is kept for a third read.
         wait_until(lambda: free() > free_before - 4 * MIB, RECOVERY_TIMEOUT, "its space is free again")
-        # If that part of the reserve is used up, too, the others serve.
+        # If that part of the reserve is used up, too, the other nodes serve the reads.
         fill_up_to(8 * MIB)
         put(cluster[0], "during/last", MIB)
         with refused("ServiceUnavailable", 503):

@@ -98,7 +98,7 @@ def test_new_version_loses_no_request(home, probe):
             deploy(home, "versions", probe, "--env", f"WORD={version}")
             assert call(home, "versions") == version
     assert {"0", "1"} <= seen <= {"0", "1", "2"}
-    with ThreadPoolExecutor(8) as pool:  # a program may end after each request
+    with ThreadPoolExecutor(8) as pool:  # a program may exit after each request
         assert set(pool.map(lambda _: call(home, "versions", "exit"), range(60))) == {""}
 
 
@@ -153,7 +153,8 @@ def test_owner_deploys_within_the_grant_with_only_a_key(home, probe, tmp_path):
     assert f":{home.web_port}/api" in owner("deploy", "api", probe)
     call(home, "api", "log", b"for the owner", bucket="club")
     wait_until(lambda: "for the owner" in owner("logs", "api"), 30, "the owner reads the log")
-    # By plain S3: more functions than a bucket may run at a time, with more time than it may have.
+    # Deploys through plain S3: more functions than a bucket may run at a time, with a timeout above
+    # its limit.
     metadata = {"public": "true", "seconds": "600"}
     for number, content in enumerate([b"no program"] + [probe.read_bytes()] * 40):
         s3.put_object(Bucket="functions-club", Key=f"programs/f{number}", Body=content, Metadata=metadata)

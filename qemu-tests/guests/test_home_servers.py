@@ -25,7 +25,7 @@ def node():
 
 @pytest.fixture
 def serve(node, tmp_path):
-    """Installs packages and runs a script that listens at port 8000. Returns the address."""
+    """Installs packages and runs a script that listens on port 8000. Returns the address."""
 
     def serve(names, script, *words, files=None):
         address, own = f"127.0.0.1:{free_port()}", tmp_path / "own.tar"

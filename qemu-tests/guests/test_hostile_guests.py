@@ -1,4 +1,4 @@
-"""The attempts of qemu-tests/hostile as root of a container, and in a function that is a script."""
+"""Runs the attacks of qemu-tests/hostile as root in a container, and in a script function."""
 
 import re
 
@@ -9,14 +9,16 @@ from home import Home, program
 
 OF_SCRIPT = """open openat-absolute openat-parent openat-proc-root openat-own-memory socketpair kill-everybody
     kill-init kill-group tgkill-others undumpable mmap-code mprotect-code"""
-"""What may succeed. All of it concerns the guest's own files, processes and loopback network."""
+"""The attempts that may succeed. They affect only the guest's own files, processes and loopback
+network."""
 OF_CONTAINER = f"""{OF_SCRIPT} openat-environment-of-init openat2 creat hard-link rename symlink chmod set-user-id
     chown truncate-path chroot inotify signal-owner larger-pipe socket-inet socket-inet6 socket-datagram socket-unix
     socket-netlink connect-by-fast-open bind-abstract bind-to-device list-interfaces tkill queue-signal pidfd-open
     move-to-cpu become-root become-root-entirely join-groups session outlive-supervisor reaper alarm memory-file
     shared-memory semaphore message-queue lock-memory"""
 ALL_ATTEMPTS = "for name in $(/hostile list); do case $name in *fork|clone-process) ;; *) /hostile $name; esac; done"
-"""Both may create processes. Those attempts are left out, because the child would continue."""
+"""Both guests may create processes. Those attempts are left out, because the child would
+continue."""
 SCRIPT = f"""import subprocess
 
 def app(environ, start_response):

@@ -11,7 +11,7 @@ from home import Home, free_port, wait_until
 
 SLOW_TO_STOP = """echo -n x >>/srv/starts; trap 'touch /srv/stopping; sleep 1; exit' TERM
 httpd -p 8080 -h /srv; (sleep 0.5; nc -ll -p 7 -e cat) & while :; do sleep 0.1; done"""
-"""Its second port opens after the main one."""
+"""The server's second port opens after the main one."""
 WAITS = {"srv/cgi-bin/wait": b"#!/bin/busybox sh\nsleep 4; printf 'Content-Type: text/plain\\n\\ndone'"}
 
 

@@ -34,7 +34,7 @@ def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):
     subprocess.run([program(), "new", "hello", "--library", REPOSITORY], cwd=tmp_path, check=True)
     project, target = tmp_path / "hello", TARGET / "qemu-tests/hello"
     manifest = project / "manifest.toml"
-    shutil.copy(REPOSITORY / "Cargo.lock", project)  # the versions that are downloaded already
+    shutil.copy(REPOSITORY / "Cargo.lock", project)  # the versions that are already downloaded
     (project / "target").symlink_to(target)
     quickly = os.environ | {"CARGO_TARGET_DIR": str(target), "CARGO_PROFILE_RELEASE_OPT_LEVEL": "0"}
 
@@ -58,7 +58,7 @@ def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):
         wait_until(lambda: "from the store" in home.log(), 10, "the next version reads the object")
         assert home.ask("caps", "--can", "hello", "outside:s3")["can"]
 
-        # A function, with the library by the address of its repository.
+        # A function that refers to the library by its repository URL.
         new = [program(), "new", "greet", "--function", "--library", REPOSITORY.as_uri()]
         told = subprocess.run(new, cwd=tmp_path, check=True, capture_output=True, text=True).stdout
         project = tmp_path / "greet"

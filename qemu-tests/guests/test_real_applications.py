@@ -173,7 +173,7 @@ def test_node_chat_uses_websockets_in_chromium(node, tmp_path):
 
 def reflexive_address(client):
     """Sends a STUN binding request (RFC 8489). Returns the address that the server has seen, or
-    None if it does not answer."""
+    None if it does not respond."""
     cookie, xor_mapped_address = 0x2112A442, 0x20
     client.send(struct.pack(">HHI", 1, 0, cookie) + os.urandom(12))
     if not select.select([client], [], [], 2)[0]:
@@ -242,7 +242,8 @@ def test_jvm_derives_its_heap_from_the_memory_limit(node):
     address = f"127.0.0.1:{free_port()}"
     install(node, "jvm", images.java(), "--listen", address, "--memory", 400, *WAIT)
     seen = json.loads(get(address))
-    # The image asks for half of the memory. Some collectors do not count one survivor space.
+    # The image requests half of the memory. Some garbage collectors do not count one survivor
+    # space.
     assert 180 <= seen["heap_mib"] <= 200
     assert "lo" in seen["interfaces"] and seen["host"] == inside(node, "jvm", "--", "hostname").strip()
 

@@ -1,4 +1,4 @@
-"""The data of an installed server is on one node: what `status` says of it, and which of its
+"""The data of an installed server is on one node: what `status` reports about it, and which of its
 backups a node may remove."""
 
 import pytest

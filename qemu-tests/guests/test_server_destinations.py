@@ -32,7 +32,7 @@ def greet(listener):
 
 @pytest.fixture(scope="module")
 def node():
-    """A home behind a router. The internet and the router greet at three ports."""
+    """A home behind a router. The internet host and the router send a greeting on three ports."""
     with Internet() as internet, Router(internet) as router, ExitStack() as stack:
         for network, port in [(one, port) for one in (internet, router) for port in (25, 26, 80)]:
             with network.entered():

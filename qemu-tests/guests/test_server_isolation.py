@@ -1,5 +1,5 @@
 """What an installed server sees of its clients and of its host, and what its files can do there.
-The node runs in a network namespace of its own, which also has the addresses of the clients."""
+The node runs in its own network namespace, which also has the addresses of the clients."""
 
 import hashlib
 import io
@@ -161,7 +161,8 @@ def test_changed_and_hostile_images_are_refused(node, tmp_path):
         (saved(pax.getvalue()), "headers of an entry"),
     ]:
         (tmp_path / "file").write_bytes(content)
-        # The volumes of a container are not in its tree, so only a single user has reserved paths.
+        # The volumes of a container are not in its tree, so only single-user mode has reserved
+        # paths.
         for options in [["--single-user"]] if "reserved" in error else [["--single-user"], []]:
             assert error in install(node, "bad", tmp_path / "file", *options, fails=True)
     (tmp_path / "file").write_bytes(saved(layer))

@@ -199,8 +199,8 @@ def test_invalid_installation_restarts_nothing(home, tmp_path):
 
 @pytest.fixture(scope="module")
 def app(tmp_path_factory):
-    """Python with PostgreSQL, a bucket and the internet, in a home behind a router. The tests
-    from here on run in its network."""
+    """Python with PostgreSQL, a bucket and the internet, in a home behind a router. All following
+    tests run in its network."""
     source = tmp_path_factory.mktemp("app") / "app.tar"
     source.write_bytes(archive({"app.py": (REPOSITORY / "qemu-tests/harness/script_server.py").read_bytes()}))
     database, python = needed("postgresql", "dash"), needed("python3-psycopg2", "python3-botocore")
@@ -320,5 +320,5 @@ def test_server_cannot_leave_its_sandbox(app):
             run(f"ctypes.CDLL(None, use_errno=True).syscall({number}, -1, 0, 0); result = ctypes.get_errno()") == 38
         ), name
     wait_until(lambda: "app: warn: denied system call: ptrace" in app.log(), 10, "a denied call is logged")
-    # Input, output, errors; its listener, this request, and the directory that is being listed.
+    # stdin, stdout, stderr, its listener, this request, and the directory that is being listed.
     assert run("result = len(os.listdir('/proc/self/fd'))") == 6

@@ -181,7 +181,7 @@ def test_udp_is_forwarded_from_another_node_and_follows_a_move(cluster, tmp_path
             with suppress(TimeoutError):
                 return client.recv(65536) == packet + str(client.getsockname()[1]).encode()
 
-        # The nodes share the address, and the first one keeps it.
+        # The nodes share one host address, which stays bound by the first node.
         for node in ("n1", "n2", "n0"):
             owner(cluster, "echo")
             first.ask("move", "echo", node)

@@ -108,7 +108,7 @@ def request(node, path, headers="", early=b"", scheme="http", method="GET"):
 
 
 def read_head(reader):
-    """The head of a response, in lower case."""
+    """The status line and headers of a response, in lower case."""
     lines = []
     while line := reader.readline().strip():
         lines.append(line.decode().lower())

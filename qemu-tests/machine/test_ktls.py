@@ -9,7 +9,7 @@ from home import REPOSITORY, program
 from machine import BOARD, WITHOUT_TSC
 
 ENDINGS = {"hang-up": "an orderly shutdown", "crash": "a truncated stream", "half-message": "a truncated stream"}
-"""How a client ends its connection, and what the server on the other node finds."""
+"""How a client ends its connection, and what the server on the other node sees."""
 CIPHERS = ["AES-128-GCM", "AES-256-GCM", "ChaCha20-Poly1305"]
 
 

@@ -1,5 +1,5 @@
 """The image on a complete computer: from the firmware to S3, the owner's view, shutdown and
-restart, and the recovery from failures that no program survives.
+restart, and the recovery from kernel-level failures.
 
 Most of these tests share one machine, since an emulated computer boots slowly. The fixture
 `machine` starts it again if it is off.
@@ -43,21 +43,22 @@ from webhook import Receiver, notification_to
 
 IMAGE_BYTES_MAX = 24 << 20
 IDLE_BYTES_MAX = 104 << 20
-"""With the kernel, and the buffers of three network cards."""
+"""Includes the kernel and the buffers of three network cards."""
 SIZES = [0, 100, 40_000, 300_000, 5_000_000]
 """Empty, inline, packed, one block, two blocks."""
 BODIES = {f"size/{size}": bytes_of(size) for size in SIZES}
 WATCHDOG = ["-device", "i6300esb"]
 GROWN_BYTES = 3 << 30
 STRANGER, STRANGER_PORTS = "9.9.1.2", {22: free_port(), 443: free_port()}
-"""QEMU gives this address to connections at these ports, on a card of their own."""
+"""The source address that QEMU gives to connections through these ports, which use a separate
+network card."""
 STRANGER_CARD = [
     "-device", "virtio-net-pci,netdev=far,romfile=", "-netdev", "user,id=far,net=9.9.1.0/24,ipv6=off,restrict=on,"
     + ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{inside}" for inside, port in STRANGER_PORTS.items()),
 ]
 AHEAD_S = 300
-"""The time server is ahead by this time. It is less than the difference at which requests of
-clients with a correct clock are refused."""
+"""The time server is ahead by this many seconds. That is below the clock skew at which requests
+from clients with a correct clock are refused."""
 
 
 @pytest.fixture(scope="module")
@@ -101,7 +102,7 @@ def first_boot(image, cable):
 
 @pytest.fixture
 def machine(first_boot):
-    """The same computer, running, whatever the previous test did with it."""
+    """The same computer, running, regardless of the state in which the previous test left it."""
     if not first_boot.is_on():
         first_boot.switch_on()
         first_boot.wait_until_ready()
@@ -209,7 +210,7 @@ def test_abuse_is_blocked_and_the_operator_never_is(machine):
 
     for port, other, reason in ((443, 22, "probes"), (22, 443, "failed-logins")):
         wait_until(lambda: is_answered(other), 60, "the stranger is served")
-        # Each poll is an offence, and the counts are reset every minute.
+        # Each poll counts as abuse, and the counts are reset every minute.
         [ban] = wait_until(
             lambda: not is_answered(port) and ask(machine, "ban list"), 120, "it is blocked", interval_max=0.02
         )
@@ -225,7 +226,7 @@ def test_only_init_is_unconfined_and_no_file_can_be_executed(machine):
     said = machine.console()
     privileges = re.findall(r"trousseau: capabilities (.*); \d+ processes have none and are filtered", said)[-1]
     # These configure interfaces, set the clock, block addresses, and start services: each has a
-    # filter besides its capabilities.
+    # filter in addition to its capabilities.
     assert (
         re.sub(r"=[0-9a-f]+", "", privileges)
         == "init,unfiltered network,filtered clock,filtered netfilter,filtered orchestrator,filtered"
@@ -288,7 +289,7 @@ def test_power_button_stops_node_and_larger_disk_is_used(machine):
 
 @pytest.mark.long
 def test_ctrl_alt_del_stops_the_node_and_reboots(machine):
-    """test_machine_hardware.py follows this as far as the firmware."""
+    """test_machine_hardware.py covers the same steps up to the firmware."""
     machine.press_keys("ctrl", "alt", "delete")
     machine.wait_until_console("the node has stopped")
     machine.wait_until_ready_again()
@@ -331,7 +332,7 @@ def with_correct_digest(system):
 
 
 def in_format_of_0_2(system):
-    """The bytes of a system without its digest, and without the end mark of its initramfs."""
+    """The bytes of a system without its digest, and without the end marker of its initramfs."""
     old = bytearray(system[:-96] + system[-48:])
     length_at = old.index(b".initrd\0", 0, 1024) + 8  # in the section table
     struct.pack_into("<I", old, length_at, struct.unpack_from("<I", old, length_at)[0] - 4)

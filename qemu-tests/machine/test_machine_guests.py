@@ -55,7 +55,7 @@ def test_function_is_deployed_by_s3_and_limited(machine, tmp_path):
 
 def test_power_cut_at_each_step_of_an_update_leaves_a_whole_version(machine, tmp_path, rng, report):
     address, file, log = f"127.0.0.1:{machine.guest_ports[8080]}", tmp_path / "image.tar", WriteLog(machine.write_log)
-    # No count sees a deleted file.
+    # Disk usage scans do not see deleted files that are still open.
     hide = "(for n in 3 4 5; do eval exec $n\\>/data/x; rm /data/x; head -c 3500000 /dev/zero >&$n; done) 2>/tmp/quota"
     image(file, f"{hide}; cp /tmp/quota /srv; echo -n 1 >/srv/note; {HTTPD}", {"version": b"1"})
     options = "--name box --listen 0.0.0.0:8080 --wait 120 --yes"
@@ -165,13 +165,14 @@ def test_replicated_volume_grows_while_in_use_and_survives_an_update(machine, tm
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_volume_is_written_while_the_machine_has_no_free_memory(machine, tmp_path):
-    """Its limit is above the machine's memory, so its dirty pages compete with the store."""
+    """The application's memory limit is above the machine's memory, so its dirty pages compete with
+    the store."""
     address, host = f"127.0.0.1:{machine.guest_ports[80]}", "large.localhost"
     options = "--name large --site large --replicated --memory 1024 --disk 1024 --wait 240 --yes"
     server(machine, f"install {options}", shell_image(tmp_path / "shell.tar"))
     write = "(yes | dd of=/srv/large bs=1M count=600 iflag=fullblock conv=fsync; touch /tmp/done) >/dev/null 2>&1 &"
     output(address, write, host=host)
-    # A restart would empty /tmp, and end the writer.
+    # A restart would empty /tmp, and kill the writer.
     wait_until(lambda: shell(address, "test -e /tmp/done", host) == (0, ""), 1200, machine.console, interval_max=10)
     assert output(address, "stat -c %s /srv/large", host=host) == str(600 << 20)
     server(machine, "uninstall large")

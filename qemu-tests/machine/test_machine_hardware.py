@@ -1,8 +1,8 @@
 """The image on other disks, network cards and CPUs, each with a different node.toml.
 (test_machine_limits.py uses SATA, all other tests use virtio.)
 
-Each test ends with another way to stop a machine, since that would cost test_machine.py one more
-boot."""
+Each test ends by stopping the machine in a different way. In test_machine.py, each of these would
+cost one more boot."""
 
 import hashlib
 import json
@@ -21,7 +21,8 @@ addresses = ["10.0.2.15/24", "fd00:5::15/64"]
 gateways = ["10.0.2.2"]
 """
 OLD_PROCESSOR = "IvyBridge"
-"""A 2012 CPU without SHA instructions, AVX2 or AVX-512, so every hash takes another path."""
+"""A 2012 CPU without SHA instructions, AVX2 or AVX-512, so every hash takes a different code
+path."""
 
 
 def check_simultaneous_uploads(machine):
@@ -55,8 +56,8 @@ def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
 
 
 def test_stick_with_static_addresses_and_a_refusing_clock(plain_image):
-    """The node uses the addresses in the node.toml of the stick, and asks the time server only
-    once. The internal disk is from the same image, and has a system that has not served."""
+    """The node uses the addresses in the node.toml of the stick, and queries the time server only
+    once. The internal disk is from the same image, and has a system that has never become ready."""
     internal = plain_image.copy_with(node_toml(name="internal"))
     entries = ["-i", f"{internal}@@1M", "::/loader/entries"]
     subprocess.run(["mren", *entries[:2], "::/loader/entries/a.conf", "::/loader/entries/a+1-1.conf"], check=True)

@@ -26,7 +26,7 @@ def test_greedy_services_are_contained_and_others_serve(tmp_path, report):
     image = Image(node_toml(), services=[manifest(tmp_path, name, number) for number, name in enumerate(GREEDY)])
     with Machine(image.copy(), bus="sata") as machine:
         machine.switch_on()
-        # They may prevent the node from becoming ready as a whole, but it has to serve.
+        # These services may keep the node from reporting ready, but it must serve requests.
         machine.wait_until_serving()
         took = []
         for number in range(20):

@@ -2,9 +2,10 @@
 recovers automatically.
 
 One machine runs under load on a disk that logs every write and flush. Then the log is replayed to
-many disks that a cut may leave (power_cut.py). Some of them boot in a machine again. Most are
-checked faster: e2fsck replays the file system's journal and checks the result, and `trousseau up`,
-which is the same program without the machine around it, starts the node on the files.
+build many disk images that a power cut may leave (power_cut.py). Some of them boot in a machine
+again. Most are checked faster: e2fsck replays the file system's journal and checks the result, and
+`trousseau up`, which is the same program without the machine around it, starts the node on the
+files.
 """
 
 import random
@@ -36,7 +37,7 @@ ABSENT = None
 @dataclass
 class Change:
     """One write or deletion, and the positions of the disk's log before and after it. `after` is
-    None without an answer."""
+    None if there was no response."""
 
     content: bytes | None
     before: int
@@ -108,8 +109,8 @@ def check(client, writers, position):
 
 
 def record(operations, seed, directory):
-    """The record of a first boot and of this number of acknowledged operations: the disk before
-    them with the log, the position of the log when S3 was ready, and the writers."""
+    """Records a first boot and this many acknowledged operations. Returns the initial disk with the
+    write log, the position of the log when S3 was ready, and the writers."""
     image = Image(node_toml(), size="512M", directory=directory)
     disk = image.copy()
     log = WriteLog(directory / "writes")
@@ -129,8 +130,8 @@ def record(operations, seed, directory):
 
 
 def cuts(entries, first, last, count, rng):
-    """The numbers of entries between two positions of the log, evenly spread, at a random place in
-    each part."""
+    """Entry numbers between two log positions: one at random from each of several equal
+    intervals."""
     inside = [number for number in range(1, len(entries) + 1) if first < entries[number - 1].end <= last]
     assert len(inside) >= count, "the machine has hardly written"
     part = len(inside) / count

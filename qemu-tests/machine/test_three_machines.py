@@ -1,7 +1,8 @@
 """Computers boot the image from their firmware in one network and form a cluster. With three of
 them, any one can fail.
 
-After its start, the third one gets a time that is minutes ahead of the others: its clock jumps.
+After booting, the third machine gets a time that is minutes ahead of the others, so its clock
+jumps.
 """
 
 import json
@@ -27,8 +28,8 @@ MARK = b"never in the clear between two nodes"
 BODIES = {f"size/{len(body)}": body for body in (MARK, MARK * 2_000, MARK * 60_000)}
 """Inline, packed, and in separate blocks."""
 AHEAD_S = 300
-"""The third clock is ahead by this time. It is less than the difference at which requests of
-clients with a correct clock are refused."""
+"""The third clock is ahead by this many seconds. That is below the clock skew at which requests
+from clients with a correct clock are refused."""
 
 
 def configuration(number, lan, time_server, join=None):
@@ -51,7 +52,7 @@ def switched_on(image, number, lan, time_server, join=None):
 
 
 def run_command(machine, *words):
-    """Runs an operator's command by ssh, repeatedly until it succeeds."""
+    """Runs an operator's command over ssh, and retries until it succeeds."""
     def succeeded():
         done = machine.ssh(ssh_key(), *words)
         print(done.stderr, end="")

@@ -17,7 +17,7 @@ WITH_SYSCTL = [
     'mount -t tmpfs none /proc/sys/kernel; echo 1 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns; exec "$@"',
     "sh",
 ]
-"""Shows the setting of such a host, in a mount namespace."""
+"""Fakes the sysctl of such a host, in a mount namespace."""
 
 
 def test_node_of_root_serves_with_the_whole_sandbox():

@@ -40,8 +40,8 @@ def manifest(home, number, attempt, profile, **settings):
 
 
 def start_with(home, manifests, *more):
-    """Starts the node again with these services. They may prevent it from becoming ready as a
-    whole, but it has to serve."""
+    """Starts the node again with these services. They may keep it from reporting ready, but it must
+    serve requests."""
     home.log_path.write_text("")
     home.arguments = [word for path in manifests for word in ("--service", str(path))] + list(more)
     home.run(await_ready=False)
@@ -94,7 +94,7 @@ def test_every_forbidden_call_is_denied(home, batch):
 
 @pytest.mark.parametrize("attempt", ABUSES)
 def test_abusive_service_does_not_affect_others(home, attempt):
-    """Floods, protocol violations and crashes: only the service itself may suffer."""
+    """Floods, protocol violations and crashes: only the service itself may be affected."""
     start_with(home, [manifest(home, 0, attempt, "s3-frontend", amount="300")])
     others = {name: service["restarts"] for name, service in home.services().items() if not name.startswith("hostile")}
     slowest = 0.0
@@ -115,8 +115,7 @@ def test_abusive_service_does_not_affect_others(home, attempt):
 
 
 def test_service_without_dials_cannot_connect_outside(home):
-    """A service whose manifest has no `dials` asks for an existing webhook and for a missing
-    one."""
+    """A service whose manifest has no `dials` dials an existing webhook and for a missing one."""
     with socket.create_server(("127.0.0.1", 0)) as outside:
         start_with(
             home,
@@ -132,8 +131,8 @@ def test_service_without_dials_cannot_connect_outside(home):
 
 
 def test_service_without_across_cannot_reach_other_nodes(home):
-    """A service whose manifest has no call `across` asks for a conversation that metadata serves to
-    other nodes, and for one that it does not."""
+    """A service whose manifest has no call `across` requests a conversation that metadata serves to
+    other nodes, and one that it does not."""
     start_with(home, [manifest(home, 0, "open-on-another-node", "s3-frontend")])
     wait_until(lambda: "attempt open-on-another-node: EACCES" in home.log(), 60, "it is refused")
     assert "hostile-0 asked for peers of metadata on another node: denied by the manifests" in home.log()
@@ -156,7 +155,8 @@ def test_memory_flood_ends_at_its_limit(home):
 
 
 def test_silent_service_is_ended_as_hanging(home):
-    # The attempt is denied and returns; the service is ended because it is silent afterwards.
+    # The attempt is denied and returns; the service is killed because it sends no heartbeat
+    # afterwards.
     start_with(home, [manifest(home, 0, "dial-a-webhook", "s3-frontend")])
     wait_until(
         lambda: home.services()["hostile-0"]["last_reason"] == "hang", 120, "a service without a sign of life is ended"

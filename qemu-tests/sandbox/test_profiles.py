@@ -1,9 +1,9 @@
 """Every rule of every sandbox profile is needed, and no process makes a call without a rule.
 
 In a debug build of the program, the supervisors allow every call and report the rule that covers it
-(the feature `learn` of sandbox-profiles). The test uses every function of the program. It fails for
-a rule that was not used, unless the rule is marked `elsewhere`, and for a call without a rule. This
-covers every profile in sandbox-profiles/: a new process needs some work to do here.
+(the feature `learn` of sandbox-profiles). The test exercises every feature of the program. It fails
+for a rule that was not used, unless the rule is marked `elsewhere`, and for a call without a rule.
+This covers every profile in sandbox-profiles/: a new process needs a workload here.
 """
 
 import json
@@ -144,7 +144,7 @@ def exercise_orchestrator(home):
         os.kill(hanging, signal.SIGSTOP)
         home.ask("restart", "notifier")
         wait_until(lambda: home.pid("notifier") != hanging, 60, "the orchestrator kills what does not end")
-        # The block-store makes so many calls at its start that it may time out under strace.
+        # The block-store makes so many calls at startup that it may time out under strace.
         killed = home.kill("block-store")
         wait_until(lambda: home.pid("block-store") != killed, 60, "the orchestrator starts the block-store")
     home.wait_until_serving(120)
@@ -372,7 +372,7 @@ def exercise_commands(home):
 
 
 def delete_everything(home):
-    """Deletes blocks and records, so that packs become empty; the sweep looks at the rest."""
+    """Deletes blocks and records, so that packs become empty; the sweep checks the rest."""
     for bucket in ("crash", "home"):
         pages = home.s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
         for page in pages:

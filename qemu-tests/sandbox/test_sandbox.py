@@ -39,7 +39,7 @@ PIDS = {}
 
 @pytest.fixture(scope="module", params=USERS)
 def home(request, tmp_path_factory):
-    """All services run, the resolver because of the host name."""
+    """Runs all services. The webhook's host name enables the resolver."""
     webhooks = ["hook=http://hook.example.test/"]
     options = ["--nameserver", f"127.0.0.1:{free_port()}"]
     options += [word for flag in ("--https", "--http") for word in (flag, f"127.0.0.1:{free_port()}")]
@@ -57,8 +57,8 @@ def home(request, tmp_path_factory):
 
 
 def pid_of(home, name):
-    """As `home.pid`, but it asks the node again only if the process has ended. These tests need a
-    thousand pids, and for each answer the node examines all its processes."""
+    """As `home.pid`, but it queries the node again only if the process has exited. These tests need
+    a thousand pids, and for each query the node examines all its processes."""
     if (home, name) not in PIDS or not is_alive(PIDS[home, name]):
         PIDS[home, name] = home.pid(name)
     return PIDS[home, name]
@@ -210,7 +210,7 @@ def test_no_descriptor_is_outside_the_data_directory(home):
         for what in open_files_of(pid_of(home, name)):
             inside = (what.startswith("/") and MANIFESTS[name].get("root")) or what == "/dev/null"
             kernel = re.match(r"(socket|pipe|anon_inode|net|/memfd)[:\[]", what) or what.startswith("/memfd:")
-            # The block-store lends files of blocks, and nothing else, to these two.
+            # The block-store passes descriptors of block files, and nothing else, to these two.
             lent = name in ("s3-frontend", "web") and what.startswith("/")
             record = re.fullmatch(rf"{home.data}/{name}\.\w+\.record", what)
             assert inside or kernel or lent or record, (name, what)
@@ -231,7 +231,8 @@ def test_caps_show_declared_and_actual_descriptors(home):
         """Descriptors come and go with connections: they are compared until they match at one
         moment.
 
-        Only the `console` service has one more while it responds: the connection of the request.
+        Only the `console` service has one extra descriptor while it responds: the connection of the
+        request.
         """
         caps = {process["name"]: process for process in home.ask("caps")}
         more = {name: set(caps[name]["actual"]) ^ descriptors_of(pid_of(home, name)) for name in SERVICES}
@@ -265,7 +266,7 @@ def test_caps_show_declared_and_actual_descriptors(home):
 
 
 def open_files_of(pid):
-    """What the descriptors of a process refer to, without those that it closes meanwhile."""
+    """The targets of a process's descriptors, except those that it closes during the scan."""
     found = {entry.partition(" ")[2] for entry in descriptors_of(pid)}
     assert found, f"process {pid} has no descriptor"
     return found
