@@ -11,7 +11,7 @@
 //! - `owed/<64 hex>`: markers for blocks with missing copies on other nodes
 //! - `placement`: which nodes store which blocks
 //! - `scrubbed`: time of the last complete scrub
-//! - `lives/<incarnation>.<store>`: number of starts, and the store's random identity
+//! - `lives/<incarnation>.<store>`: the start count, and the store's random identity
 //! - `node.<64 hex>`: the label by which init recognises the directory; not used here
 //!
 //! All calls are relative to the directory descriptor, and none follows a symbolic link.
@@ -67,7 +67,7 @@ pub(crate) struct RunRange {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     pub(crate) root: OwnedFd,
-    /// `None` if only the disk limits the space for blocks.
+    /// `None` if only the disk size limits the space for blocks.
     pub(crate) occupancy: Option<RefCell<Occupancy>>,
 }
 

@@ -157,8 +157,8 @@ impl<D: Disk> Files<D> {
                 return Err(error);
             }
         };
-        // Pinned before it is published: from here on no sweep removes the block, even if it
-        // already existed.
+        // Pinned before it is published: from now on no sweep removes the block, even if it already
+        // existed.
         let local_id = LocalId::File(id);
         self.shared.pins.borrow_mut().pin(session, local_id);
         if let Err(error) = self.publish(number, id).await {

@@ -1,9 +1,9 @@
 //! The footer: 64 bytes after a block's contents, with the block's length and hash key. With it the
 //! store can check a block without metadata.
 //!
-//! A reader of the file can see its bucket's hash key. That is harmless: the key only computes ids
-//! of contents in that same bucket, and no call tells a reader whether a block with a given id
-//! exists.
+//! A reader of the file can see its bucket's hash key. That is harmless: the key can only be used
+//! to compute block ids in that same bucket, and no call tells a reader whether a block with a
+//! given id exists.
 
 use protocol::block::{BLOCK_BYTES_MAX, BlockId, HashKey};
 

@@ -7,7 +7,7 @@
 //! replays the records that were written after the last flush. So a lost index loses no block; the
 //! next start rebuilds it from the packs.
 //!
-//! Invariant: an id in the index has its record on disk. A record is indexed after its sync, and
+//! Invariant: the record of every indexed id is on disk. A record is indexed after its sync, and
 //! its space is freed only after its removal was flushed.
 
 mod compaction;

@@ -13,7 +13,7 @@ pub trait Peers: 'static {
     /// Calls the node with this name. The caller sets the time limit.
     fn call<'a>(&'a self, node: &'a str, call: CopyCall) -> PeerAnswer<'a>;
 
-    /// Bytes received from this node on the current connection, incomplete answers included. It
+    /// Bytes received from this node on the current connection, including incomplete responses. It
     /// shows whether a slow call makes progress.
     fn bytes_received(&self, node: &str) -> u64;
 }
@@ -24,10 +24,10 @@ pub type PeerAnswer<'a> = Pin<Box<dyn Future<Output = Result<CopyAnswer, PeerErr
 /// Why a call to another node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// The node did not answer.
+    /// The node did not respond.
     #[error("unreachable ({0})")]
     Unreachable(String),
-    /// The node answered with an error.
+    /// The node responded with an error.
     #[error(transparent)]
     Refused(#[from] BlockError),
 }

@@ -6,7 +6,7 @@
 //!
 //! - [`transfers`]: sends blocks to a node. A commit succeeds once a majority of the replicas has
 //!   the block
-//! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow line between transfers
+//! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow link between transfers
 //! - [`pending`]: completes the remaining copies, which are recorded in `owed/`
 //! - [`backlog`]: reports which nodes are missing those copies
 //! - [`audit`]: compares all partitions between nodes, to replace lost copies and to move blocks to
@@ -88,7 +88,7 @@ const REPLICATE_TIMEOUT: Duration = Duration::from_secs(45);
 /// and many clients give up after less than a second.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The most retries of one commit. Progress of a node restarts its [`RETRY_PERIOD`].
+/// The maximum number of retries for one commit. Progress on a node resets its [`RETRY_PERIOD`].
 const RETRIES_MAX: u32 = 256;
 
 /// What a store knows about the placement.

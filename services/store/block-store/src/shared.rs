@@ -23,11 +23,11 @@ const RESERVE_BYTES_MAX: u64 = 256 << 20;
 const RESERVE_DIVISOR: u64 = 8;
 /// 1/N of the reserve is for metadata alone; transient blocks may use the rest.
 ///
-/// Metadata keeps the same reserve, and accepts only deletions once it has reached it. Deletions
-/// need space for their journal, for a few memtables of 8 MiB, and for merges, which start only if
-/// they fit into the free space. Half of the reserve is two to three times the size that proved too
-/// small in measurements (services/store/metadata/src/garbage/space.rs). On disks of 2 GiB and
-/// more, the other half holds 32 transient blocks of 4 MiB.
+/// Metadata keeps the same reserve, and accepts only deletions once free space has dropped to it.
+/// Deletions need space for their journal, for a few memtables of 8 MiB, and for merges, which
+/// start only if they fit into the free space. Half of the reserve is two to three times the size
+/// that proved too small in measurements (services/store/metadata/src/garbage/space.rs). On disks
+/// of 2 GiB and more, the other half holds 32 transient blocks of 4 MiB.
 const METADATA_DIVISOR: u64 = 2;
 /// Inodes that blocks leave free, because a deletion makes metadata write new tables, each of which
 /// is a file. It is twice metadata's own reserve (services/store/metadata/src/garbage/space.rs), so
@@ -186,7 +186,7 @@ impl Shared {
         move |errno| self.fatal_error(operation, errno)
     }
 
-    /// Records a disk failure. From now on every call fails with this error, and the process ends,
+    /// Records a disk failure. From now on every call fails with this error, and the process exits,
     /// because the state on disk is unknown.
     pub(crate) fn fatal_error(&self, operation: &str, errno: Errno) -> BlockError {
         let reason = format!("{operation}: {}", os_error(&errno));

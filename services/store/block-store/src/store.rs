@@ -449,7 +449,7 @@ impl<D: Disk> Serve<Blocks> for Store<D> {
         &self,
         session: &Session,
         call: BlockCall,
-        _descriptors: Vec<OwnedFd>, // no call uses any; dropping them closes them
+        _descriptors: Vec<OwnedFd>, // no call takes descriptors; dropping closes them
     ) -> (Result<BlockAnswer, BlockError>, Vec<OwnedFd>) {
         match self.call(session, call).await {
             Ok((answer, descriptors)) => (Ok(answer), descriptors),

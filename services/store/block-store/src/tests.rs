@@ -131,7 +131,7 @@ impl<D: Disk + Clone> Node<D> {
         Client::new(ours).unwrap()
     }
 
-    /// Ends the store without completing anything, and closes its descriptors.
+    /// Stops the store without completing anything, and closes its descriptors.
     pub(crate) async fn crash(self) {
         self.serving.abort();
         let _ = self.serving.await;

@@ -95,7 +95,7 @@ impl Alerts {
         }
     }
 
-    /// Runs until the process ends.
+    /// Runs until the process exits.
     pub(crate) async fn run(mut self) {
         loop {
             sleep(self.timing.poll_interval).await;
@@ -198,7 +198,7 @@ impl Alerts {
         }
         self.due_since = None;
         self.reported = into_reported(findings);
-        // Stores the reported findings in the duty's note, in case this process ends now.
+        // Stores the reported findings in the duty's note, in case this process exits now.
         self.renew_duty().await;
     }
 }

@@ -99,7 +99,7 @@ impl Delivery {
         }
     }
 
-    /// Runs until the process ends.
+    /// Runs until the process exits.
     pub(crate) async fn run(mut self) {
         loop {
             match self.deliver_page().await {

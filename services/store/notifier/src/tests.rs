@@ -1,4 +1,4 @@
-//! Webhooks receive every event, in order, through failures of the webhook, of metadata and of the
+//! Webhooks receive every event, in order, despite failures of the webhook, of metadata and of the
 //! notifier.
 #![allow(
     clippy::unwrap_used,
@@ -257,7 +257,7 @@ fn a_restarted_notifier_misses_no_event() {
         fixture.start("hook", "-", timing());
         wait_for_delivery(&fixture, "hook").await;
         for shard in 0..2 {
-            // A receiver that drops repetitions sees every event, in order.
+            // A receiver that drops duplicates sees every event, in order.
             let mut seen = BTreeSet::new();
             let of_shard = |key: &String| key.starts_with(&format!("{shard}/"));
             let delivered = hook.keys().into_iter().filter(of_shard);

@@ -1,9 +1,9 @@
 //! The volume's bucket, for its one writer: objects are compressed, encrypted and fenced.
 //!
-//! The ETag of the object [`OWNER_KEY`] is `EPOCH-HOLDER`, and metadata applies a write only if it
-//! names that ETag. A new writer raises the epoch before it reads anything. A writer also raises it
-//! when the outcome of one of its own writes is unknown: otherwise that write could take effect
-//! after a later one.
+//! The ETag of the object [`OWNER_KEY`] is `EPOCH-HOLDER`, and metadata applies a write only if the
+//! write specifies that ETag. A new writer increments the epoch before it reads anything. A writer
+//! also increments it when the outcome of one of its own writes is unknown: otherwise that write
+//! could take effect after a later one.
 
 use crate::disk::Objects;
 use crate::retry::{Failure, retry};
@@ -31,10 +31,10 @@ pub(crate) struct Bucket {
     metadata: Link<Metadata>,
     blocks: Link<Blocks>,
     access: VolumeAccess,
-    /// A random name of this process.
+    /// A random identifier for this process.
     holder: String,
     epoch: Cell<u64>,
-    /// Held while the epoch is raised.
+    /// Held while the epoch is incremented.
     raising: Mutex<()>,
 }
 
@@ -55,7 +55,8 @@ impl Bucket {
         bucket
             .raise_epoch(previous.as_ref().map(|owner| owner.etag.as_str()))
             .await?;
-        // Checked again, because an update could have been committed until its trial was fenced.
+        // Checked again, because an update could still have been committed before its trial run was
+        // fenced.
         let committed = open_current(&bucket.metadata, settings)
             .await?
             .header
@@ -89,7 +90,7 @@ impl Bucket {
         }
     }
 
-    /// Raises the epoch, unless the owner is neither this process nor `previous`.
+    /// Increments the epoch, unless the owner is neither this process nor `previous`.
     async fn raise_epoch(&self, previous: Option<&str>) -> Result<(), Error> {
         let epoch = retry(async |_| {
             let etag = self.head(OWNER_KEY).await?.map(|owner| owner.etag);
@@ -133,7 +134,7 @@ impl Bucket {
         }
     }
 
-    /// Makes one attempt of a write. After a failure, that attempt can never take effect.
+    /// Attempts a write once. After a failure, that attempt can never take effect.
     async fn fenced<R: Request>(
         &self,
         request: impl FnOnce(Precondition) -> R,
@@ -191,8 +192,8 @@ impl Bucket {
         Ok((objects.collect(), page.next.is_some()))
     }
 
-    /// The stored form: a salt, and the encryption of the length and the compressed bytes. The
-    /// object's key is authenticated with them.
+    /// The stored form: a salt, and the encrypted length and compressed bytes. The object's key is
+    /// authenticated with them.
     fn seal(&self, key: &str, salt: [u8; SALT_BYTES], plain: &[u8]) -> Option<Vec<u8>> {
         let compressed = zstd::bulk::compress(plain, COMPRESSION_LEVEL).ok()?;
         let framed = [&(plain.len() as u32).to_le_bytes(), &compressed[..]].concat();
@@ -291,8 +292,8 @@ async fn call<R: Request>(
     answer.result.and_then(R::unpack)
 }
 
-/// Fails unless this node has the cluster's current definition of the application, or a trial of
-/// its successor.
+/// Fails unless this node has the cluster's current definition of the application, or is running a
+/// trial of the next one.
 async fn open_current(
     metadata: &Link<Metadata>,
     settings: &VolumeSettings,

@@ -8,7 +8,7 @@
 //!
 //! The device is the chunks, overlaid with the records after the checkpoint. Every state of these
 //! objects is one that a disk could have after a power cut, so a snapshot of the bucket needs no
-//! pause. `docs/internals/volumes.md` has the argument.
+//! pause. `docs/internals/volumes.md` explains why.
 
 use crate::Error;
 use crate::patch::{CHUNK_BLOCKS, CHUNK_BYTES, Layer, Patch};
@@ -27,20 +27,20 @@ pub(crate) const DATA_PREFIX: &str = "data/";
 const LOG_PREFIX: &str = "data/log/";
 const CHECKPOINT_KEY: &str = "data/checkpoint";
 
-/// Writes are sent without a flush when they have this size or this age. Further writes wait when
+/// Writes are sent without a flush when they reach this size or this age. Further writes wait when
 /// twice as many are pending.
 const BATCH_BYTES: usize = if cfg!(test) { 512 << 10 } else { 4 << 20 };
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 
-/// A checkpoint begins when the log has this size or this many records. They determine the time of
-/// a failover and the memory of the service. Writes wait when the log is [`LOG_FACTOR_MAX`] times
-/// as large.
+/// A checkpoint begins when the log reaches this size or this many records. They determine the time
+/// of a failover and the memory of the service. Writes wait when the log is [`LOG_FACTOR_MAX`]
+/// times as large.
 const LOG_BYTES: usize = if cfg!(test) { 1 << 20 } else { 24 << 20 };
 const LOG_RECORDS: u64 = if cfg!(test) { 8 } else { 2_048 };
 const LOG_FACTOR_MAX: usize = 3;
 
-/// After this time without a write, the service frees its memory. It makes a checkpoint for that if
-/// the log takes more than [`IDLE_BYTES_MAX`], or if that frees chunks.
+/// After this time without a write, the service frees its memory. It writes a checkpoint first if
+/// the log is larger than [`IDLE_BYTES_MAX`], or if a checkpoint would free chunks.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 const IDLE_BYTES_MAX: usize = 1 << 20;
 
@@ -51,7 +51,7 @@ const CACHED_CHUNKS_MAX: usize = 8;
 const TRANSFERS_MAX: usize = 8;
 pub(crate) const CALLS_MAX: usize = 32;
 
-/// A linearizable store of objects. An error is final.
+/// A linearizable store of objects. Errors are fatal and are not retried.
 pub(crate) trait Objects {
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error>;
     async fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Error>;
@@ -99,7 +99,7 @@ struct State {
 }
 
 impl State {
-    /// All changes of a chunk that its object may lack.
+    /// All changes of a chunk that may not be in its object yet.
     fn patch_of(&self, chunk: u32) -> Patch {
         let (layers, mut patch) = (
             [&self.logged, &self.sending.layer, &self.pending.layer],
@@ -119,7 +119,7 @@ impl State {
 }
 
 impl<O: Objects> Disk<O> {
-    /// Reads the log. The caller must be the only writer already.
+    /// Reads the log. The caller must already be the only writer.
     pub(crate) async fn open(objects: O, lag: Option<Duration>) -> Result<Self, Error> {
         let damaged = |key: &str| Error::Damaged(key.into());
         let first = match objects.get(CHECKPOINT_KEY).await? {
@@ -159,7 +159,7 @@ impl<O: Objects> Disk<O> {
         })
     }
 
-    /// Reads `count` blocks from the block `start` on.
+    /// Reads `count` blocks starting at block `start`.
     pub(crate) async fn read(&self, start: u64, count: u64) -> Result<Vec<u8>, Error> {
         let mut all = Vec::with_capacity(count as usize * BLOCK_BYTES);
         for (chunk, first, count) in pieces(start, count) {
@@ -184,7 +184,7 @@ impl<O: Objects> Disk<O> {
         Ok(all)
     }
 
-    /// Writes `count` blocks from the block `start` on. Without `bytes`, they become zeros.
+    /// Writes `count` blocks starting at block `start`. Without `bytes`, they become zeros.
     pub(crate) async fn write(&self, start: u64, count: u64, mut bytes: &[u8]) {
         for (chunk, first, count) in pieces(start, count) {
             self.wait_until(|state| state.pending.layer.memory_bytes() < 2 * BATCH_BYTES)
@@ -261,7 +261,8 @@ impl<O: Objects> Disk<O> {
         each(&bulk, TRANSFERS_MAX, async |(chunk, patch)| {
             let _guard = self.lock(**chunk).await;
             self.store(**chunk, patch).await?;
-            // Under the lock, or a checkpoint could write these older blocks over the new chunk.
+            // Done under the lock; otherwise a checkpoint could write these older blocks over the
+            // new chunk.
             self.state
                 .send_modify(|state| drop(state.logged.remove(**chunk)));
             Ok(())

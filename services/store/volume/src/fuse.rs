@@ -1,5 +1,5 @@
-//! A FUSE file system with one file: the device. It needs ten kinds of request, so it uses no
-//! library, all of which bring threads.
+//! A FUSE file system with one file: the device. It needs only ten request types, and all FUSE
+//! libraries spawn threads, so it uses none.
 //!
 //! Source: fuse(4), and `include/uapi/linux/fuse.h` of the kernel, protocol version 7.31.
 

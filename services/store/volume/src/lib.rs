@@ -3,10 +3,10 @@
 //! Given: `fuse`, a FUSE connection, and `bus`. Serves: the kernel, with one file. Calls: metadata,
 //! for its own bucket only, and the block-store.
 //!
-//! How to read it: [`fuse`] receives the kernel's requests, [`disk`] turns them into a log and
-//! chunks, [`bucket`] encrypts and fences each object, and [`snapshots`] takes and restores
-//! snapshots. It never parses the file system, stores nothing on the node, and never reports an I/O
-//! error: it exits instead, and `app-spawner` kills the application.
+//! Modules: [`fuse`] receives the kernel's requests, [`disk`] turns them into a log and chunks,
+//! [`bucket`] encrypts and fences each object, and [`snapshots`] takes and restores snapshots. It
+//! never parses the file system, stores nothing on the node, and never reports an I/O error: it
+//! exits instead, and `app-spawner` kills the application.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]

@@ -1,9 +1,9 @@
 //! Changes of a volume in memory, and their encoding as a log record. No I/O.
 //!
-//! A record has one entry for each changed chunk: its number (u32), a bit mask of the changed blocks
-//! (u64), a mask of those that are not all zeros (u64), and the bytes of the latter. Numbers are
-//! little-endian. An entry without changed blocks says that the chunk's object was replaced, so that
-//! all earlier entries for this chunk are obsolete.
+//! A record has one entry for each changed chunk: its number (u32), a bit mask of the changed
+//! blocks (u64), a mask of those that are not all zeros (u64), and the bytes of the latter. Numbers
+//! are little-endian. An entry without changed blocks means that the chunk's object was replaced,
+//! so that all earlier entries for this chunk are obsolete.
 
 use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub(crate) struct Patch {
 }
 
 impl Patch {
-    /// Sets `count` blocks from `first` on to `bytes`. Missing bytes are zeros.
+    /// Sets `count` blocks starting at `first` to `bytes`. Missing bytes are zeros.
     pub(crate) fn new(first: usize, count: usize, bytes: &[u8]) -> Self {
         let blocks = (first as u8..).zip(bytes.chunks_exact(BLOCK_BYTES));
         Self {
@@ -39,7 +39,7 @@ impl Patch {
         }
     }
 
-    /// Whether it determines all these blocks.
+    /// Whether the patch covers all of these blocks.
     pub(crate) fn covers(&self, first: usize, count: usize) -> bool {
         !self.changed & mask(first, count) == 0
     }
@@ -61,7 +61,7 @@ impl Patch {
         self.changed |= newer.changed;
     }
 
-    /// Applies it to `bytes`, which begin at the chunk's block `first`.
+    /// Applies the patch to `bytes`, which begin at the chunk's block `first`.
     pub(crate) fn apply(&self, first: usize, bytes: &mut [u8]) {
         for (at, target) in (first as u8..).zip(bytes.chunks_exact_mut(BLOCK_BYTES)) {
             if self.changed >> at & 1 == 1 {

@@ -1,4 +1,4 @@
-//! Repeats calls to the store while it is unavailable.
+//! Retries calls to the store while it is unavailable.
 
 use crate::Error;
 use protocol::block::BlockError;
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// The service exits when one operation has failed for this long, so that another node can try.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same for one attempt that does not return. A slow uplink needs this much.
+/// The timeout for a single attempt. A slow uplink needs this long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);

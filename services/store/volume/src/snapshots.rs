@@ -1,8 +1,9 @@
 //! Snapshots of the volume's bucket: on a schedule, and around each deployment.
 //!
-//! The object `deployment` says which deployment has last opened the volume, and names a snapshot
-//! from just before. If that deployment was never committed, the next writer restores the snapshot.
-//! So a failed or interrupted update is undone on whichever node the application runs next.
+//! The object `deployment` records which deployment last opened the volume, and the snapshot that
+//! was taken just before. If that deployment was never committed, the next writer restores the
+//! snapshot. So a failed or interrupted update is undone on whichever node the application runs
+//! next.
 
 use crate::Error;
 use crate::bucket::Bucket;
@@ -104,7 +105,8 @@ pub(crate) async fn deploy(
     Ok(())
 }
 
-/// Takes a snapshot whenever the last one is older than the interval, which is 0 for never.
+/// Takes a snapshot whenever the last one is older than the interval. An interval of 0 disables
+/// snapshots.
 pub(crate) async fn take_regularly(bucket: &Bucket, settings: &VolumeSettings) -> Infallible {
     let interval_ms = settings.spec.snapshot_interval_ms;
     if interval_ms == 0 {
@@ -123,7 +125,8 @@ pub(crate) async fn take_regularly(bucket: &Bucket, settings: &VolumeSettings) -
         Ok::<_, Error>(())
     };
     let pause = CHECK_INTERVAL.min(Duration::from_millis(interval_ms) / 10);
-    // Other starts check at once, because an application with `--idle` may run only briefly.
+    // Only a trial delays the first check. Normally it runs at startup, because an application with
+    // `--idle` may run only briefly.
     if settings.is_trial {
         sleep(pause).await;
     }

@@ -356,7 +356,7 @@ impl<D: Disk> Packs<D> {
     }
 }
 
-/// Runs until all space is freed or the store has ended.
+/// Runs until all space is freed or the store exits.
 async fn reclaim<D: Disk>(packs: Weak<Packs<D>>) {
     let mut delay = RECLAIM_DELAY;
     loop {

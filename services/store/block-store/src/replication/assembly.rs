@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The memory for incomplete blocks, in bytes, and their number.
+/// The limits for incomplete blocks: total memory in bytes, and number of blocks.
 const BYTES_MAX: usize = 40 << 20;
 const TRANSFERS_MAX: usize = 1_024;
 /// A block is discarded if no part has arrived for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(70);
-/// How long, and at which interval, [`Assemblies::take`] waits for parts. The sender has sent them
-/// before, but concurrent calls can overtake each other.
+/// The timeout and the polling interval with which [`Assemblies::take`] waits for parts. The sender
+/// has already sent them, but concurrent calls can overtake each other.
 const LATE_PARTS_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 

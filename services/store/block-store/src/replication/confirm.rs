@@ -1,13 +1,13 @@
 //! Confirms to metadata, before a write, that a quorum has the write's blocks, and reports the
 //! store epochs of those confirmations.
 //!
-//! An answer with an epoch means: in this epoch the block was on that node's disk, and no sweep had
-//! marked it. This protects the block from every sweep of that node:
+//! A response with an epoch means: in this epoch the block was on that node's disk, and no sweep
+//! had marked it. This protects the block from every sweep of that node:
 //!
-//! 1. A sweep that marked the block before the answer does not remove it, because the answer has
-//!    removed the mark.
-//! 2. A sweep that marks the block after the answer has a later epoch, so the shards can tell that
-//!    the write's confirmation is too old for it.
+//! 1. A sweep that marked the block before the response does not remove it, because the response
+//!    has removed the mark.
+//! 2. A sweep that marks the block after the response has a later epoch, so the shards can tell
+//!    that the write's confirmation is too old for it.
 
 use super::transfers::unless_stalled;
 use super::{Holders, Lane, ReplicaSet, Replication};
@@ -216,7 +216,7 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Asks a node which of these blocks it has, and sends it any missing ones that this node has.
-    /// Returns the ids, and the epoch of the answer.
+    /// Returns the ids, and the epoch of the response.
     async fn confirm_with_node(
         &self,
         node: &str,

@@ -22,7 +22,8 @@ const HEDGE_ROUND_TRIPS: u32 = 3;
 /// The lower bound of the hedge delay.
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 /// The hedge delay is at least the block's transfer time at this rate, because a duplicate transfer
-/// delays other traffic, and a busy home connection adds a few hundred milliseconds to each answer.
+/// delays other traffic, and a busy home connection adds a few hundred milliseconds to each
+/// response.
 const HEDGE_BYTES_PER_MS: u32 = 5_000;
 /// The upper bound of the hedge delay.
 const HEDGE_DELAY_MAX: Duration = Duration::from_secs(3);

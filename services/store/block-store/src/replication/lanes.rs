@@ -1,30 +1,31 @@
 //! Lanes: separate queues for the kinds of transfers, so that a small write does not wait behind a
-//! large upload. Within a lane blocks go in order; the lanes of a node take turns part by part.
+//! large upload. Within a lane blocks go in order; the lanes of a node are served round-robin, one
+//! part at a time.
 
 use protocol::block::BLOCK_BYTES_MAX;
 use std::cell::Cell;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-/// Clients' blocks of up to this size travel in one message, and bypass the windows.
+/// Client blocks of up to this size are sent in one message, and bypass the windows.
 const SMALL_BYTES_MAX: u32 = 128 << 10;
 
 /// The kind of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Small,
-    /// The blocks of volumes, for which an application waits.
+    /// Volume blocks, on which an application is waiting.
     Volume,
-    /// Blocks below the full size: objects of a few megabytes, and the ends of larger ones.
+    /// Blocks below the full size: objects of a few megabytes, and the last blocks of larger ones.
     Medium,
     /// Full blocks.
     Bulk,
-    /// Copies for which no client waits.
+    /// Copies that no client is waiting for.
     Repair,
 }
 
 impl Lane {
-    /// The lanes in which clients wait.
+    /// The lanes that carry client traffic.
     pub(super) const CLIENTS: [Self; 4] = [Self::Small, Self::Volume, Self::Medium, Self::Bulk];
 
     /// The lane of a client's block.
@@ -75,7 +76,7 @@ impl<const BLOCKS: usize> Budget<BLOCKS> {
 /// One lane to one node.
 #[derive(Default)]
 pub(super) struct LaneState {
-    /// The blocks that are being sent: one travels while the node writes the other.
+    /// The blocks that are being sent: one is in transit while the node writes the other to disk.
     pub(super) budget: Budget<2>,
     /// The number of blocks that wait for the budget.
     pub(super) length: Cell<usize>,

@@ -26,7 +26,7 @@ impl<D: Disk> Replication<D> {
         }
     }
 
-    /// Sends a block in parts. Returns the node's answer to the whole block, or
+    /// Sends a block in parts. Returns the node's response to the whole block, or
     /// [`CopyAnswer::Discarded`].
     pub(super) async fn send_parts(
         &self,
@@ -39,7 +39,7 @@ impl<D: Disk> Replication<D> {
         let source = &self.open_ranges(block).await?;
         let (transfer, length) = (self.next_transfer(), source.length);
         let turn = state.sending.lock().await;
-        // The next block gets its turn when the last part is on its way.
+        // The next block may start as soon as the last part has been sent.
         let parts = unfold((0, turn), async |(offset, turn)| {
             if offset >= length {
                 return None;
@@ -58,7 +58,8 @@ impl<D: Disk> Replication<D> {
             });
             Some(((call, Some(slot)), (end, turn)))
         });
-        // Follows the parts without waiting for their answers, which saves a round trip.
+        // Sent right after the parts, without waiting for their responses, which saves a round
+        // trip.
         let assemble = CopyCall::Assemble {
             transfer,
             id: block.id,
@@ -99,7 +100,7 @@ impl<D: Disk> Replication<D> {
     ) -> Result<(HashKey, Vec<u8>), PeerError> {
         let mut bytes = Vec::new();
         let (key, length) = self.fetch_range(node, block, lane, &mut bytes).await?;
-        // The repair of a damaged block learns the length from the first answer.
+        // The repair of a damaged block learns the length from the first response.
         if length > block.length {
             let block = BlockRef { length, ..*block };
             self.fetch_range(node, &block, lane, &mut bytes).await?;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A [`CopyCall::Fetch`] is answered after this time, even if the block is still on its way.
+/// A [`CopyCall::Fetch`] is answered after this time, even if the block is still in transit.
 const ANSWER_DELAY_MAX: Duration = Duration::from_secs(5);
 /// How long a node repeats a [`CopyCall::Fetch`]. The next audit asks again.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -90,7 +90,7 @@ impl<D: Disk> Replication<D> {
         if !self.has_block(&block.id)? {
             return Err(BlockError::NoSuchBlock);
         }
-        // The other node relies on this answer, so no sweep in progress may remove the block.
+        // The other node relies on this response, so no sweep in progress may remove the block.
         let local_id = LocalId::File(block.id);
         self.shared.pins.borrow_mut().unmark(local_id);
         Ok(CopyAnswer::Kept(self.shared.epochs.current()))
@@ -119,7 +119,7 @@ impl<D: Disk> Replication<D> {
         Ok(outcome)
     }
 
-    /// Asks the replicas one after the other. A hedged request would send the block twice.
+    /// Asks the replicas one at a time. A hedged request would send the block twice.
     async fn pull(&self, block: &BlockRef) -> Result<(), BlockError> {
         let _room = self.pulls.budget.admit(block.length).await;
         if self.has_block(&block.id)? {

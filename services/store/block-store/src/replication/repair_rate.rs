@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Unused time of up to this length is made up for, because timers fire late.
+/// Unused time of up to this length carries over, because timers fire late.
 const BURST: Duration = Duration::from_millis(20);
 
 /// The limit, and its use by this node.

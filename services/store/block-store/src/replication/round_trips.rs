@@ -49,7 +49,7 @@ impl<D: Disk> Replication<D> {
     }
 
     async fn measure_peer(&self, node: &str) -> bool {
-        // The first answer includes the time for opening the connection, so it is not measured.
+        // The first response includes the time for opening the connection, so it is not measured.
         let is_open = self.transfer_queue(node).round_trip().is_some() || self.probe(node).await;
         is_open && self.query_missing(node, Vec::new()).await.is_ok()
     }

@@ -103,8 +103,8 @@ impl<D: Disk> Replication<D> {
                 let mut missing = Vec::new();
                 for id in blocks {
                     match self.has_block(&id)? {
-                        // The other node relies on this answer, so no sweep in progress may remove
-                        // the block.
+                        // The other node relies on this response, so no sweep in progress may
+                        // remove the block.
                         true => self.shared.pins.borrow_mut().unmark(LocalId::File(id)),
                         false => missing.push(id),
                     }

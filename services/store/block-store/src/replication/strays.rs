@@ -6,8 +6,8 @@
 //!
 //! 1. The strays are condemned.
 //! 2. From then on the shards refuse writes that rely on an earlier confirmation by this node.
-//! 3. All replicas are asked whether they have the blocks. Their answers remove the marks of sweeps
-//!    in progress there.
+//! 3. All replicas are asked whether they have the blocks. Their responses remove the marks of
+//!    sweeps in progress there.
 //! 4. The strays that all replicas have are removed.
 //!
 //! So a stray is removed only after every replica has it, and only when no later write can rely on

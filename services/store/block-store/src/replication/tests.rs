@@ -33,21 +33,21 @@ fn directory() -> tempfile::TempDir {
 #[derive(Default)]
 struct Network {
     stores: RefCell<BTreeMap<String, Rc<Store<TestDisk>>>>,
-    /// Pairs of nodes, from the first of which no message reaches the second.
+    /// Pairs of nodes (from, to) between which all messages are dropped.
     cut: RefCell<BTreeSet<(String, String)>>,
     /// How long a node takes to answer.
     delays: RefCell<BTreeMap<String, Duration>>,
-    /// How many bytes of an unfinished answer each node sends per second …
+    /// How many bytes of an unfinished response each node sends per second.
     rates: RefCell<BTreeMap<String, u64>>,
-    /// … from this time on.
+    /// The time from which `rates` apply.
     start_time: Cell<Option<Instant>>,
     /// The emulated uplinks of nodes; the others have no limit.
     uplinks: RefCell<BTreeMap<String, Rc<slow_lines::Uplink>>>,
     /// The bytes of blocks that have arrived, by sender and receiver.
     arrived: RefCell<BTreeMap<(String, String), u64>>,
-    /// Number of blocks that were sent …
+    /// Number of blocks that were sent.
     puts: Cell<u64>,
-    /// … and requested.
+    /// Number of blocks that were requested.
     gets: Cell<u64>,
     /// Blocks that no shard refers to. The metadata of each node answers inquiries with them.
     deleted: RefCell<BTreeSet<BlockId>>,
@@ -56,7 +56,7 @@ struct Network {
 }
 
 impl Network {
-    /// Answers the inquiries of a node's store as its metadata would, until the store ends.
+    /// Answers the inquiries of a node's store as its metadata would, until the store exits.
     async fn answer_inquiries(self: Rc<Self>, node: String, inquiries: Rc<Inquiries>) {
         let metadata = crate::pins::Pins::default().begin_session();
         while Rc::strong_count(&inquiries) > 1 {
@@ -117,7 +117,7 @@ impl Peers for PeerNetwork {
             if let Ok(CopyAnswer::Block { bytes, .. } | CopyAnswer::Part { bytes, .. }) = &answer {
                 network.transmit(node, &self.from, bytes.len()).await;
             }
-            // The answer can be lost as well as the call.
+            // The response can be lost as well as the request.
             if is_cut(node, &self.from) {
                 return Err(lost());
             }
@@ -142,7 +142,7 @@ struct Cluster {
     network: Rc<Network>,
     directories: Vec<tempfile::TempDir>,
     nodes: Vec<Option<Node>>,
-    /// Whether the nodes know of each other that they run the current release.
+    /// Whether the nodes know that their peers run the current release.
     is_upgraded: bool,
     /// The blocks of stopped nodes, as of their crash.
     stopped: BTreeMap<usize, BTreeSet<BlockId>>,
@@ -443,7 +443,7 @@ fn packed_blocks_are_copied_when_a_node_joins_a_cluster() {
         let block = put_small(&cluster.client(0), &bytes).await.unwrap();
         assert!(matches!(block.place, BlockLocation::Packed { .. }));
         cluster.place(1, THREE, None).await;
-        // Before any audit, from the node that has the record.
+        // The block is fetched from the node that has the record, before any audit.
         assert_eq!(get(&cluster.client(1), block).await.unwrap(), bytes);
         assert_eq!(cluster.replication(0).audit().await, Ok(0));
         cluster.isolate(0);

@@ -37,7 +37,7 @@ pub(crate) struct TransferQueue {
     whole_blocks: Budget<2>,
     /// The blocks that this node is being asked to fetch.
     pub(super) pull_requests: Budget<4>,
-    /// Whether the last call got no answer.
+    /// Whether the last call got no response.
     pub(super) is_unreachable: Cell<bool>,
     /// Blocks that are being sent to this node.
     pub(super) transfers: InFlight<Result<Epoch, PeerError>>,
@@ -147,7 +147,7 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Sends a block from this disk to a node, or joins a transfer of it. Returns the epoch of the
-    /// node's answer.
+    /// node's response.
     pub(super) async fn send(
         &self,
         node: &str,
@@ -270,7 +270,7 @@ impl<D: Disk> Replication<D> {
 }
 
 /// Waits for `work`. Gives up with `None` when `last_progress` is older than `timeout`, so that a
-/// long queue on a slow line is no failure.
+/// long queue on a slow link does not count as a failure.
 pub(super) async fn unless_stalled<T>(
     timeout: Duration,
     last_progress: impl Fn() -> Option<Instant>,

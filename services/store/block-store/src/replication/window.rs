@@ -1,6 +1,6 @@
 //! Limits the bytes in flight to or from one node, so that the queue in a home router stays short.
 //!
-//! TCP alone fills that queue, and every other packet of the household then waits in it. A window
+//! TCP alone fills that queue, and all other traffic of the home network then waits in it. A window
 //! compares the round trip time of each part with that of an idle path, and adjusts its size until
 //! the difference is its target delay (compare FAST TCP, and LEDBAT in RFC 6817).
 
@@ -16,9 +16,9 @@ pub(super) const PART_BYTES_MAX: u32 = 256 << 10;
 const PARTS_PER_WINDOW: u32 = 4;
 /// The largest window in bytes: enough for 600 Mbit/s at a round trip time of 100 ms.
 const BYTES_MAX: u32 = 8 << 20;
-/// The most parts that a window holds.
+/// The maximum number of parts in a window.
 pub(super) const PARTS_MAX: usize = (BYTES_MAX / PART_BYTES_MAX) as usize;
-/// The bytes that a window adds in each round trip. This makes the windows of one line converge to
+/// The bytes that a window adds in each round trip. This makes the windows on one link converge to
 /// equal rates.
 const INCREASE_BYTES: u32 = 8 << 10;
 /// A round trip time counts towards the minimum for one to two of these periods.
@@ -28,7 +28,7 @@ const BASE_PERIOD: Duration = Duration::from_secs(120);
 const PAUSE_INTERVAL_MS: u64 = 60_000;
 const PAUSE_MS: u64 = 300;
 
-/// How much of a line a window takes.
+/// How much of a link's capacity a window uses.
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
     target_delay: Duration,
@@ -43,7 +43,7 @@ impl Policy {
         initial_bytes: 256 << 10,
         bytes_min: 32 << 10,
     };
-    /// For repairs. The lower target makes them yield to clients and to other traffic on the line.
+    /// For repairs. The lower target makes them yield to clients and to other traffic on the link.
     pub(super) const REPAIRS: Self = Self {
         target_delay: Duration::from_millis(30),
         initial_bytes: 32 << 10,
@@ -83,15 +83,15 @@ pub(super) struct Window {
     entrance: Mutex<()>,
     freed: Notify,
     round: Cell<Round>,
-    /// Whether the last round has found a queue.
+    /// Whether the last round detected queueing delay.
     is_congested: Cell<bool>,
-    /// The window doubles in each round, until one finds a queue.
+    /// Slow start: the window doubles in each round until a round detects queueing delay.
     is_starting: Cell<bool>,
     /// Parts that are sent before this time do not resize the window. They find the queue empty only
     /// because of a pause.
     ignore_until: Cell<Instant>,
     /// An instant and its wall clock time. All nodes pause at the same wall clock time, because
-    /// their transfers share lines.
+    /// their transfers share links.
     origin: (Instant, u64),
 }
 
@@ -101,7 +101,7 @@ struct Round {
     start: Instant,
     /// The minimum ignores delays that affect only some parts, such as a disk's seek.
     time_min: Duration,
-    /// Whether a part had to wait. A window that is not used up does not grow.
+    /// Whether a part had to wait. A window that is not full does not grow.
     was_full: bool,
 }
 
@@ -168,7 +168,7 @@ impl Window {
         }
     }
 
-    /// The rest of the pause, if one is due.
+    /// The remaining duration of the pause, if one is due.
     fn pause(&self) -> Option<Duration> {
         let (instant, unix_ms) = self.origin;
         let elapsed_ms = u64::try_from(instant.elapsed().as_millis()).ok()?;
@@ -176,7 +176,7 @@ impl Window {
         (left_ms <= PAUSE_MS && self.is_congested.get()).then(|| Duration::from_millis(left_ms))
     }
 
-    /// Records the answer to a part. A round ends with the first part that was sent during it.
+    /// Records the response to a part. A round ends with the first part that was sent during it.
     fn add_sample(&self, sent: Instant, base: &BaseDelay) {
         let time = sent.elapsed();
         let base = base.add(time);
@@ -202,7 +202,8 @@ impl Window {
             true => 2 * bytes,
             false => {
                 let ratio = (base + target).div_duration_f64(round.time_min).min(2.0);
-                // Half of the step, because its effect shows only in the round after the next.
+                // Apply half of the correction, because its effect shows only in the round after
+                // the next.
                 (bytes + (f64::from(bytes) * ratio) as u32 + INCREASE_BYTES) / 2
             }
         };
@@ -239,8 +240,8 @@ mod tests {
     use super::*;
     use futures_util::stream::{StreamExt, repeat};
 
-    /// Sends through one window for `seconds`. Returns the used share of the line, and the longest
-    /// queue after the first ten seconds.
+    /// Sends through one window for `seconds`. Returns the link utilisation, and the longest
+    /// queueing delay after the first ten seconds.
     async fn simulate(policy: Policy, rate: u32, path_ms: u64, seconds: u64) -> (f64, Duration) {
         let (window, base) = (Window::new(policy), BaseDelay::default());
         let (start, path) = (Instant::now(), Duration::from_millis(path_ms));

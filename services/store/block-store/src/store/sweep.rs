@@ -7,10 +7,10 @@
 //! In a cluster each node sweeps its own disk. No referenced block is removed, because:
 //!
 //! 1. Condemn begins a new epoch after it has set its marks.
-//! 2. Every answer that reports a block as present removes its mark, and contains the current
+//! 2. Every response that reports a block as present removes its mark, and contains the current
 //!    epoch.
-//! 3. So if a write relies on an answer about a block that is still marked, that answer came before
-//!    the mark, and its epoch is earlier.
+//! 3. So if a write relies on a response about a block that is still marked, that response came
+//!    before the mark, and its epoch is earlier.
 //! 4. Before the caller checks the references, it makes the shards refuse all later writes with an
 //!    earlier epoch.
 //! 5. So a marked block without references after the check never gains a reference.
@@ -236,7 +236,7 @@ impl<D: Disk> Store<D> {
         Ok(BlockAnswer::Condemned {
             blocks: marked,
             next: None,
-            // Advance only after the last mark, so that every answer that precedes a mark has an
+            // Advance only after the last mark, so that every response that precedes a mark has an
             // earlier epoch.
             since: self
                 .replication

@@ -96,7 +96,7 @@ fn sparse_pack_is_compacted_and_removed() {
     run(async {
         tokio::time::pause();
         let node = start_clustered(data.path()).await;
-        // Packs of half a mebibyte, with 42 blocks each.
+        // Packs of 512 KiB, with 42 blocks each.
         let blocks = put_all(&node, 100, 9_000).await;
         let packs = || files_below(&data.path().join("named"));
         assert_eq!(packs().len(), 3);

@@ -73,7 +73,7 @@ fn restart_continues_in_the_same_pack() {
 
 #[test]
 fn torn_records_of_the_last_group_are_discarded() {
-    // Which records of the last group lack a page on disk.
+    // Which records of the last group have a page missing on disk.
     for lost in [
         [true, false, false],
         [false, true, false],

@@ -280,7 +280,7 @@ impl Disk {
         self.jobs.get()
     }
 
-    /// The number of the oldest write to the log for which somebody waits.
+    /// The number of the oldest write to the log that a caller is waiting for.
     pub(super) fn oldest_awaited_job(&self) -> Option<u64> {
         let pending = self.pending.borrow();
         let job = pending.log_jobs.iter().find(|job| job.done.is_some());
@@ -298,8 +298,8 @@ impl Disk {
         }
     }
 
-    /// Raises the format of the directory, so that a release that does not know it refuses the
-    /// directory instead of reporting damage. Durable on return.
+    /// Raises the format version of the directory, so that a release that does not support the new
+    /// format rejects the directory instead of reporting damage. Durable on return.
     pub(crate) fn raise_format(&self, format: u32) -> Result<(), Error> {
         self.superblock
             .change(|contents| contents.format = contents.format.max(format))
@@ -329,7 +329,7 @@ impl Disk {
                 .superblock
                 .change(|contents| contents.needs_verification = true);
         }
-        // Dropping a poisoned database can wait forever for its workers, and the process ends
+        // Dropping a poisoned database can wait forever for its workers, and the process exits
         // anyway.
         std::mem::forget(self.database.borrow_mut().take());
         self.failure.borrow_mut().get_or_insert(error);
@@ -370,7 +370,7 @@ impl Disk {
     pub(crate) fn close(&self) {
         self.queue.close();
         if let Some(thread) = self.thread.borrow_mut().take() {
-            // The thread does not panic. If it did, the process would have ended.
+            // The thread does not panic. If it did, the process would have aborted.
             let _ = thread.join();
         }
         drop(self.database.borrow_mut().take());

@@ -2,7 +2,7 @@
 
 use protocol::text::{count, os_error};
 
-/// After most of these errors the process must end. It is restarted and recovers from the disk.
+/// After most of these errors the process must exit. It is restarted and recovers from the disk.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The database could not be opened, read or written. After a failed write nothing more is
@@ -47,12 +47,12 @@ pub enum Error {
     /// other node has the data, the operator's options.
     #[error("{0}")]
     Lost(String),
-    /// A group did not start or has ended, or a decision was not reached. Contains the reason.
+    /// A group did not start or has stopped, or a decision was not reached. Contains the reason.
     #[error("consensus: {0}")]
     Raft(String),
-    /// This node voted or acknowledged entries before it detected that it had lost earlier
-    /// promises. The process must end. After the restart the node has no vote until it has rejoined
-    /// the group.
+    /// This node voted or acknowledged entries before it detected that it had lost earlier votes or
+    /// acknowledged entries. The process must exit. After the restart the node has no vote until it
+    /// has rejoined the group.
     #[error(
         "this node has lost Raft votes or log entries that it had acknowledged; it restarts and rejoins as a new member"
     )]

@@ -14,12 +14,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// One of this many removals is sampled.
+/// One in this many removals is sampled.
 const REMOVALS_PER_SAMPLE: u64 = if cfg!(test) { 2 } else { 32 }; // Small in tests, so that they use gaps.
 /// The maximum number of sampled removals. When it is reached, every second one is dropped.
 const SAMPLES_MAX: usize = 1 << 16;
 /// The maximum number of gaps. When it is reached, all are dropped. A change copies the gaps if a
-/// scan is using them, which takes some hundred microseconds at most.
+/// scan is using them, which takes a few hundred microseconds at most.
 const GAPS_MAX: usize = 4_096;
 /// After this many removals another merge can make scans faster.
 const REMOVALS_MIN: u64 = 10_000;
@@ -55,7 +55,7 @@ pub(super) struct Gaps {
     reads: usize,
     /// The rows that were written during these reads, with the number of the job.
     written: BTreeMap<Slice, u64>,
-    /// `written` is complete for reads that see this job.
+    /// `written` is complete for reads that see this job or a later one.
     written_since: u64,
     /// The time that scans have spent on tombstones outside the gaps. These tombstones predate this
     /// process.

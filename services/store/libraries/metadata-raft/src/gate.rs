@@ -1,12 +1,13 @@
 //! Decides whether this node may vote and acknowledge entries in a group.
 //!
-//! - It may do neither until it is known that its disk contains all its promises (`disk_rollback`
-//!   of the metadata service).
+//! - It may do neither until it is known that its disk contains all its promises, that is, its
+//!   votes and acknowledged entries (`disk_rollback` of the metadata service).
 //! - If it has lost promises, it may do neither until the other members have removed its vote. Then
 //!   it rejoins as a new member, and follows no leader from before the removal.
 //! - After startup it withholds its vote for one lease period, unless the leader itself transfers
 //!   its leadership. A leader may still answer reads under a lease that this node confirmed before
-//!   the start. openraft keeps leases only in memory, so this node no longer knows of that lease.
+//!   it restarted. openraft keeps leases only in memory, so this node no longer knows of that
+//!   lease.
 
 use super::types::Vote;
 use crate::Error;
@@ -58,7 +59,7 @@ impl Gate {
         self.state.send_replace(state) != state
     }
 
-    /// Admits only messages of this leader and of later ones from now on.
+    /// From now on, admits only messages from this leader and later ones.
     pub(crate) fn rejoin(&self, leader: Vote) {
         self.min_vote.set(Some(leader));
         self.set(PromiseState::Intact);

@@ -35,7 +35,7 @@ pub(super) const LOG_ENTRIES_KEPT: u64 = 64;
 /// follower that lags by fewer entries needs no snapshot. Small in tests, so that they use
 /// snapshots.
 const LOG_ENTRIES_KEPT_FOR_FOLLOWERS: u64 = if cfg!(test) { 8 } else { 2_048 };
-/// How long a lone voter may take to become the leader at the start.
+/// How long a lone voter may take to become the leader at startup.
 const LONE_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval of the leader's heartbeats, in milliseconds.
 const HEARTBEAT_INTERVAL_MS: u64 = 500;
@@ -65,7 +65,8 @@ pub struct Group {
     pub(super) others: Rc<OtherMembers>,
     pub(super) superblock: Rc<Superblock>,
     pub(super) peer_links: Rc<PeerLinks>,
-    /// The node that was asked to lead because this node's disk hangs, as long as it hangs.
+    /// The node that was asked to take over because this node's disk hangs. Cleared when the disk
+    /// responds again.
     pub(super) successor: RefCell<Option<String>>,
     /// Whether this node may vote and acknowledge entries.
     pub(super) gate: Rc<Gate>,
@@ -242,7 +243,7 @@ impl Group {
         let leader = metrics.borrow_watched().current_leader;
         while metrics.borrow_watched().current_leader == leader {
             if metrics.changed().await.is_err() {
-                // The group has ended, and the process will end soon.
+                // The group has stopped, and the process will exit soon.
                 return std::future::pending().await;
             }
         }
@@ -282,7 +283,7 @@ impl Group {
 
     pub(super) async fn close(&self) {
         self.trim_task.abort();
-        // An error means that the group has already ended.
+        // An error means that the group has already stopped.
         let _ = self.raft.shutdown().await;
     }
 }
@@ -313,7 +314,7 @@ async fn trim(shard: Rc<Shard>, raft: Raft<Types, StateMachine>, alone: Rc<Cell<
         let applied = shard.facts().applied.map_or(0, |applied| applied.index);
         let upto = applied.saturating_sub(LOG_ENTRIES_KEPT);
         if alone.get() && raft.trigger().purge_log(upto).await.is_err() {
-            // The group has ended.
+            // The group has stopped.
             return;
         }
     }

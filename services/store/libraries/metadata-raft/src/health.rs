@@ -1,5 +1,5 @@
-//! The state of a group's members for the operator. Available even on followers, and during
-//! membership changes.
+//! The health of a group's members, as shown to the operator. Available even on followers, and
+//! during membership changes.
 
 use super::Group;
 use super::members::is_within_lag;

@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The disk hangs if one write to the log is incomplete at this many further checks. Counting
-/// checks instead of time ignores periods in which the whole process did not run.
+/// The disk counts as hung if a log write is still incomplete after this many further checks.
+/// Counting checks instead of time ignores periods in which the whole process did not run.
 const CHECKS_MAX: u32 = 8;
 
 /// Watches the disk until the task is aborted.
@@ -38,7 +38,8 @@ pub(crate) async fn watch(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<Oth
 }
 
 impl Group {
-    /// Transfers the leadership, if this node leads and the other voters can do without it.
+    /// Transfers the leadership, if this node leads and the other voters form a majority without
+    /// it.
     async fn resign(&self) {
         let Some((number, name)) = self.choose_successor().filter(|_| self.leads()) else {
             return;
@@ -46,7 +47,7 @@ impl Group {
         let shard = self.number();
         runtime::warn!("shard {shard}: the disk does not respond; {name} becomes the leader");
         self.successor.replace(Some(name));
-        // An error means that the group has ended.
+        // An error means that the group has stopped.
         let _ = self.transfer(number).await;
     }
 

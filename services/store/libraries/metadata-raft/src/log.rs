@@ -86,7 +86,7 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // If the disk fails, nothing is reported here, because the whole process ends
+        // If the disk fails, nothing is reported here, because the whole process exits
         // (`Disk::handle_progress`).
         let done = move || stored.io_completed(Ok(()));
         self.shard.append(entries, done).map_err(io::Error::other)

@@ -8,7 +8,7 @@ use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A member that has not answered the leader for this long is unreachable.
+/// A member that has not responded to the leader for this long is unreachable.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A member whose log lags by at most this many entries has caught up.
@@ -21,11 +21,11 @@ pub struct Members {
     pub voters: Vec<BTreeSet<u64>>,
     /// The members that receive the log and have no vote.
     pub learners: BTreeSet<u64>,
-    /// The members that have answered the leader recently, including the leader itself.
+    /// The members that have responded to the leader recently, including the leader itself.
     pub reachable: BTreeSet<u64>,
     /// The members whose log has caught up with the leader's.
     pub caught_up: BTreeSet<u64>,
-    /// The members that have not answered for so long that other nodes should replace them.
+    /// The members that have not responded for so long that other nodes should replace them.
     pub presumed_lost: BTreeSet<u64>,
 }
 
@@ -117,8 +117,8 @@ impl Group {
     }
 }
 
-/// Whether a member has answered this node, the leader, within [`UNREACHABLE_TIMEOUT`]. Always true
-/// for the leader itself.
+/// Whether a member has responded to this node, the leader, within [`UNREACHABLE_TIMEOUT`]. Always
+/// true for the leader itself.
 fn is_reachable(metrics: &RaftMetrics<Types>, id: u64) -> bool {
     let last_response = metrics.heartbeat.as_ref().and_then(|times| times.get(&id));
     let last_response = last_response.copied().flatten();

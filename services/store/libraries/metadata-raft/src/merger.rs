@@ -28,7 +28,7 @@ const DUMMY_KEY: [u8; 5] = [u8::MAX; 5];
 /// How often to check whether a flush or a merge has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The channel to the thread. The thread ends when all clones are dropped.
+/// The channel to the thread. The thread exits when all clones are dropped.
 #[derive(Clone)]
 pub(super) struct Merger {
     requests: Sender<Request>,
@@ -67,7 +67,7 @@ impl Merger {
     /// Requests a merge of all tables, without waiting for it.
     pub(super) fn request(&self) {
         if !self.flags.is_merge_all_queued.swap(true, Ordering::Relaxed) {
-            // An error means that the process is ending.
+            // An error means that the process is exiting.
             let _ = self.requests.send(Request::MergeAll);
         }
     }
@@ -86,7 +86,7 @@ impl Merger {
                     .is_merge_next_queued
                     .swap(true, Ordering::Relaxed)
             {
-                // An error means that the process is ending.
+                // An error means that the process is exiting.
                 let _ = self
                     .requests
                     .send(Request::MergeNext(tables.gc_watermark()));
@@ -101,7 +101,7 @@ impl Merger {
     /// Waits until all rows are in table files. Errors if the database has failed.
     pub(super) async fn flush(&self) -> Result<(), oneshot::error::RecvError> {
         let (sender, receiver) = oneshot::channel();
-        // If the thread has ended, the receiver below returns the error.
+        // If the thread has exited, the receiver below returns the error.
         let _ = self.requests.send(Request::Flush(sender));
         receiver.await
     }

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The minimum timeout of an append with entries. The receiver syncs its disk before it answers,
+/// The minimum timeout of an append with entries. The receiver syncs its disk before it responds,
 /// and a slow one must not receive the same entries again and again.
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// The timeout for one snapshot part.
@@ -280,7 +280,7 @@ impl RaftNetworkV2<Types> for Connection {
         self.append(append).await
     }
 
-    /// Sends requests without waiting for the answers to earlier ones. Otherwise a request that
+    /// Sends requests without waiting for the responses to earlier ones. Otherwise a request that
     /// contains only the commit index would delay the next entries by a round trip. The requests
     /// use one connection and usually arrive in order. If a request overtakes another one, the
     /// receiver refuses it, and it is sent again.
@@ -312,11 +312,11 @@ impl RaftNetworkV2<Types> for Connection {
             Ok((result, continues))
         });
         // If a request was not processed completely, all requests after it had no effect. So the
-        // stream ends with its answer, and openraft continues from the last processed entry.
+        // stream ends with its response, and openraft continues from the last processed entry.
         //
         // A conflict at an entry that was already acknowledged only means that a request has
         // overtaken the one before it. openraft would interpret it as a follower that has lost
-        // entries. So the stream ends without this answer.
+        // entries. So the stream ends without this response.
         let responses = sent.buffered(IN_FLIGHT_MAX).boxed_local();
         let responses = unfold(
             (Some(responses), None),
@@ -423,7 +423,7 @@ mod tests {
     use tokio::sync::watch;
     use tokio::time::Instant;
 
-    /// A node that answers after one second, and accepts every request except the one with the
+    /// A node that responds after one second, and accepts every request except the one with the
     /// number `refused`.
     struct SlowPeer {
         requests_received: Cell<u64>,

@@ -3,7 +3,7 @@
 //!
 //! If a node cannot be reached, calls to it fail immediately for [`RECONNECT_DELAY`], so that eight
 //! groups do not constantly try to connect to a dead node. Nothing is queued: each caller waits for
-//! its answer, up to its own timeout.
+//! its response, up to its own timeout.
 
 use crate::first_release;
 use crate::number_of;
@@ -189,7 +189,7 @@ impl PeerLinks {
     }
 
     /// Returns the lowest release of all other members. Commands of a later release must not be
-    /// proposed, because not every member knows them.
+    /// proposed, because not every member supports them.
     pub fn lowest_peer_release(&self, own: u64) -> u32 {
         let roster = self.roster.borrow();
         let members = roster.iter().flat_map(Roster::members);
@@ -200,7 +200,7 @@ impl PeerLinks {
     }
 
     /// Records the releases that gossip reports. A member that gossip has not reached since this
-    /// node's start has no version.
+    /// node started has no version.
     pub fn learn_releases(&self, members: &[Member]) {
         let reported = members.iter().filter(|member| !member.version.is_empty());
         let release = |member: &Member| {
@@ -223,7 +223,7 @@ impl PeerLinks {
         self.message_bytes_max.saturating_sub(OVERHEAD_BYTES)
     }
 
-    /// Sends a call to the node with this name, and waits for the answer for at most `timeout`.
+    /// Sends a call to the node with this name, and waits for the response for at most `timeout`.
     pub async fn call(
         &self,
         node: &str,

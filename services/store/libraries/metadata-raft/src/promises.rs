@@ -1,4 +1,4 @@
-//! Verifies after a start that a node still has its promises (votes and acknowledged entries), and
+//! Verifies at startup that a node still has its promises (votes and acknowledged entries), and
 //! rejoins the group if it has lost any.
 //!
 //! A group with other members starts with a closed [`gate`](super::gate). `disk_rollback` of the
@@ -55,8 +55,8 @@ impl Group {
         }
     }
 
-    /// Returns the progress of this node, including writes that are not durable yet. At the start
-    /// all of it is durable.
+    /// Returns the progress of this node, including writes that are not durable yet. At startup all
+    /// of it is durable.
     pub fn current_mark(&self) -> Mark {
         let facts = self.shard.facts();
         let rejoins = self.superblock.rejoin_count(self.number());
@@ -99,7 +99,7 @@ impl Group {
             let is_counted = |number: &&u64| **number == self.node || responders.contains(number);
             voters.iter().filter(is_counted).count() > voters.len() / 2
         };
-        // A node that is not a member yet, as far as it knows, needs an answer from any one node.
+        // A node that is not a member yet, as far as it knows, needs a response from any one node.
         match is_known {
             true => configurations.iter().all(is_majority),
             false => !responders.is_empty(),
@@ -116,7 +116,7 @@ impl Group {
         }
     }
 
-    /// Lets this node stand for election as soon as every lease from before its start has expired.
+    /// Lets this node stand for election as soon as every lease from before it started has expired.
     fn enable_elections(&self) {
         let (gate, raft) = (self.gate.clone(), self.raft.clone());
         let is_lone_voter = self.is_lone_voter();

@@ -108,7 +108,7 @@ pub(super) struct Work {
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        // A panic ends the process, so no thread sees a partial change.
+        // A panic aborts the process, so no thread sees a partial change.
         self.queued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -165,13 +165,13 @@ impl Queue {
         }
     }
 
-    /// Makes the thread write all queued data and end.
+    /// Makes the thread write all queued data and exit.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.wake.notify_one();
     }
 
-    /// Makes the thread end as if it were killed. Discards all queued data and all later jobs.
+    /// Makes the thread exit as if it were killed. Discards all queued data and all later jobs.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn abandon(&self) {
         *self.lock() = QueueState {

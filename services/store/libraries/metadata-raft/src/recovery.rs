@@ -2,8 +2,8 @@
 //!
 //! To openraft, a recovery looks like a leader whose term and number are those of its [`Ballot`].
 //! So its steps are ordinary appends: they are durable, a later ballot or leader overrides an
-//! earlier one, and the process need not restart. `docs/internals/raft.md` has the correctness
-//! argument.
+//! earlier one, and the process need not restart. `docs/internals/raft.md` explains why this is
+//! correct.
 
 use super::gate::PromiseState;
 use super::group::{Group, raft_error};

@@ -55,8 +55,8 @@ pub(crate) struct CachedRaftState {
     pub(crate) purged: Option<LogId>,
     pub(crate) last: Option<LogId>,
     pub(crate) generation: u16,
-    /// The number of truncations of the log since the start. An append that began before a
-    /// truncation must not change [`Shard::stored`] after it.
+    /// The number of truncations of the log since startup. An append that began before a truncation
+    /// must not change [`Shard::stored`] after it.
     pub(crate) truncations: u64,
     /// The newest entries with their encoded lengths, from the first one that is not both applied
     /// and durable.

@@ -208,7 +208,7 @@ impl Store {
         self.disk.latest_note()
     }
 
-    /// Makes [`Self::failure`] return this error, so that the process ends.
+    /// Makes [`Self::failure`] return this error, so that the process exits.
     pub fn abort(&self, why: Error) {
         self.end.send_replace(Some(why));
     }
@@ -218,9 +218,9 @@ impl Store {
         self.disk.state_bytes()
     }
 
-    /// Requests a merge, which frees the space of removed rows. Until it ends, it needs additional
-    /// space for all remaining rows. Without that space the database fails, so the caller must
-    /// check first.
+    /// Requests a merge, which frees the space of removed rows. Until it finishes, it needs
+    /// additional space for all remaining rows. Without that space the database fails, so the
+    /// caller must check first.
     pub fn merge(&self) {
         self.disk.merge();
     }
@@ -231,8 +231,8 @@ impl Store {
         self.disk.wants_merge(bytes)
     }
 
-    /// Returns only after the disk has failed, a group has ended or [`Self::abort`] was called. Then
-    /// the process must end. Supports only one caller.
+    /// Returns only after the disk has failed, a group has stopped or [`Self::abort`] was called.
+    /// Then the process must exit. Supports only one caller.
     pub async fn failure(&self) -> Error {
         let ended = self
             .groups
@@ -246,7 +246,7 @@ impl Store {
         }
     }
 
-    /// Ends all groups and closes the database.
+    /// Stops all groups and closes the database.
     pub async fn close(&self) {
         self.disk_watch.abort();
         for group in &self.groups {
@@ -255,7 +255,7 @@ impl Store {
         self.disk.close();
     }
 
-    /// Ends this store as if the process were killed: all queued writes are lost.
+    /// Stops this store as if the process were killed: all queued writes are lost.
     #[cfg(any(test, feature = "testing"))]
     pub fn kill(&self) {
         self.disk_watch.abort();

@@ -130,7 +130,7 @@ impl Superblock {
     }
 
     /// Changes the content; writes nothing if it stays the same. Durable on return. After an error
-    /// the content on the disk is unknown, so the process must end.
+    /// the content on the disk is unknown, so the process must exit.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Contents)) -> Result<(), Error> {
         let mut cached = self.cached.borrow_mut();
         let mut contents = cached.contents.clone().unwrap_or_default();

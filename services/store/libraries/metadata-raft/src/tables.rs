@@ -3,7 +3,7 @@
 //! The journal is not reliable: if fjall cannot decode an entry, it assumes an interrupted write,
 //! truncates the file there and reports success. So rows are written directly into the memtable,
 //! with the same calls that fjall's own batches make. Rows that are not in table files when the
-//! process ends are reproduced from the log.
+//! process exits are reproduced from the log.
 //!
 //! A memtable is never sealed during a batch ([`BatchLock`]), so the files contain the effects of a
 //! prefix of all batches. The same keyspace contains the last entry of each shard's log in that
@@ -190,7 +190,7 @@ impl Tables {
     }
 }
 
-/// The last entry of each shard whose effects are in table files. At the start these are the last
+/// The last entry of each shard whose effects are in table files. At startup these are the last
 /// applied entries. Later they advance when batches reach files.
 pub(super) struct FlushedEntries {
     flushed: BTreeMap<u16, LogId>,

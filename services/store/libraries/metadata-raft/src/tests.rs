@@ -228,7 +228,7 @@ fn log_of_a_lone_voter_stays_short() {
                 .unwrap()
                 .unwrap();
         }
-        // The log is purged after the answers.
+        // The log is purged after the responses are sent.
         let limit = Instant::now() + Duration::from_secs(60);
         loop {
             let read: &Shard = group.read().await.unwrap();

@@ -3,7 +3,7 @@
 //!
 //! A record takes effect once it is durable. Rows are written later, because the log can reproduce
 //! them after a crash. So the log keeps an entry until its changes are *flushed* to table files. A
-//! failed write is never retried: the thread reports the error and ends, and the process exits.
+//! failed write is never retried: the thread reports the error and stops, and the process exits.
 
 use super::merger::Merger;
 use super::queue::{Queue, Record};
@@ -51,7 +51,7 @@ impl Writer {
     }
 
     fn report(&self, progress: Progress) {
-        // The receiver is dropped only when the process ends.
+        // The receiver is dropped only when the process exits.
         let _ = self.progress.send(progress);
     }
 
@@ -101,8 +101,8 @@ impl Writer {
     /// Makes records durable. If several clients write at the same time, returns how many records
     /// the next sync should wait for, and until when.
     ///
-    /// Clients send their next write soon after an answer. Without this wait they would split into
-    /// groups that sync in turns, and each write would wait for two syncs.
+    /// Clients send their next write soon after a response. Without this wait they would split into
+    /// groups that sync alternately, and each write would wait for two syncs.
     fn write_records(
         &mut self,
         records: Vec<(u16, Record)>,

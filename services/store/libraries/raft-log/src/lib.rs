@@ -8,7 +8,7 @@
 //! record changes no file metadata, and is reused when none of its records is needed any more.
 //! **Records** have a checksum and a sequence number that is contiguous across segments, and each
 //! contains the checksum of the one before. So any gap is detected, and a segment's old content is
-//! never mistaken for a record. All shards share one sync. At the start the whole log is read
+//! never mistaken for a record. All shards share one sync. At startup the whole log is read
 //! (`recovery.rs` distinguishes an interrupted write from damage).
 //!
 //! Deliberately absent: any retry after an error, any interpretation of entries and votes.

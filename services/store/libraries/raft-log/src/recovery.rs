@@ -1,4 +1,4 @@
-//! Recovery: reads all segments at the start and distinguishes an interrupted write from damage.
+//! Recovery: reads all segments at startup and distinguishes an interrupted write from damage.
 //!
 //! An incomplete record is an *interrupted write* only if nothing proves that it had been durable:
 //! no later record (each contains the number of the last durable record), no later segment, and no

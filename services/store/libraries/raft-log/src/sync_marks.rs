@@ -1,8 +1,9 @@
 //! A small file beside the segments that stores the number of the last durable record. Without it,
 //! damage at the very end of the log would look like an interrupted write.
 //!
-//! The file has two pages, written in turn: a checksum, the length of the rest, and a [`SyncMark`].
-//! If a page is damaged, the other one has an older mark, which is lower and still true.
+//! The file has two pages, written alternately: a checksum, the length of the rest, and a
+//! [`SyncMark`]. If a page is damaged, the other one has an older mark, which is lower and still
+//! valid.
 
 use crate::files::{Directory, File};
 use crate::record::ShardState;

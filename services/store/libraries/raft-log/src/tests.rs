@@ -1,4 +1,5 @@
-//! The log's promise: committed records are readable after any failure, or the log reports damage.
+//! Tests of the log's guarantee: committed records are readable after any failure, or the log
+//! reports damage.
 
 use crate::simulated::{Disk, PAGE_BYTES};
 use crate::{Error, Log, OnDisk, Purged, ShardState};
@@ -33,7 +34,7 @@ fn contents(log: &Log<Disk>) -> Contents {
     log.shards().iter().map(contents).collect()
 }
 
-/// An entry whose content names it, padded with this many bytes.
+/// An entry whose content identifies it, padded with this many bytes.
 fn entry(shard: u16, index: u64, bytes: usize) -> Vec<u8> {
     let mut entry = format!("{shard}/{index}/").into_bytes();
     entry.resize(entry.len() + bytes, index as u8);

@@ -23,7 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-/// No test may depend on these speeds; a test shortens only the timeout that it is about.
+/// No test may depend on these speeds; a test shortens only the timeout that it tests.
 pub(super) fn timing() -> Timing {
     Timing {
         poll_interval: Duration::from_millis(5),

@@ -154,7 +154,8 @@ async fn run(disk: &Disk<Memory>, steps: &[Step]) -> Vec<Content> {
     expected
 }
 
-/// After a power cut, a disk has all writes up to some flush, and any of those before the next one.
+/// After a power cut, a disk contains all writes up to some flush, and any subset of the writes
+/// between that flush and the next.
 async fn check(steps: &[Step], seed: u64, lag: Option<Duration>) {
     let disk = Disk::open(
         Memory {

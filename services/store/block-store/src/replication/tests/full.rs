@@ -8,7 +8,7 @@ use protocol::block::BlockAnswer;
 use std::os::fd::OwnedFd;
 
 const MIB: u64 = 1 << 20;
-/// An eighth of it is the reserve, and half of that is for metadata alone.
+/// An eighth of the disk is reserved, and half of the reserve is for metadata alone.
 const DISK_BYTES: u64 = 32 * MIB;
 /// Free space while part of the reserve is in use: one MiB more than metadata's part.
 const LEFT_BYTES: u64 = 3 * MIB;

@@ -94,7 +94,7 @@ fn restored_disk_does_not_count_for_confirmations() {
         cluster.start(1).await;
         assert!(cluster.replication(1).shared.epochs.current().number < since.number);
 
-        // Nothing reveals the restored disk before a write meets its barrier.
+        // The restored disk goes undetected until a write hits the barrier.
         let unaware = confirm(&cluster.metadata(0), &[block], Some(&[]))
             .await
             .unwrap();
@@ -118,8 +118,8 @@ fn restored_disk_does_not_count_for_confirmations() {
             );
         }
         assert_eq!(cluster.replication(0).rolled_back_stores.borrow().len(), 1);
-        // Through the restored node itself: the other two suffice. With only one of them, the error
-        // names this node.
+        // For a write through the restored node itself, the other two nodes form a quorum. With
+        // only one of them, the error names this node.
         let epochs = confirm(&cluster.metadata(1), &[block], Some(&[since]))
             .await
             .unwrap();
@@ -374,7 +374,7 @@ const NODES: usize = 4;
 const STEPS: usize = 160;
 const SEEDS: u64 = 20;
 const SHARDS: usize = 2;
-/// So few that the same contents are written repeatedly.
+/// Few enough that the same contents are written repeatedly.
 const CONTENTS: u64 = 6;
 const KEYS: u64 = 8;
 const FROM: &[&[u8]] = &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 0], &[3, 0, 1]];
@@ -534,7 +534,7 @@ impl Simulation {
                 BlockCall::Condemn { blocks }
             }
         };
-        // Without strays that are kept for further reads.
+        // Keep no strays as a read cache.
         let condemned = match strays {
             true => {
                 let replication = self.cluster.replication(node);

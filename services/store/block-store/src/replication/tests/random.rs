@@ -87,7 +87,7 @@ async fn simulate(mut random: StdRng) {
     for node in 0..NODES {
         cluster.replication(node).remove_strays_beyond(0).await;
     }
-    // No file has changed without its store, so a new count gives the same tallies.
+    // No file was changed externally, so a recount gives the same tallies.
     for node in 0..NODES {
         let before = cluster.replication(node).inventory().tallies;
         count(&cluster, node);

@@ -118,7 +118,7 @@ fn small_writes_overtake_an_upload_that_takes_minutes() {
             }
         };
         tokio::join!(cluster.write_blocks(4, BLOCK), others);
-        // The line needs 143 s for two copies of everything.
+        // The link needs 143 s for two copies of everything.
         assert!(
             (100..160).contains(&start.elapsed().as_secs()),
             "{:?}",
@@ -184,7 +184,7 @@ fn block_is_sent_if_the_receiver_cannot_fetch_it() {
             let cluster = Cluster::with_release(2, is_upgraded).await;
             cluster.place(1, &[&[0]], None).await;
             cluster.write_blocks(2, 300_000).await;
-            // n0 is no replica any more, so n1 does not ask it.
+            // n0 is no longer a replica, so n1 does not ask it.
             cluster.place(2, &[&[1]], None).await;
             cluster.slow_down(1_000).await;
             assert_eq!(cluster.replication(0).audit().await, Ok(0));

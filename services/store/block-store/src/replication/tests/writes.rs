@@ -85,7 +85,7 @@ fn write_without_a_majority_fails_and_names_the_nodes() {
         let cluster = Cluster::of(3).await;
         cluster.place(1, THREE, None).await;
         cluster.cut(0, 1);
-        cluster.cut(2, 0); // n2 may store the block, but its answer is lost
+        cluster.cut(2, 0); // n2 may store the block, but its response is lost
         let bytes = test_bytes(1, 100_000);
         let refused = put_file(&cluster.client(0), &bytes).await.unwrap_err();
         let text = refused.to_string();

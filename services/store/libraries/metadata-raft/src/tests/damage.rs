@@ -9,7 +9,7 @@ use std::fs;
 
 const SHARD: usize = 2;
 
-/// Writes this many objects to one shard of a node without others.
+/// Writes this many objects to one shard of a standalone node.
 fn fill(directory: &Path, objects: u64, killed: bool) {
     on_one_thread(async {
         let store = open(directory).await;
@@ -122,7 +122,7 @@ fn lost_entries_are_reported_and_must_be_accepted() {
     let left = count(directory.path(), "go on").unwrap();
     assert!((1..60).contains(&left), "{left}");
     assert_eq!(count(directory.path(), "").unwrap(), left);
-    // The same string does not accept a later loss.
+    // The same token does not accept a later loss.
     fill(directory.path(), 60, true);
     damage(&segments(directory.path())[0]);
     assert!(matches!(
@@ -249,7 +249,7 @@ fn killed_first_start_is_repeated() {
 
 #[test]
 fn interrupted_creation_of_the_tables_is_repeated() {
-    // `db` is what earlier releases leave.
+    // Earlier releases leave a `db` directory.
     for name in ["db", "db-new"] {
         let directory = tempfile::tempdir().unwrap();
         let database = directory.path().join(name);
