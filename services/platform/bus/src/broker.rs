@@ -101,7 +101,7 @@ impl Broker {
         broker
     }
 
-    /// Runs until the supervisor tells it to stop.
+    /// Runs until the supervisor stops it.
     pub(crate) fn serve(
         mut self,
         supervisor: &Supervisor,
@@ -340,8 +340,8 @@ impl Broker {
         span.over(0, 0);
     }
 
-    /// Returns a listener of the caller's manifest: for a daemon, and for a server whose address was
-    /// in use at its start.
+    /// Returns a listener that the caller's manifest declares. Used by daemons, and by servers
+    /// whose address was in use at startup.
     fn listen(&mut self, client: &str, id: u32, name: &str) -> Result<(), BusError> {
         let manifest = self.policy.get(client);
         let mut grants = manifest.iter().flat_map(|manifest| &manifest.grants);
@@ -448,7 +448,7 @@ impl Broker {
         self.answer(client, id, Err(error), None);
     }
 
-    /// Answers a call. Disconnects a client that does not read its answers.
+    /// Answers a call. Disconnects a client that does not read its responses.
     pub(crate) fn answer(
         &mut self,
         client: &str,

@@ -112,7 +112,7 @@ impl Connections {
     /// The number of connections that the relay carries.
     pub(crate) fn relayed_count(&self) -> usize {
         let peer = self.all.iter().filter_map(|one| one.peer.as_ref());
-        // A forwarded connection has an entry for each end.
+        // A forwarded connection has one entry for each end.
         peer.filter(|peer| peer.relayed).count() - self.forwarded_count(|_| true) / 2
     }
 

@@ -1,5 +1,5 @@
 //! Connections to hosts that the operator has configured. The resolver looks up their addresses;
-//! the bus waits for its answer before it connects a service.
+//! the bus waits for its response before it connects a service.
 
 use crate::broker::{Broker, system_error};
 use crate::sockets;
@@ -84,7 +84,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Handles the answers of the resolver.
+    /// Handles the responses of the resolver.
     pub(crate) fn read_resolver(&mut self, buffer: &mut ReceiveBuffer) {
         while let Some(resolver) = &self.host_names.resolver {
             let answer = resolver.receive_message::<Names, Numbered<Result<Vec<IpAddr>, String>>>(

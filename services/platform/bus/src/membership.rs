@@ -84,7 +84,7 @@ impl Broker {
         }
     }
 
-    /// Handles an answer from membership.
+    /// Handles a response from membership.
     pub(crate) fn handle_membership_answer(&mut self, answer: MembershipAnswer) {
         let Some(remote_nodes) = &mut self.remote_nodes else {
             return;
@@ -105,7 +105,7 @@ impl Broker {
             MembershipAnswer::Datagram { to, datagram } => {
                 remote_nodes.mesh.links.send_gossip(to, datagram);
             }
-            // Acknowledgements, and the answers to calls that the bus never makes.
+            // Acknowledgements, and responses to calls that the bus never makes.
             MembershipAnswer::Using
             | MembershipAnswer::Stored
             | MembershipAnswer::Members(_)

@@ -35,8 +35,8 @@ pub(crate) const RELAY: &str = "relay";
 const PER_NODE_MAX: usize = 64;
 /// The maximum number of connections from all other nodes together. Each needs two descriptors.
 const INCOMING_MAX: usize = 1_024;
-/// The number of connections in the relay from which it forwards no more for other members. The
-/// rest is reserved for this node's own.
+/// Once the relay carries this many connections, it accepts no more on behalf of other members. The
+/// remaining capacity is reserved for this node's own connections.
 const FORWARDING_RELAYED_MAX: usize = RELAYED_MAX * 3 / 4;
 /// The maximum number of forwarded connections from and to one member.
 const FORWARDED_PER_NODE_MAX: usize = FORWARDING_RELAYED_MAX / 3;
@@ -174,8 +174,8 @@ impl Broker {
         });
     }
 
-    /// Hands a connection between two other members to the relay. Dropping it tells both that it
-    /// has failed.
+    /// Hands a connection between two other members to the relay. Dropping it signals the failure
+    /// to both.
     fn forward(&mut self, remote_nodes: &mut RemoteNodes, crossing: &Crossing) {
         let (Some(relay), Some(roster)) = (&remote_nodes.relay, remote_nodes.mesh.roster()) else {
             return;

@@ -11,7 +11,7 @@ const SECOND: Instant = 1_000_000_000;
 const SENT: Instant = 1_800_000_000 * SECOND;
 const RECEIVED: Instant = SENT + SECOND / 100;
 
-/// Evaluates a sequence of answers, each of [`MESSAGE_BYTES`]. Returns whether one was valid.
+/// Evaluates a sequence of responses, each of [`MESSAGE_BYTES`]. Returns whether one was valid.
 pub fn evaluate_answers(bytes: &[u8]) -> bool {
     let answers = bytes.chunks(MESSAGE_BYTES);
     let valid = answers.filter_map(|bytes| parse_response(bytes, COOKIE, SENT, RECEIVED));
@@ -50,7 +50,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     vec![response(SECOND), three.concat()]
 }
 
-/// The answer of a server whose clock is ahead by `ahead`.
+/// The response of a server whose clock is ahead by `ahead`.
 fn response(ahead: Instant) -> Vec<u8> {
     let stamp = |at: Instant| {
         const UNIX_EPOCH_S: Instant = 2_208_988_800;

@@ -55,7 +55,7 @@ pub struct Settings {
     pub servers: Vec<SocketAddr>,
 }
 
-/// Takes the socket, and queries the servers until the supervisor tells it to stop.
+/// Takes the socket, and queries the servers until the supervisor stops it.
 pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let socket = given.descriptor("ntp")?;
     let supervisor = given.finish()?;
@@ -196,7 +196,7 @@ impl Clock {
         }
     }
 
-    /// Ends the round and evaluates the answers.
+    /// Ends the round and evaluates the responses.
     fn evaluate(&mut self, now: Instant) {
         let round = self.round.take();
         let queries = round.map(|round| round.queries).unwrap_or_default();

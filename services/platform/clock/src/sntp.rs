@@ -1,4 +1,4 @@
-//! SNTP messages, and the evaluation of the answers (RFC 5905, section 14 and figure 8). Without
+//! SNTP messages, and the evaluation of the responses (RFC 5905, section 14 and figure 8). Without
 //! I/O.
 
 use crate::servers::Refusal;
@@ -11,7 +11,7 @@ const NANOS: i128 = 1_000_000_000;
 /// The largest accepted distance of a server from its reference clock, in nanoseconds. Beyond it,
 /// the server is no better than our own clock.
 const ROOT_DISTANCE_MAX: i128 = NANOS;
-/// The largest accepted round-trip time, in nanoseconds. Beyond it, the answer is too inaccurate.
+/// The largest accepted round-trip time, in nanoseconds. Beyond it, the response is too inaccurate.
 const DELAY_MAX: i128 = NANOS;
 /// The range of plausible times in Unix seconds: 2026-01-01 (when this program was written) to
 /// 2100-01-01.
@@ -21,7 +21,7 @@ pub(crate) const TIME_MAX: i128 = 4_102_444_800;
 /// Nanoseconds since 1970. Any value is possible, because clocks may be wrong.
 pub(crate) type Instant = i128;
 
-/// The measurement from one server's answer.
+/// The measurement from one server's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sample {
     /// The server's clock minus ours, in nanoseconds.
@@ -47,7 +47,7 @@ pub(crate) fn request(cookie: u64) -> [u8; MESSAGE_BYTES] {
     bytes
 }
 
-/// Parses the answer to the request with `cookie`. `sent` and `received` are times of our clock.
+/// Parses the response to the request with `cookie`. `sent` and `received` are times of our clock.
 pub(crate) fn parse_response(
     bytes: &[u8],
     cookie: u64,
@@ -158,7 +158,7 @@ mod tests {
         (seconds | fraction as u64).to_be_bytes()
     }
 
-    /// The answer of a server whose clock is ahead by `ahead`, to a request that arrived after 5
+    /// The response of a server whose clock is ahead by `ahead`, to a request that arrived after 5
     /// ms.
     fn response(cookie: u64, ahead: i128) -> Vec<u8> {
         let mut bytes = request(cookie).to_vec();
@@ -196,7 +196,7 @@ mod tests {
             parsed_time(&bytes)
         };
         assert!(parsed_time(&response(7, 0)).is_some());
-        assert_eq!(parsed_time(&response(8, 0)), None); // answer to another request
+        assert_eq!(parsed_time(&response(8, 0)), None); // response to another request
         assert_eq!(with_byte(0, 0x23), None); // a request
         assert_eq!(with_byte(0, 0xE4), None); // not synchronized
         assert_eq!(with_byte(1, 0), None);

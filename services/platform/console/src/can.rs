@@ -5,7 +5,7 @@ use crate::report::{Answer, CommandError, done, insert};
 use manifests::{Policy, Reach};
 use serde_json::json;
 
-/// Everybody who can write into the node's data directory, directly or by `server install`.
+/// Anyone who can write to the node's data directory, directly or by `server install`.
 const CHANGED_BY: &str = "the node's owner, or of an admin if the node has ssh";
 
 /// The options of `caps`.

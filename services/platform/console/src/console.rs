@@ -76,7 +76,7 @@ pub struct Console {
     pub(crate) audit: AuditLog,
     /// Abuse reporting for logins that the application authenticates.
     pub abuse: AbuseReports,
-    /// Each command holds a read lock until its answer is sent.
+    /// Each command holds a read lock until its response is sent.
     pub(crate) answering: RwLock<()>,
     application: Application,
 }

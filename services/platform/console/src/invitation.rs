@@ -36,7 +36,7 @@ pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer 
     let for_ms = options.for_ms.unwrap_or(INVITATION_MS_DEFAULT);
     let Invited { token, expires_ms } = console.change(request::Invite { for_ms }).await?;
     let mut token: Token = token.parse().or(Err(CommandError::Mismatch("metadata")))?;
-    // The roster has the address of the last start.
+    // The roster has the address that this node had at its last start.
     let own = known_members(console).await?.into_iter().next();
     token.mesh = own
         .and_then(|own| address_of(&own.mesh))
@@ -77,8 +77,8 @@ async fn mapped_address(console: &Console) -> Option<SocketAddr> {
     Some((address, mapping.port).into())
 }
 
-/// The address that the operator has given. If the token's own address is not public, also the
-/// public addresses of this node and of other members.
+/// Returns the address that the operator has given. If the token's own address is not public, it
+/// adds the public addresses of this node and of other members.
 fn other_contacts(
     token: &Token,
     given: Option<SocketAddr>,
@@ -117,7 +117,7 @@ fn lifetime_ms(text: &str) -> Result<u64, String> {
     found.ok_or_else(|| format!("expected a duration from {min} to {max}, such as 30m, 24h or 7d"))
 }
 
-/// A human-readable duration, in the largest unit that divides it.
+/// A human-readable duration, in the largest unit that divides it evenly.
 fn exact_duration(ms: u64) -> String {
     match ms {
         ms if ms % 86_400_000 == 0 => count(ms / 86_400_000, "day"),

@@ -104,7 +104,7 @@ fn target<'a>(
 }
 
 fn is_reached(member: &Member, target: &Target<'_>, paths: &Paths) -> bool {
-    // A node behind a router names only its LAN address.
+    // A node behind a router advertises only its LAN address.
     let path = paths.routes.get(&target.key).map(|route| route.path);
     let has_address = address_of(&member.address) == Some(target.address)
         || path == Some(Path::Direct(target.address));

@@ -1,4 +1,4 @@
-//! Stand-ins for the bus and for all services that the `console` service calls, for tests of the
+//! Mocks of the bus and of all services that the `console` service calls, for tests of the
 //! `console` service and of an application's commands.
 #![allow(
     clippy::unwrap_used,
@@ -44,7 +44,7 @@ pub fn run(test: impl Future<Output = ()>) {
     tokio::task::LocalSet::new().block_on(&runtime, test);
 }
 
-/// A `console` service with these commands, connected to the stand-ins.
+/// A `console` service with these commands, connected to the mocks.
 pub fn console(mock: &Rc<MockNode>, application: Application) -> Rc<Console> {
     let policy = manifests::testing::policy(&[]).unwrap();
     let addresses = Destinations::default();
@@ -90,7 +90,7 @@ pub async fn json(console: &Console, words: &[&str]) -> Value {
 /// The rows of one page: few, so that tests read several pages.
 const PAGE: usize = 5;
 
-/// Two members and two former members, of which one has the name of a member.
+/// Two members and two former members, one of which has the same name as a current member.
 fn roster() -> Roster {
     let node = |number: u8, name: &str, standing| NodeEntry {
         key: NodeKey([number; 32]),
@@ -172,7 +172,7 @@ pub fn health(numbers: &[u8]) -> Health {
     }
 }
 
-/// What init knows of the node.
+/// Init's description of the node.
 pub fn node() -> Node {
     Node {
         name: "n1".into(),
@@ -189,20 +189,20 @@ pub fn node() -> Node {
     }
 }
 
-/// The state of the stand-ins, and the calls that they got.
+/// The state of the mocks, and the calls that they received.
 #[derive(Default)]
 pub struct MockNode {
     /// This node was started with an invitation.
     pub joins: Cell<bool>,
     /// The cluster has one member.
     pub alone: Cell<bool>,
-    /// What metadata answers about the cluster; `None`: a cluster of two nodes.
+    /// The cluster health that metadata reports; `None`: a cluster of two nodes.
     pub health: RefCell<Option<Health>>,
     /// The other nodes that membership knows.
     pub others: RefCell<Vec<Member>>,
-    /// Every change that metadata got.
+    /// Every change that metadata received.
     pub changes: RefCell<Vec<Operation>>,
-    /// The access keys that were made.
+    /// The access keys that were created.
     pub keys: RefCell<Vec<AccessKey>>,
     rights: RefCell<BTreeMap<(String, String), Rights>>,
     buckets: RefCell<Vec<String>>,
@@ -211,13 +211,13 @@ pub struct MockNode {
     pub log: RefCell<Vec<String>>,
     /// The number of restart requests that a supervisor has received.
     pub restarts: Cell<u32>,
-    /// What metadata answers about placed services and restarts.
+    /// The schedule of placed services and restarts that metadata reports.
     pub schedule: RefCell<ScheduleReport>,
-    /// What init answers about the machine.
+    /// The machine state that init reports.
     pub machine: RefCell<Option<Machine>>,
-    /// What init answers about another installed program.
+    /// The available upgrade that init reports.
     pub upgrade: RefCell<Option<Upgrade>>,
-    /// The orders to stop that init got.
+    /// The power commands that init received.
     pub powers: RefCell<Vec<Power>>,
     /// The arguments of each [`InspectCall::Trust`].
     pub trusted: RefCell<Vec<(Vec<NodeKey>, bool)>>,
@@ -225,7 +225,7 @@ pub struct MockNode {
     pub asked: Cell<u32>,
     /// The error for all further changes.
     pub refuse: RefCell<Option<MetadataError>>,
-    /// Changes are made, and then the connection is closed instead of answered.
+    /// Applies changes, then closes the connection without a response.
     pub hang_up_on_changes: Cell<bool>,
     /// This service is not running.
     pub missing: RefCell<Option<&'static str>>,
@@ -240,7 +240,7 @@ impl MockNode {
         mock
     }
 
-    /// Has init supervise one more daemon.
+    /// Adds a daemon to those that init supervises.
     pub fn add_service(&self, name: &str, pid: u32, state: &str) {
         self.services.borrow_mut().push(Service {
             name: name.into(),
@@ -261,7 +261,7 @@ impl MockNode {
         of.copied().unwrap_or_default()
     }
 
-    /// A bus that connects the `console` service to the stand-ins.
+    /// A bus that connects the `console` service to the mocks.
     fn bus(self: &Rc<Self>) -> Bus {
         let (ours, theirs) = Channel::pair().unwrap();
         let mock = self.clone();
@@ -642,8 +642,8 @@ fn serve_calls<C: Conversation>(
     theirs
 }
 
-/// The trace of a service that made two calls, got two descriptors, and ended because of a denied
-/// system call.
+/// The trace of a service that made two calls, got two descriptors, and was killed because of a
+/// denied system call.
 fn trace() -> Trace {
     Trace {
         over: true,

@@ -1,4 +1,4 @@
-//! The platform's commands, with stand-ins for all other services.
+//! The platform's commands, with mocks of all other services.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -47,13 +47,13 @@ pub(crate) struct SshConnection {
 /// One session of a connection.
 #[derive(Default)]
 struct SessionState {
-    /// The terminal's width, if one was asked for.
+    /// The terminal's width, if one was requested.
     terminal: Option<u32>,
     /// Sends to the interactive session or the upload, if there is one.
     inputs: Option<mpsc::Sender<Input>>,
     /// The input is a file, so a full queue applies backpressure to the client.
     is_upload: bool,
-    /// The client has asked for a command or an interactive session.
+    /// The client has requested a command or an interactive session.
     started: bool,
 }
 
@@ -474,7 +474,7 @@ impl Handler for SshConnection {
     }
 }
 
-/// Runs one command and writes its answer. Returns the exit status.
+/// Runs one command and writes its response. Returns the exit status.
 async fn run_command(
     server: &Server,
     login: &Login,

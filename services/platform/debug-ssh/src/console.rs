@@ -39,7 +39,7 @@ impl Console {
                     let _permit = permit;
                     let forward = async |piece| drop(answer.send(piece).await);
                     let request = runtime::ask_console(&bus, Operator::NAME, command, forward);
-                    // The request ends when its client no longer waits for the answer.
+                    // The request ends when its client no longer waits for the response.
                     tokio::select! {
                         ended = request => if let Err(why) = ended {
                             let _ = answer.send(failure(why)).await;

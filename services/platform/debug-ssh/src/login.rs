@@ -64,7 +64,7 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// The next piece; the last one has `more == false`. `None` if the answer is cut off.
+    /// The next piece; the last one has `more == false`. `None` if the response is truncated.
     pub(crate) async fn next(&mut self) -> Option<Outcome> {
         let piece = self.pieces.recv().await;
         if let Some(last) = piece.as_ref().filter(|piece| !piece.more)

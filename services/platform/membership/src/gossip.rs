@@ -197,7 +197,7 @@ impl Gossip {
         is_valid
     }
 
-    /// Performs everything that is due at `now`.
+    /// Performs all actions that are due at `now`.
     pub(crate) fn turn(&mut self, now: Instant) {
         self.now = now;
         self.announce();

@@ -23,19 +23,19 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// The interval after a refusal that an operator must resolve.
 const REFUSED_DELAY: Duration = Duration::from_secs(5 * 60);
-/// The timeout for the answer of the other node.
+/// The timeout for the other node's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why an attempt failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    /// The stream failed, or the answer was not a valid message.
+    /// The stream failed, or the response was not a valid message.
     #[error("the connection failed: {0}")]
     Stream(MessageError),
-    /// The other node closed the stream without an answer.
+    /// The other node closed the stream without a response.
     #[error("the other node closed the connection without a response")]
     Closed,
-    /// No answer within [`RESPONSE_TIMEOUT`].
+    /// No response within [`RESPONSE_TIMEOUT`].
     #[error("no response within {} s", RESPONSE_TIMEOUT.as_secs())]
     Timeout,
     /// The other node has refused.

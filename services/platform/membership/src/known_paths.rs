@@ -1,4 +1,4 @@
-//! The paths that the bus has reported, and the part of them that survives a restart.
+//! The paths that the bus has reported, and the subset that is persisted across restarts.
 
 use crate::state_file::{Record, RecordFile};
 use protocol::addresses::is_private_address;
@@ -61,8 +61,8 @@ impl KnownPaths {
         self.current.routes.contains_key(key)
     }
 
-    /// Whether a datagram to `address` may reach the member. A private address in another home
-    /// would reach some device in this one.
+    /// Whether a datagram to `address` may reach the member. A datagram to a private address on
+    /// another LAN would reach an unrelated device on this one.
     pub(crate) fn may_be_at(&self, key: &NodeKey, address: SocketAddr) -> bool {
         match self.current.routes.get(key).map(|route| route.path) {
             _ if !is_private_address(address.ip()) => true,

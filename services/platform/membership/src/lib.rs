@@ -105,8 +105,7 @@ pub struct Settings {
     pub services: Vec<String>,
 }
 
-/// Takes the door, reports readiness, then gossips and answers calls until the supervisor tells it
-/// to stop.
+/// Takes the door, reports readiness, then gossips and answers calls until the supervisor stops it.
 pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let server = PollServer::new(given.channel("door")?);
     let secret = secret(&given.descriptor("gossip-key")?)?;
@@ -192,7 +191,7 @@ struct Node {
     last_sent_roster: Option<Roster>,
     paths: KnownPaths,
     duplicates: Duplicates,
-    /// Messages for the bus that answer no call.
+    /// Unsolicited messages for the bus.
     for_bus: Vec<MembershipAnswer>,
     /// The socket for datagrams, and its bound address.
     socket: Option<(OwnedFd, SocketAddr)>,

@@ -37,7 +37,8 @@ impl LocalNode {
         )
     }
 
-    /// The bound mesh and gossip addresses, if the operator has named no address of this node.
+    /// The bound mesh and gossip addresses, if the operator has configured no address for this
+    /// node.
     pub(crate) fn wildcard(&self) -> Option<(SocketAddr, SocketAddr)> {
         let bound = self.bound.1.zip(self.bound.0);
         bound.filter(|(mesh, _)| mesh.ip().is_unspecified() && self.advertised.1.is_none())

@@ -348,7 +348,7 @@ fn own_entry_is_available_once_the_addresses_are_known() {
     service.stop().unwrap();
 }
 
-/// Reads the new node's request from the stream, and sends the answer.
+/// Reads the new node's request from the stream, and sends the response.
 fn admit(mut stream: UnixStream, answer: Result<Roster, AdmissionError>) -> AdmissionCall {
     let mut frames = Frames::default();
     let Numbered { id, body } = loop {
@@ -443,7 +443,7 @@ fn refusal_or_invalid_roster_does_not_admit_the_node() {
         drop(theirs);
         let mut end = ours.try_clone().unwrap();
         admit(ours, answer.clone());
-        // The node hangs up after it has read the answer.
+        // The node hangs up after it has read the response.
         assert_eq!(end.read(&mut [0; 8]).unwrap(), 0, "{answer:?}");
         assert_eq!(ask(), MembershipAnswer::Roster(None), "{answer:?}");
         service.stop().unwrap();
@@ -540,8 +540,8 @@ fn new_bus_is_served_over_the_attached_door() {
     drop(udp);
     let (door, theirs) = Channel::pair().unwrap();
     drop(std::mem::replace(&mut service.door, door));
-    // The service runs on without a bus, and closes the socket so that the next bus can bind the
-    // address.
+    // The service keeps running without a bus, and closes the socket so that the next bus can bind
+    // the address.
     while !matches!(service.receive(), ProcessMessage::Alive) {}
     until("the address is free", || UdpSocket::bind(address).is_ok());
     let attach = SupervisorMessage::Attach {

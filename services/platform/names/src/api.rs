@@ -1,4 +1,5 @@
-//! What the REST APIs of DNS providers share: record sets, JSON responses and error messages.
+//! Code shared by the clients of DNS providers' REST APIs: record sets, JSON responses and error
+//! messages.
 
 use crate::endpoint::Response;
 use serde::de::DeserializeOwned;
@@ -8,7 +9,7 @@ use std::net::IpAddr;
 /// The maximum length of a provider's error message.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// The wanted records of one name and type. Without values, the records are deleted.
+/// The desired records of one name and type. Without values, the records are deleted.
 pub(crate) struct RecordSet {
     /// The full name, without a final dot.
     pub(crate) name: String,

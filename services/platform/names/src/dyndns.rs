@@ -64,7 +64,7 @@ fn address_parameters(addresses: &[IpAddr], ipv6_parameter: &str) -> String {
 #[derive(Default)]
 struct Refusals {
     account: Option<String>,
-    /// At most one for each configured domain.
+    /// At most one entry for each configured domain.
     domains: BTreeMap<String, String>,
     paused: Option<(Instant, String)>,
 }

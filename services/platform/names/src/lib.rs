@@ -62,7 +62,7 @@ pub struct Settings {
 /// The interface of a provider.
 #[derive(Serialize, Deserialize)]
 pub enum Protocol {
-    /// The login is a key as `nsupdate -y` takes it.
+    /// The login is a key in the format of `nsupdate -y`.
     Rfc2136,
     /// The login is `USER:PASSWORD`.
     Dyndns {

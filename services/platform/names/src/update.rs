@@ -17,7 +17,7 @@ const ANY: u16 = 255;
 /// The flags of a request with the operation UPDATE.
 const UPDATE: u16 = 5 << 11;
 const HEADER_BYTES: usize = 12;
-/// The TTL: clients stop trying an offline home after this time.
+/// The TTL: clients stop trying an offline node after this time.
 const TTL_S: u32 = 60;
 /// The allowed clock skew.
 const FUDGE_S: u16 = 300;

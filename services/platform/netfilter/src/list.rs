@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const BANS_MAX: usize = 4_096;
 /// The maximum number of operator addresses. The one with the oldest login is dropped.
 const OPERATORS_MAX: usize = 256;
-/// The longest ban that a service can ask for.
+/// The longest ban that a service can request.
 const REPORTED_S_MAX: u32 = 3_600;
 
 pub(crate) struct BanList {

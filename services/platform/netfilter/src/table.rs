@@ -50,7 +50,7 @@ const V6: Family = Family {
 pub(crate) struct Table(OwnedFd);
 
 impl Table {
-    /// Replaces the table by one without bans.
+    /// Replaces the table with one without bans.
     pub(crate) fn replace(socket: OwnedFd) -> Result<Self, String> {
         let table = || TableMessage {
             attributes: vec![TableAttribute::Name(TABLE.into())],

@@ -5,11 +5,11 @@ use crate::packet::Lease;
 use crate::samples::{MAC, answer};
 use std::time::{Duration, Instant};
 
-/// The message types of answers (RFC 2132, 9.6).
+/// The message types of responses (RFC 2132, 9.6).
 const OFFER: u8 = 2;
 const ACK: u8 = 5;
 const NAK: u8 = 6;
-/// The maximum number of turns between two requests.
+/// The maximum number of loop iterations between two requests.
 const IDLE_TURNS_MAX: usize = 3;
 
 /// Delivers the datagrams to a client, each after a request. Returns whether it got an address.
@@ -73,7 +73,8 @@ fn run_client<'a, T: 'a>(
         sent_request
     };
     for item in items {
-        // Some turns send no request: they check for address conflicts or configure the address.
+        // Some iterations send no request: they check for address conflicts or configure the
+        // address.
         for _ in 0..IDLE_TURNS_MAX {
             now = now.max(client.deadline());
             let sent_request = apply_actions(client.turn(now), &mut query);

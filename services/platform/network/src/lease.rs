@@ -15,7 +15,7 @@ const RETRY_MAX: Duration = Duration::from_secs(32);
 /// The maximum number of requests for an offered address before discovery restarts.
 const REQUESTS_MAX: u32 = 4;
 /// The maximum number of requests for the previous address before discovery starts. A server that
-/// does not know the client does not answer (RFC 2131, 4.3.2).
+/// does not know the client does not respond (RFC 2131, 4.3.2).
 const REBOOTS_MAX: u32 = 2;
 /// The minimum delay before retrying a renewal. Normally the wait is half of the remaining time.
 const RENEWAL_RETRY_MIN: Duration = Duration::from_secs(60);
@@ -142,7 +142,7 @@ impl Client {
         self.next = at;
     }
 
-    /// Performs everything that is due.
+    /// Performs all actions that are due.
     pub(crate) fn turn(&mut self, now: Instant) -> Vec<Action> {
         let mut actions = Vec::new();
         if let Some(held) = self.held.take_if(|held| held.until <= now) {

@@ -9,7 +9,7 @@ const ACK: u8 = 5;
 const NAK: u8 = 6;
 const FIRST: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 15);
 const OTHER: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 16);
-/// The position of the last byte of the mask in an answer.
+/// The position of the last byte of the mask in a response.
 const MASK_END: usize = 240 + 1 + 3 + 2 + 3;
 
 fn client(now: Instant) -> Client {
@@ -95,7 +95,7 @@ fn lease_is_renewed_then_rebound_then_expires() {
     let renewed = client.receive(&answer(sent(&requested).0, ACK, 3_600), renewal);
     assert_eq!(renewed, [Action::Configure(lease.clone())]);
     assert_eq!(client.deadline(), renewal + Duration::from_secs(1_800));
-    // From now on there is no answer.
+    // From now on the server does not respond.
     let mut seen = Vec::new();
     let end = renewal + Duration::from_secs(3_600);
     loop {

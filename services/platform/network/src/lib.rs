@@ -73,7 +73,7 @@ pub struct Settings {
 }
 
 /// Takes the sockets, enables the interfaces, and maintains their addresses until the supervisor
-/// tells it to stop. The addresses stay after its exit, and the next process takes them over.
+/// stops it. The addresses stay after it exits, and the next process takes them over.
 pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let routes = Routes::new(given.descriptor("routes")?);
     let dhcp = Datagrams(given.descriptor("dhcp")?);

@@ -1,5 +1,5 @@
 //! The encoding of DHCP messages (RFC 2131, RFC 2132): requests of the client, and the relevant
-//! parts of the answers.
+//! parts of the responses.
 //!
 //! This is our own implementation, because the codec crate would add a whole DNS library to a
 //! process that reads untrusted data from the local network.

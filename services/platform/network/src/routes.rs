@@ -37,7 +37,7 @@ pub(crate) struct NetworkLink {
     pub(crate) carrier: bool,
 }
 
-/// An event or an answer from the kernel.
+/// An event or a response from the kernel.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum KernelEvent {
     Link(NetworkLink),
@@ -73,14 +73,14 @@ impl Routes {
         }
     }
 
-    /// Requests all interfaces. The answers are events.
+    /// Requests all interfaces. The responses arrive as events.
     pub(crate) fn request_links(&mut self) -> Result<(), Errno> {
         let message = LinkMessage::default();
         self.send(RouteNetlinkMessage::GetLink(message), NLM_F_DUMP)
     }
 
-    /// Requests all IPv4 addresses. The answers are events. Only one dump may be in progress at a
-    /// time.
+    /// Requests all IPv4 addresses. The responses arrive as events. Only one dump may be in
+    /// progress at a time.
     pub(crate) fn request_addresses(&mut self) -> Result<(), Errno> {
         let mut message = AddressMessage::default();
         message.header.family = AddressFamily::Inet;

@@ -1,4 +1,4 @@
-//! Answers of a DHCP server, for tests.
+//! Responses of a DHCP server, for tests.
 
 #![allow(clippy::indexing_slicing, reason = "the requests come from this crate")]
 
@@ -6,7 +6,7 @@ use crate::packet::{OPTIONS_AT, option};
 
 pub(crate) const MAC: [u8; 6] = [0x52, 0x54, 0, 1, 2, 3];
 
-/// The server's answer of this type to a request. It grants 10.0.2.15.
+/// The server's response of this type to a request. It grants 10.0.2.15.
 pub(crate) fn answer(query: &[u8], kind: u8, lease: u32) -> Vec<u8> {
     answer_with_ip(query, kind, lease, [10, 0, 2, 15])
 }

@@ -1,5 +1,5 @@
 //! Tests of the client with the real kernel and a simple DHCP server, in two network namespaces
-//! that end with their threads. They need root.
+//! that are destroyed when their threads exit. They need root.
 
 #![allow(
     clippy::unwrap_used,

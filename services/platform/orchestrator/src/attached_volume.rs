@@ -1,8 +1,9 @@
 //! A replicated volume on this node: its two helper processes, from the mount to the unmount.
 //!
-//! The order of a stop is application, mount, volume service. This process keeps the FUSE connection
-//! open, so when the volume service dies, the application's I/O blocks instead of failing. Closing
-//! the connection then releases processes that blocked I/O keeps from dying.
+//! The shutdown order is: application, mount, volume service. This process keeps the FUSE
+//! connection open, so when the volume service dies, the application's I/O blocks instead of
+//! failing. Closing the connection then releases the processes that cannot exit because they are
+//! blocked in I/O.
 
 use manifests::{Manifest, Policy, VOLUME_MOUNT};
 use protocol::Channel;
@@ -19,7 +20,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 use supervision::{Event, Isolation, Reason, Spawner, StartOptions, SupervisedProcess};
 
-/// The time for writing the file system back, and again for replicating the last writes.
+/// The timeout for flushing the file system. The same timeout applies again to replicating the last
+/// writes.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a killed application may take to exit before its I/O is aborted. By then, each of its
@@ -30,7 +32,7 @@ pub(crate) struct AttachedVolume {
     pub(crate) service: SupervisedProcess,
     mounter: SupervisedProcess,
     fuse: Option<OwnedFd>,
-    /// The mounter sends the mount here, and then the result of each growth.
+    /// The mounter sends the mount here, and then the result of each resize.
     mounts: Channel,
     /// The size of the mounted file system, and the last size that the mounter was given.
     bytes: u64,
@@ -44,7 +46,7 @@ pub(crate) enum Stage {
     /// The application has the mount.
     InUse,
     Unmounting,
-    /// The volume is given up as in a power cut, at the latest at this time.
+    /// The volume is abandoned without a flush, as in a power cut, no later than this time.
     Aborting(Instant),
 }
 
@@ -99,7 +101,7 @@ impl AttachedVolume {
                 grants,
                 settings: settings.clone(),
             };
-            // `turn` reports a process that does not run.
+            // `turn` reports a process that is not running.
             if let Err(error) = process.start(spawner, options) {
                 runtime::error!("{} {error}", manifest.name);
             }
@@ -157,7 +159,7 @@ impl AttachedVolume {
         self.bytes < self.wanted_bytes
     }
 
-    /// Reads the result of a growth. Returns whether it needs an unmount.
+    /// Reads the result of a resize. Returns whether it needs an unmount.
     pub(crate) fn has_failed_to_grow(&mut self, buffer: &mut ReceiveBuffer) -> bool {
         let Some(Ok(Some((result, _)))) = self
             .results()
@@ -169,7 +171,7 @@ impl AttachedVolume {
         self.bytes == 0
     }
 
-    /// The channel, while the result of a growth is expected on it.
+    /// The channel, while the result of a resize is expected on it.
     fn results(&self) -> Option<&Channel> {
         Some(&self.mounts).filter(|_| self.stage == Stage::InUse && self.is_growing())
     }
@@ -204,7 +206,7 @@ impl AttachedVolume {
         failure
     }
 
-    /// Takes the next step of a stop. Returns whether it is complete.
+    /// Takes the next shutdown step. Returns whether it is complete.
     pub(crate) fn advance(&mut self, is_in_use: bool) -> bool {
         match self.stage {
             Stage::InUse if !is_in_use => {

@@ -76,7 +76,7 @@ pub struct Settings {
     pub variables: BTreeMap<String, String>,
     /// The first user id of the range for services (user number 0).
     pub first_user: u32,
-    /// The device of the data directory, as cgroups name it.
+    /// The device of the data directory, in the form that cgroups use.
     pub disk: Option<String>,
     /// The number of the rolling restart that started this node; 0: none.
     pub restarted: u64,

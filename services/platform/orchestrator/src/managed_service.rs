@@ -135,7 +135,7 @@ impl ManagedService {
         self.process.is_running() || self.volume().is_some()
     }
 
-    /// What must be done when a start is due.
+    /// The next action when a start is due.
     pub(crate) fn next_step(&self) -> NextStep {
         self.replica
             .as_ref()
@@ -190,7 +190,7 @@ impl ManagedService {
         }
     }
 
-    /// The next time at which its process or its lease needs attention.
+    /// The next time at which its process or its lease must be checked.
     pub(crate) fn deadline(&self, now: Instant, now_ms: u64) -> Option<Instant> {
         let lease = self
             .lease

@@ -1,8 +1,8 @@
 //! This node's part of a replicated application.
 //!
 //! With the lease, the node attaches the volume and runs the application on it. Without the lease,
-//! it runs the same first process as a proxy to the node that has it. A change between the two is a
-//! restart of that process.
+//! it runs the same init process as a proxy to the node that holds the lease. Switching between the
+//! two roles restarts that process.
 
 use crate::attached_volume::{AttachedVolume, Stage};
 use manifests::Manifest;
@@ -13,7 +13,8 @@ use protocol::wire::Conversation;
 use std::time::{Duration, Instant};
 use supervision::{Reason, SupervisedProcess};
 
-/// For this long after a failure of its volume, the node asks that another one runs the application.
+/// For this long after a failure of its volume, the node asks the cluster to run the application
+/// elsewhere.
 const UNFIT_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -21,15 +22,15 @@ pub(crate) struct Replica {
     is_assigned: bool,
     /// The expiry of the lease, in milliseconds since boot.
     until_ms: u64,
-    /// The node that runs the application, if that is another one.
+    /// The node that runs the application, if it is not this node.
     pub(crate) node: Option<String>,
     pub(crate) volume: Option<AttachedVolume>,
-    /// The running process was asked to make way for the other role, or for a larger volume.
+    /// The running process was asked to stop, in order to switch roles or to grow the volume.
     is_switching: bool,
     failed_at: Option<Instant>,
 }
 
-/// What must be done when a start of the application's process is due.
+/// The next action when the application's process is due to start.
 #[derive(PartialEq, Eq)]
 pub(crate) enum NextStep {
     Wait,
@@ -131,7 +132,7 @@ impl Replica {
             process.restart(process.stop_timeout());
         }
         if !self.is_assigned {
-            // An idle application has left, and its proxy must run.
+            // The idle application has moved to another node, so its proxy must run here.
             process.wake();
         }
     }

@@ -94,7 +94,7 @@ impl ServiceLoop<'_> {
         }
     }
 
-    /// Reaps the sandboxes that have exited, and starts those that are asked for.
+    /// Reaps the sandboxes that have exited, and starts the requested ones.
     fn serve_sandboxes(&mut self, buffer: &mut ReceiveBuffer) {
         let (policy, resources) = (&self.services.assignment.policy, &self.resources);
         for slot in &mut self.sandboxes {
@@ -124,7 +124,7 @@ impl ServiceLoop<'_> {
     }
 
     /// Applies the assignment of replicated applications. Their leases are renewed during shutdown,
-    /// too, so that they can write their volumes back.
+    /// too, so that they can flush their volumes.
     fn serve_applications(&mut self, buffer: &mut ReceiveBuffer, stopping: bool) {
         let services = &mut self.services.all;
         self.server.answer::<Applications>(buffer, |_, call, _| {

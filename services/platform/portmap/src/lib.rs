@@ -1,14 +1,13 @@
 //! portmap: sets up port forwarding for https and the mesh from the home router to this node, and
 //! keeps it active.
 //!
-//! Given: `door` (the `console` service asks what is open), `bus` (restricted to sockets to the
-//! router) and `nonce` (a file for the secret of PCP).
-//! Serves: `protocol::port_forwarding`. It is a separate process because the router's
-//! responses are untrusted. It speaks PCP, NAT-PMP and UPnP, in this order. The protocols are
-//! implemented here, because the existing libraries all open their own sockets. IPv6 firewall
-//! control over UPnP is not supported, because it accepts calls only over IPv6. Mappings are not
-//! removed at shutdown: a restarting node needs them again, and the router expires them
-//! automatically.
+//! Given: `door` (the `console` service queries the open ports), `bus` (restricted to sockets to
+//! the router) and `nonce` (a file for the secret of PCP). Serves: `protocol::port_forwarding`. It
+//! is a separate process because the router's responses are untrusted. It speaks PCP, NAT-PMP and
+//! UPnP, in this order. The protocols are implemented here, because the existing libraries all open
+//! their own sockets. IPv6 firewall control over UPnP is not supported, because it accepts calls
+//! only over IPv6. Mappings are not removed at shutdown: a restarting node needs them again, and
+//! the router expires them automatically.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -165,9 +164,9 @@ struct State {
     settings: Settings,
     /// Locked during a round of requests.
     history: Mutex<History>,
-    /// The result of the last request for each port of https.
+    /// The result of the last request for each https port.
     last: RefCell<Vec<PortMapping>>,
-    /// The result of the last request for each port of the mesh.
+    /// The result of the last request for each mesh port.
     mesh_results: RefCell<BTreeMap<Port, PortMapping>>,
 }
 

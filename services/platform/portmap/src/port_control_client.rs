@@ -1,4 +1,4 @@
-//! Requests port mappings by PCP, or by NAT-PMP if the router lacks PCP.
+//! Requests port mappings by PCP, or by NAT-PMP if the router does not support PCP.
 
 use crate::nonce::Secret;
 use crate::port_control::{NatPmp, Pcp, epoch_s};

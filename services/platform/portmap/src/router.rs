@@ -15,7 +15,7 @@ const LOW_PORT_MAX: u16 = 1_023;
 /// How long the result of a probe is reused. Each probe changes the router's firewall.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What one round of requests passes on to the next.
+/// The state that is kept between rounds of requests.
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) resets: Resets,
@@ -64,8 +64,8 @@ impl<'a> Router<'a> {
     }
 
     /// Opens a port in the router's IPv6 firewall, if `listener` includes the public address of
-    /// this host. Returns that address. Many routers have no such firewall, so a failure has no
-    /// reason.
+    /// this host. Returns that address. Many routers have no such firewall, so no reason is
+    /// reported for a failure.
     pub(crate) async fn open_firewall(&mut self, port: Port, listener: IpAddr) -> Option<IpAddr> {
         if self.firewall.is_none() {
             self.firewall = PortControlClient::connect(self.bus, IPV6, self.secret).await;
@@ -89,8 +89,8 @@ impl<'a> Router<'a> {
         result
     }
 
-    /// No protocol has an error code for this, so it tries a low and a high external port. The
-    /// target is the socket for PCP, which accepts datagrams only from the router.
+    /// No protocol has an error code for this, so this function tries a low and a high external
+    /// port. The target is the socket for PCP, which accepts datagrams only from the router.
     async fn forbids_low_ports(&mut self) -> bool {
         self.history
             .probe

@@ -40,7 +40,7 @@ pub(crate) enum Entry {
     Absent,
     Own,
     Foreign,
-    /// The router does not tell.
+    /// The router does not report it.
     Unknown,
 }
 
@@ -90,7 +90,7 @@ impl UpnpClient {
         }
     }
 
-    /// Opens or renews a port. `entry` is its present state.
+    /// Opens or renews a port. `entry` is its current state.
     pub(crate) async fn open(&self, port: Port, entry: Entry, lease: Lease) -> Result<(), Failure> {
         let add = async |seconds| {
             let arguments = upnp::mapping(port, self.own, seconds);

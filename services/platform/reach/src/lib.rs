@@ -1,10 +1,10 @@
-//! reach: finds out whether this node is reachable from the internet, with the help of members in
-//! other zones, and points the DNS names of its domains at the reachable sites (homes).
+//! reach: tests whether this node is reachable from the internet, with the help of members in other
+//! zones, and points the DNS names of its domains at the reachable sites (homes).
 //!
 //! Given: `door`, `bus`. Serves: `protocol::reach`. It has no access to keys, objects or the DNS
 //! provider's credentials. It stores nothing on disk, because old test results are meaningless.
 //!
-//! Modules: [`watch`] runs the periodic checks, [`members`] asks other nodes and answers them,
+//! Modules: [`watch`] runs the periodic checks, [`members`] exchanges requests with other nodes,
 //! [`visitor`] requests a page, and [`homes`] evaluates the results.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]

@@ -20,12 +20,12 @@ use tokio::time::timeout;
 
 const SERVICE: &str = "reach";
 const HOME_TIMEOUT: Duration = Duration::from_secs(4);
-/// The timeout for a call to another node. Must exceed the duration of a visit.
+/// The timeout for a call to another node. Must exceed the duration of a reachability test.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of nodes that probe one address. A single node may have trouble with its own
 /// internet connection.
 const VISITORS_MAX: usize = 2;
-/// The maximum number of nodes that take part, so that the bus has connections left for visits.
+/// The maximum number of nodes that take part, so that the bus has connections left for the tests.
 const NODES_MAX: usize = 32;
 
 pub(crate) struct Members {

@@ -164,7 +164,7 @@ impl Watch {
         if !current.iter().all(|address| is_public_address(*address)) {
             return Err(format!("{host} has a private address in this network"));
         }
-        // An address that a node knows is missing from `addresses` because its port is closed.
+        // If a node knows its address and it is missing from `addresses`, then its port is closed.
         current.retain(|address| homes.owner(*address).is_none());
         Ok(current)
     }

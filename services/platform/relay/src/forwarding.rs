@@ -8,8 +8,8 @@ use rustix::io::Errno;
 use rustix::net::{Shutdown, shutdown};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The maximum number of reads per direction and turn, so that a fast connection does not delay
-/// the others.
+/// The maximum number of reads per direction and loop iteration, so that a fast connection does not
+/// delay the others.
 const READS_PER_TURN_MAX: usize = 4;
 
 /// The TCP connections of the two nodes.

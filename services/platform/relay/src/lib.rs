@@ -44,8 +44,8 @@ pub enum Error {
     Poll(Errno),
 }
 
-/// Takes the door, reports readiness, and forwards data until the supervisor tells it to stop or
-/// the bus hangs up.
+/// Takes the door, reports readiness, and forwards data until the supervisor stops it or the bus
+/// hangs up.
 pub fn run(mut given: Given) -> Result<(), Error> {
     let door = given.channel("door")?;
     let supervisor = given.finish()?;

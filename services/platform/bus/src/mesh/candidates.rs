@@ -1,5 +1,5 @@
 //! The addresses at which a member may accept connections. They are only hints: the member
-//! authenticates with its key at any of them.
+//! authenticates with its key, whichever address is used.
 
 use protocol::addresses::is_public_address;
 use protocol::paths::ADDRESSES_MAX;
@@ -24,7 +24,7 @@ impl Candidates {
         is_new
     }
 
-    /// The addresses, in an order that a confirmation does not change.
+    /// The addresses, in a stable order that confirmations do not affect.
     pub(super) fn sorted(&self) -> Vec<SocketAddr> {
         let mut all = self.0.clone();
         all.sort();

@@ -1,4 +1,5 @@
-//! Connections that this node relays between two other members, until both ends have arrived.
+//! Crossings: connections that this node relays between two other members. They are tracked here
+//! until both members have connected.
 
 use protocol::bus::REMOTE_TIMEOUT_MS;
 use protocol::cluster::NodeKey;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The maximum number of incomplete crossings that one member may have requested.
 const PER_MEMBER_MAX: usize = 16;
 
-/// The sockets of two members, whose bytes must be copied in both directions.
+/// The sockets of two members, between which this node copies bytes in both directions.
 pub(crate) type Crossing = [(NodeKey, OwnedFd); 2];
 
 /// One end of a crossing.

@@ -1,4 +1,4 @@
-//! Incoming sessions, from accept(2) to the answer. Their limits ensure that non-members cannot
+//! Incoming sessions, from accept(2) to the response. Their limits ensure that non-members cannot
 //! block members.
 
 use super::session::{Opening, Session, present_ticket};
@@ -47,10 +47,10 @@ pub(crate) struct AuthorizedSession {
     pub(crate) keys: SessionKeys,
 }
 
-/// A connection that has left the incoming sessions.
+/// A connection that has completed the incoming phase.
 pub(super) enum Arrival {
     Service(Box<AuthorizedSession>),
-    /// A link of this member, from this address.
+    /// A link from this member, with its source address.
     Link(NodeKey, IpAddr, Box<Session>),
     Ticket(Ticket, OwnedFd),
 }
@@ -65,7 +65,8 @@ struct IncomingSession {
 }
 
 enum Stage {
-    /// Connecting to a member that has asked for that, to present this ticket.
+    /// Connecting to a member that has requested a reverse connection, in order to present this
+    /// ticket.
     CallingBack(Ticket),
     /// Waiting for a ticket, or for the start of a handshake.
     Accepted,
@@ -79,7 +80,7 @@ enum Stage {
         open: OpenRemote,
         service_until: Instant,
     },
-    /// Sending the answer. `None` if the request was denied: then the session ends.
+    /// Sending the response. `None` if the request was denied: then the session ends.
     Answered(Option<(NodeKey, Origin, OpenRemote)>),
 }
 
@@ -214,7 +215,7 @@ impl IncomingSessions {
         let incoming = self.all.iter().filter_map(|entry| {
             let poll_flags = match entry.stage {
                 Stage::Accepted | Stage::Handshake => entry.session.poll_flags(),
-                // The peer must not send anything before the answer.
+                // The peer must not send anything before the response.
                 Stage::Requested { .. } | Stage::Presented(_) => return None,
                 Stage::CallingBack(_) | Stage::Answered(_) => PollFlags::OUT,
             };

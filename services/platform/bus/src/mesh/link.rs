@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-/// The interval of pings. They also keep the link in the tables of NAT routers.
+/// The interval of pings. They also keep NAT mappings alive.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A link is closed after this time without a message.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The age from which a link may be used for relaying.
+/// The minimum age at which a link may be used for relaying.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// The maximum number of messages per loop iteration, so that one member cannot block the bus.
 const MESSAGES_PER_TURN_MAX: usize = 16;
@@ -24,7 +24,7 @@ pub(super) struct Link {
     pub(super) remote: SocketAddr,
     opened: Instant,
     pub(super) last_received: Instant,
-    /// When the ping was sent that is not answered yet.
+    /// When the outstanding ping was sent.
     ping: Option<Instant>,
     pub(super) round_trip: Duration,
     /// Whether a view of this node was sent on the link.

@@ -1,7 +1,8 @@
-//! The links with all other members, and what this node learns over them.
+//! The links with all other members, and the topology information that this node receives over
+//! them.
 //!
 //! Each node tries to keep an outgoing link to every member. So an outgoing link proves that a
-//! direct connection works, and an incoming link that the member can connect back.
+//! direct connection works, and an incoming link proves that the member can connect back.
 
 use super::link::{Link, PING_INTERVAL};
 use super::peer::Peer;
@@ -16,11 +17,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// How often a changed view is sent, and one in which only round-trip times have changed.
+/// The minimum interval between updates of a changed view, and the longer interval that applies if
+/// only round-trip times have changed.
 const VIEW_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const VIEW_INTERVAL_MAX: Duration = Duration::from_secs(60);
-/// How long a zone must be the only relay before that is reported. Failures of links look the same
-/// until they have timed out everywhere.
+/// How long a zone must be the only relay before that is reported. A link failure looks the same
+/// until it has timed out on all nodes.
 const ONLY_RELAY_DELAY: Duration = Duration::from_secs(15);
 
 /// The links of this node.
@@ -36,7 +38,7 @@ pub(crate) struct Links {
     sent_view: Option<(View, Instant)>,
     only_relay: Option<(OnlyRelay, Instant)>,
     next_ping: Instant,
-    /// Whether the topology must be derived again.
+    /// Whether the topology must be recomputed.
     is_outdated: bool,
 }
 
@@ -58,7 +60,7 @@ impl Links {
         }
     }
 
-    /// Closes the links with former members. A node that is no member has no links.
+    /// Closes the links with former members. A node that is not a member has no links.
     pub(super) fn update_roster(&mut self, roster: &Roster) {
         let own = self.topology.own;
         let is_member = roster.member(&own).is_some();
@@ -82,7 +84,8 @@ impl Links {
         }
     }
 
-    /// Remembers where the inviting node has responded. The roster may have only its LAN address.
+    /// Remembers the address at which the inviting node responded. The roster may have only its LAN
+    /// address.
     pub(super) fn set_inviter(&mut self, contact: Contact) {
         self.inviter = Some(contact);
         self.find_own_addresses();
@@ -121,7 +124,8 @@ impl Links {
         peer.is_some_and(|peer| peer.links().next().is_some())
     }
 
-    /// Where a member without a path was reached last. The roster may have only its LAN address.
+    /// The last working address of a member that has no path. The roster may have only its LAN
+    /// address.
     pub(crate) fn last_reached(&self, key: &NodeKey) -> Option<SocketAddr> {
         self.peers.get(key)?.last_reached()
     }
@@ -131,14 +135,14 @@ impl Links {
         Some(self.peers.get(key)?.direct()?.remote)
     }
 
-    /// The IP addresses of the links. Unlike the other addresses, a member has proved them.
+    /// The IP addresses of the links. Unlike the other addresses, these are authenticated.
     pub(super) fn connected_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let links = self.peers.values().flat_map(Peer::links);
         links.map(|link| link.remote.ip())
     }
 
-    /// Sends a message over the link on which the member was heard last. Returns whether there is
-    /// one.
+    /// Sends a message over the link that last received data from the member. Returns whether there
+    /// is one.
     pub(super) fn send(&mut self, to: &NodeKey, message: &LinkMessage) -> bool {
         let peer = self.peers.get_mut(to).into_iter();
         let links = peer.flat_map(Peer::links_mut);
@@ -146,7 +150,7 @@ impl Links {
         link.map(|link| link.send(message)).is_some()
     }
 
-    /// Sends a datagram of membership on the best path.
+    /// Sends a gossip datagram on the best path.
     pub(crate) fn send_gossip(&mut self, to: NodeKey, datagram: Vec<u8>) {
         match self.path(&to) {
             Some(Path::Relayed(relay)) => {
@@ -185,7 +189,7 @@ impl Links {
         self.is_outdated = true;
     }
 
-    /// Sends the pings that are due, derives the topology, and tells the neighbours about changes.
+    /// Sends the pings that are due, recomputes the topology, and sends changes to the neighbours.
     /// Returns whether the paths may have changed.
     pub(super) fn refresh(&mut self, roster: Option<&Roster>, now: Instant) -> bool {
         if self.next_ping <= now {
@@ -215,7 +219,7 @@ impl Links {
             self.own_addresses = vec![self.bound];
             return;
         }
-        // Without a default route, a route to another member tells the address.
+        // Without a default route, a route to another member reveals the address.
         let members = self.peers.values().filter_map(|peer| peer.listed());
         let mut members = members.chain(self.inviter.map(|(_, address)| address));
         let v4 = source_for(INTERNET_V4);
@@ -258,7 +262,7 @@ impl Links {
         };
         let is_due = age >= VIEW_INTERVAL_MAX || (is_changed && age >= VIEW_INTERVAL_MIN);
         let message = LinkMessage::View(view);
-        // All links carry it, because one may be dead without having timed out.
+        // Sent on all links, because one may be dead without having timed out.
         let links = self.peers.values_mut().flat_map(Peer::links_mut);
         for link in links.filter(|link| is_due || !link.has_view) {
             link.send(&message);

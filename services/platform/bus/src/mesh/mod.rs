@@ -79,7 +79,7 @@ pub(crate) enum MeshError {
     /// The link that a reverse or relayed connection needs has failed, or the relay has refused.
     #[error("the path is no longer available")]
     NoLink,
-    /// The other node has the same private address in another home.
+    /// The other node has the same private address as this one, on a different LAN.
     #[error("this node has the same address, and no other path is known")]
     OwnAddress,
     /// There is no room for another incoming session.
@@ -166,8 +166,8 @@ impl Mesh {
     }
 
     /// Starts a session with a node, which must authenticate with its key, and gives up at `until`.
-    /// `address` is used if the links know no path. Unless it fails at once, [`Mesh::advance`]
-    /// returns the result.
+    /// `address` is used if no path is known. Unless it fails at once, [`Mesh::advance`] returns
+    /// the result.
     pub(crate) fn dial(
         &mut self,
         dial: Dial,
@@ -200,7 +200,8 @@ impl Mesh {
             }
             _ => format!("{node} did not connect back: {error}"),
         };
-        // Most addresses of a member behind a router never work, so a failed link is no problem.
+        // Most addresses of a member behind a router never work, so a failed link is not worth
+        // logging.
         if dial.purpose != Purpose::Link {
             self.log_problem(&format!("node {node}"), &why);
         }
@@ -397,7 +398,7 @@ impl Mesh {
             key,
             open: OpenRemote::link(),
         };
-        // The links ask again later.
+        // The attempt is retried later.
         let _ = self.dial(dial, Some(address), now + LINK_DIAL_TIMEOUT);
     }
 

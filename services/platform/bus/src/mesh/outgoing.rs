@@ -1,4 +1,4 @@
-//! A session that this bus starts, from the choice of its path to the answer of the other bus.
+//! A session that this bus starts, from path selection to the other bus's response.
 //!
 //! On every path, this bus is the TLS client and checks the other node's key. Only the origin of
 //! the TCP connection differs.
@@ -68,7 +68,7 @@ pub(super) enum State {
     Connecting(OwnedFd, Option<Ticket>),
     /// The TCP connection is ready for the handshake.
     Connected(OwnedFd),
-    /// The request is sent when the handshake is complete. Then the answer is awaited.
+    /// The request is sent when the handshake is complete. Then the session waits for the response.
     Handshake(Box<Session>),
     Failed(MeshError),
 }
@@ -117,7 +117,7 @@ impl Outgoing {
         self.state = State::begin(path, self.dial.key, links).unwrap_or_else(State::Failed);
     }
 
-    /// Makes progress. Returns the answer of the other bus when it has arrived.
+    /// Makes progress. Returns the other bus's response when it has arrived.
     pub(super) fn advance(
         &mut self,
         identity: &Identity,

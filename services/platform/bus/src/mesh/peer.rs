@@ -1,4 +1,5 @@
-//! Another member, as the links know it: its addresses, its open links, and when to try another.
+//! The link state of another member: its addresses, its open links, and the time of the next
+//! connection attempt.
 
 use super::candidates::{Candidates, rank};
 use super::link::Link;
@@ -47,12 +48,12 @@ impl Peer {
             .min_by_key(|link| self.rank(link.remote))
     }
 
-    /// Orders addresses, the best one first. Among equals, that is the one in the roster.
+    /// Orders addresses, the best one first. Ties go to the address in the roster.
     fn rank(&self, address: SocketAddr) -> impl Ord + use<> {
         (rank(address), Some(address) != self.listed)
     }
 
-    /// Whether a link at `address` would be better than the one that its address family has.
+    /// Whether a link at `address` would be better than the current link for that address family.
     fn would_improve(&self, address: SocketAddr) -> bool {
         let links = self.outgoing.iter();
         let mut family = links.filter(|link| link.remote.is_ipv4() == address.is_ipv4());
@@ -97,7 +98,7 @@ impl Peer {
         }
     }
 
-    /// Keeps the link unless its address family has one at a better address.
+    /// Keeps the link unless there is a link to a better address in the same family.
     pub(super) fn add_outgoing(&mut self, new: Link) {
         if self.would_improve(new.remote) {
             self.outgoing
@@ -116,7 +117,7 @@ impl Peer {
         self.retry_soon();
     }
 
-    /// Reads all links, and closes those that have failed. Also returns whether one has.
+    /// Reads all links, and closes those that have failed. Also returns whether any has failed.
     pub(super) fn receive(&mut self, now: Instant) -> (Vec<LinkMessage>, bool) {
         let (mut messages, before) = (Vec::new(), self.links().count());
         for links in [&mut self.outgoing, &mut self.incoming] {
@@ -150,9 +151,9 @@ impl Peer {
     /// Describes the links for this node's view; `None` if there are none. `view` is the member's.
     pub(super) fn describe(&self, view: Option<&View>, now: Instant) -> Option<Neighbour> {
         let round_trip = self.direct().or(self.incoming.last())?.round_trip;
-        // Only first-hand knowledge, so that old addresses do not circulate: the addresses that
-        // work, those that the member names, and those from which it connects, with its port in
-        // case its router forwards that.
+        // Includes only first-hand addresses, so that stale ones do not circulate: the addresses
+        // that work, those that the member advertises, and those from which it connects, with its
+        // port in case its router forwards that.
         let named = view.map_or(&[][..], |view| &view.addresses);
         let port = named.first().map(SocketAddr::port);
         let incoming = self.incoming.iter();

@@ -25,8 +25,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 const HEADER_BYTES: usize = 5;
 /// change_cipher_spec, alert, handshake and application_data.
 const RECORD_KINDS: std::ops::RangeInclusive<u8> = 20..=23;
-/// The header before a ticket. It has the form of a record's header, with a kind that TLS does not
-/// use.
+/// The header before a ticket. It has the form of a record's header, with a content type that TLS
+/// does not use.
 const TICKET_HEADER: [u8; HEADER_BYTES] = [b'T', 3, 3, 0, size_of::<Ticket>() as u8];
 /// The longest body of a record: 2^14 bytes and the overhead of the encryption (RFC 8446, 5.2).
 const BODY_BYTES_MAX: usize = 16_384 + 256;
@@ -34,7 +34,7 @@ const BODY_BYTES_MAX: usize = 16_384 + 256;
 /// public keys needs less than 1 KiB.
 const SESSION_BYTES_MAX: usize = 16 * 1024;
 
-/// How the peer has begun an accepted connection.
+/// What the peer sent first on an accepted connection.
 pub(super) enum Opening {
     Handshake,
     Ticket(Ticket),

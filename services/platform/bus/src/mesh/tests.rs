@@ -452,7 +452,7 @@ fn relay_restart_cuts_its_connections_and_new_ones_work() {
 fn unresponsive_node_delays_no_other_connections() {
     let (mut a, b) = two();
     drop(a.open_with_retry("b"));
-    // The kernel accepts the connection, but no process answers.
+    // The kernel accepts the connection, but no process responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut entry = b.entry();
     entry.mesh = silent.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! The choice of paths, from the links of this node and of its neighbours. No I/O.
+//! Path selection, based on the links of this node and of its neighbours. No I/O.
 
 use protocol::addresses::is_public_address;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
@@ -19,7 +19,7 @@ impl Topology {
     }
 
     /// Whether `relay` can relay for `node`. New links do not count: while a node starts, its
-    /// direct links are only milliseconds behind.
+    /// direct links may come up a few milliseconds later.
     fn relays_for(&self, relay: &NodeKey, node: &NodeKey) -> bool {
         let edge = self.edge(relay, node);
         edge.is_some_and(|edge| edge.connects_in && edge.is_settled)

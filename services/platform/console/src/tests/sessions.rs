@@ -49,7 +49,7 @@ fn send(client: &Channel, words: &[&str], json: bool) {
         .unwrap();
 }
 
-/// The pieces of one answer; `None`: the `console` service has closed the connection.
+/// The chunks of one response; `None`: the `console` service has closed the connection.
 async fn receive(client: &Channel) -> Option<Vec<Outcome>> {
     let mut pieces = Vec::new();
     let mut buffer = ReceiveBuffer::new();
@@ -79,7 +79,7 @@ async fn receive(client: &Channel) -> Option<Vec<Outcome>> {
 fn long_answer_comes_in_pieces_of_whole_characters() {
     run(async {
         let mock = MockNode::new();
-        let line = "ä€😀".repeat(7); // as long as the answer of init to the console allows
+        let line = "ä€😀".repeat(7); // near the limit for init's response
         mock.log.borrow_mut().extend(vec![line.clone(); LIST_MAX]);
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("control");

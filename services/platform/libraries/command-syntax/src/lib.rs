@@ -1,6 +1,6 @@
-//! What all of the operator's commands share: roles, parsing, usage errors and help.
+//! Code shared by all operator commands: roles, parsing, usage errors and help.
 //!
-//! A command is a variant of a clap enum beside its implementation. Its doc comment is its help,
+//! A command is a variant of a clap enum next to its implementation. Its doc comment is its help,
 //! and its attribute `add` gives its role and an example:
 //!
 //! ```text

@@ -112,7 +112,8 @@ fn collect_repeats(command: Command) -> Command {
     command.mut_subcommands(collect_repeats)
 }
 
-/// Refuses two different values for one setting. The error leaves them out: they can be secrets.
+/// Refuses two different values for one setting. The error omits the values, because they can be
+/// secrets.
 fn check_repeats(option: &Arg, matches: &ArgMatches) -> Result<(), String> {
     let sets_variables = matches!(option.get_value_names(), Some([name]) if name == VARIABLE);
     if option.get::<Single>().is_none() && !sets_variables {

@@ -56,7 +56,7 @@ pub struct Manifest {
     /// with `tree`, for script runtimes.
     #[serde(default)]
     pub on_demand: bool,
-    /// `app-spawner` starts it beside a server with a `volume`. For built-in manifests only.
+    /// `app-spawner` starts it alongside a server with a `volume`. For built-in manifests only.
     #[serde(default)]
     pub helper: bool,
     /// The service reloads its settings without a restart when an operator changes the guests. For
@@ -157,7 +157,7 @@ fn one_share() -> u32 {
     100
 }
 
-/// One descriptor that a process gets at its start.
+/// One descriptor that a process gets at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Grant {
@@ -491,7 +491,7 @@ fn read(text: &str) -> (Option<Manifest>, Vec<(usize, String)>) {
             return (None, diagnostics);
         };
         skipped_keys.push(key);
-        // Blanks preserve the position of everything after them.
+        // Replacing the line with spaces preserves the position of everything after it.
         let blank = " ".repeat(line.len());
         rest.replace_range(line, &blank);
     }

@@ -34,7 +34,8 @@ trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 impl OutsideStream {
-    /// Connects to the address with this name. `kind` is that of the manifest's `dials` section.
+    /// Connects to the address with this name. `kind` is the `kind` in the manifest's `dials`
+    /// section.
     ///
     /// # Errors
     /// A message for the log if the bus refuses or the connection fails.

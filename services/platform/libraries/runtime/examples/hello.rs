@@ -31,7 +31,7 @@ fn run() -> Result<(), Box<dyn Error>> {
     let mut given = Given::receive()?;
     let listener = given.listener("http")?;
     let greeting = given.setting("greeting")?;
-    let supervisor = given.finish()?; // fails if something is left over
+    let supervisor = given.finish()?; // fails if a grant is unused
     runtime::event_loop()?.block_on(serve(listener, greeting.into(), &supervisor))
 }
 

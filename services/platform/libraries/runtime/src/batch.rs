@@ -19,9 +19,9 @@ use tokio::sync::Notify;
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of messages in a batch. sendmsg(2) takes up to 1,024 slices.
 pub(crate) const BATCH_MESSAGES_MAX: usize = 256;
-/// Gathering ends after this many turns of the event loop in a row without a new message …
+/// Gathering ends after this many consecutive event loop iterations without a new message.
 const GATHER_IDLE_TURNS: u32 = 2;
-/// … or with the first turn that ends later than this.
+/// Gathering also ends with the first iteration that finishes after this much time.
 const GATHER_MAX: Duration = Duration::from_micros(500);
 
 /// The send queue. Each message carries a `T` that is dropped once the message is sent.
@@ -58,8 +58,8 @@ impl<T> Outgoing<T> {
         }
     }
 
-    /// Yields to the event loop while new messages keep arriving. Never sleeps. A turn costs one
-    /// system call, whereas an extra packet costs a wake-up on each side and cold caches.
+    /// Yields to the event loop while new messages keep arriving. Never sleeps. An iteration costs
+    /// one system call, whereas an extra packet costs a wake-up on each side and cold caches.
     pub(crate) async fn gather(&self) {
         let (start, mut idle_turns) = (Instant::now(), 0);
         loop {

@@ -1,4 +1,4 @@
-//! The client side: one connection with many concurrent calls, whose answers arrive in any order,
+//! The client side: one connection with many concurrent calls, whose responses arrive in any order,
 //! and reconnection when the connection ends.
 
 use crate::batch::Outgoing;
@@ -15,13 +15,13 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use tokio::sync::{Mutex, oneshot};
 
-/// Why a call has no answer.
+/// Why a call got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The call was not sent, so it had no effect. The caller may try a new connection.
     #[error("the connection is closed")]
     NotSent,
-    /// The connection ended between the call and its answer. The call may have taken effect.
+    /// The connection ended between the call and its response. The call may have taken effect.
     #[error("the connection was closed before the response")]
     Lost,
     /// The call exceeds the message size limit.
@@ -97,12 +97,12 @@ impl<C: Conversation> Client<C> {
         self.shared.channel.needs_replacement()
     }
 
-    /// The number of bytes received from another node, including those of incomplete answers.
+    /// The number of bytes received from another node, including those of incomplete responses.
     fn received_bytes(&self) -> u64 {
         self.shared.channel.received_bytes()
     }
 
-    /// Sends `call` with borrowed `descriptors` and waits for its answer.
+    /// Sends `call` with borrowed `descriptors` and waits for its response.
     pub async fn call(
         &self,
         call: &C::Call,
@@ -150,7 +150,7 @@ impl<C: Conversation> Client<C> {
 }
 
 impl<C: Conversation> Shared<C> {
-    /// Sends batches and receives answers until the connection ends.
+    /// Sends batches and receives responses until the connection ends.
     async fn run(self: Rc<Self>) {
         let receiving = async {
             loop {
@@ -178,8 +178,8 @@ impl<C: Conversation> Shared<C> {
         self.end();
     }
 
-    /// Gives each answer in a packet to its caller, and the descriptors to the first one. Drops an
-    /// answer whose caller no longer waits.
+    /// Delivers each response in a packet to its caller, and the descriptors to the first one.
+    /// Drops a response whose caller no longer waits.
     fn deliver(&self, answers: Vec<Numbered<C::Answer>>, mut descriptors: Vec<OwnedFd>) {
         for Numbered { id, body } in answers {
             self.complete(id, Ok((body, std::mem::take(&mut descriptors))));
@@ -387,7 +387,7 @@ impl<C: Conversation> Link<C> {
     }
 
     /// The number of bytes received on the current connection to another node, including those of
-    /// incomplete answers. It shows whether a long call makes progress.
+    /// incomplete responses. It shows whether a long call makes progress.
     pub fn received_bytes(&self) -> u64 {
         let current = self.current.try_lock().ok();
         current.map_or(0, |current| {
@@ -406,7 +406,7 @@ impl<C: Conversation> Link<C> {
         Err(CallError::NotSent)
     }
 
-    /// Makes one call that is safe to repeat, such as a read. Sends it again if the answer was
+    /// Makes one call that is safe to repeat, such as a read. Sends it again if the response was
     /// lost.
     pub async fn repeat(&self, call: &C::Call) -> Result<(C::Answer, Vec<OwnedFd>), CallError> {
         for _ in 0..ATTEMPTS_MAX {

@@ -55,6 +55,6 @@ macro_rules! info { ($($part:tt)*) => { $crate::log::line("info", format_args!($
 /// A problem that the service has handled.
 #[macro_export]
 macro_rules! warn { ($($part:tt)*) => { $crate::log::line("warn", format_args!($($part)*)) } }
-/// A problem that ends the process or loses data.
+/// A problem that terminates the process or loses data.
 #[macro_export]
 macro_rules! error { ($($part:tt)*) => { $crate::log::line("error", format_args!($($part)*)) } }

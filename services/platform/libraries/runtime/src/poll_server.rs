@@ -11,7 +11,7 @@ use protocol::{Channel, wire};
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The maximum number of calls of one connection per turn of the loop, so that every client is
+/// The maximum number of calls of one connection per loop iteration, so that every client is
 /// served.
 const CALLS_PER_TURN_MAX: usize = 16;
 
@@ -89,8 +89,8 @@ impl<C: Conversation> PollServer<C> {
         Ok(())
     }
 
-    /// Sends a message that answers no call to the clients that were granted `granted`. It is lost
-    /// for a client that has left too much unread.
+    /// Sends an unsolicited message to the clients that were granted `granted`. It is dropped for a
+    /// client whose receive queue is full.
     pub fn notify(&self, granted: &str, body: &C::Answer) {
         for one in self.connections.iter().filter(|one| one.granted == granted) {
             let message = Numbered { id: 0, body };
@@ -148,7 +148,7 @@ impl Connection {
             let body = answer(granted, body, descriptors);
             span.over(received, 0);
             let reply = Numbered { id, body };
-            // A client that does not read its answers is disconnected. The loop does not wait for
+            // A client that does not read its responses is disconnected. The loop does not wait for
             // it.
             match channel.send_message::<C>(&reply, &[], SendFlags::DONTWAIT) {
                 Ok(()) => {}

@@ -137,7 +137,7 @@ pub async fn serve_all(
     Ok(())
 }
 
-/// Accepts connections from `door` and answers their calls until the bus ends. For services that
+/// Accepts connections from `door` and answers their calls until the bus exits. For services that
 /// talk to their supervisor themselves.
 pub async fn answer_door(door: Channel, conversations: Conversations) -> Result<Infallible, Error> {
     let in_flight = Arc::new(Semaphore::new(CALLS_TOTAL_MAX as usize));
@@ -213,7 +213,7 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
     let ended = tokio::select! {
         biased;
         ended = connection.answer_calls() => ended,
-        // An answer that cannot be sent ends the connection, as in `Connection::answer`.
+        // A response that cannot be sent ends the connection, as in `Connection::answer`.
         () = sending => Ok(()),
     };
     if let Err(error) = ended {
@@ -233,8 +233,8 @@ pub async fn supervise(
     supervise_with_updates(supervisor, is_healthy, |_| Ok(())).await
 }
 
-/// As [`supervise`], for a built-in service that takes new settings while it runs. An error of
-/// `update` ends the service, which then restarts with those settings.
+/// As [`supervise`], for a built-in service that takes new settings while it runs. An error from
+/// `update` stops the service, which then restarts with those settings.
 pub async fn supervise_with_updates(
     supervisor: &Supervisor,
     is_healthy: impl Fn() -> bool,
@@ -270,7 +270,7 @@ pub async fn supervise_with_updates(
 struct Connection<C: Conversation, S: Serve<C>> {
     channel: AsyncChannel,
     in_flight: Arc<Semaphore>,
-    /// Answers for the next batch. Each holds the permits of its call until it is sent.
+    /// Responses for the next batch. Each holds the permits of its call until it is sent.
     unsent: Outgoing<[Option<OwnedSemaphorePermit>; 2]>,
     /// The client has sent a batch, so it can read one.
     reads_batches: Cell<bool>,
@@ -332,7 +332,7 @@ impl<C: Conversation, S: Serve<C>> Connection<C, S> {
                     self.channel.hang_up();
                 }
             }
-            // Internal bug: the answer exceeds the message size limit.
+            // Internal bug: the response exceeds the message size limit.
             Err(error) => {
                 crate::error!("{}: answer not sent: {error}", C::NAME);
                 self.channel.hang_up();

@@ -285,7 +285,7 @@ fn streams_carry_no_descriptors() {
     });
 }
 
-/// Answers with a descriptor.
+/// Responds with a descriptor.
 enum Gift {}
 
 impl Conversation for Gift {

@@ -5,8 +5,8 @@ use std::os::fd::OwnedFd;
 
 /// A longer line is split here.
 const LINE_BYTES_MAX: usize = 4_096;
-/// The maximum number of bytes read in a turn, so that a process that floods its log does not block
-/// its supervisor.
+/// The maximum number of bytes read per loop iteration, so that a process that floods its log does
+/// not block its supervisor.
 const TURN_BYTES_MAX: usize = 64 * 1024;
 
 /// The bytes of the incomplete last line.
@@ -38,7 +38,7 @@ impl LogLines {
         }
     }
 
-    /// Passes the incomplete line to `line`, because the writer has ended.
+    /// Passes the incomplete line to `line`, because the writer has exited.
     pub(crate) fn flush(&mut self, mut line: impl FnMut(String)) {
         if !self.partial.is_empty() {
             // Log lines are not trusted: control characters are replaced, so that no escape

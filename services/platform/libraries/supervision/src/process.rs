@@ -84,7 +84,7 @@ impl SupervisedProcess {
         !self.is_running() && self.starts.next().is_none() && !self.starts.is_stopped()
     }
 
-    /// Makes the last exit not appear as a failure.
+    /// Clears the last exit, so that it is not shown as a failure.
     pub fn forget_exit(&mut self) {
         self.last_reason = None;
     }
@@ -224,7 +224,7 @@ impl SupervisedProcess {
         }
     }
 
-    /// Undoes [`SupervisedProcess::stop`]: the process starts as soon as the old one has ended.
+    /// Undoes [`SupervisedProcess::stop`]: the process starts as soon as the old one has exited.
     pub fn resume(&mut self) {
         self.starts.resume(Instant::now(), self.is_running());
     }
@@ -237,7 +237,7 @@ impl SupervisedProcess {
     }
 
     /// Kills the process. It starts again unless it was stopped. [`SupervisedProcess::turn`]
-    /// reports the end.
+    /// reports the exit.
     pub fn kill(&mut self, reason: Reason) {
         if let Some(running) = &mut self.running {
             running.kill(reason);

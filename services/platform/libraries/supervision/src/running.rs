@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// A process that reports a failure has this long to exit before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of messages and trapped calls of one process in a turn, so that a flood does
-/// not starve other processes of the supervisor's attention.
+/// The maximum number of messages and trapped calls of one process per loop iteration, so that a
+/// flood from one process does not starve the others.
 const PER_TURN_MAX: usize = 256;
 
 /// The maximum number of distinct denied system calls logged per process.
@@ -35,7 +35,7 @@ pub enum Event {
     Line(String),
     /// It is ready. The text is for the operator.
     Ready(String),
-    /// It reports that all services are about to restart; only the orchestrator may.
+    /// It reports that all services are about to restart; only the orchestrator may send this.
     Renew(u64),
     /// It has exited and is reaped.
     Ended(Reason),
@@ -189,7 +189,7 @@ impl Running {
     }
 
     /// Answers the system calls that the seccomp filter passes to the supervisor. The first one
-    /// that the profile does not allow ends the process, unless it is an unmodified program.
+    /// that the profile does not allow kills the process, unless it is an unmodified program.
     ///
     /// Messages are read before each call: `Ready` seals the filter, so a call after `Ready` must
     /// be checked against the sealed filter.
@@ -221,7 +221,7 @@ impl Running {
                     }
                 }
                 Ok(_) => {}
-                // The caller died before the answer; its pidfd reports the end.
+                // The caller died before the response; its pidfd reports the exit.
                 Err(_) => return,
             }
         }

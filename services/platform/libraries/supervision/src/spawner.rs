@@ -1,5 +1,5 @@
-//! Starting a process: its cgroup, its sandbox, its log pipe and its start message. The only place
-//! that spawns the processes of a node.
+//! Starts a process with its cgroup, its sandbox, its log pipe and its start message. The only
+//! place that spawns the processes of a node.
 
 use crate::cgroup::{Cgroup, Cgroups};
 use crate::running::Running;

@@ -21,8 +21,8 @@ pub use record::{Error, Opened, Opener, PLAIN_BYTES_MAX, Sealer};
 use protocol::tls::{Cipher, RecordKeys, SessionKeys, TlsVersion};
 use rustls::{ConnectionTrafficSecrets, ExtractedSecrets};
 
-/// The keys of a session after its handshake. `None` for a cipher that `rustls` does not have
-/// today.
+/// The keys of a session after its handshake. `None` for a cipher that `rustls` does not currently
+/// support.
 pub fn session_keys(version: TlsVersion, secrets: ExtractedSecrets) -> Option<SessionKeys> {
     let keys = |(sequence, secrets): (u64, ConnectionTrafficSecrets)| {
         let (cipher, iv) = match &secrets {

@@ -57,7 +57,7 @@ fn session(suite: SupportedCipherSuite) -> (SessionKeys, Connection) {
 
 #[test]
 fn each_cipher_is_compatible_with_rustls() {
-    // Without those for RSA certificates, which have the same records.
+    // Omits the suites for RSA certificates, which use the same record format.
     let suites = ALL_CIPHER_SUITES.iter().copied();
     let suites = suites.filter(|suite| !format!("{suite:?}").contains("_RSA_"));
     let mut count = 0;

@@ -1,5 +1,5 @@
 //! Simulated clusters: messages are lost, members stop, restart, move or are removed, and some send
-//! false statements. Every seed is printed.
+//! forged updates. Every seed is printed.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -178,7 +178,7 @@ fn removed_member_is_forgotten_and_ignored() {
         now.nodes[3].standing = standing;
         now.version += 1;
         // The removed node does not know of its removal and continues. In this test, only the codec
-        // is between it and the others.
+        // keeps it out.
         for (gossip, _) in &mut cluster.nodes[..3] {
             gossip.update_roster(&now);
         }

@@ -32,7 +32,7 @@ pub(super) struct Node {
     pub(super) name: String,
     /// The mesh address of its bus.
     pub(super) mesh: String,
-    /// The answer of its membership service to requests for the roster.
+    /// The response of its membership service to requests for the roster.
     answer: Arc<Mutex<MembershipAnswer>>,
     /// The streams that the bus has sent to its membership service.
     pub(super) joins: Receiver<OwnedFd>,
@@ -136,7 +136,7 @@ impl Node {
         }
     }
 
-    /// Sets the answer of its membership service. The bus requests it about every second.
+    /// Sets the response of its membership service. The bus requests it about every second.
     pub(super) fn set_answer(&self, answer: MembershipAnswer) {
         *self.answer.lock().unwrap() = answer;
     }

@@ -43,13 +43,13 @@ fn two() -> (Node, Node, Channel) {
     two_of("caller")
 }
 
-/// The same, where the greeter on the second node accepts `client`.
+/// As `two`, but the greeter on the second node accepts `client`.
 fn two_of(client: &str) -> (Node, Node, Channel) {
     let (mut a, b) = (node("a", 1, "caller"), node("b", 2, client));
     for node in [&a, &b] {
         node.set_answer(roster(1, vec![a.entry(), b.entry()]));
     }
-    // `b` must know `a` as well, unless the test is about that.
+    // Waits until `b` knows `a` as well.
     drop(a.open_with_retry("b"));
     let caller = a.bus_of("caller");
     (a, b, caller)
@@ -70,7 +70,7 @@ fn ask_for_greeter(caller: &Channel) {
     ask(caller, "greeter", "greeting");
 }
 
-/// The stream to another node from the answer of the bus.
+/// The stream to another node in the bus's response.
 fn stream(caller: &Channel) -> UnixStream {
     match full_answer(caller).unwrap() {
         (ConnectAnswer::OpenedAcross(_), end) => blocking(end),

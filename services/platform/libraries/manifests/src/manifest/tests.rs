@@ -1,4 +1,4 @@
-//! Each rule of a single manifest, with the error and the line that it names.
+//! Each rule of a single manifest, with the error and the line that it reports.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 use super::*;
 

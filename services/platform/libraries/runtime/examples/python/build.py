@@ -2,8 +2,8 @@
 
     /usr/bin/python3 build.py guestbook.py      # writes ./guestbook
 
-Needs a C compiler and Debian's libpython3-dev. Modules in C work only if they are built into the
-interpreter (`sys.builtin_module_names`): `socket` and `zlib` are, `ssl` and `sqlite3` are not.
+Needs a C compiler and Debian's libpython3-dev. C extension modules work only if they are built into
+the interpreter (`sys.builtin_module_names`): `socket` and `zlib` are, `ssl` and `sqlite3` are not.
 """
 
 import marshal
@@ -37,7 +37,7 @@ int main(void) {
 
 
 def frozen_modules(script):
-    """The table of the script and all that it imports, as C."""
+    """Generates the C table of frozen modules: the script and everything that it imports."""
     finder = ModuleFinder([str(script.parent), *sys.path[1:]], excludes=UNUSED)
     finder.run_script(str(script))
     finder.import_hook("encodings", fromlist=["ascii", "latin_1", "utf_8"])
@@ -58,7 +58,8 @@ def main(script):
     command = ["cc", "-static", "-s", "-o", script.stem, f"-I{include}", "-xc", "-", f"-L{directory}", f"-l:{library}"]
     command += ["-lexpat", "-lz", "-lm"]
     done = subprocess.run(command, input=source, stderr=subprocess.PIPE, text=True)
-    # A link that succeeds warns of dlopen, getpwnam and getaddrinfo, which a service cannot use.
+    # Even a successful link warns about dlopen, getpwnam and getaddrinfo, which a service cannot
+    # use.
     sys.exit(done.stderr if done.returncode else 0)
 
 

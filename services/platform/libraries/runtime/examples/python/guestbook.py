@@ -1,7 +1,7 @@
 """A service in Python, without a library: `POST /NAME` adds a name to a file, `GET /` lists all.
 
 It speaks the start protocol of docs/operations/services.md. Its manifest is guestbook.toml, and
-build.py makes a static program of it.
+build.py compiles it into a static program.
 """
 
 import io

@@ -159,7 +159,7 @@ fn invalid_batch_ends_the_connection() {
 #[test]
 fn calls_in_a_batch_that_fails_were_not_sent() {
     run(async {
-        // The client learns it when it sends, or before that when it receives.
+        // The client notices this on its next send, or earlier on a receive.
         for closed in [Shutdown::Read, Shutdown::Write] {
             let (ours, theirs) = Channel::pair().unwrap();
             rustix::net::shutdown(&theirs, closed).unwrap();
