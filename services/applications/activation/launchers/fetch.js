@@ -29,7 +29,7 @@ function headersOf({ rawHeaders }) {
 }
 
 /**
- * The function's bucket. Its requests take turns on its one connection.
+ * The function's bucket. Its requests are sent one at a time over a single connection.
  * @param {number} fd
  * @returns {Bucket}
  */

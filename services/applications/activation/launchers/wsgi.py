@@ -24,7 +24,7 @@ THREADS = 8
 
 
 class Bucket:
-    """The function's bucket. All threads share its one connection."""
+    """The function's bucket. All threads share its single connection."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -64,13 +64,13 @@ def chunks(reader: io.BufferedReader) -> Iterator[bytes]:
 
 
 def read_request(reader: io.BufferedReader, root: str) -> WSGIEnvironment:
-    """Raises ValueError if the visitor has left."""
+    """Raises ValueError if the client has disconnected."""
     method, target, protocol = reader.readline().decode("latin-1").split()
     path, _, query = target.partition("?")
     request: WSGIEnvironment = {}
     while line := reader.readline().decode("latin-1").strip():
         name, _, value = line.partition(":")
-        if "_" not in name:  # X_Forwarded_For would pass for the node's header.
+        if "_" not in name:  # X_Forwarded_For could spoof the node's header.
             key = name.upper().replace("-", "_")
             key = key if key in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{key}"
             separator = "; " if key == "HTTP_COOKIE" else ","
@@ -101,7 +101,7 @@ def read_request(reader: io.BufferedReader, root: str) -> WSGIEnvironment:
 
 
 class Response:
-    """The node finds the end of the body by the end of the connection."""
+    """The node detects the end of the body when the connection closes."""
 
     def __init__(self, connection: _socket.socket) -> None:
         self._connection = connection
@@ -146,7 +146,7 @@ def serve(application: WSGIApplication, listener: _socket.socket, root: str, buc
                 request = read_request(reader, root) | {"trousseau.bucket": bucket}
             respond(application, request, Response(connection))
         except (OSError, ValueError):
-            pass  # The visitor has left.
+            pass  # The client has disconnected.
         finally:
             connection.close()
 

@@ -1,4 +1,4 @@
-//! What each key of a service does.
+//! How each key of a service is handled.
 
 use crate::error::Outcome;
 use crate::reader::Reader;
@@ -18,9 +18,9 @@ pub(crate) enum Action {
     Raw(Handler),
     /// The key needs no handler: it has no effect that a program depends on, or it is read earlier.
     Ignore,
-    /// The key has no effect: the reason.
+    /// The key has no effect. Holds the reason.
     Warn(&'static str),
-    /// The key is refused because it needs access to the host: the reason.
+    /// The key is refused because it needs access to the host. Holds the reason.
     NeedsHostAccess(&'static str),
     Unsupported(&'static str),
 }

@@ -29,8 +29,8 @@ pub const PUBLISHED_PORTS_MAX: usize = 24;
 pub trait ProjectContext {
     /// A variable that the operator has set for this installation. It overrides `.env`.
     fn variable(&self, name: &str) -> Option<String>;
-    /// The text of a file beside the Compose file; `None` if there is none. `path` is relative, and
-    /// has no `.` or `..`.
+    /// The text of a file next to the Compose file; `None` if there is none. `path` is relative,
+    /// and has no `.` or `..`.
     ///
     /// # Errors
     /// The file exists, but cannot be read.
@@ -67,8 +67,7 @@ pub struct Project {
 
 /// Reads the Compose file `text`.
 ///
-/// # Errors
-/// The file is invalid, or asks for something that an application cannot have.
+/// # Errors The file is invalid, or requests something that applications are not allowed.
 pub fn parse(text: &str, context: &impl ProjectContext) -> Result<Project, Error> {
     let root = yaml::parse(text).map_err(|reason| Error {
         problems: vec![Problem::new("", "", reason)],

@@ -84,7 +84,7 @@ fn interpolate_source(reader: &mut Reader<'_>, text: &str) -> Value {
     let text = match variable.filter(|(name, _)| reader.variables.value(name).is_none()) {
         None => text.to_owned(),
         Some(("PWD", rest)) => format!(".{rest}"),
-        // Umbrel fills this directory with the files beside the Compose file.
+        // Umbrel fills this directory with the files next to the Compose file.
         Some(("APP_DATA_DIR", rest)) if rest.starts_with('/') && !rest.starts_with("/:") => {
             format!(".{rest}")
         }

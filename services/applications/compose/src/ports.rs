@@ -1,4 +1,4 @@
-//! Ports and names in the one network that all containers of an application share.
+//! Ports and names in the single network that all containers of an application share.
 
 use crate::PUBLISHED_PORTS_MAX;
 use crate::error::{Outcome, invalid, needs_host_access, unsupported};

@@ -1,4 +1,4 @@
-//! Names, paths, sizes and durations, as Compose files write them.
+//! Names, paths, sizes and durations, in Compose file syntax.
 
 use crate::error::{Outcome, invalid, needs_host_access};
 

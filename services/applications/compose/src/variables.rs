@@ -55,7 +55,7 @@ impl<'a> Variables<'a> {
         Ok(())
     }
 
-    /// The text of a file beside the Compose file, without BOM and CRLF.
+    /// The text of a file next to the Compose file, without BOM and CRLF.
     pub(crate) fn file(&mut self, path: &str) -> Outcome<Option<String>> {
         self.charge(0)?;
         let text = self.context.read(path);

@@ -82,7 +82,7 @@ pub enum Source {
     Folder,
 }
 
-/// A command that tells whether a container works.
+/// A command that checks whether a container works.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthCheck {

@@ -151,8 +151,7 @@ pub(crate) fn in_thread<T: Send + 'static>(
 
 /// Creates a pipe whose lines are logged with `prefix`.
 ///
-/// # Errors
-/// No descriptor or thread is left.
+/// # Errors The process has run out of descriptors or threads.
 pub fn log_lines(prefix: String) -> io::Result<PipeWriter> {
     let (output, input) = io::pipe()?;
     // Lets a program running as any user reopen the pipe as /dev/stdout.

@@ -9,7 +9,7 @@
 //! | path in the sandbox | content |
 //! |---|---|
 //! | `/images/N` | an unpacked image, read-only |
-//! | `/project` | the files from beside the Compose file, read-only |
+//! | `/project` | the files next to the Compose file, read-only |
 //! | `/data/volumes` | everything that persists |
 //! | `/volume/volumes` | the same, for a replicated application |
 //! | `/data/scratch` | the writable layers, emptied at each start |

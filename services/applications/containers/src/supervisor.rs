@@ -40,7 +40,7 @@ pub enum State {
     Running,
     /// Its last health check has passed.
     Healthy,
-    /// Its health check has failed: the reason.
+    /// Its health check has failed. Holds the reason.
     Unhealthy(String),
     /// A job that has exited with status 0.
     Completed,
@@ -97,7 +97,7 @@ impl Supervisor {
     }
 
     /// Returns when all containers have started. A version on trial must also be healthy.
-    /// `has_port`: the caller goes on to wait for a port.
+    /// `has_port`: the caller then waits for a port.
     ///
     /// # Errors
     /// A container of a version on trial is unhealthy.

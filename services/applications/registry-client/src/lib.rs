@@ -34,7 +34,7 @@ pub trait Cache {
     fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> Result<(), String>;
 }
 
-/// What a pull reports while it runs.
+/// A progress event of a pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// Reported for each chunk of a layer, whether it is cached or downloaded.

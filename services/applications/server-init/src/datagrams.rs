@@ -32,7 +32,7 @@ thread_local! {
 struct Session {
     flow: Rc<Flow>,
     last_packet: Rc<Cell<Instant>>,
-    /// Dropping it ends them.
+    /// Dropping this aborts the tasks.
     _tasks: JoinSet<()>,
     _slot: OwnedSemaphorePermit,
 }
@@ -172,7 +172,7 @@ impl Flow {
         ))
     }
 
-    /// The packets that have arrived, at least one, in the form of a tunnel.
+    /// The packets that have arrived, at least one, encoded for a tunnel.
     pub(crate) async fn read_batch(&self) -> io::Result<Vec<u8>> {
         let mut batch = Vec::new();
         loop {

@@ -6,12 +6,12 @@
 //! and the profile has no ptrace(2). Unlike other services it uses paths and addresses, because the
 //! server has its own file system and network.
 //!
-//! How to read it: [`workload`] starts and stops the [`program`] or the containers, [`network`]
-//! finds the other end of each connection and [`datagrams`] of each UDP packet, [`name_server`]
-//! answers DNS, [`hosts`] gives addresses to names and [`clients`] to clients, [`splice`] moves the
-//! bytes and [`tls`] encrypts them, [`idle`] detects inactivity, and [`control`] reads the
-//! operator's changes at run time. For a replicated server that runs on another node, this process
-//! is only a [`proxy`] to the [`tunnel_server`] there.
+//! Modules: [`workload`] starts and stops the [`program`] or the containers, [`network`] finds the
+//! other end of each connection and [`datagrams`] of each UDP packet, [`name_server`] answers DNS,
+//! [`hosts`] assigns addresses to names and [`clients`] to clients, [`splice`] moves the bytes and
+//! [`tls`] encrypts them, [`idle`] detects inactivity, and [`control`] reads the operator's changes
+//! at run time. For a replicated server that runs on another node, this process is only a [`proxy`]
+//! to the [`tunnel_server`] there.
 #![deny(unsafe_code)]
 
 mod clients;

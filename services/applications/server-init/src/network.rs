@@ -146,7 +146,7 @@ impl Network {
             .await;
     }
 
-    /// Whether the program may get this client of another node at this port.
+    /// Whether this client from another node may connect to the program at this port.
     pub(crate) fn accepts(&self, client: Client, port: u16, is_udp: bool) -> bool {
         let is_listener = || {
             self.granted
@@ -216,8 +216,8 @@ impl Network {
         connected
     }
 
-    /// Serves all listeners of the manifest. One that is not among `given` had its address in use,
-    /// and is served once the node has opened it.
+    /// Serves all listeners of the manifest. A listener is missing from `given` if its address was
+    /// in use; it is served once the node has opened it.
     pub(crate) fn serve_listeners(self: &Rc<Self>, given: Vec<(String, OwnedFd)>) -> JoinSet<()> {
         let (mut given, mut tasks) = (BTreeMap::from_iter(given), JoinSet::new());
         for (name, inner) in &self.granted.listeners {
@@ -481,7 +481,7 @@ impl Serve<Port> for Network {
             return ((), Vec::new());
         };
         if self.activity.is_stopping() {
-            // The caller repeats the call when this process has exited.
+            // The caller retries the call after this process has exited.
             std::future::pending::<()>().await;
         }
         let socket = self

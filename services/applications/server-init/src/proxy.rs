@@ -1,5 +1,5 @@
-//! Stands in for a replicated application that runs on another node. Each client gets a local
-//! socket, as it would from the program, and its bytes travel through a tunnel.
+//! A proxy for a replicated application that runs on another node. Each client gets a local socket,
+//! as it would from the program, and its data is sent through a tunnel.
 
 use crate::POLL_INTERVAL;
 use crate::datagrams::Flow;
@@ -54,7 +54,7 @@ impl Proxy {
         }
     }
 
-    /// Follows the application to another node.
+    /// Updates the node on which the application runs.
     pub(crate) fn set_node(&self, node: String) {
         self.node.send_replace(node);
     }
@@ -70,7 +70,7 @@ impl Proxy {
         Ok(theirs)
     }
 
-    /// Carries the packets of one client to whichever node runs the application. It never returns.
+    /// Forwards the packets of one client to whichever node runs the application. It never returns.
     pub(crate) async fn carry_packets(&self, client: SocketAddr, port: u16, flow: Flow) {
         let socket = Socket::Udp(flow);
         loop {
@@ -82,7 +82,7 @@ impl Proxy {
         }
     }
 
-    /// Tries until the application accepts the stream.
+    /// Retries until the application accepts the stream.
     async fn open(&self, call: TunnelCall) -> Stream {
         let mut node = self.node.subscribe();
         loop {
@@ -134,7 +134,7 @@ impl Proxy {
 
 impl Stream {
     async fn carry(mut self, socket: &Socket) {
-        // A node that has lost the application may never answer. One that hands it over is given the
+        // A node that has lost the application may never respond. A node that hands it over gets
         // time to finish its responses.
         let has_moved = self
             .node

@@ -1,4 +1,4 @@
-//! The end of the tunnels on the node that runs a replicated application.
+//! The server side of the tunnels, on the node that runs a replicated application.
 
 use crate::datagrams::Flow;
 use crate::network::Network;

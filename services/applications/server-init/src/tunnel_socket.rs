@@ -5,7 +5,7 @@ use rustix::net::{Shutdown, shutdown};
 use std::io;
 use tokio::net::TcpStream;
 
-/// The size of one read, which is what a stream carries in one round trip.
+/// The size of one read, which is also the most that a stream transfers per round trip.
 const READ_BYTES_MAX: usize = 512 << 10;
 
 pub(crate) enum Socket {
@@ -30,7 +30,7 @@ impl Socket {
     }
 }
 
-/// The bytes that have arrived; none at the end of the stream. An idle stream has no buffer.
+/// Reads the available bytes; empty at the end of the stream. An idle stream has no buffer.
 async fn read(socket: &TcpStream) -> io::Result<Vec<u8>> {
     loop {
         socket.readable().await?;
@@ -44,7 +44,7 @@ async fn read(socket: &TcpStream) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Writes all bytes. Without any, it ends the sending direction.
+/// Writes all bytes. An empty buffer shuts down the sending direction.
 async fn write(socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     if bytes.is_empty() {
         shutdown(socket, Shutdown::Write)?;

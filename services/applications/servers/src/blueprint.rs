@@ -215,7 +215,7 @@ impl Blueprint {
         container
     }
 
-    /// Records what the manifest of `server` needs to know about its containers.
+    /// Records the container details that the manifest of `server` depends on.
     fn describe(&self, application: &Application, server: &mut Server) -> Result<(), String> {
         let all = || {
             application

@@ -77,7 +77,7 @@ impl<'a> Catalog<'a> {
         self.0.join(data_of(server))
     }
 
-    /// Whether a server's name has data on this node that a replicated server must not replace.
+    /// Whether this node has data under this server name that a replicated server must not replace.
     pub fn has_local_data(self, server: &Server) -> bool {
         server.volume.is_none()
             && (server.state != crate::State::Stopped || self.data(server).exists())

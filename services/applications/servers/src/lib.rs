@@ -1,6 +1,6 @@
 //! Unmodified servers, from the operator's side: their options, files, rights and manifests.
 //!
-//! [`Server`] is what the operator has granted, [`Catalog`] keeps it in the node's data directory,
+//! [`Server`] holds the operator's grants, [`Catalog`] keeps it in the node's data directory,
 //! [`manifests`] turns it into policy, and [`unpack`] or, for containers, a [`Blueprint`] builds
 //! its root filesystem (the *tree*). Errors are plain messages. This crate never connects to a node
 //! or a registry, and runs no package scripts.

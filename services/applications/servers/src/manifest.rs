@@ -223,7 +223,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         },
         "settings": {
             "connectivity": json!(connectivity).to_string(),
-            // The limit for one file, which a running process keeps when its volume grows.
+            // The size limit for one file. A running process keeps its limit when its volume grows.
             "disk_mb": server.volume.map_or(server.disk_mb, |_| VOLUME_MB_MAX).to_string(),
             "containers": containers.is_some().to_string(),
             "trial": (server.state == State::OnTrial).to_string(),

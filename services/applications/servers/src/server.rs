@@ -20,7 +20,7 @@ pub struct Server {
     /// Each installation increments it and gets its own root filesystem and its own copy of the
     /// data.
     pub version: u32,
-    /// Whether it runs.
+    /// Its run state.
     pub state: State,
     /// Its user number, which determines the user id that owns its data.
     pub user: u16,
@@ -37,7 +37,7 @@ pub struct Server {
     pub uses: BTreeSet<String>,
     /// The buckets that it may read and write.
     pub buckets: BTreeSet<String>,
-    /// The access key that was made for it, and its secret.
+    /// The access key that was created for it, and its secret.
     pub key: Option<(String, String)>,
     /// Whether it may connect to the internet.
     pub internet: bool,
@@ -93,7 +93,7 @@ pub(crate) struct Containers {
     pub(crate) generated: BTreeMap<String, String>,
     /// The `ports` of that file. An update opens only those that are new.
     pub(crate) published: BTreeSet<PublishedPort>,
-    /// The files and directories beside that file which are copied or read.
+    /// The files and directories next to that file which are copied or read.
     pub(crate) files: BTreeSet<String>,
     /// The options that the operator has set, which override the Compose file.
     pub(crate) chosen: Chosen,

@@ -42,7 +42,7 @@ pub enum Storage {
 }
 
 impl StorageOptions {
-    /// What the options and the `previous` version demand.
+    /// The storage that the options and the `previous` version require.
     ///
     /// # Errors
     /// They contradict each other.

@@ -196,7 +196,7 @@ fn start_of(server: &Server, image: &Value) -> Start {
             .iter()
             .filter_map(|path| below_root(path)),
     );
-    // The mounts are writable already, and so is everything below a kept directory.
+    // The mounts are already writable, and so is everything below a kept directory.
     start.kept.retain(|kept| {
         let resolved = Path::new("/").join(kept);
         let resolved = resolved.canonicalize().unwrap_or(resolved);

@@ -1,11 +1,12 @@
 //! Creates and grows the ext4 file system of a volume.
 //!
-//! A node cannot rely on mke2fs and resize2fs, and the kernel grows a file system only for a process
-//! with `CAP_SYS_RESOURCE`. Both jobs are small for this layout. Unwritten parts of a volume read as
-//! zeros, so inode tables and the journal need no writes. Each block group has its own bitmaps and
-//! inode table (no `flex_bg`), and descriptors stand in the groups that they describe (`meta_bg`),
-//! so growth only appends. The blocks for backups of the superblock stay empty, because the store has
-//! the copies. They are reserved, because the kernel cannot grow a file system with `sparse_super2`.
+//! A node cannot rely on mke2fs and resize2fs, and the kernel grows a file system only for a
+//! process with `CAP_SYS_RESOURCE`. Both jobs are simple with this layout. Unwritten parts of a
+//! volume read as zeros, so inode tables and the journal need no writes. Each block group has its
+//! own bitmaps and inode table (no `flex_bg`), and descriptors are stored in the groups that they
+//! describe (`meta_bg`), so growth only appends. The blocks for backups of the superblock stay
+//! empty, because the store already replicates the data. They are reserved, because the kernel
+//! cannot grow a file system with `sparse_super2`.
 //!
 //! Source: "ext4 Data Structures and Algorithms" in the kernel's documentation.
 
@@ -91,7 +92,7 @@ impl Superblock {
                     Block::read(file, group.descriptor_block())?,
                 )),
             };
-            // e2fsck demands a block bitmap in the last group.
+            // e2fsck requires a block bitmap in the last group.
             let has_bitmap = number == 0 || number + 1 == groups;
             if has_bitmap {
                 Block::bitmap(|bit| bit < group.used_blocks()).write(file, group.bitmap_block())?;
@@ -119,8 +120,8 @@ impl Superblock {
     }
 }
 
-/// Creates an empty file system whose root directory belongs to the user and group `owner`. It has no
-/// `lost+found`, because some programs demand an empty data directory.
+/// Creates an empty file system whose root directory belongs to the user and group `owner`. It has
+/// no `lost+found`, because some programs require an empty data directory.
 pub(crate) fn format(file: &File, bytes: u64, owner: u32) -> io::Result<()> {
     let mut random = [0; 32];
     rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
@@ -355,7 +356,7 @@ fn crc16(bytes: &[u8]) -> u16 {
 mod tests {
     use super::*;
 
-    /// Also fails for the problems that e2fsck reports without an exit status.
+    /// Also fails for the problems that e2fsck reports without a failing exit status.
     fn check(image: &tempfile::NamedTempFile) {
         let output = std::process::Command::new("/sbin/e2fsck")
             .arg("-fn")

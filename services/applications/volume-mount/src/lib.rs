@@ -1,9 +1,9 @@
 //! volume-mount: mounts one volume for `app-spawner`, and unmounts it when it is stopped.
 //!
-//! Given: `fuse`, the mount of a volume service, and `spawner`, a channel for the mount and then for
-//! the result of each growth: the new size, or 0 after a failure. Both the FUSE mount and the ext4
-//! mount are in no directory tree, and the loop device between them clears itself. So nothing is
-//! left behind when the processes are killed.
+//! Given: `fuse`, the mount of a volume service, and `spawner`, a channel for the mount and then
+//! for the result of each resize: the new size, or 0 after a failure. The FUSE mount and the ext4
+//! mount are both detached, and the loop device between them clears itself. So nothing is left
+//! behind when the processes are killed.
 
 #![deny(unsafe_code)]
 
@@ -110,7 +110,7 @@ fn mount(file: &File) -> Result<OwnedFd, Error> {
         fsconfig_set_string(&context, "source", &path)?;
         // Deleted files free their space in the store.
         fsconfig_set_flag(&context, "discard")?;
-        // The prefetch would read a chunk of each used block group. Old kernels do not make it.
+        // The prefetch would read a chunk of each used block group. Old kernels do not prefetch.
         let _ = fsconfig_set_flag(&context, "no_prefetch_block_bitmaps");
         fsconfig_create(&context)?;
         let flags = MountAttrFlags::MOUNT_ATTR_NOSUID
@@ -121,7 +121,8 @@ fn mount(file: &File) -> Result<OwnedFd, Error> {
     mount().map_err(step("mount the file system"))
 }
 
-/// Grows the mounted file system of `bytes` when the supervisor sends a new size, until it sends a stop.
+/// Grows the mounted file system from `bytes` whenever the supervisor sends a new size. Returns
+/// when the supervisor sends `Stop`.
 fn serve(
     supervisor: &Supervisor,
     spawner: &Channel,

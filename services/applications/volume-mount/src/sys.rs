@@ -55,8 +55,8 @@ pub(crate) fn attach_loop_device(file: &File) -> io::Result<(File, String)> {
         {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
             Err(error) => return Err(error),
-            // A kernel without `CONFIG_BLK_DEV_WRITE_MOUNTED` mounts no device that is open for
-            // writing. `device` keeps it attached until it is open for reading.
+            // A kernel without `CONFIG_BLK_DEV_WRITE_MOUNTED` does not mount a device that is open
+            // for writing. `device` keeps it attached until it is open for reading.
             Ok(_) => return Ok((File::open(&path)?, path)),
         }
     }

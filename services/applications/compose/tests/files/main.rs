@@ -1,4 +1,4 @@
-//! Compose files, and the projects or problems that they give.
+//! Tests that parse Compose files and check the resulting projects or problems.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
@@ -67,7 +67,7 @@ fn with_files(files: Pairs<'_>) -> Given<'_> {
     }
 }
 
-/// A file with the service `app`, which has these further keys in flow style.
+/// A file with the service `app`, which has these additional keys in flow style.
 fn file(keys: &str) -> String {
     format!("services:\n  app: {{image: app, {keys}}}\n")
 }

@@ -27,11 +27,11 @@ pub(super) struct Reply {
     pub(super) status: u16,
     pub(super) headers: String,
     pub(super) body: Vec<u8>,
-    /// Only so many bytes of the body are sent.
+    /// Only this many bytes of the body are sent.
     pub(super) cut: Option<usize>,
     /// The connection stays open until the client closes it.
     pub(super) hangs: bool,
-    /// Before each 100 bytes of the body.
+    /// The delay before each 100 bytes of the body.
     pub(super) pause: Duration,
 }
 

@@ -18,7 +18,7 @@ struct Client {
     cache: MemoryCache,
     credentials: Credentials,
     settings: Settings,
-    /// Of the last pull, as are the events.
+    /// The archive members of the last pull. The events are from the last pull, too.
     members: BTreeMap<String, Vec<u8>>,
     events: Vec<Event>,
 }
