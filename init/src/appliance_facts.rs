@@ -29,7 +29,7 @@ pub(crate) fn privileges(processes: &[Process]) -> String {
     )
 }
 
-/// A line for the screen that says how the operator gets the access key, which is never logged.
+/// A line for the screen that explains how the operator gets the access key, which is never logged.
 /// `None` if the key is configured. `s3` is the client-facing S3 address.
 pub(crate) fn key_hint(node: &NodeConfig, s3: &str) -> Option<String> {
     if node.s3.access_key.is_some() {

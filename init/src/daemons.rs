@@ -60,7 +60,7 @@ pub(crate) struct Daemons {
     resources: DaemonResources,
     processes: Processes,
     stopping: bool,
-    /// When [`Daemons::retry_listeners`] has work.
+    /// When [`Daemons::retry_listeners`] is next due.
     listeners_due: Option<Instant>,
 }
 
@@ -249,7 +249,7 @@ impl Daemons {
         started.map_err(|error| error.to_string())
     }
 
-    /// Creates the descriptors that `daemon` needs anew at each start, by grant name.
+    /// Creates the descriptors that `daemon` needs fresh copies of at each start, by grant name.
     fn open_grants(
         &mut self,
         daemon: &'static str,
@@ -414,7 +414,7 @@ impl Events {
             let first = lines.next().unwrap_or_default();
             log.info(format!("{daemon} is ready {first}"));
         }
-        // Each further line names something that the host could not provide.
+        // Each further line names a feature that the host could not provide.
         self.missing.extend(lines.map(str::to_owned));
     }
 }

@@ -55,8 +55,9 @@ impl GuestListeners {
         }
     }
 
-    /// Tries again to open the listeners of replicated servers. Nodes that share a host take turns
-    /// with such an address. Returns the new listeners, and whether any is still missing.
+    /// Retries opening the listeners of replicated servers. If several nodes share a host, only one
+    /// at a time can bind such an address. Returns the new listeners, and whether any is still
+    /// missing.
     pub(crate) fn retry(
         &mut self,
         policy: &Policy,

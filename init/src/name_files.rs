@@ -19,7 +19,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The maximum size of the names and addresses from `hosts`. They share a start message with all
 /// other settings.
 const HOSTS_BYTES_MAX: usize = 8 << 10;
-/// What the encoding of the settings adds to a name and its address.
+/// The encoding overhead of one name and its address in the settings.
 const ENTRY_OVERHEAD_BYTES: usize = 12;
 
 /// The state of both files at the last check.

@@ -26,7 +26,7 @@ pub const AUTHORITIES: &str = "TROUSSEAU_AUTHORITIES";
 /// Its argument is the data directory.
 pub const SYNC_ROLE: &str = "sync-apps";
 
-/// A kind of process, of which one runs at a time.
+/// A kind of job. Only one job of each kind runs at a time.
 #[derive(Clone, Copy)]
 pub(crate) struct Job {
     role: &'static str,

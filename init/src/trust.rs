@@ -1,8 +1,8 @@
 //! The nodes whose signatures on applications this node accepts, and its own signing key.
 //!
-//! The list is a file that no service can write. It begins with the members at the time when this
-//! node joins its cluster, or first runs a release with replicated applications. After that, only an
-//! operator's command extends it.
+//! The list is a file that no service can write. It initially holds the members at the time when
+//! this node joins its cluster, or first runs a release with replicated applications. After that,
+//! only an operator's command extends it.
 
 use crate::files;
 use crate::identity::Keys;
@@ -15,7 +15,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-/// One key on each line.
+/// The file has one key per line.
 const FILE: &str = "trusted.nodes";
 
 /// The node's key also signs TLS handshakes, whose messages never begin like this.
@@ -52,7 +52,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads them from the data directory of a node that has run.
+    /// Reads the key and the list from the data directory of a node that has run.
     pub fn read(data: &Path) -> io::Result<Self> {
         let data = File::open(data)?;
         let keys = Keys::of(data.as_fd()).map_err(|error| io::Error::other(error.to_string()))?;

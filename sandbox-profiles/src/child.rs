@@ -1,8 +1,8 @@
 //! The child's sandbox setup between clone3 and exec. The order of the steps matters.
 //!
-//! The child runs in a copy of the supervisor: it allocates nothing, takes no lock, and ends by
-//! exec or `_exit` only. It drops each privilege after the last step that needs it. The filter
-//! comes last, because it forbids most of the steps before it.
+//! The child runs in a copy of the supervisor: it allocates nothing, takes no lock, and leaves only
+//! by exec or `_exit`. It drops each privilege after the last step that needs it. The filter comes
+//! last, because it forbids most of the steps before it.
 
 use crate::error::{Missing, MissingSet, Step};
 use crate::profile::{DefaultAction, Profile};
@@ -197,7 +197,7 @@ fn detach_from_supervisor() -> StepResult {
 }
 
 /// Enters version 1 cgroups; clone3 has entered the version 2 cgroup. The child has one thread, and
-/// moving it by `cgroup.procs` would wait some milliseconds for a system-wide lock.
+/// moving it by `cgroup.procs` would wait a few milliseconds for a system-wide lock.
 fn join_cgroups(cgroups: &[BorrowedFd<'_>]) -> StepResult {
     for cgroup in cgroups {
         let file = openat(

@@ -32,7 +32,7 @@ pub enum Error {
     /// The child failed at this step and has exited.
     #[error("sandbox setup failed at step {:?}: {}", .0, os_error(.1))]
     Child(Step, Errno),
-    /// The child ended without a report.
+    /// The child exited without a report.
     #[error("the child process was killed before exec")]
     ChildDied,
     /// A range of ids needs a dedicated user.

@@ -285,18 +285,19 @@ fn no_service_has_the_calls_of_its_supervisor() {
         for rule in profile.allow.iter().chain(profile.start) {
             let exceptions = match profile.name {
                 "bus" => "bind connect listen socket socketpair",
-                // These three within their own namespaces.
+                // These three use them only inside their own namespaces.
                 "functions" => "bind connect listen socket socketpair",
                 "function" => "execveat tgkill",
                 "script" => "execve execveat kill listen socketpair tgkill vfork",
                 "server" => {
                     "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork"
                 }
-                // The last five need a capability that only its init has.
+                // The last five calls need a capability that only its init has.
                 "container" => {
                     "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork mount pivot_root setns umount2 unshare"
                 }
-                // Between its own threads, before Ready; in https, for clients of other nodes.
+                // Used between its own threads before Ready, and in https for clients of other
+                // nodes.
                 "s3-frontend" | "web" | "pages" | "https" => "socketpair",
                 _ => "",
             };

@@ -66,7 +66,7 @@ pub struct Rule {
     pub reason: &'static str,
 }
 
-/// A comparison of one argument, as the kernel's filter makes it.
+/// A comparison of one argument, as the kernel's filter performs it.
 #[derive(Debug)]
 pub struct Condition {
     /// The argument's index, from 0 to 5.
@@ -103,7 +103,7 @@ pub enum Comparison {
 pub struct Ring {
     /// The maximum number of `io_uring_setup` calls, all of which must precede `Ready`.
     pub rings_max: u32,
-    /// Submission queue entries; a service that asks for more gets this many.
+    /// Submission queue entries; a service that requests more gets this many.
     pub entries_max: u32,
     /// The only operations that the ring accepts.
     pub operations: &'static [Operation],

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Makes data.template: the empty ext4 file system that the first boot writes to the data partition
-and then extends.
+"""Generates data.template: the empty ext4 file system that the first boot writes to the data
+partition and then extends.
 
     init/machine/ext4/make-template.py
 

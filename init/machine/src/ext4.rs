@@ -15,7 +15,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The output of `ext4/format-template.py`: a count, and numbered chunks of [`PIECE_BYTES`].
+/// The output of `ext4/make-template.py`: a count, and numbered chunks of [`PIECE_BYTES`].
 const TEMPLATE: &[u8] = include_bytes!("../ext4/data.template");
 /// The number of bytes that the template covers.
 pub(crate) const TEMPLATE_BYTES: u64 = 128 << 20;

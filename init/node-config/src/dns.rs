@@ -7,7 +7,8 @@ use serde::Deserialize;
 use std::fmt;
 use std::net::IpAddr;
 
-/// The longest wait for a challenge record. It must fit into a node's claim of an order.
+/// The longest wait for a challenge record. It must be shorter than the time for which a node
+/// claims a certificate order.
 const PROPAGATION_S_MAX: u32 = 300;
 
 /// Either `server` and `key` (RFC 2136), or `url`, `user` and `password` (dyndns2), or `provider`
@@ -19,7 +20,7 @@ pub struct Dns {
     pub server: Option<String>,
     /// The zone that contains the domains, as the operator wrote it.
     pub zone: Option<String>,
-    /// `ALGORITHM:NAME:SECRET`, as `nsupdate -y` takes it.
+    /// `ALGORITHM:NAME:SECRET`, in the format of `nsupdate -y`.
     key: Option<String>,
     /// `https://HOST[:PORT]/PATH`.
     url: Option<String>,
@@ -35,7 +36,7 @@ pub struct Dns {
     propagation_seconds: Option<u32>,
 }
 
-/// A provider with an API of its own.
+/// A provider with its own API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DnsProvider {
@@ -131,7 +132,7 @@ impl Dns {
         Some(("dns", key, message))
     }
 
-    /// Checks that the keys belong to one form of the section.
+    /// Checks that the keys belong to exactly one of the forms of the section.
     fn form_error(&self) -> Option<(&'static str, String)> {
         const API: &[&str] = &["url", "zone", "propagation_seconds"];
         let (required, optional): (&[&str], &[&str]) = match self.provider {

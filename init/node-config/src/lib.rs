@@ -294,8 +294,8 @@ impl NodeConfig {
     /// still reach an appliance with an invalid file.
     ///
     /// If the text is valid TOML, every valid section is kept, as is every valid key in `[ssh]`. If
-    /// the text is not valid TOML, there is no telling which setting a value belongs to: any public
-    /// keys get the less privileged role, `inspect`, and all other settings are ignored.
+    /// the text is not valid TOML, values cannot be matched to their settings: any public keys get
+    /// the less privileged role, `inspect`, and all other settings are ignored.
     pub fn salvage(text: &str) -> Self {
         let text = strip_bom(text);
         let mut config = Self::default();

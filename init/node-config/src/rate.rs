@@ -1,4 +1,4 @@
-//! The rate of a network connection, as providers state it.
+//! The rate of a network connection, in the units that Internet providers use.
 
 use serde::Deserialize;
 use std::num::NonZeroU64;

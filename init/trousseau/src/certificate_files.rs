@@ -1,6 +1,5 @@
 //! The certificates of `--certificate`. The node cannot open the operator's files, so the launcher
-//! reads them, at the start and when they change, and adds them as `trousseau certificate add`
-//! does.
+//! reads them, at startup and when they change, and adds them as `trousseau certificate add` does.
 
 use crate::control::{self, Request, Response};
 use rustix::net::RecvFlags;

@@ -1,4 +1,4 @@
-//! Collects the guests of a node for init: at its start, and after each command that changes them.
+//! Collects the guests of a node for init: at startup, and after each command that changes them.
 
 use crate::extra_services::{self, Service};
 use crate::listeners;

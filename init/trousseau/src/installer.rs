@@ -33,7 +33,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(7);
 /// are reported immediately.
 pub(crate) const APPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How long a command waits for the cluster's definitions before it works with those of this node.
+/// How long a command waits for the cluster's definitions before it falls back to the local ones.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For each image: its files, and its name within a multi-image archive.

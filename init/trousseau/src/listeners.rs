@@ -71,8 +71,8 @@ pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<Ow
 /// The default port of the web console.
 pub(crate) const CONSOLE_PORT: u16 = 3909;
 
-/// Gives a node on the default S3 port a web console on the loopback interface, unless its
-/// configuration says otherwise. It starts without one if the port is taken.
+/// Gives a node on the default S3 port a web console on the loopback interface, unless it is
+/// configured otherwise. It starts without one if the port is taken.
 pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>) {
     let port = |node: &NodeConfig| node.s3.listen.map(|address| address.port());
     if node.console.listen.is_some() || port(node) != port(&NodeConfig::defaults(Platform::Host)) {

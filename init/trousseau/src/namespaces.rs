@@ -71,8 +71,8 @@ impl User {
     }
 }
 
-/// The commands that give `program` a profile with user namespaces. A path that would need quoting
-/// for the shell or for AppArmor is left to the operator.
+/// The commands that give `program` a profile with user namespaces. If the path would need quoting
+/// for the shell or for AppArmor, the operator must fill it in.
 fn apparmor_commands(program: &Path) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+ ".contains(c);
     let program = program.to_str();

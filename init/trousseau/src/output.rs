@@ -1,4 +1,4 @@
-//! The result of a command, and the standard output.
+//! The result of a command, and how it is printed.
 
 use protocol::text::os_error;
 use serde_json::Value;

@@ -43,7 +43,7 @@ pub(crate) fn create_restricted(
     let returned =
         unsafe { libc::syscall(libc::SYS_io_uring_setup, entries, parameters.as_mut_ptr()) };
     let number = RawFd::try_from(result(returned)?).map_err(|_| Errno::BADF)?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor for us.
     let ring = unsafe { OwnedFd::from_raw_fd(number) };
 
     let restrictions: Vec<Restriction> = operations

@@ -37,7 +37,7 @@ pub(crate) fn install_with_listener(filter: &[libc::sock_filter]) -> Result<Owne
         libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     let number = set_mode_filter(filter, flags)?;
     let number = RawFd::try_from(number).map_err(|_| Errno::BADF)?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor for us.
     Ok(unsafe { OwnedFd::from_raw_fd(number) })
 }
 

@@ -36,8 +36,8 @@ fn names(root: &Path) -> Vec<String> {
     names
 }
 
-/// Starts the newest entry that has attempts left, and counts, as systemd-boot does. Returns its
-/// slot and the state that init finds.
+/// Boots the newest entry that has attempts left, and decrements its counter, as systemd-boot does.
+/// Returns its slot and the state that init finds.
 fn start(root: &Path) -> (char, Option<Upgrade>) {
     let entries = entries(root);
     let chosen = entries.iter().find(|entry| entry.attempts_left != Some(0));
@@ -62,7 +62,7 @@ fn new_system_stays_once_confirmed() {
     confirm(root, 'b').unwrap();
     assert_eq!(names(root), ["a.conf", "b.conf"]);
     assert_eq!(start(root), ('b', None));
-    // The next one replaces the older of the two.
+    // The next installation replaces the older of the two.
     install_kernel(root, 'b', 3);
     assert_eq!(names(root), ["a+2.conf", "b.conf"]);
     assert_eq!(start(root), ('a', Some(Upgrade::Unconfirmed)));

@@ -1,4 +1,4 @@
-//! The steps that an installation has only with a replicated volume.
+//! The installation steps that apply only to replicated volumes.
 //!
 //! A change runs on trial on this node, like any other. It is committed when its signed definition is
 //! in the vault ([`records`]). The other nodes then fetch its [`files`] and install it ([`sync`]).
@@ -67,7 +67,7 @@ impl Installer<'_> {
         }
     }
 
-    /// Checks that a demanded volume is possible, or gives a new application one if the cluster is
+    /// Checks that a requested volume is possible, or gives a new application one if the cluster is
     /// suitable.
     pub(super) fn choose_storage(
         &self,
@@ -203,8 +203,8 @@ impl Installer<'_> {
         })
     }
 
-    /// Deletes stored root filesystems, selected by their version and by whether they are those of
-    /// `server`. What a failure leaves is deleted after the next change.
+    /// Deletes stored root filesystems, selected by their version and by whether they belong to
+    /// `server`. Anything that a failure leaves behind is deleted after the next change.
     pub(super) fn delete_files(&self, server: &Server, selects: impl Fn(u32, bool) -> bool) {
         let delete = || {
             let s3 = LocalS3::open(self.data)?;
@@ -297,7 +297,8 @@ impl Installer<'_> {
         Ok((text, json!({"name": name, "disk_mb": disk_mb})))
     }
 
-    /// Waits until the other nodes can run the application and forward its clients, and says which can.
+    /// Waits until the other nodes can run the application and forward its clients, and reports
+    /// which of them can.
     pub(super) fn wait_for_standbys(&self, name: &str) -> String {
         let others = self
             .records()
@@ -354,7 +355,8 @@ fn files_name(server: &Server) -> String {
     )
 }
 
-/// The mounted volume of an application whose first process runs on this node, as it sees it.
+/// The mounted volume of an application whose init process runs on this node, as seen by that
+/// process.
 fn mounted_volume(data: &Path, server: &Server) -> Option<std::path::PathBuf> {
     let services = ServiceList::fetch(data).ok()?;
     let row = services

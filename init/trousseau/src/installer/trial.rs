@@ -22,7 +22,7 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// A version that may take minutes to start.
+    /// For a version that may take minutes to start.
     pub(super) fn slow() -> Self {
         Self {
             _pause: None,
@@ -41,7 +41,7 @@ impl Installer<'_> {
         make: impl FnOnce(&mut Server) -> Result<Prepared, String>,
     ) -> Result<Output, String> {
         let mut server = options.server.clone();
-        // From here on, Ctrl-C would leave the previous version stopped.
+        // From now on, Ctrl-C would leave the previous version stopped.
         let _signals = up::catch_signals();
         self.change.discard(&server)?; // left by an interrupted command
         let mut filled = None;

@@ -1,6 +1,6 @@
 //! Copies files into and out of a replicated volume.
 //!
-//! The application's first process holds the mount, but does not start the program while the pause
+//! The application's init process holds the mount, but does not start the program while the pause
 //! file is locked. So nothing else changes the files during a copy.
 
 use super::{POLL_INTERVAL, mounted_volume};
@@ -202,8 +202,8 @@ impl Installer<'_> {
     }
 }
 
-/// Fails if another node has undone an import before it was committed. That node has then taken the
-/// volume over, and no write through `root` succeeds.
+/// Fails if another node has undone an import before it was committed. That node has then taken
+/// over the volume, and no write through `root` succeeds.
 pub(crate) fn confirm_import(root: File) -> Result<(), String> {
     let written = root
         .set_modified(SystemTime::now())

@@ -1,8 +1,8 @@
 //! The root filesystem of a replicated application in its bucket, from which other nodes install it.
 //!
-//! It is one compressed stream of frames, cut into encrypted parts. The object `index` has the hash
-//! of each part, and the signed definition has the hash of the index. So nothing is parsed before it
-//! is verified.
+//! It is one compressed stream of frames, split into encrypted parts. The object `index` contains
+//! the hash of each part, and the signed definition contains the hash of the index. So nothing is
+//! parsed before it is verified.
 
 use super::records::random;
 use file_trees::{Entry, Owners, Writer};
@@ -13,7 +13,7 @@ use std::path::Path;
 
 const PART_BYTES: usize = 8 << 20;
 
-/// Larger than any entry, and than any piece of a file.
+/// Larger than any entry, and than any chunk of a file.
 const FRAME_BYTES_MAX: u32 = 2 << 20;
 
 const INDEX: &str = "index";

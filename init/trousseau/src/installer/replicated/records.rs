@@ -43,7 +43,7 @@ impl Record {
     }
 }
 
-/// A [`Record`] as the vault has it.
+/// A [`Record`] as stored in the vault.
 pub(super) struct SignedRecord {
     name: String,
     /// Not signed.
@@ -100,7 +100,7 @@ impl Records<'_> {
         self.try_call(request)?.map_err(|error| error.to_string())
     }
 
-    /// The values of the entries with this prefix, by the rest of their names.
+    /// The values of the entries with this prefix, keyed by the rest of their names.
     fn list(self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, String> {
         let (mut all, mut after) = (BTreeMap::new(), None);
         loop {
@@ -130,7 +130,7 @@ impl Records<'_> {
             }))
     }
 
-    /// Returns whether the entry now has this content. It has not if `revision` was outdated.
+    /// Returns whether the entry now has this content. False if `revision` was outdated.
     fn put(
         self,
         name: String,

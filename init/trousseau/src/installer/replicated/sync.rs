@@ -26,8 +26,8 @@ pub(crate) fn run(data: &Path) -> ExitCode {
 }
 
 impl Installer<'_> {
-    /// Applies each definition that it can, and returns the reasons for the others. `timeout` limits
-    /// the first wait for a majority.
+    /// Applies as many definitions as possible. The error lists why the others failed. `timeout`
+    /// limits the first wait for a majority.
     pub(crate) fn sync(&mut self, timeout: Duration) -> Result<(), String> {
         let mut names = BTreeSet::from_iter(
             Records {
