@@ -26,7 +26,7 @@ pub(crate) enum Audience {
     /// The host is a private bucket. A certificate would publish its name in the Certificate
     /// Transparency logs, so only the operator can order one.
     Authorized,
-    /// A handshake may order a certificate.
+    /// A TLS handshake may trigger a certificate order.
     Everybody,
 }
 

@@ -1,14 +1,15 @@
 //! certificates: finds the certificate of a host in the vault, orders it from a certificate
 //! authority (CA) over ACME, or signs it with the cluster's local CA.
 //!
-//! Given: `door` (`https` asks it), `bus` (restricted to the vault, to the names of buckets, and to
-//! the CA's server). Serves: `protocol::certificates`. It holds the account's key and the private
-//! keys of certificates, so it is a separate process, which no client can reach. It has no access
-//! to client sockets or objects.
+//! Given: `door` (for calls from `https`), `bus` (restricted to the vault, to the names of buckets,
+//! and to the CA's server). Serves: `protocol::certificates`. It holds the account's key and the
+//! private keys of certificates, so it is a separate process, which no client can reach. It has no
+//! access to client sockets or objects.
 //!
-//! How to read it: [`service`] answers `https`, [`orders`] decides which node orders what and when,
-//! [`acme`] carries out one order over [`http_client`], [`local_authority`] signs certificates for
-//! names that no public CA certifies, [`vault`] reads and writes what all nodes share.
+//! Modules: [`service`] answers `https`, [`orders`] decides which node orders which certificate and
+//! when, [`acme`] carries out one order over [`http_client`], [`local_authority`] signs
+//! certificates for names that no public CA certifies, [`vault`] reads and writes the state that
+//! all nodes share.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -45,7 +46,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Why the process exits.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It did not get the grants of its manifest, or its supervisor or the bus has ended.
+    /// It did not get the grants of its manifest, or its supervisor or the bus has exited.
     #[error(transparent)]
     Runtime(#[from] runtime::Error),
     /// TLS setup or key generation failed.
@@ -83,7 +84,7 @@ pub struct AcmeSettings {
     pub dns_propagation_s: Option<u32>,
 }
 
-/// Takes the descriptors, and answers `https` until the supervisor ends the process.
+/// Takes the descriptors, and answers `https` until the supervisor stops the process.
 ///
 /// # Errors
 /// See [`Error`]; the supervisor restarts the process.

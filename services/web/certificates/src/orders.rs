@@ -26,7 +26,7 @@ const CLAIM_MS: u64 = 10 * MINUTE_MS;
 const RETRY_MS: u64 = 15 * MINUTE_MS;
 /// The longest time between two attempts.
 const RETRY_MS_MAX: u64 = 12 * 60 * MINUTE_MS;
-/// How often a certificate is checked, because the CA may ask for an early renewal.
+/// How often a certificate is checked, because the CA may request an early renewal.
 const CHECK_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The delay before rechecking a name that points elsewhere. The CA is not contacted.
 const DNS_RECHECK_MS: u64 = 5 * MINUTE_MS;
@@ -151,7 +151,7 @@ impl Orders {
         Ok((due, search_start.elapsed()))
     }
 
-    /// Orders the certificate of a host, unless another node does so or it is too early.
+    /// Orders the certificate of a host, unless another node is ordering it or it is too early.
     async fn order(&self, host: &str) {
         if let Err(why) = self.try_order(host).await {
             runtime::warn!("cannot get a certificate for {host}: {why}");

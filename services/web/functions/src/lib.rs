@@ -4,9 +4,9 @@
 //! metadata for the operator's grants and for events, and S3 with the keys of these grants. It has
 //! no access to files, host network sockets, or visitors' request and response data.
 //!
-//! How to read it: [`catalog`] finds a function, [`instances`] connects a request to it, and
-//! [`process`] runs one of the [`programs`] in one of the [`sandboxes`]. [`own_bucket`] and
-//! [`logs`] serve that process, [`triggers`] calls functions, and [`store`] is the client of S3.
+//! Modules: [`catalog`] finds a function, [`instances`] connects a request to it, and [`process`]
+//! runs one of the [`programs`] in one of the [`sandboxes`]. [`own_bucket`] and [`logs`] serve that
+//! process, [`triggers`] calls functions, and [`store`] is the S3 client.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -62,11 +62,10 @@ pub struct Settings {
     pub runtimes: Vec<String>,
 }
 
-/// Takes the descriptors, and serves until the supervisor ends the process. All functions end with
-/// it.
+/// Takes the descriptors, and serves until the supervisor stops the process. All functions stop
+/// with it.
 ///
-/// # Errors
-/// A grant of its manifest is missing, or its supervisor or the bus has ended.
+/// # Errors A grant of its manifest is missing, or its supervisor or the bus has exited.
 pub fn run(mut given: Given, settings: Settings) -> Result<()> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let supervisor = given.finish()?;

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use stored_functions::Access;
 use tokio::task::spawn_local;
 
-/// A connection for one request. Starts the function if it does not run.
+/// A connection for one request. Starts the function if it is not running.
 pub(crate) fn connect(service: &Rc<Service>, function: &Rc<Function>) -> Result<OwnedFd> {
     service.sandboxes.check_runtime(&function.manifest)?;
     if let Some(instance) = service.instances.of(function) {
@@ -42,8 +42,8 @@ async fn supervise(service: Rc<Service>, instance: Rc<Instance>) {
     }
 }
 
-/// Runs the program. If it ends without an error while requests wait, it is started again, at most
-/// once for each request.
+/// Runs the program. If it exits without an error while requests are waiting, it is started again,
+/// at most once for each request.
 async fn serve(
     service: &Rc<Service>,
     instance: &Rc<Instance>,

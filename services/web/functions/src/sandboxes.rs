@@ -36,14 +36,14 @@ pub(crate) fn kind_for(function: &Manifest) -> StartSandbox {
     }
 }
 
-/// Dropping this ends the process.
+/// Dropping this kills the process.
 pub(crate) struct Control {
     socket: UnixStream,
     _slot: OwnedSemaphorePermit,
 }
 
 impl Control {
-    /// Waits for the end of the process, and returns the reason.
+    /// Waits for the process to exit, and returns the reason.
     pub(crate) async fn end(&mut self) -> String {
         let mut reason = String::new();
         let _ = self.socket.read_to_string(&mut reason).await;

@@ -2,7 +2,7 @@
 //!
 //! All functions share one event queue in metadata. Each event is first moved from there into a
 //! per-function object, so a failing function does not delay the others. The object is deleted when
-//! the function has answered 2xx: an event is delivered at least once.
+//! the function has responded with 2xx: an event is delivered at least once.
 
 use crate::catalog::Function;
 use crate::store::{Body, found, start_http};
@@ -54,7 +54,7 @@ struct Triggers {
     running: BTreeMap<Job, JoinHandle<()>>,
 }
 
-/// Runs until the process ends. `holder` is a random number.
+/// Runs until the process exits. `holder` is a random number.
 pub(crate) async fn run(service: Rc<Service>, holder: u64) {
     let name = format!("{DELIVERY_DUTY}{QUEUE}");
     let mut triggers = Triggers {
@@ -246,7 +246,7 @@ async fn run_job(
     Ok(())
 }
 
-/// Returns when the function has answered 2xx. Its instance enforces the timeout.
+/// Returns when the function has responded with 2xx. Its instance enforces the timeout.
 async fn call(
     service: &Rc<Service>,
     function: &Rc<Function>,

@@ -1,4 +1,4 @@
-// The frame of the console: login, navigation, and the view that the address names.
+// The shell of the web console: login, navigation, and the view that the URL selects.
 
 import {address, button, field, fill, form, h, problem, t, tabs} from "./elements.js";
 import {command, isAdmin, logIn, session} from "./session.js";
@@ -64,6 +64,6 @@ async function show() {
 root.lang = navigator.language.startsWith("fr") ? "fr" : "en";
 addEventListener("hashchange", show);
 addEventListener("refresh", show);
-// A file that is dropped beside its place would replace this page, and end the session.
+// A file that is dropped outside the drop zone would replace this page, and end the session.
 for (const kind of ["dragover", "drop"]) addEventListener(kind, event => event.preventDefault());
 show();

@@ -1,4 +1,4 @@
-// The parts of which views consist. A text always becomes a text node, and never markup.
+// The building blocks of views. Strings always become text nodes, never markup.
 
 import french from "./french.js";
 import {command} from "./session.js";
@@ -6,14 +6,14 @@ import {command} from "./session.js";
 const root = document.documentElement;
 const SVG = ["svg", "g", "rect", "line", "text"];
 
-/** A text in the visitor's language, with `values` in the places of `{}`. */
+/** Translates a string into the user's language, and replaces each `{}` with one of `values`. */
 export const t = (text, ...values) =>
   (root.lang === "fr" && Object.hasOwn(french, text) ? french[text] : text).replaceAll("{}", () => values.shift());
 
 const shown = children => children.flat(Infinity).filter(child => child || child === 0);
 export const fill = (element, ...children) => element.replaceChildren(...shown(children));
 
-/** An element. Attributes that are functions are listeners; `false` leaves out an attribute or a child. */
+/** Creates an element. Function attributes become listeners; `false` omits an attribute or a child. */
 export function h(tag, attributes, ...children) {
   const element = SVG.includes(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
@@ -25,7 +25,7 @@ export function h(tag, attributes, ...children) {
 }
 
 export const number = value => value.toLocaleString(root.lang, {maximumFractionDigits: 1});
-/** In local time, in the order of ISO 8601 (which Swedish uses), with hyphens at which no line breaks. */
+/** Formats local time in ISO 8601 order (as the Swedish locale does), with non-breaking hyphens. */
 export const date = time => new Date(time).toLocaleString("sv").replaceAll("-", "\u2011");
 export function size(bytes) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
@@ -38,7 +38,7 @@ export const section = (title, ...children) => h("section", {}, h("h2", {}, titl
 export const button = (label, onclick) => h("button", {type: "button", onclick}, label);
 export const row = (...children) => h("div", {class: "row"}, children);
 export const problem = error => h("p", {class: "bad", role: "alert"}, error.message);
-/** A sentence of the node, whose commands stand in backticks. */
+/** Renders a message from the node, in which commands are enclosed in backticks. */
 export const sentence = text => h("span", {lang: "en"}, text.split("`").map((part, at) => at % 2 ? h("code", {}, part) : part));
 
 export function table(heads, rows) {
@@ -48,17 +48,17 @@ export function table(heads, rows) {
     h("tbody", {}, rows.map(cells => h("tr", {}, heads.map((head, at) => h("td", {"data-head": head}, cells[at])))))));
 }
 
-/** Links of which one is the present page: [label, address, whether it is]. */
+/** Tab links, each as [label, URL, whether it is the current page]. */
 export const tabs = (label, links) => h("nav", {"aria-label": label},
   links.map(([name, href, isCurrent]) => h("a", {href, "aria-current": isCurrent && "page"}, name)));
 
 export const field = (label, name, attributes = {}) =>
   h("label", {}, label, h("input", {name, required: true, autocapitalize: "none", spellcheck: "false", ...attributes}));
-/** A choice among [value, label]. */
+/** A select element with options given as [value, label]. */
 export const choice = (label, name, options, chosen) => h("label", {}, label,
   h("select", {name}, options.map(([value, text]) => h("option", {value, selected: value === chosen}, text))));
 
-/** Builds the present view again. */
+/** Renders the current view again. */
 export const refresh = () => dispatchEvent(new Event("refresh"));
 
 export function announce(text) {
@@ -67,7 +67,7 @@ export function announce(text) {
   setTimeout(() => status.textContent === text && fill(status), 4000);
 }
 
-/** Calls `load` again and again while its result is on the page. */
+/** Calls `load` periodically while its result is on the page. */
 export async function live(seconds, load) {
   const box = h("div", {}, await load());
   const again = async () => {
@@ -82,8 +82,8 @@ export async function live(seconds, load) {
 
 const quoted = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 
-/** A form that shows its command. `words` makes the command from the values of the fields. The node
- * runs it, unless there is `run`. `finish` gets the result. */
+/** A form that shows its command. `words` builds the command from the field values. The node
+ * runs it, unless `run` is given. `finish` gets the result. */
 export function form(label, {fields, words, run, finish}) {
   const code = h("code", {}), error = h("p", {class: "bad", role: "alert"});
   const submit = h("button", {type: "submit"}, label), element = h("form", {}, fields, submit, code, error);
@@ -105,7 +105,7 @@ export function form(label, {fields, words, run, finish}) {
   return element;
 }
 
-/** A button that opens such a form in a dialog. `result` makes what the dialog shows afterwards. */
+/** A button that opens such a form in a dialog. `result` renders what the dialog shows afterwards. */
 export function action(label, {about, result, ...options}) {
   return button(label, () => {
     const content = h("div", {"aria-live": "polite"}), close = button(t("Close"), () => dialog.close());

@@ -1,4 +1,4 @@
-// The French texts, by their English ones. Translated by a model.
+// The French strings, keyed by their English source. Translated by a model.
 
 export default {
   "A browser cannot address this name. Use an S3 client.":

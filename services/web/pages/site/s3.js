@@ -1,4 +1,4 @@
-// Requests to S3, signed by Signature Version 4.
+// Requests to S3, signed with Signature Version 4.
 
 import {t} from "./elements.js";
 import {hex, hmac, keyOf, session, sha256} from "./session.js";
@@ -29,7 +29,7 @@ async function signature(time, method, resource, query, headers, payload) {
   return hex(await hmac(key, [ALGORITHM, time, scopeOf(time), hex(await sha256(canonical))].join("\n")));
 }
 
-/** Sends a request. Returns the headers and the XML of the answer; an error has S3's `code`. */
+/** Sends a request. Returns the headers and the XML of the response; an error has S3's `code`. */
 export async function s3(method, resource, query = {}, body = undefined, more = {}) {
   const time = now(), hash = await sha256(body ?? "");
   const headers = {...more, host: new URL(endpoint).host, "x-amz-date": time, "x-amz-content-sha256": hex(hash)};
@@ -52,7 +52,7 @@ export async function s3(method, resource, query = {}, body = undefined, more = 
   return {xml, header: name => request.getResponseHeader(name)};
 }
 
-/** An address that lets anybody get an object for some seconds. */
+/** A presigned URL that lets anyone download an object for a limited time. */
 export async function presign(resource, seconds, more = {}, origin = endpoint) {
   const time = now();
   const query = {
@@ -65,5 +65,5 @@ export async function presign(resource, seconds, more = {}, origin = endpoint) {
 
 export const all = (xml, selector) => [...xml.querySelectorAll(selector)];
 export const text = (xml, selector) => xml?.querySelector(selector)?.textContent;
-/** A name in a listing with `encoding-type=url`, which also has those that XML cannot carry. */
+/** Decodes a name in a listing with `encoding-type=url`, which supports names that XML cannot carry. */
 export const decoded = (xml, selector) => decodeURIComponent((text(xml, selector) ?? "").replaceAll("+", " "));

@@ -1,5 +1,5 @@
-// The key of this tab, and the commands that it signs (protocol/src/web/signed.rs). The secret is kept as
-// keys of WebCrypto that no script can read back, and ends with the tab.
+// The access key of this tab, and the commands that it signs (protocol/src/web/signed.rs). The secret
+// is kept as non-extractable WebCrypto keys, and is discarded when the tab closes.
 
 export const session = {accessKey: "", commandKey: null, s3Key: null, me: null};
 let challenge = "";
@@ -33,12 +33,12 @@ export async function command(...words) {
 
 export const isAdmin = () => session.me.role === "admin";
 
-/** Whether to offer what needs this right. Only the store can judge a key that has a policy. */
+/** Whether to offer actions that need this right. Only the store can evaluate a key's policy. */
 export function may(bucket, right) {
   const {root, has_policy, rights} = session.me;
   if (has_policy) return right !== "owner";
   return root || rights.some(([name, held]) => name === bucket && held[right]);
 }
 
-/** Whether the key may use the commands about a bucket. */
+/** Whether the key may use the commands that manage a bucket. */
 export const manages = bucket => isAdmin() || may(bucket, "owner");

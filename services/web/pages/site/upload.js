@@ -1,11 +1,11 @@
-// Uploads. A large file goes in parts; the next upload of it leaves out the parts that have arrived.
+// Uploads. A large file is uploaded in parts; a repeated upload skips the parts that are already stored.
 
 import {all, base64, s3, text} from "./s3.js";
 import {sha256} from "./session.js";
 
 const PART_BYTES = 8 << 20, PARTS_MAX = 10_000;
 
-/** Stores a file; `progress` gets the number of its bytes that are done. */
+/** Stores a file; `progress` is called with the number of bytes uploaded so far. */
 export async function upload(bucket, key, file, progress) {
   const resource = `${bucket}/${key}`, type = {"content-type": file.type || "application/octet-stream"};
   if (file.size <= PART_BYTES) return s3("PUT", resource, {}, await file.arrayBuffer(), type);

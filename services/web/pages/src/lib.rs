@@ -4,7 +4,7 @@
 //! Calls: the `console` service, with commands that a visitor has signed. Stores no keys, sessions
 //! or objects. The browser sends its S3 requests to the frontend itself.
 //!
-//! How to read it: [`files`] serves the folder `site`, which begins at `site/app.js`; [`commands`]
+//! Modules: [`files`] serves the folder `site`, whose entry point is `site/app.js`; [`commands`]
 //! answers `/command` and `/metrics`.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]

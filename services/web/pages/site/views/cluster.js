@@ -1,4 +1,4 @@
-// The nodes of the cluster, and its layout: applied, under way, and staged.
+// The nodes of the cluster, and its layout: applied, in progress, and staged.
 
 import {action, button, choice, field, h, problem, refresh, row, section, sentence, size, t, table, toCopy} from "../elements.js";
 import {command, isAdmin} from "../session.js";

@@ -57,7 +57,7 @@ async function listing({after, ...place}) {
 const undelete = (bucket, key, versionId) => action(t("Undelete"), {
   words: () => ["aws", "s3api", "delete-object", "--bucket", bucket, "--key", key, "--version-id", versionId],
   async run() {
-    // The version `null` may be a file by now, which must not be deleted.
+    // The version `null` may have become a file in the meantime, which must not be deleted.
     const {xml} = await s3("GET", bucket, {versions: "", prefix: key, "max-keys": 1, "encoding-type": "url"});
     if (text(xml, "DeleteMarker VersionId") === versionId) await s3("DELETE", `${bucket}/${key}`, {versionId});
   },

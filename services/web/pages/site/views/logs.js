@@ -1,4 +1,4 @@
-// The logs of this node, the newest line first. They follow.
+// The logs of this node, newest line first, with live updates.
 
 import {address, date, h, link, live, number, size, t, table, tabs} from "../elements.js";
 import {command} from "../session.js";

@@ -47,7 +47,7 @@ async function current(bucket, resource) {
   ];
 }
 
-/** The content comes from the origin of S3, and runs no script. */
+/** The content is loaded from the S3 origin, and cannot run scripts. */
 async function preview(resource, type, bytes) {
   const [kind] = type.split("/"), src = await presign(resource, HOUR_S), title = t("Preview");
   if (kind === "image") return h("img", {src, alt: title});

@@ -5,7 +5,7 @@ import {all, s3, text} from "../s3.js";
 import {command, isAdmin, may} from "../session.js";
 import {heading} from "./files.js";
 
-/** The lifecycle rule of this page. It leaves all others as they are. */
+/** The lifecycle rule that this page manages. Other rules are left unchanged. */
 const RULE = "console";
 
 const about = (...words) => () => ["trousseau", "bucket", ...words];
@@ -89,7 +89,7 @@ async function versioning(bucket) {
   ];
 }
 
-/** The rule of this page, and the others. */
+/** The rule that this page manages, and the other rules. */
 async function rulesOf(bucket) {
   const rules = await s3("GET", bucket, {lifecycle: ""}).then(({xml}) => all(xml, "Rule"), error => {
     if (error.code !== "NoSuchLifecycleConfiguration") throw error;

@@ -1,4 +1,4 @@
-// What is unsafe and what to do, the zones with their nodes, and the history of this node.
+// Problems and their remedies, the zones with their nodes, and this node's metrics history.
 
 import {address, h, live, number, section, sentence, size, t, tabs} from "../elements.js";
 import {command} from "../session.js";
