@@ -253,19 +253,19 @@ def test_layout_shows_the_progress_of_a_move():
         newcomer = cluster.add(zone="z3")
         cluster.assign(newcomer, 60)
         assert first.trousseau("layout", "apply").returncode == 0
-        lefts, ended = [], time.monotonic() + RECOVERY_TIMEOUT
+        reports, ended = [], time.monotonic() + RECOVERY_TIMEOUT
         while time.monotonic() < ended:
             layout = first.ask("layout")
             if "moving" not in layout:
                 break
             progress = {one["node"]: one for one in layout["moving"].get("progress", [])}
             if newcomer.name in progress and progress[newcomer.name]["blocks"] is not None:
-                lefts.append(progress[newcomer.name])
+                reports.append(progress[newcomer.name])
                 time.sleep(0.2)  # Only the first report must not be missed.
         assert "moving" not in first.ask("layout"), "the move is over"
-        assert lefts and lefts[0]["blocks"] > 0, "what is to come is shown from the start"
-        assert lefts[0]["blocks"] >= lefts[-1]["blocks"], "and becomes less"
-        moving = [one for one in lefts if one["bytes_per_second"] > 0 and one["blocks"] > 0]
+        assert reports and reports[0]["blocks"] > 0, "what is to come is shown from the start"
+        assert reports[0]["blocks"] >= reports[-1]["blocks"], "and becomes less"
+        moving = [one for one in reports if one["bytes_per_second"] > 0 and one["blocks"] > 0]
         assert all(one["bytes"] > 0 and one["seconds_left"] >= 0 for one in moving)
         wait_until(lambda: all(is_healthy(home) for home in cluster), RECOVERY_TIMEOUT, "four nodes are safe")
         assert [node["behind"] for node in cluster_of(first)["nodes"]] == [0] * 4

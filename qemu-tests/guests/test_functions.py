@@ -60,10 +60,10 @@ def processes(home):
 def test_example_answers_at_the_printed_address_of_a_plain_node(own_home):
     [source] = re.findall(r"```c\n(.*?)```", (REPOSITORY / "docs/operations/functions.md").read_text(), re.DOTALL)
     (own_home.own / "hello.c").write_text(source)
-    told = own_home.trousseau("function", "deploy", "hello", compiled(own_home.own / "hello.c", own_home.own))
-    assert told.returncode == 0, told.stderr
+    deployed = own_home.trousseau("function", "deploy", "hello", compiled(own_home.own / "hello.c", own_home.own))
+    assert deployed.returncode == 0, deployed.stderr
     for _ in range(2):
-        assert subprocess.check_output(["curl", "-sS", "--noproxy", "*", told.stdout.split()[-1]]) == b"Hello!\n"
+        assert subprocess.check_output(["curl", "-sS", "--noproxy", "*", deployed.stdout.split()[-1]]) == b"Hello!\n"
         assert own_home.stop() == 0
         own_home.run()
 

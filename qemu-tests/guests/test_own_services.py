@@ -60,12 +60,12 @@ def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):
 
         # A function that refers to the library by its repository URL.
         new = [program(), "new", "greet", "--function", "--library", REPOSITORY.as_uri()]
-        told = subprocess.run(new, cwd=tmp_path, check=True, capture_output=True, text=True).stdout
+        printed = subprocess.run(new, cwd=tmp_path, check=True, capture_output=True, text=True).stdout
         project = tmp_path / "greet"
         shutil.copy(REPOSITORY / "Cargo.lock", project)
         (project / "target").symlink_to(target)
         build()
-        url = home.ask("function", "deploy", "greet", tmp_path / told.split()[-1])["url"]
+        url = home.ask("function", "deploy", "greet", tmp_path / printed.split()[-1])["url"]
         assert subprocess.check_output(["curl", "-sS", "--noproxy", "*", url]) == b"Hello!\n"
 
 

@@ -223,15 +223,15 @@ def test_abuse_is_blocked_and_the_operator_never_is(machine):
 
 
 def test_only_init_is_unconfined_and_no_file_can_be_executed(machine):
-    said = machine.console()
-    privileges = re.findall(r"trousseau: capabilities (.*); \d+ processes have none and are filtered", said)[-1]
+    console_text = machine.console()
+    privileges = re.findall(r"trousseau: capabilities (.*); \d+ processes have none and are filtered", console_text)[-1]
     # These configure interfaces, set the clock, block addresses, and start services: each has a
     # filter in addition to its capabilities.
     assert (
         re.sub(r"=[0-9a-f]+", "", privileges)
         == "init,unfiltered network,filtered clock,filtered netfilter,filtered orchestrator,filtered"
     )
-    assert "trousseau: no file can be executed in any file system" in said
+    assert "trousseau: no file can be executed in any file system" in console_text
 
 
 @pytest.mark.parametrize("words", ["sh", "/bin/sh", "/init", "cat /data/identity"])
@@ -310,10 +310,10 @@ def test_machine_reboots_after_a_kernel_panic(machine):
 def test_watchdog_resets_a_machine_that_hangs(machine):
     assert re.search(r"trousseau: watchdog i6300ESB", machine.console())
     machine.put("before the hang", b"acknowledged")
-    said = len(machine.console())
+    console_offset = len(machine.console())
     hang(machine)
     machine.wait_until_ready_again()
-    assert "panic" not in machine.console()[said:]
+    assert "panic" not in machine.console()[console_offset:]
     assert machine.get("before the hang") == b"acknowledged"
     assert_nothing_is_lost(machine)
 

@@ -68,12 +68,12 @@ def test_stick_with_static_addresses_and_a_refusing_clock(plain_image):
     disk = plain_image.copy_with(node_toml(more=STATIC, admin=[public(ssh_key())], clock=[time_server.address]))
     with Machine.start(disk, bus="usb", card="e1000", devices=second_disk) as machine:
         machine.wait_until_serving()
-        said = machine.console()
+        console_text = machine.console()
         assert machine.name == "attic"
-        assert said.count("restarting once to identify the boot disk") == 1
+        assert console_text.count("restarting once to identify the boot disk") == 1
         assert "a+1-1.conf" in subprocess.run(["mdir", "-b", *entries], capture_output=True, text=True).stdout
         assert (
-            "eth0 has 10.0.2.15/24 (static)" in said and "eth0 has fd00:5::15/64 (static)" in said
+            "eth0 has 10.0.2.15/24 (static)" in console_text and "eth0 has fd00:5::15/64 (static)" in console_text
         )
         done = machine.ssh(ssh_key(), "status")
         assert done.returncode == 0 and "fd00:5::15" in done.stdout, done

@@ -96,7 +96,7 @@ pub(crate) fn run(plan: &Plan<'_>) -> i32 {
 
 /// Creates an empty network namespace, reports its descriptor, and waits until it is killed.
 /// Returns an exit status only after an error.
-pub(crate) fn make_network(channel: BorrowedFd<'_>) -> i32 {
+pub(crate) fn create_network(channel: BorrowedFd<'_>) -> i32 {
     let created = sys::namespaces::unshare(UnshareFlags::NEWNET).and_then(|()| {
         openat(
             CWD,

@@ -285,8 +285,8 @@ pub fn empty_network() -> Result<OwnedFd, Error> {
         new_pid_namespace: false,
         cgroup: None,
     };
-    let (_, pidfd) =
-        clone::process(options, || child::make_network(child_end.as_fd())).map_err(Error::Clone)?;
+    let (_, pidfd) = clone::process(options, || child::create_network(child_end.as_fd()))
+        .map_err(Error::Clone)?;
     drop(child_end);
     let network = match report::receive(parent_end.as_fd()) {
         Ok(Some(Report::Confined(_, Some(number)))) => fetch(pidfd.as_fd(), number),

@@ -323,7 +323,7 @@ impl<'a> Installer<'a> {
 
     /// Creates an access key for this version, so that a failed update leaves no permissions
     /// behind.
-    fn make_key(&self, server: &mut Server) -> Result<(), String> {
+    fn create_key(&self, server: &mut Server) -> Result<(), String> {
         if server.buckets.is_empty() {
             return Ok(());
         }

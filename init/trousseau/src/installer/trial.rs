@@ -45,7 +45,7 @@ impl Installer<'_> {
         let _signals = up::catch_signals();
         self.change.discard(&server)?; // left by an interrupted command
         let mut filled = None;
-        let result = self.make_key(&mut server).and_then(|()| {
+        let result = self.create_key(&mut server).and_then(|()| {
             let prepared = make(&mut server)?;
             if server.runtime.is_none() {
                 filled = self.run_trial(&mut server, &prepared, options.wait)?;

@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_loopback_registries_lead_to_loopback_or_plain_http() {
+    fn only_loopback_registries_may_redirect_to_loopback_or_http() {
         let check = |base: &str, target, expected: Option<&str>| {
             let (agent, base) = (Agent::new_with_defaults(), base.parse().unwrap());
             let client = Client { agent, base };

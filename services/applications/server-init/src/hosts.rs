@@ -76,7 +76,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn name_in_use_keeps_its_address_and_no_other_gets_it() {
+    fn name_in_use_keeps_its_address_exclusively() {
         let mut hosts = Hosts::default();
         let [used, unused] = ["db", "once"].map(|name| hosts.address_of(name.into()));
         for number in 0..NAMES_MAX {

@@ -245,7 +245,7 @@ impl Broker {
         match opened {
             Ok(ours) => {
                 self.membership = Some(ours);
-                self.greet_membership();
+                self.reset_membership();
             }
             Err(error) => {
                 runtime::warn!("could not send the UDP descriptor to membership: {error}")

@@ -51,7 +51,7 @@ impl Broker {
     }
 
     /// Starts over with a new connection to membership.
-    pub(crate) fn greet_membership(&mut self) {
+    pub(crate) fn reset_membership(&mut self) {
         if let Some(mut remote_nodes) = self.remote_nodes.take() {
             let state = &mut remote_nodes.membership;
             (state.roster_requested, state.reported_paths) = (false, None);

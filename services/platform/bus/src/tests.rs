@@ -309,7 +309,7 @@ fn revoked_service_loses_every_connection_at_once() {
 }
 
 #[test]
-fn invalid_message_costs_only_the_sender_its_connections() {
+fn invalid_message_disconnects_only_the_sender() {
     let mut home = TestBus::start();
     let (front, meta, console) = (
         home.pack("s3-frontend"),
@@ -499,7 +499,7 @@ fn refused_dial_is_reported_by_the_socket() {
 }
 
 #[test]
-fn named_hosts_are_dialled_where_the_resolver_finds_them() {
+fn host_names_are_dialled_at_their_resolved_addresses() {
     let outside = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = outside.local_addr().unwrap().port();
     let mut home = TestBus::start_with(&format!("named=hook.example.org:{port}"));

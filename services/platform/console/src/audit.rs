@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_ring_survives_a_restart_and_spares_the_other() {
+    fn full_ring_survives_a_restart_and_does_not_evict_the_other() {
         let file = tempfile::tempfile().unwrap();
         let open = || AuditLog::new(Some(file.try_clone().unwrap().into()));
         let (log, long) = (open(), "é".repeat(1_000));

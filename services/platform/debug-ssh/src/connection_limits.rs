@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_are_no_failures_and_addresses_stay_bounded() {
+    fn logins_do_not_count_as_failures_and_addresses_are_bounded() {
         let (limits, now) = (Arc::new(ConnectionLimits::default()), Instant::now());
         for _ in 0..3 * FAILURES_MAX {
             limits

@@ -15,7 +15,7 @@ use supervision::{Reason, SupervisedProcess};
 
 /// For this long after a failure of its volume, the node asks the cluster to run the application
 /// elsewhere.
-const UNFIT_TIME: Duration = Duration::from_secs(30);
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(crate) struct Replica {
@@ -170,7 +170,10 @@ impl Replica {
                 true => Activity::Changing,
                 false => Activity::Standby,
             },
-            is_fit: !is_stopping && self.failed_at.is_none_or(|at| at.elapsed() > UNFIT_TIME),
+            is_fit: !is_stopping
+                && self
+                    .failed_at
+                    .is_none_or(|at| at.elapsed() > FAILURE_COOLDOWN),
         }
     }
 }

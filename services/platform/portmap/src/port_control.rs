@@ -193,7 +193,7 @@ mod tests {
     const OPENED: &str = "028100000000025800000001000000000000000000000000bd359515f9c1a8274bcc54e3060000000050005000000000000000000000ffff09090007";
 
     #[test]
-    fn answers_of_a_router_are_read() {
+    fn router_responses_are_parsed() {
         let opened = Mapping {
             outer: 80,
             public: [9, 9, 0, 7].into(),
@@ -246,12 +246,12 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_answer_breaks_the_parsers(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..80)) {
+        fn arbitrary_responses_never_panic_the_parsers(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..80)) {
             fuzz::answer(&bytes);
         }
 
         #[test]
-        fn no_changed_answer_breaks_the_parsers(at in 0_usize..500, byte: u8) {
+        fn mutated_responses_never_panic_the_parsers(at in 0_usize..500, byte: u8) {
             for mut seed in fuzz::seeds() {
                 let length = seed.len();
                 seed[at % length] = byte;

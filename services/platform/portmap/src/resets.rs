@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// How long to report that the router has lost its port mappings.
-const REPORT_TIME: Duration = Duration::from_secs(3_600);
+const REPORT_PERIOD: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
 pub(crate) struct Resets {
@@ -19,7 +19,7 @@ pub(crate) struct Resets {
 
 impl Resets {
     pub(crate) fn is_recent(&self) -> bool {
-        self.last.is_some_and(|at| at.elapsed() < REPORT_TIME)
+        self.last.is_some_and(|at| at.elapsed() < REPORT_PERIOD)
     }
 
     /// Detects an epoch that is lower than expected, with the tolerance of RFC 6886, 3.6.

@@ -82,7 +82,7 @@ impl Homes {
 
     /// Whether `records` would delete A records that may be correct: it has only IPv6 addresses, and
     /// a node of the domain does not know its IPv4 address.
-    pub(crate) fn lacks_ipv4(&self, domain: &String, records: &[IpAddr]) -> bool {
+    pub(crate) fn is_ipv4_unknown(&self, domain: &String, records: &[IpAddr]) -> bool {
         let mut serving = self.all().filter(|node| node.home.domains.contains(domain));
         records.first().is_some_and(IpAddr::is_ipv6)
             && serving.any(|node| !node.home.addresses.iter().any(IpAddr::is_ipv4))
@@ -171,14 +171,14 @@ mod tests {
 
     #[test]
     fn unknown_ipv4_address_differs_from_a_closed_one() {
-        let lacks_ipv4 = |nodes| {
+        let is_ipv4_unknown = |nodes| {
             let (homes, domain) = (homes(nodes), "a".to_owned());
-            homes.lacks_ipv4(&domain, &homes.records(&domain))
+            homes.is_ipv4_unknown(&domain, &homes.records(&domain))
         };
-        assert!(lacks_ipv4(&["a 2a01::1"]));
-        assert!(lacks_ipv4(&["a -9.0.0.1 2a01::1", "a"]));
-        assert!(!lacks_ipv4(&["a -9.0.0.1 2a01::1", "b"]));
-        assert!(!lacks_ipv4(&["a 2a01::1", "b 9.0.0.3"]));
+        assert!(is_ipv4_unknown(&["a 2a01::1"]));
+        assert!(is_ipv4_unknown(&["a -9.0.0.1 2a01::1", "a"]));
+        assert!(!is_ipv4_unknown(&["a -9.0.0.1 2a01::1", "b"]));
+        assert!(!is_ipv4_unknown(&["a 2a01::1", "b 9.0.0.3"]));
     }
 
     #[test]

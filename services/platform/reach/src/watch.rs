@@ -152,7 +152,7 @@ impl Watch {
         domain: &String,
         addresses: &[IpAddr],
     ) -> Result<Vec<IpAddr>, String> {
-        if !homes.lacks_ipv4(domain, addresses) {
+        if !homes.is_ipv4_unknown(domain, addresses) {
             return Ok(Vec::new());
         }
         let host = format!("s3.{domain}");

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answer_to_the_question_counts() {
+    fn only_a_matching_response_is_accepted() {
         let query = question("hook.example.org", TYPE::A, 7);
         let answer = reply(&query, RCODE::NoError, &[[10, 0, 0, 5]]);
         let expected: Vec<IpAddr> = vec![[10, 0, 0, 5].into()];

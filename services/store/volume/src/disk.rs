@@ -41,7 +41,7 @@ const LOG_FACTOR_MAX: usize = 3;
 
 /// After this time without a write, the service frees its memory. It writes a checkpoint first if
 /// the log is larger than [`IDLE_BYTES_MAX`], or if a checkpoint would free chunks.
-const IDLE_TIME: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_BYTES_MAX: usize = 1 << 20;
 
 /// The number of decrypted chunks in memory. The kernel caches the files themselves.
@@ -231,7 +231,7 @@ impl<O: Objects> Disk<O> {
     pub(crate) async fn run(&self) -> Result<Infallible, Error> {
         tokio::select! {
             failure = self.send_batches() => failure,
-            failure = self.make_checkpoints() => failure,
+            failure = self.run_checkpoints() => failure,
         }
     }
 
@@ -286,10 +286,10 @@ impl<O: Objects> Disk<O> {
         Ok(())
     }
 
-    async fn make_checkpoints(&self) -> Result<Infallible, Error> {
+    async fn run_checkpoints(&self) -> Result<Infallible, Error> {
         loop {
             let written = self.state.borrow().written;
-            let is_long = timeout(IDLE_TIME, self.wait_until(|state| state.log_exceeds(1)))
+            let is_long = timeout(IDLE_TIMEOUT, self.wait_until(|state| state.log_exceeds(1)))
                 .await
                 .is_ok();
             let is_idle = !is_long && self.state.borrow().written == written;

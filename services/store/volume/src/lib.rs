@@ -96,7 +96,7 @@ async fn serve(
         result = stop => return result,
         failure = fuse::serve(fuse, disk.clone()) => failure,
         failure = disk.run() => failure,
-        never = snapshots::take_regularly(&disk.objects, &settings) => Ok(never),
+        never = snapshots::take_on_schedule(&disk.objects, &settings) => Ok(never),
     };
     match failure? {}
 }

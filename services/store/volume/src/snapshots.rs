@@ -107,7 +107,7 @@ pub(crate) async fn deploy(
 
 /// Takes a snapshot whenever the last one is older than the interval. An interval of 0 disables
 /// snapshots.
-pub(crate) async fn take_regularly(bucket: &Bucket, settings: &VolumeSettings) -> Infallible {
+pub(crate) async fn take_on_schedule(bucket: &Bucket, settings: &VolumeSettings) -> Infallible {
     let interval_ms = settings.spec.snapshot_interval_ms;
     if interval_ms == 0 {
         return std::future::pending().await;

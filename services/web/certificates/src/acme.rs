@@ -100,7 +100,7 @@ pub(crate) struct Authority {
     account: OnceCell<Account>,
     names: Link<Records>,
     /// Held during a DNS-01 order, because Duck DNS has one TXT record for all names.
-    dns_turn: Mutex<()>,
+    dns_lock: Mutex<()>,
     /// Set when the CA refuses requests until a given time.
     pub(crate) not_before_ms: Rc<Cell<u64>>,
 }
@@ -117,7 +117,7 @@ impl Authority {
             settings,
             challenges,
             names: Link::in_scope(bus.clone(), "names", PROOFS),
-            dns_turn: Mutex::default(),
+            dns_lock: Mutex::default(),
             not_before_ms: Rc::default(),
             bus,
             tls,
@@ -211,7 +211,7 @@ impl Authority {
         };
         let challenge = challenge.ok_or("no ACME challenge type is available")?;
         let _turn = match challenge {
-            Challenge::Dns(_) => Some(self.dns_turn.lock().await),
+            Challenge::Dns(_) => Some(self.dns_lock.lock().await),
             _ => None,
         };
         let mut order = self.begin(host, previous).await?;

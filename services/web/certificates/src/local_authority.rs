@@ -96,7 +96,7 @@ impl LocalAuthority {
             return Ok(root.clone());
         }
         if self.vault.get(ENTRY).await?.is_none() {
-            let root = make_root().map_err(|error| format!("local CA: {error}"))?;
+            let root = create_root().map_err(|error| format!("local CA: {error}"))?;
             // If another node creates a root first, that one is used.
             self.vault.put(root).await?;
         }
@@ -115,7 +115,7 @@ impl LocalAuthority {
     }
 }
 
-fn make_root() -> Result<VaultEntry, rcgen::Error> {
+fn create_root() -> Result<VaultEntry, rcgen::Error> {
     let key = KeyPair::generate()?;
     let now = OffsetDateTime::now_utc();
     let mut params = CertificateParams::new(Vec::new())?;

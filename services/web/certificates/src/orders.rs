@@ -104,7 +104,7 @@ impl Orders {
             for request in self.vault.due(WANTED, u64::MAX).await.unwrap_or_default() {
                 let host = request.name.trim_start_matches(WANTED).to_owned();
                 let is_old = request.due_ms.is_some_and(|at| at + MINUTE_MS < unix_ms());
-                if (is_old || self.is_ours(&host).await == Ok(true))
+                if (is_old || self.is_served_here(&host).await == Ok(true))
                     && self.vault.delete(request.name, request.revision).await == Ok(true)
                 {
                     self.order(&host).await;
@@ -185,7 +185,7 @@ impl Orders {
         };
         // Another node serves the domain, or the site is gone. In the latter case the entry stays
         // unclaimed for a long time.
-        if !self.is_ours(host).await? {
+        if !self.is_served_here(host).await? {
             let is_abandoned = |due_ms| due_ms + RETRY_MS_MAX < now_ms;
             let Some(entry) = entry.filter(|entry| entry.due_ms.is_some_and(is_abandoned)) else {
                 return Ok(());
@@ -209,7 +209,7 @@ impl Orders {
                 return self.vault.put(unchanged).await.map(drop);
             }
         }
-        let ordered = self.ask_authority(host, &stored).await;
+        let ordered = self.order_from_ca(host, &stored).await;
         let done = match &ordered {
             Ok((new, key)) => {
                 let renew_ms = self.authority.renew_at_ms(new).await;
@@ -247,7 +247,7 @@ impl Orders {
     }
 
     /// The new certificate with its key, or the failure with the time of the next attempt.
-    async fn ask_authority(
+    async fn order_from_ca(
         &self,
         host: &str,
         stored: &StoredCertificate,
@@ -274,7 +274,7 @@ impl Orders {
     }
 
     /// Whether this node answers requests for a host.
-    async fn is_ours(&self, host: &str) -> Result<bool, String> {
+    async fn is_served_here(&self, host: &str) -> Result<bool, String> {
         match host {
             _ if host.starts_with("*.") => Ok(self.eager_hosts.iter().any(|one| one == host)),
             _ if is_address(host) => Ok(self.check_records(host).await.is_ok()),

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn tree_returns_whole_and_a_changed_part_is_refused() {
+    fn tree_round_trips_and_a_changed_part_is_refused() {
         let (directory, parts) = (tempfile::tempdir().unwrap(), RefCell::new(BTreeMap::new()));
         let (at, mut large) = (
             |path: &str| directory.path().join(path),

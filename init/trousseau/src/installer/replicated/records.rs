@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn trust_follows_only_the_own_signed_lists_of_members() {
+    fn trust_follows_only_lists_signed_by_their_member() {
         let [a, b, c, unknown] = [(); 4].map(|()| identity());
         let list = |of: &Identity, signer: &Identity, next: &Identity| {
             let name = of.node().to_string();

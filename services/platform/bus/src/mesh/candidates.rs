@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn nightly_addresses_do_not_displace_a_confirmed_one() {
+    fn changing_addresses_do_not_displace_a_confirmed_one() {
         let mut candidates = Candidates::default();
         let stable = address("192.168.1.20:3901");
         assert!(candidates.learn(stable));
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_no_other_host_are_ignored() {
+    fn addresses_that_identify_no_remote_host_are_ignored() {
         for text in [
             "127.0.0.1:1",
             "[::1]:1",

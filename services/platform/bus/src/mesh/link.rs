@@ -13,7 +13,7 @@ pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A link is closed after this time without a message.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum age at which a link may be used for relaying.
-const SETTLE_TIME: Duration = Duration::from_secs(2);
+const RELAY_AGE_MIN: Duration = Duration::from_secs(2);
 /// The maximum number of messages per loop iteration, so that one member cannot block the bus.
 const MESSAGES_PER_TURN_MAX: usize = 16;
 
@@ -51,7 +51,7 @@ impl Link {
     }
 
     pub(super) fn is_settled(&self, now: Instant) -> bool {
-        now >= self.opened + SETTLE_TIME
+        now >= self.opened + RELAY_AGE_MIN
     }
 
     /// Sends a ping, unless one is pending.

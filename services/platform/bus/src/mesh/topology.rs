@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn direct_comes_before_reverse_and_the_nearest_relay() {
+    fn path_order_is_direct_then_reverse_then_nearest_relay() {
         let route = |links: &[_]| {
             let route = topology(links).route(&key(2));
             route.map(|route| (route.path, route.round_trip_us))
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn reachable_addresses_include_the_own_one() {
+    fn reachable_addresses_include_this_node() {
         let reachable = topology(&[(2, 1, 1), (1, 3, 1), (2, 3, 1)]).reachable();
         assert_eq!(reachable, [(key(1), address(1)), (key(3), address(3))]);
     }

@@ -76,7 +76,7 @@ async fn receive(client: &Channel) -> Option<Vec<Outcome>> {
 }
 
 #[test]
-fn long_answer_comes_in_pieces_of_whole_characters() {
+fn long_response_is_split_at_character_boundaries() {
     run(async {
         let mock = MockNode::new();
         let line = "ä€😀".repeat(7); // near the limit for init's response

@@ -102,7 +102,7 @@ fn help_lists_only_the_commands_of_the_role() {
 
 proptest! {
     #[test]
-    fn no_words_make_the_parser_panic(line in "((help|key|create|status|--capacity|--|-h|=|1|\\PC) ?){0,8}") {
+    fn arbitrary_arguments_never_panic_the_parser(line in "((help|key|create|status|--capacity|--|-h|=|1|\\PC) ?){0,8}") {
         if let Ok(parsed) = run(&line, Role::Inspect) {
             prop_assert_eq!(parsed.access == Access::Inspect, parsed.path == ["status"]);
         }

@@ -286,9 +286,9 @@ fn streams_carry_no_descriptors() {
 }
 
 /// Responds with a descriptor.
-enum Gift {}
+enum WithDescriptor {}
 
-impl Conversation for Gift {
+impl Conversation for WithDescriptor {
     type Call = ();
     type Answer = ();
     const NAME: &'static str = "gift";
@@ -296,7 +296,7 @@ impl Conversation for Gift {
     const VERSION: u8 = 1;
 }
 
-impl Serve<Gift> for Both {
+impl Serve<WithDescriptor> for Both {
     type Session = ();
 
     fn connected(&self, _: Accept) {}
@@ -328,13 +328,13 @@ fn descriptor_for_another_node_is_refused_at_once() {
         connect(&door, "gift", member(), &there.1);
         drop(there.1);
         let test = async {
-            let here = Client::<Gift>::new(here.0).unwrap();
+            let here = Client::<WithDescriptor>::new(here.0).unwrap();
             assert_eq!(here.call(&(), &[]).await.unwrap().1.len(), 1);
-            let lost = across::<Gift>(there.0).call(&(), &[]).await;
+            let lost = across::<WithDescriptor>(there.0).call(&(), &[]).await;
             assert_eq!(lost.unwrap_err(), CallError::Lost, "no answer without it");
         };
         tokio::select! {
-            ended = crate::serve::<Gift, _>(theirs, supervisor, Rc::new(Both)) => panic!("{ended:?}"),
+            ended = crate::serve::<WithDescriptor, _>(theirs, supervisor, Rc::new(Both)) => panic!("{ended:?}"),
             () = test => {}
         }
     });

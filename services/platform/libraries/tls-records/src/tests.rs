@@ -172,7 +172,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_no_record(bytes in proptest::collection::vec(any::<u8>(), 0..2_000), header: bool) {
+    fn arbitrary_bytes_are_not_a_record(bytes in proptest::collection::vec(any::<u8>(), 0..2_000), header: bool) {
         let mut bytes = bytes;
         if header {
             let length = (bytes.len() as u16).to_be_bytes();

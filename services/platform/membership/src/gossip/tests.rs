@@ -266,7 +266,7 @@ fn same_seed_gives_the_same_behaviour() {
 }
 
 #[test]
-fn statements_about_invented_nodes_are_ignored() {
+fn updates_about_unknown_nodes_are_ignored() {
     let now = Instant::now();
     let mut victim = Simulation::of(3, 1).nodes.remove(0).0;
     let mut attacker = Gossip::new(node_id(1, 1), 1, now);

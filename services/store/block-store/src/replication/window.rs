@@ -80,7 +80,7 @@ pub(super) struct Window {
     bytes: Cell<u32>,
     in_flight: Cell<u32>,
     /// Serves the waiting parts in order.
-    entrance: Mutex<()>,
+    wait_queue: Mutex<()>,
     freed: Notify,
     round: Cell<Round>,
     /// Whether the last round detected queueing delay.
@@ -129,7 +129,7 @@ impl Window {
             policy,
             bytes: Cell::new(policy.initial_bytes),
             in_flight: Cell::new(0),
-            entrance: Mutex::new(()),
+            wait_queue: Mutex::new(()),
             freed: Notify::new(),
             round: Cell::new(Round::begin()),
             is_congested: Cell::new(false),
@@ -141,7 +141,7 @@ impl Window {
 
     /// Waits for room for the next part of a block, of which `remaining` bytes are left.
     pub(super) async fn reserve(&self, remaining: u32) -> Slot<'_> {
-        let _turn = self.entrance.lock().await;
+        let _turn = self.wait_queue.lock().await;
         let mut part_bytes_max = PART_BYTES_MAX;
         if let Some(pause) = self.pause() {
             tokio::time::sleep(pause).await;
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn window_fills_the_line_and_keeps_the_queue_short() {
+    async fn window_fills_the_link_and_keeps_the_queue_short() {
         for (policy, queue_ms_max) in [(Policy::CLIENTS, 200), (Policy::REPAIRS, 120)] {
             for (rate, path_ms, seconds) in [
                 (250_000, 30, 60),

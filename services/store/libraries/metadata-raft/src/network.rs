@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn append_that_overtakes_another_is_no_conflict() {
+    fn reordered_append_is_not_a_conflict() {
         assert_eq!(run_appends(5, Some(2)), (vec![Some(1), Some(2)], 1));
     }
 }

@@ -150,7 +150,7 @@ fn me(number: Option<u64>) -> LocalNode {
 }
 
 #[test]
-fn answered_writes_are_readable_also_after_a_restart() {
+fn acknowledged_writes_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let before = on_one_thread(async {
         let store = open(directory.path()).await;

@@ -228,11 +228,11 @@ fn discarded_data_is_freed_and_an_idle_disk_writes_nothing() {
                 .await;
             disk.flush().await;
             disk.write(0, BLOCKS, &[]).await;
-            sleep(3 * IDLE_TIME).await;
+            sleep(3 * IDLE_TIMEOUT).await;
             assert_eq!(disk.objects.list("").await.unwrap(), [CHECKPOINT_KEY]);
             disk.objects.history.take();
             disk.flush().await;
-            sleep(100 * IDLE_TIME).await;
+            sleep(100 * IDLE_TIMEOUT).await;
             assert!(disk.objects.history.borrow().is_empty());
         };
         tokio::select! {

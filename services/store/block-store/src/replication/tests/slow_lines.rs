@@ -195,7 +195,7 @@ fn block_is_sent_if_the_receiver_cannot_fetch_it() {
 }
 
 #[test]
-fn repairs_keep_to_the_rate_of_the_zone() {
+fn repairs_respect_the_rate_limit_of_the_zone() {
     run(async {
         for is_upgraded in [true, false] {
             let cluster = begin_move(is_upgraded, 20, 100_000).await;
