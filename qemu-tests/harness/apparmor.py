@@ -60,7 +60,7 @@ def decide(pid, exempt):
 
 
 def trace():
-    """Returns when all traced processes have ended."""
+    """Returns when all traced processes have exited."""
     exempt = set()
     with suppress(ChildProcessError):
         while True:

@@ -383,8 +383,8 @@ class Home(Store):
         return {service["name"]: service for service in wait_until(answered, START_TIMEOUT, "`services` is answered")}
 
     def processes(self, within):
-        """Name → pid of the running processes, without retries; empty if there is no answer. Raises
-        subprocess.TimeoutExpired."""
+        """Name → pid of the running processes, without retries; empty if there is no response.
+        Raises subprocess.TimeoutExpired."""
         done = self.trousseau("services", "--json", within=within)
         return {service["name"]: service["pid"] for service in json.loads(done.stdout)} if done.returncode == 0 else {}
 

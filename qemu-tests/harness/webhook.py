@@ -18,7 +18,7 @@ from urllib.parse import unquote_plus
 from home import free_port
 
 HANG = "hang"
-"""Instead of a status: no answer until `release()` or `stop()`."""
+"""Instead of a status: no response until `release()` or `stop()`."""
 
 
 def notification_to(webhook, *events, prefix=None, suffix=None, id="rule"):

@@ -19,7 +19,7 @@ pub(crate) struct Pinned {
 impl Drop for Pinned {
     fn drop(&mut self) {
         let (client, blocks) = (self.client.clone(), std::mem::take(&mut self.blocks));
-        // If the call fails, the connection has ended, and its pins with it.
+        // If the call fails, the connection has closed, which releases its pins.
         tokio::task::spawn_local(async move {
             client.call(&BlockCall::Unpin { blocks }, &[]).await.is_ok()
         });
