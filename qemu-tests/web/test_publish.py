@@ -149,8 +149,9 @@ def test_home_behind_carrier_nat_is_reached_through_another(tmp_path):
             copies = pool.map(lambda _: hashlib.sha256(homes.fetch(f"{url}/large").encode()).digest(), range(4))
         assert set(copies) == {hashlib.sha256(large.read_bytes()).digest()}
         # More visitors than one connection between the nodes carries.
-        crowd = ["--parallel", "--parallel-immediate", "--parallel-max", "150", "--connect-timeout", "50"]
+        crowd = ["--http1.1", "--parallel", "--parallel-immediate", "--parallel-max", "150", "--connect-timeout", "50"]
         assert homes.fetch(*crowd, f"{url}/?[1-300]") == PAGE * 300
+        assert homes.fetch("--parallel", "-w", "%{http_version}", f"{url}/?[1-9]").replace(PAGE, "") == "2" * 9
         assert SERVERS in home.trousseau("logs", "--requests").stdout
         assert "photos" not in homes[1].trousseau("logs", "--requests").stdout
         assert not [one["name"] for node in homes for one in node.ask("caps") if one["alarm"]]

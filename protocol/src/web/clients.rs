@@ -11,18 +11,48 @@ pub enum Clients {}
 
 impl Conversation for Clients {
     type Call = Handover;
-    type Answer = ();
+    type Answer = Taken;
     const NAME: &'static str = "clients";
     const NUMBER: u8 = 28;
-    const VERSION: u8 = 1;
+    const VERSION: u8 = 2;
 }
 
-/// One connection. It comes with one descriptor: a stream socket. The answer means that the service
-/// has taken it over.
+/// One connection. It comes with one descriptor: a stream socket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
     /// The address of the client.
     pub client: IpAddr,
     /// The TLS session keys. `None` if the kernel handles encryption (kTLS).
     pub keys: Option<SessionKeys>,
+    /// `None` if the client speaks HTTP/1.1.
+    pub http2: Option<Http2Client>,
+}
+
+/// What a service must know about a client that speaks HTTP/2.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Http2Client {
+    /// The host for which the connection was routed to this service. A browser also uses the
+    /// connection for other hosts of the same certificate.
+    pub host: Option<String>,
+    /// Whether the client has connected to the TCP port of this node, and not through another node.
+    pub is_direct: bool,
+}
+
+/// The service has taken a connection over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Taken {
+    /// If `false`, further clients should get HTTP/1.1, whose idle connections need less memory.
+    pub has_room_for_http2: bool,
+}
+
+/// Marker of the conversation in which `http3` asks `web` to advertise it (RFC 7838). The request
+/// holds until the connection ends.
+pub enum AltSvc {}
+
+impl Conversation for AltSvc {
+    type Call = ();
+    type Answer = ();
+    const NAME: &'static str = "alt-svc";
+    const NUMBER: u8 = 48;
+    const VERSION: u8 = 1;
 }

@@ -138,6 +138,7 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
     web::Settings {
         region: region(node),
         hosts: lowercase(&web_domains(node)),
+        s3_hosts: lowercase(&s3_hosts(node)),
         trusted_proxies: node.trusted_proxies.iter().map(|one| one.0).collect(),
         servers: servers.collect(),
     }

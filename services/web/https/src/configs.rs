@@ -25,15 +25,36 @@ const CACHE_TTL: Duration = Duration::from_secs(60);
 /// The cache TTL for an unknown host, or one whose certificate is still pending.
 const PROVISIONAL_TTL: Duration = Duration::from_secs(2);
 
+/// The ALPN protocol that a CA uses for validation (RFC 8737, 6.2).
+pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
+/// The ALPN protocol of HTTP/2.
+pub(crate) const HTTP_2: &[u8] = b"h2";
+const HTTP_1_1: &[u8] = b"http/1.1";
+
 /// Why a client connects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// To use a service.
+    /// To use a service, with HTTP/1.1.
     Service,
+    /// To visit a site, with HTTP/2 if the client supports it.
+    Site,
     /// To use a port of an installed server, with a protocol that this service does not know.
     ServerPort,
     /// A CA is validating a challenge.
     Challenge,
+}
+
+impl Purpose {
+    /// The protocols that the server accepts, preferred first.
+    fn protocols(self) -> &'static [&'static [u8]] {
+        match self {
+            Self::Service => &[HTTP_1_1],
+            Self::Site => &[HTTP_2, HTTP_1_1],
+            // Otherwise a client that offers only its own protocol, such as `imap`, is refused.
+            Self::ServerPort => &[],
+            Self::Challenge => &[ACME_PROTOCOL],
+        }
+    }
 }
 
 /// The configurations by host.
@@ -104,19 +125,25 @@ impl Configs {
 
     /// The configuration for a host. The error says why it is currently unavailable.
     pub(crate) async fn find(&self, host: &str, purpose: Purpose) -> Result<HostConfig, String> {
-        match purpose {
-            Purpose::Service => self.find_for_service(host).await,
-            Purpose::ServerPort => Ok(self.find_for_service(host).await?.map(|config| {
-                // Otherwise a client that offers only its own protocol, such as `imap`, is refused.
-                let mut config = ServerConfig::clone(&config);
-                config.alpn_protocols.clear();
-                Arc::new(config)
-            })),
+        let found = match purpose {
             Purpose::Challenge => {
                 let call = CertificatesCall::FindChallenge { host: host.into() };
-                Ok(self.ask(call, purpose).await?.0)
+                self.ask(call).await?.0
             }
-        }
+            _ => self.find_for_service(host).await?,
+        };
+        Ok(found.map(|config| {
+            let mut config = ServerConfig::clone(&config);
+            config.alpn_protocols = purpose.protocols().iter().map(|one| one.to_vec()).collect();
+            if let Some(tickets) = self
+                .tickets
+                .as_ref()
+                .filter(|_| purpose != Purpose::Challenge)
+            {
+                config.ticketer = tickets.clone();
+            }
+            Arc::new(config)
+        }))
     }
 
     async fn find_for_service(&self, host: &str) -> Result<HostConfig, String> {
@@ -125,7 +152,7 @@ impl Configs {
             return Ok(found);
         }
         let call = CertificatesCall::Find { host: host.into() };
-        let (found, ttl) = match (self.ask(call, Purpose::Service).await, cached) {
+        let (found, ttl) = match (self.ask(call).await, cached) {
             (Ok(answer), _) => answer,
             // Fall back to the stale certificate, for example during a leader election.
             (Err(_), Some((found, _))) => (found, PROVISIONAL_TTL),
@@ -137,11 +164,7 @@ impl Configs {
     }
 
     /// The reply from `certificates`, and how long it is valid.
-    async fn ask(
-        &self,
-        call: CertificatesCall,
-        purpose: Purpose,
-    ) -> Result<(HostConfig, Duration), String> {
+    async fn ask(&self, call: CertificatesCall) -> Result<(HostConfig, Duration), String> {
         let answered = self.certificates.repeat(&call).await;
         let (found, ttl) = match answered.map_err(|error| error.to_string())?.0? {
             CertificatesAnswer::Certificate(found) => (found, CACHE_TTL),
@@ -150,14 +173,14 @@ impl Configs {
                 return Ok((None, PROVISIONAL_TTL));
             }
         };
-        let config = self.config(found, purpose).map_err(|error| {
+        let config = self.config(found).map_err(|error| {
             runtime::warn!("{call:?}: unusable certificate: {error}");
             error.to_string()
         })?;
         Ok((Some(config), ttl))
     }
 
-    fn config(&self, found: FoundKey, purpose: Purpose) -> Result<Arc<ServerConfig>, Error> {
+    fn config(&self, found: FoundKey) -> Result<Arc<ServerConfig>, Error> {
         let key = PrivateKeyDer::try_from(found.key);
         let key = key.map_err(|error| Error::General(error.into()))?;
         let chain = found.chain.into_iter().map(CertificateDer::from).collect();
@@ -168,16 +191,7 @@ impl Configs {
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.ignore_client_order = true;
-        match purpose {
-            Purpose::Service | Purpose::ServerPort => {
-                config.alpn_protocols = vec![b"http/1.1".to_vec()];
-                config.enable_secret_extraction = true;
-                if let Some(tickets) = &self.tickets {
-                    config.ticketer = tickets.clone();
-                }
-            }
-            Purpose::Challenge => config.alpn_protocols = vec![b"acme-tls/1".to_vec()],
-        }
+        config.enable_secret_extraction = true;
         Ok(Arc::new(config))
     }
 }

@@ -1,7 +1,7 @@
 //! Hands a connection over to the service that answers its host.
 
 use crate::handshake::Session;
-use protocol::clients::{Clients, Handover};
+use protocol::clients::{Clients, Handover, Http2Client};
 use protocol::tls::{SessionKeys, TlsVersion};
 use runtime::{Bus, CallError, Link};
 use s3_wire::hosts::{HostService, KnownHosts};
@@ -32,6 +32,8 @@ pub(crate) struct HandOver {
     pages: Link<Clients>,
     /// Whether the kernel handles TLS records (kTLS); `None` if not tried yet.
     has_kernel_tls: Cell<Option<bool>>,
+    /// As `web` has last reported it.
+    has_room_for_http2: Cell<bool>,
 }
 
 impl HandOver {
@@ -42,7 +44,18 @@ impl HandOver {
             web: Link::new(bus.clone(), "web"),
             pages: Link::new(bus.clone(), "pages"),
             has_kernel_tls: Cell::new(None),
+            has_room_for_http2: Cell::new(true),
         }
+    }
+
+    /// Whether a client may choose HTTP/2. S3 clients gain nothing from it, and would lose
+    /// sendfile(2) and their parallel connections.
+    pub(crate) fn offers_http2(&self, host: &str, port: Port) -> bool {
+        self.has_room_for_http2.get() && self.is_for_web(host, port)
+    }
+
+    fn is_for_web(&self, host: &str, port: Port) -> bool {
+        port != Port::Console && matches!(self.known.service_of(host), HostService::Site(_))
     }
 
     /// Gives the connection to the service of its host, which answers from then on.
@@ -56,10 +69,11 @@ impl HandOver {
         let Ok(socket) = tcp.into_std().map(OwnedFd::from) else {
             return;
         };
-        let service = match self.known.service_of(&session.host) {
-            _ if port == Port::Console => &self.pages,
-            HostService::S3(_) => &self.s3,
-            HostService::Site(_) => &self.web,
+        let is_for_web = self.is_for_web(&session.host, port);
+        let service = match port {
+            Port::Console => &self.pages,
+            _ if is_for_web => &self.web,
+            _ => &self.s3,
         };
         let is_in_kernel = match port {
             Port::Forwarded => Ok(false),
@@ -70,13 +84,24 @@ impl HandOver {
             Ok(false) => Some(session.keys),
             Err(()) => return,
         };
-        let call = Handover { client, keys };
+        let http2 = session.is_http2.then(|| Http2Client {
+            host: Some(session.host.clone()),
+            is_direct: port == Port::Store,
+        });
+        let call = Handover {
+            client,
+            keys,
+            http2,
+        };
         for _ in 0..ATTEMPTS_MAX {
             let result = match service.client().await {
                 Ok(service) => service.call(&call, &[socket.as_fd()]).await,
                 Err(error) => Err(error),
             };
             match result {
+                Ok((taken, _)) if is_for_web => {
+                    return self.has_room_for_http2.set(taken.has_room_for_http2);
+                }
                 Ok(_) => return,
                 Err(CallError::NotSent) => {}
                 Err(error) => return runtime::warn!("{}: {error}", session.host),

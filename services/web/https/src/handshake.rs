@@ -4,7 +4,7 @@
 //! together with the end of the handshake, is still in the socket when the connection is handed
 //! over.
 
-use crate::configs::{Configs, Purpose};
+use crate::configs::{ACME_PROTOCOL, Configs, HTTP_2, Purpose};
 use protocol::passage::PIECE_BYTES_MAX;
 use protocol::tls::{SessionKeys, TlsVersion};
 use rustls::server::{Accepted, AcceptedAlert, Acceptor};
@@ -28,8 +28,6 @@ const RECORDS_MAX: usize = 32;
 const KINDS: std::ops::RangeInclusive<u8> = 20..=23;
 /// The alert `unrecognized_name` (RFC 6066, 3), fatal, in a record of its own.
 const NO_SUCH_HOST: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
-/// The ALPN protocol that a CA uses for validation (RFC 8737, 6.2).
-const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 /// For clients that speak HTTP without TLS.
 const PLAIN_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nThis port requires TLS: use https://\r\n";
 
@@ -38,6 +36,7 @@ pub(crate) struct Session {
     /// The requested host: the SNI name, or else the address that the client connected to.
     pub(crate) host: String,
     pub(crate) keys: SessionKeys,
+    pub(crate) is_http2: bool,
 }
 
 /// The unencrypted ClientHello.
@@ -54,14 +53,11 @@ impl Hello {
         hello.server_name().map(str::to_ascii_lowercase)
     }
 
-    /// Why a client of the https port connects.
-    pub(crate) fn purpose(&self) -> Purpose {
+    /// Whether the client is a CA that validates a challenge.
+    pub(crate) fn is_challenge(&self) -> bool {
         let is_acme = |protocol| protocol == ACME_PROTOCOL;
         let protocols = self.accepted.client_hello().alpn();
-        match protocols.is_some_and(|mut all| all.any(is_acme)) {
-            true => Purpose::Challenge,
-            false => Purpose::Service,
-        }
+        protocols.is_some_and(|mut all| all.any(is_acme))
     }
 }
 
@@ -120,9 +116,14 @@ pub(crate) async fn answer(
         Some(ProtocolVersion::TLSv1_2) => TlsVersion::Tls12,
         _ => TlsVersion::Tls13,
     };
+    let is_http2 = tls.alpn_protocol() == Some(HTTP_2);
     let secrets = tls.dangerous_extract_secrets().map_err(io::Error::other)?;
     let keys = tls_records::session_keys(version, secrets);
-    Ok(keys.map(|keys| Session { host, keys }))
+    Ok(keys.map(|keys| Session {
+        host,
+        keys,
+        is_http2,
+    }))
 }
 
 /// Tells a client that its host is not served.

@@ -22,7 +22,7 @@ mod redirect;
 mod routes;
 mod server_ports;
 
-use configs::Configs;
+use configs::{Configs, Purpose};
 use hand_over::{HandOver, Port};
 use manifests::ENCODED_SETTINGS;
 use passage::{Arrivals, Passages};
@@ -220,7 +220,11 @@ impl Shared {
                 self.routes.address_for(client, local).to_string()
             }
         };
-        let purpose = hello.purpose();
+        let purpose = match hello.is_challenge() {
+            true => Purpose::Challenge,
+            false if self.hand_over.offers_http2(&host, port) => Purpose::Site,
+            false => Purpose::Service,
+        };
         if port == Port::Store
             && let Some(node) = self.routes.node_of(&host)
         {

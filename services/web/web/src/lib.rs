@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod coalescing;
 mod error_page;
 mod forward;
 mod object;
@@ -33,6 +34,7 @@ use object_http::worker::{self, Scopes};
 use protocol::{block, metadata};
 use runtime::Given;
 use rustix::net::sockopt;
+use s3_wire::hosts::KnownHosts;
 use serde::{Deserialize, Serialize};
 use sites::SITES;
 use std::net::TcpListener;
@@ -51,6 +53,8 @@ pub struct Settings {
     pub region: String,
     /// The host names whose subdomains name buckets, in lower case.
     pub hosts: Vec<String>,
+    /// The host names of S3, in lower case.
+    pub s3_hosts: Vec<String>,
     /// The networks of the proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
     /// The sites that are installed servers. Only these change while the service runs.
@@ -77,6 +81,10 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let supervisor = given.finish()?; // An unexpected descriptor is an error.
 
+    coalescing::KNOWN_HOSTS.get_or_init(|| KnownHosts {
+        s3: settings.s3_hosts,
+        sites: settings.hosts.clone(),
+    });
     let shared = worker::Settings {
         region: settings.region,
         hosts: settings.hosts,

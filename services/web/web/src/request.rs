@@ -65,6 +65,10 @@ impl Handler for Web {
         answer
     }
 
+    async fn serves_host(self, worker: &Worker, host: &str) -> bool {
+        crate::coalescing::is_own_site(worker, host).await
+    }
+
     fn tick(self, _: &Rc<Worker>) {
         Server::refresh();
     }

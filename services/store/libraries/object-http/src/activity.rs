@@ -42,6 +42,8 @@ pub(crate) enum Phase {
     Upgraded,
     /// An upgraded connection that is closed in one direction.
     HalfClosed,
+    /// An HTTP/2 connection without requests. It holds no active slot, and cannot park.
+    AwaitingStreams,
 }
 
 /// An instruction to a connection. A later variant overrides an earlier one.
@@ -111,6 +113,11 @@ impl Activity {
         self.since_s.get()
     }
 
+    /// The current time, in seconds since the thread started.
+    pub(crate) fn now_s(&self) -> u64 {
+        self.shared.seconds.get()
+    }
+
     /// Bytes have arrived. On an idle connection this starts a request and its header timeout.
     pub fn on_read(&self) {
         if self.phase.get() == Phase::Idle {
@@ -174,6 +181,11 @@ impl Activity {
         self.phase.get() == Phase::Idle
     }
 
+    /// Whether the connection is not parked and has no request, so that closing it loses nothing.
+    pub(crate) fn is_evictable(&self) -> bool {
+        matches!(self.phase.get(), Phase::Idle | Phase::AwaitingStreams)
+    }
+
     /// Waits for an instruction.
     pub async fn next_instruction(&self) -> Instruction {
         loop {
@@ -217,7 +229,7 @@ impl Activity {
             .is_some_and(|since_s| now_s.saturating_sub(since_s) > self.write_timeout_s());
         stalled
             || match self.phase.get() {
-                Phase::Idle | Phase::Parked => for_s > IDLE_TIMEOUT_S,
+                Phase::Idle | Phase::Parked | Phase::AwaitingStreams => for_s > IDLE_TIMEOUT_S,
                 Phase::Headers if self.shared.waiting.get() > 0 => for_s > BUSY_HEAD_TIMEOUT_S,
                 Phase::Headers | Phase::Waiting => for_s > HEAD_TIMEOUT_S,
                 Phase::HalfClosed => for_s > PROXIED_TIMEOUT_S,

@@ -132,6 +132,10 @@ impl AnswerBody {
         self.reservation = Some(Box::new(reservation));
     }
 
+    pub(crate) fn take_reservation(&mut self) -> Option<Box<dyn Any>> {
+        self.reservation.take()
+    }
+
     /// Holds a share of the thread's memory budget until the body is sent.
     pub fn holding(mut self, share: Share) -> Self {
         self.share = Some(share);

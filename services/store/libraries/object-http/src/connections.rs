@@ -167,7 +167,9 @@ impl Connections {
             return true;
         }
         let mut active = self.active.borrow_mut();
-        let idle = active.iter().filter(|(_, activity)| activity.is_idle());
+        let idle = active
+            .iter()
+            .filter(|(_, activity)| activity.is_evictable());
         let longest = idle.min_by_key(|(number, activity)| (activity.since_s(), **number));
         let longest = longest.map(|(number, _)| *number);
         let longest = longest.and_then(|number| active.remove(&number));
@@ -225,6 +227,21 @@ impl Connections {
         self.parked_count.set(0);
     }
 
+    /// Waits for an active slot.
+    pub(crate) async fn slot(self: &Rc<Self>) -> Option<ActiveSlot> {
+        let permit = match self.slots.clone().try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) => {
+                let _waiting = self.wait();
+                self.slots.clone().acquire_owned().await.ok()?
+            }
+        };
+        Some(ActiveSlot {
+            table: self.clone(),
+            permit: Some(permit),
+        })
+    }
+
     /// Registers a connection as waiting for a slot. The first waiter parks all connections that
     /// are idle now; connections that become idle later park themselves.
     fn wait(&self) -> WaitingConnection {
@@ -250,24 +267,25 @@ impl Entry {
     /// request has a time limit. A connection that waits too long is closed, like one whose request
     /// does not arrive.
     pub async fn activate(&self) -> Option<ActiveSlot> {
+        self.unpark(Phase::Waiting);
+        let slot = self.table.slot().await?;
+        self.activity.enter(Phase::Idle);
+        Some(slot)
+    }
+
+    /// Begins HTTP/2. The connection never parks again, and its requests take their own slots.
+    pub(crate) fn multiplex(&self) {
+        self.unpark(Phase::AwaitingStreams);
+        self.table.parked_count.update(|count| count + 1); // it frees its buffers when it ends
+    }
+
+    fn unpark(&self, phase: Phase) {
         let key = (self.activity.since_s(), self.number);
         // An evicted connection is in neither list, and its instruction to close is pending.
         if let Some(activity) = self.table.parked.borrow_mut().remove(&key) {
             self.table.active.borrow_mut().insert(self.number, activity);
         }
-        self.activity.enter(Phase::Waiting);
-        let permit = match self.table.slots.clone().try_acquire_owned() {
-            Ok(permit) => permit,
-            Err(_) => {
-                let _waiting = self.table.wait();
-                self.table.slots.clone().acquire_owned().await.ok()?
-            }
-        };
-        self.activity.enter(Phase::Idle);
-        Some(ActiveSlot {
-            table: self.table.clone(),
-            permit: Some(permit),
-        })
+        self.activity.enter(phase);
     }
 
     /// Releases the slot for good, because the connection carries no more requests.

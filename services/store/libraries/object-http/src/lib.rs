@@ -24,6 +24,7 @@ pub mod cors;
 pub mod credentials;
 pub mod encryption;
 pub mod find_object;
+mod http2;
 mod interim;
 mod lending;
 pub mod limits;

@@ -170,14 +170,50 @@ const _: () = assert!(
 /// Memory in KiB for the buffers of a connection to an installed server. A download that the
 /// client does not read can take more.
 const UPSTREAM_KIB: usize = 48;
+/// While this many HTTP/2 connections are open, `https` offers new clients only HTTP/1.1.
+pub const HTTP2_OFFERED_MAX: usize = 2_000;
+/// The maximum number of HTTP/2 connections. It adds the handshakes in progress, and the clients of
+/// `http3`.
+pub const HTTP2_CONNECTIONS_MAX: usize = HTTP2_OFFERED_MAX + 2_000;
+/// Memory of an HTTP/2 connection in KiB, without its window: the buffers for frames and TLS, a
+/// batch before and after encryption, the tables of HPACK, and an incomplete head.
+const HTTP2_KIB: usize = 192;
+/// The frames that an HTTP/2 connection collects for one write, in bytes.
+pub const BATCH_BYTES: usize = 32 * 1024;
+/// The bytes of request bodies that an HTTP/2 connection accepts before they are read.
+pub const WINDOW_BYTES: u32 = 128 * 1024;
+/// The window of the first [`LARGE_WINDOWS_MAX`] connections. It allows an upload of 10 MB/s at a
+/// round trip of 50 ms.
+pub const LARGE_WINDOW_BYTES: u32 = 1024 * 1024;
+/// The number of connections that get large windows.
+pub const LARGE_WINDOWS_MAX: usize = 256;
+/// The maximum number of open streams on a connection; RFC 9113, 6.5.2, recommends at least this.
+pub const STREAMS_MAX: u32 = 100;
+/// The streams of a connection that are served at a time, not counting those that last long.
+pub const TURNS_MAX: usize = 16;
+/// A stream whose response has not begun after this time no longer counts towards [`TURNS_MAX`].
+pub const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Memory for the streams of one connection that wait to be served, in bytes.
+pub const QUEUED_BYTES_MAX: usize = 1024 * 1024;
+/// Memory for the waiting streams of all connections, in bytes.
+pub const QUEUED_TOTAL_BYTES_MAX: usize = 128 * QUEUED_BYTES_MAX;
+/// A stream reads a file in pieces of this size. It holds two, in place of the buffers of HTTP/1.1.
+pub const STREAM_PIECE_BYTES: usize = 32 * 1024;
+/// A connection is closed once this many more of its streams were cancelled than answered (rapid
+/// reset, CVE-2023-44487).
+pub const CANCELLED_MAX: usize = 5 * STREAMS_MAX as usize;
 /// `memory_mb` in the manifest of `web`.
-const PROXY_MEMORY_KIB: usize = 2048 * 1024;
+const PROXY_MEMORY_KIB: usize = 3840 * 1024;
 const _: () = assert!(
     MEMORY_KIB
         + (PROXY_FILES_MAX - FILES) * PARKED_KIB
         + ConnectionLimits::EXTENDED.proxied_max() * (ACTIVE_KIB + TLS_KIB + UPSTREAM_KIB)
+        + HTTP2_CONNECTIONS_MAX * (HTTP2_KIB + WINDOW_BYTES as usize / 1024)
+        + LARGE_WINDOWS_MAX * LARGE_WINDOW_BYTES as usize / 1024
+        + QUEUED_TOTAL_BYTES_MAX / 1024
+        + ACTIVE_MAX * 2 * STREAM_PIECE_BYTES / 1024
         <= PROXY_MEMORY_KIB,
-    "memory also covers the additional slot of each proxied request"
+    "memory also covers the additional slot of each proxied request, and HTTP/2"
 );
 /// How long a request waits for its share of [`BUDGET_KIB`] before it gets `SlowDown`.
 pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(10);

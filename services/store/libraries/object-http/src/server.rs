@@ -7,6 +7,7 @@ use crate::body::client_stream::ClientStream;
 use crate::body::socket::Socket;
 use crate::client::Peer;
 use crate::connections::{Connections, Entry};
+use crate::http2;
 use crate::interim;
 use crate::lending::{Lending, Loan, Partner};
 use crate::limits::{
@@ -19,6 +20,7 @@ use http::Request as HttpRequest;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use protocol::clients::Http2Client;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -44,6 +46,12 @@ pub trait Handler: Copy + Send + 'static {
         request_id: &str,
     ) -> impl Future<Output = Answer>;
 
+    /// Whether the service answers for `host` on an HTTP/2 connection that was routed for another
+    /// host.
+    fn serves_host(self, _worker: &Worker, _host: &str) -> impl Future<Output = bool> {
+        std::future::ready(false)
+    }
+
     /// Called once a second on each thread.
     fn tick(self, _worker: &Rc<Worker>) {}
 
@@ -58,6 +66,8 @@ pub(crate) struct AcceptedConnection {
     stream: ClientStream<StdTcpStream>,
     /// The remote peer.
     peer: Peer,
+    /// `None` for HTTP/1.1.
+    http2: Option<Http2Client>,
     load: Load,
     /// `None` if the connection is being sent to its owning thread.
     loan: Option<Loan>,
@@ -78,12 +88,14 @@ impl AcceptedConnection {
     pub(crate) fn new(
         stream: ClientStream<StdTcpStream>,
         peer: Peer,
+        http2: Option<Http2Client>,
         load: &Arc<AtomicUsize>,
     ) -> Self {
         load.fetch_add(1, Ordering::Relaxed);
         Self {
             stream,
             peer,
+            http2,
             load: Load(load.clone()),
             loan: None,
         }
@@ -108,6 +120,7 @@ pub(crate) async fn serve<H: Handler>(
     while let Some(AcceptedConnection {
         stream,
         peer,
+        http2,
         load,
         loan,
     }) = accepted.recv().await
@@ -120,6 +133,19 @@ pub(crate) async fn serve<H: Handler>(
         let Ok(stream) = stream.register() else {
             continue;
         };
+        if let Some(client) = http2 {
+            let connection = http2::Connection {
+                worker: worker.clone(),
+                handler,
+                peer,
+                client,
+            };
+            tokio::task::spawn_local(async move {
+                connection.serve(&entry, stream).await;
+                drop(load);
+            });
+            continue;
+        }
         tokio::task::spawn_local(connection(
             worker.clone(),
             entry,
@@ -181,6 +207,7 @@ async fn connection<H: Handler>(
             queue_slot.send(AcceptedConnection {
                 stream,
                 peer,
+                http2: None,
                 load,
                 loan,
             });
@@ -304,7 +331,7 @@ async fn upgraded(worker: &Worker, entry: &Entry, stream: ClientStream, upgrade:
 /// Closes a connection so that the client receives the last response. If unread bytes remain when a
 /// socket is closed, the kernel sends a reset, after which the client's kernel may discard the
 /// response. So the rest of a refused body is read first, within limits.
-async fn linger(mut stream: ClientStream) {
+pub(crate) async fn linger(mut stream: ClientStream) {
     if stream.shutdown().await.is_err() {
         return;
     }

@@ -10,6 +10,7 @@ use crate::body::client_stream::ClientStream;
 use crate::body::file_range::Placeholders;
 use crate::client::Peer;
 use crate::connections::Connections;
+use crate::http2;
 use crate::lending::Partner;
 use crate::limits::{
     BUDGET_KIB, CACHED_KIB, ConnectionLimits, FILES_PER_CONNECTION, FREED_KIB, HANDED_OVER_MAX,
@@ -21,7 +22,7 @@ use crate::traffic::TrafficLog;
 use crate::worker::{Memory, Settings, Shared, Worker};
 use protocol::Channel;
 use protocol::bus::Accept;
-use protocol::clients::{Clients, Handover};
+use protocol::clients::{AltSvc, Clients, Handover, Http2Client, Taken};
 use protocol::tls::SessionKeys;
 use protocol::traffic::{Traffic, TrafficAnswer, TrafficCall};
 use runtime::{Bus, Conversations, Given, Serve, Supervisor, event_loop};
@@ -61,7 +62,7 @@ pub struct ThreadPool {
     /// The connection limits of all threads together.
     limits: ConnectionLimits,
     runtime: Runtime,
-    traffic: TrafficLog,
+    shared: Shared,
     handles: Vec<ThreadHandle>,
     /// The main thread's ends of the serving threads' bus relay channels.
     buses: Vec<Channel>,
@@ -111,12 +112,13 @@ impl ThreadPool {
         let shared = Shared {
             newest_revision: Arc::default(),
             traffic: TrafficLog::default(),
+            http3_services: Arc::default(),
         };
         let mut pool = Self {
             started,
             limits,
             runtime: event_loop().map_err(system("event loop"))?,
-            traffic: shared.traffic.clone(),
+            shared: shared.clone(),
             handles: Vec::new(),
             buses: Vec::new(),
             ended,
@@ -192,7 +194,7 @@ impl ThreadPool {
             runtime,
             handles,
             buses,
-            traffic,
+            shared,
             mut ended,
         } = self;
         LocalSet::new().block_on(&runtime, async move {
@@ -201,7 +203,7 @@ impl ThreadPool {
             let count = handles.len();
             let threads = Rc::new(Threads {
                 handles: RefCell::new(handles),
-                traffic,
+                shared,
             });
             let mut bus_gone = std::pin::pin!(relay::relay(bus, buses));
             let connections = limits.connections;
@@ -211,8 +213,9 @@ impl ThreadPool {
                 let last_s = threads.last_tick_s();
                 last_s.is_some_and(|last_s| now_s.saturating_sub(last_s) <= WATCHDOG_TIMEOUT_S)
             };
-            let served =
-                Conversations::of::<Clients, _>(threads.clone()).and::<Traffic, _>(threads.clone());
+            let served = Conversations::of::<Clients, _>(threads.clone())
+                .and::<Traffic, _>(threads.clone())
+                .and::<AltSvc, _>(threads.clone());
             tokio::select! {
                 never = distribute(listener.as_ref(), &threads) => match never {},
                 ended = runtime::answer_door(door, served) => match ended? {},
@@ -235,7 +238,7 @@ impl ThreadPool {
 struct Threads {
     /// Empty once the service stops.
     handles: RefCell<Vec<ThreadHandle>>,
-    traffic: TrafficLog,
+    shared: Shared,
 }
 
 impl Threads {
@@ -255,14 +258,20 @@ impl Threads {
 
     /// Hands a connection to the least loaded thread. If that thread is slow to take over
     /// connections, further clients wait.
-    async fn take(&self, socket: StdTcpStream, keys: Option<SessionKeys>, peer: Peer) {
+    async fn take(
+        &self,
+        socket: StdTcpStream,
+        keys: Option<SessionKeys>,
+        peer: Peer,
+        http2: Option<Http2Client>,
+    ) {
         let Some(stream) = ClientStream::new(socket, keys.as_ref()) else {
             return;
         };
         let load = |handle: &&ThreadHandle| handle.status.load.load(Ordering::Relaxed);
         let chosen = self.handles.borrow().iter().min_by_key(load).map(|handle| {
             let load = &handle.status.load;
-            let connection = server::AcceptedConnection::new(stream, peer, load);
+            let connection = server::AcceptedConnection::new(stream, peer, http2, load);
             (handle.sockets.clone(), connection)
         });
         if let Some((sockets, connection)) = chosen {
@@ -279,17 +288,38 @@ impl Serve<Clients> for Threads {
     async fn answer(
         &self,
         _: &(),
-        Handover { client, keys }: Handover,
+        Handover {
+            client,
+            keys,
+            http2,
+        }: Handover,
         mut descriptors: Vec<OwnedFd>,
-    ) -> ((), Vec<OwnedFd>) {
+    ) -> (Taken, Vec<OwnedFd>) {
         if let Some(socket) = descriptors.pop() {
             let peer = Peer {
                 address: client,
                 uses_tls: true,
             };
-            self.take(socket.into(), keys, peer).await;
+            self.take(socket.into(), keys, peer, http2).await;
         }
+        let has_room_for_http2 = http2::has_room();
+        (Taken { has_room_for_http2 }, Vec::new())
+    }
+}
+
+impl Serve<AltSvc> for Threads {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {
+        self.shared.http3_services.fetch_add(1, Ordering::Relaxed);
+    }
+
+    async fn answer(&self, _: &(), (): (), _: Vec<OwnedFd>) -> ((), Vec<OwnedFd>) {
         ((), Vec::new())
+    }
+
+    fn disconnected(&self, _: &()) {
+        self.shared.http3_services.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -309,10 +339,10 @@ impl Serve<Traffic> for Threads {
                 let load =
                     |handle: &ThreadHandle| handle.status.load.load(Ordering::Relaxed) as u64;
                 let connections = self.handles.borrow().iter().map(load).sum();
-                TrafficAnswer::Counts(self.traffic.counts(connections))
+                TrafficAnswer::Counts(self.shared.traffic.counts(connections))
             }
             TrafficCall::Requests(filter) => {
-                TrafficAnswer::Requests(self.traffic.requests(&filter))
+                TrafficAnswer::Requests(self.shared.traffic.requests(&filter))
             }
         };
         (answer, Vec::new())
@@ -342,7 +372,7 @@ async fn distribute(listener: Option<&TcpListener>, threads: &Threads) -> std::c
             address: peer.ip(),
             uses_tls: false,
         };
-        threads.take(socket, None, peer).await;
+        threads.take(socket, None, peer, None).await;
     }
 }
 

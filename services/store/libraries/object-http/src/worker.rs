@@ -14,7 +14,7 @@ use runtime::Bus;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 /// The settings that all threads use.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +44,8 @@ pub struct Shared {
     /// The newest revision of keys and buckets that any thread has seen.
     pub(crate) newest_revision: Arc<AtomicU64>,
     pub(crate) traffic: TrafficLog,
+    /// The number of connected services that serve HTTP/3 for this one.
+    pub(crate) http3_services: Arc<AtomicUsize>,
 }
 
 /// A thread's share of the process's memory.
@@ -83,6 +85,8 @@ pub struct Worker {
     pub placeholders: Rc<Placeholders>,
     /// The memory budget for requests.
     pub budget: Budget,
+    /// See [`Shared::http3_services`].
+    pub(crate) http3_services: Arc<AtomicUsize>,
     /// Combined with `requests` to generate request ids. Secret, so that nobody can guess them.
     seed: u64,
     requests: Cell<u64>,
@@ -118,6 +122,7 @@ impl Worker {
             connections,
             placeholders,
             budget: Budget::new(memory.budget_kib),
+            http3_services: shared.http3_services,
             seed,
             requests: Cell::new(0),
         })

@@ -21,6 +21,8 @@ use tokio::net::TcpStream;
 
 /// The read size: one full record.
 const READ_BYTES: usize = PLAIN_BYTES_MAX + 512;
+/// An upper bound on the bytes that encryption adds to a record.
+const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// One accepted connection. With a `std` socket, it is not tied to any thread's event loop.
 pub struct ClientStream<S = TcpStream> {
@@ -39,7 +41,7 @@ pub(super) struct Tls {
     received: Vec<u8>,
     /// The client has closed its write side.
     has_ended: bool,
-    /// Encrypted and not sent: at most one record and a close_notify.
+    /// Encrypted and not sent: the records of one write, and a close_notify.
     sealed: Vec<u8>,
     /// How many bytes of `sealed` have been sent.
     sent: usize,
@@ -138,11 +140,14 @@ impl ClientStream {
         self.tcp.read(buffer).await
     }
 
-    /// Encrypts `plain` as one record and queues it for [`Self::poll_send`].
+    /// Encrypts `plain` and queues its records for [`Self::poll_send`].
     pub(super) fn seal(&mut self, plain: &[u8]) -> io::Result<()> {
         match &mut self.tls {
             None => Ok(()),
             Some(tls) => {
+                let records = plain.len().div_ceil(PLAIN_BYTES_MAX);
+                let sealed_bytes = plain.len() + records * RECORD_OVERHEAD_BYTES;
+                tls.sealed.reserve_exact(sealed_bytes);
                 let sealed = tls.sealer.seal(plain, &mut tls.sealed);
                 sealed.map_err(io::Error::other)
             }

@@ -10,7 +10,7 @@
 //! is too short or the disk cannot read it, the range continues in a replacement file, once.
 
 use crate::sys::Reservation;
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use protocol::block::BLOCK_BYTES_MAX;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
@@ -19,7 +19,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 /// Addresses per slot.
 const SLOT_BYTES: usize = BLOCK_BYTES_MAX as usize;
@@ -222,6 +222,24 @@ impl FileRange {
             to,
         })
     }
+
+    /// Reads and consumes at most `bytes_max` of the range, from the replacement if necessary.
+    pub(crate) fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes_max: usize,
+    ) -> Poll<io::Result<Bytes>> {
+        let (files, rest) = (&self.placeholders, self.chunk());
+        let (slice, mut bytes) = (rest.get(..bytes_max).unwrap_or(rest), Vec::new());
+        while let Some(Err(error)) = files.read(slice, &mut bytes) {
+            let is_unreadable = error.kind() == io::ErrorKind::UnexpectedEof;
+            if !is_unreadable || !ready!(files.poll_replacement(slice, context)) {
+                return Poll::Ready(Err(error));
+            }
+        }
+        self.advance(bytes.len());
+        Poll::Ready(Ok(bytes.into()))
+    }
 }
 
 impl Drop for FileRange {
@@ -326,6 +344,18 @@ mod tests {
         theirs.read_to_string(&mut received).unwrap();
         assert_eq!(received, "23456");
         assert_eq!(poll(&range), Poll::Ready(false), "only once");
+    }
+
+    #[test]
+    fn reading_continues_in_the_replacement() {
+        let placeholders = Placeholders::new(1).unwrap();
+        let other: ReplacementSource = Box::new(|| Box::pin(async { Some(file_of(b"0123456")) }));
+        let mut range = FileRange::new(&placeholders, file_of(b"0123"), (1, 8), other).unwrap();
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        for expected in [Some("12"), Some("3"), Some("45"), Some("6"), None] {
+            let read = range.poll_read(&mut context, 2).map(Result::ok);
+            assert_eq!(read, Poll::Ready(expected.map(Bytes::from)));
+        }
     }
 
     #[test]

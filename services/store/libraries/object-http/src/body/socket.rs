@@ -90,11 +90,29 @@ impl Socket {
         slices: &[IoSlice<'_>],
     ) -> io::Result<usize> {
         let plain = record_plaintext(&self.placeholders, slices)?;
-        self.stream.seal(&plain)?;
+        self.write_sealed(context, &plain)
+    }
+
+    fn write_sealed(&mut self, context: &mut Context<'_>, plain: &[u8]) -> io::Result<usize> {
+        self.stream.seal(plain)?;
         match self.poll_send(context) {
             Poll::Ready(Err(error)) => Err(error),
             _ => Ok(plain.len()),
         }
+    }
+
+    /// Like `poll_write`, but encrypts all of `bytes` for one system call. They must not be a
+    /// placeholder.
+    pub(crate) fn poll_write_records(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.stream.tls.is_none() {
+            return hyper::rt::Write::poll_write(Pin::new(self), context, bytes);
+        }
+        ready!(self.poll_send(context))?;
+        Poll::Ready(self.write_sealed(context, bytes))
     }
 
     /// Sends the rest of an interim response.

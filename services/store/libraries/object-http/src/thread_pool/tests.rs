@@ -39,7 +39,7 @@ impl Pool {
         let mut pool = ThreadPool::start_with(count, limits, &settings, Names).unwrap();
         let threads = Threads {
             handles: RefCell::new(std::mem::take(&mut pool.handles)),
-            traffic: pool.traffic.clone(),
+            shared: pool.shared.clone(),
         };
         Self {
             pool,
@@ -61,7 +61,7 @@ impl Pool {
                 address: address.ip(),
                 uses_tls: false,
             };
-            let taken = self.threads.take(theirs, None, peer);
+            let taken = self.threads.take(theirs, None, peer, None);
             self.pool.runtime.block_on(taken);
             Client(BufReader::new(ours))
         })

@@ -1,0 +1,118 @@
+"""Clients that send several requests at a time on one connection."""
+
+import ssl
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+import h2.config
+import h2.connection
+import h2.events
+import h2.exceptions
+
+from browser import connect
+
+
+@dataclass
+class Response:
+    status: int = 0
+    headers: dict = field(default_factory=dict)
+    body: bytearray = field(default_factory=bytearray)
+    has_ended: bool = False
+    is_reset: bool = False
+
+    def begin(self, headers):
+        self.headers = {name.decode(): value.decode() for name, value in headers}
+        self.status = int(self.headers[":status"])
+
+
+class Client:
+    """The part that does not depend on the version of HTTP."""
+
+    def __init__(self, port, host):
+        self.port, self.host = port, host
+        self.responses, self.is_closed = defaultdict(Response), False
+
+    def head(self, path, method="GET", host=None, headers=()):
+        authority = f"{host or self.host}:{self.port}"
+        all = [(":method", method), (":scheme", "https"), (":authority", authority), (":path", path), *headers]
+        return [(name.encode(), value.encode()) for name, value in all]
+
+    def wait(self, condition):
+        while not condition():
+            if self.is_closed:
+                raise ConnectionError("the server has closed the connection")
+            self.receive()
+
+    def response(self, stream):
+        response = self.responses[stream]
+        self.wait(lambda: response.has_ended or response.is_reset)
+        return response
+
+    def fetch(self, path="/", body=b"", **head):
+        return self.response(self.send(path, body, **head))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+
+class Http2(Client):
+    def __init__(self, port, host, root):
+        super().__init__(port, host)
+        context = ssl.create_default_context(cafile=str(root))
+        context.set_alpn_protocols(["http/1.1", "h2"])
+        self.socket = connect(port, host, context)
+        assert self.socket.selected_alpn_protocol() == "h2"
+        self.http = h2.connection.H2Connection(h2.config.H2Configuration(validate_outbound_headers=False))
+        self.http.initiate_connection()
+        self.http.increment_flow_control_window(1 << 30)
+        self.unread = set()
+        """The streams whose windows stay closed."""
+
+    def send(self, path, body=b"", **head):
+        stream, rest = self.http.get_next_available_stream_id(), memoryview(body)
+        self.http.send_headers(stream, self.head(path, **head), end_stream=not body)
+        while rest:
+            self.wait(lambda: self.http.local_flow_control_window(stream))
+            size = min(self.http.local_flow_control_window(stream), self.http.max_outbound_frame_size)
+            self.http.send_data(stream, bytes(rest[:size]), end_stream=len(rest) <= size)
+            rest = rest[size:]
+        self.flush()
+        return stream
+
+    def cancel(self, stream):
+        self.http.reset_stream(stream)
+        self.flush()
+
+    def flush(self):
+        self.socket.sendall(self.http.data_to_send())
+
+    def receive(self):
+        self.flush()
+        received = self.socket.recv(1 << 16)
+        self.is_closed = not received
+        try:
+            events = self.http.receive_data(received)
+        except h2.exceptions.ProtocolError as error:
+            if self.http.state_machine.state != h2.connection.ConnectionState.CLOSED or "RECV_PING" not in str(error):
+                raise
+            events, self.is_closed = [], True  # The library refuses the PING that follows GOAWAY.
+        for event in events:
+            match event:
+                case h2.events.ResponseReceived():
+                    self.responses[event.stream_id].begin(event.headers)
+                case h2.events.DataReceived():
+                    self.responses[event.stream_id].body += event.data
+                    if event.stream_id not in self.unread:
+                        self.http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+                case h2.events.StreamEnded():
+                    self.responses[event.stream_id].has_ended = True
+                case h2.events.StreamReset():
+                    self.responses[event.stream_id].is_reset = True
+                case h2.events.ConnectionTerminated():
+                    self.is_closed = True
+
+    def close(self):
+        self.socket.close()

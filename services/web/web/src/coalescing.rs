@@ -1,0 +1,34 @@
+//! Decides whether this service answers for a host that the connection was not routed for.
+//!
+//! With HTTP/2, a browser reuses a connection for every host of its certificate. Such a host may
+//! belong to S3 or to another node. Status 421 makes the browser open a connection for it.
+
+use crate::proxy::Server;
+use object_http::worker::Worker;
+use protocol::bucket_settings::{SettingKind, SettingKinds};
+use s3_wire::hosts::{HostService, KnownHosts};
+use s3_wire::names::check_bucket_name;
+use std::sync::OnceLock;
+
+/// The host names by which `https` routes.
+pub(crate) static KNOWN_HOSTS: OnceLock<KnownHosts> = OnceLock::new();
+
+/// Whether `host` is a site of this node. An outdated `false` only costs a new connection.
+pub(crate) async fn is_own_site(worker: &Worker, host: &str) -> bool {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let Some(HostService::Site(site)) = KNOWN_HOSTS.get().map(|known| known.service_of(&host))
+    else {
+        return false;
+    };
+    if Server::find(&site).is_some() {
+        return true;
+    }
+    if check_bucket_name(&site).is_err() {
+        return false;
+    }
+    let is_site =
+        |kinds: SettingKinds| kinds.has(SettingKind::Website) || kinds.has(SettingKind::Functions);
+    let cached = worker.credentials.cached(None, Some(&site));
+    cached.is_some_and(|bucket| is_site(bucket.kinds))
+        || (worker.authorize(None, Some(&site)).await).is_ok_and(|bucket| is_site(bucket.kinds))
+}
