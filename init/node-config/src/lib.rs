@@ -127,6 +127,8 @@ pub struct S3 {
     pub listen: Option<SocketAddr>,
     /// The S3 region.
     pub region: Option<String>,
+    /// Further regions that clients may sign for; `*` stands for all.
+    pub other_regions: Option<Vec<String>>,
     /// Host names for virtual-host style requests (`BUCKET.HOST`).
     pub hosts: Option<Vec<String>>,
     /// Who owns the objects of new buckets.
@@ -188,6 +190,8 @@ impl NodeConfig {
         let s3 = |ip: IpAddr, hosts: &[&str]| S3 {
             listen: Some(SocketAddr::new(ip, 3900)),
             region: Some("us-east-1".into()),
+            // The regions of Garage and of Cloudflare R2.
+            other_regions: Some(vec!["garage".into(), "auto".into()]),
             hosts: Some(hosts.iter().map(|host| (*host).to_owned()).collect()),
             ..S3::default()
         };
@@ -233,6 +237,7 @@ impl NodeConfig {
             s3: S3 {
                 listen: overrides.s3.listen.or(self.s3.listen),
                 region: overrides.s3.region.or(self.s3.region),
+                other_regions: overrides.s3.other_regions.or(self.s3.other_regions),
                 hosts: overrides.s3.hosts.or(self.s3.hosts),
                 object_ownership: overrides.s3.object_ownership.or(self.s3.object_ownership),
                 access_key: overrides.s3.access_key.or(self.s3.access_key),
@@ -442,6 +447,11 @@ impl S3 {
                 "region",
                 format!("region {region:?}: expected letters, digits and '-'"),
             );
+        }
+        let mut others = self.other_regions.iter().flatten();
+        if let Some(region) = others.find(|region| *region != "*" && !is_region(region)) {
+            let message = format!("region {region:?}: expected letters, digits and '-', or *");
+            return violation("other_regions", message);
         }
         let mut hosts = self.hosts.iter().flatten();
         if let Some(host) = hosts.find(|host| !is_host(host)) {

@@ -35,7 +35,16 @@ pub(crate) fn field<'a>(fields: &'a Value, name: &str) -> &'a str {
 
 /// Runs a command on the node, and returns its JSON output.
 pub(crate) fn query(data: &Path, args: &[&str]) -> Result<Value, String> {
-    let (status, text) = control::call(data, args, true, None)?;
+    query_with(data, args, None)
+}
+
+/// Like [`query`], for a command that can have an input.
+pub(crate) fn query_with(
+    data: &Path,
+    args: &[impl AsRef<str>],
+    input: Option<String>,
+) -> Result<Value, String> {
+    let (status, text) = control::call(data, args, true, input)?;
     let fields = serde_json::from_str(&text).ok().filter(|_| status == 0);
     fields.ok_or_else(|| text.trim_end().trim_start_matches("trousseau: ").into())
 }

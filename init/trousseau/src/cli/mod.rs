@@ -9,6 +9,7 @@ mod exec;
 mod function;
 mod image;
 mod install;
+mod key_import;
 mod logs;
 mod manual;
 mod new;
@@ -200,6 +201,9 @@ fn dispatch(
     let (data, json) = (shared.data.as_path(), shared.json);
     let send_to_node = || Ok(control::run(data, cli_args, json)?);
     let Ok(command) = Command::from_arg_matches(&parsed.matches) else {
+        if let Some(options) = key_import::options(&parsed.matches) {
+            return key_import::run(&options, shared, cli_args);
+        }
         return match parsed.matches.subcommand_matches("logs") {
             Some(logs) if logs.get_flag("follow") => Ok(logs::follow(data, cli_args, json)),
             _ => send_to_node(),

@@ -117,6 +117,7 @@ pub(super) fn metadata(facts: &Facts<'_>) -> metadata::Settings {
 pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Settings {
     s3_frontend::Settings {
         region: region(node),
+        other_regions: node.s3.other_regions.clone().unwrap_or_default(),
         hosts: lowercase(&s3_hosts(node)),
         trusted_proxies: node.trusted_proxies.iter().map(|one| one.0).collect(),
         ownership: match node.s3.object_ownership.unwrap_or_default() {

@@ -36,6 +36,8 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 pub struct Settings {
     /// The region for which requests are signed.
     pub region: String,
+    /// Further regions that clients may sign for; `*` stands for all.
+    pub other_regions: Vec<String>,
     /// The base domains for virtual-hosted-style requests, in lower case.
     pub hosts: Vec<String>,
     /// The networks of the proxies whose `X-Forwarded-*` headers are trusted.
@@ -61,6 +63,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let webhooks = Vec::leak(settings.webhooks);
     let shared = worker::Settings {
         region: settings.region,
+        other_regions: settings.other_regions,
         hosts: settings.hosts,
         trusted_proxies: settings.trusted_proxies,
         scopes: Scopes {

@@ -87,6 +87,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     });
     let shared = worker::Settings {
         region: settings.region,
+        other_regions: Vec::new(),
         hosts: settings.hosts,
         trusted_proxies: settings.trusted_proxies,
         scopes: Scopes {

@@ -66,8 +66,8 @@ impl Authentication<'_> {
     /// Verifies the signature and returns the checks that the body needs.
     fn verify(&self, authorized: &Authorized, parsed: &ParsedRequest) -> Result<Verified, S3Error> {
         let worker = &parsed.worker;
-        let key = |date: &str| {
-            let key = authorized.signing_key(date, &worker.region);
+        let key = |date: &str, region: &str| {
+            let key = authorized.signing_key(date, region);
             key.ok_or_else(|| S3Error::from(ErrorCode::InvalidAccessKeyId))
         };
         // Version 2 signs with the secret itself.
@@ -81,13 +81,11 @@ impl Authentication<'_> {
         };
         match self {
             Self::Anonymous(payload) => Ok(verified(*payload)),
-            Self::Signed(signed) => sigv4::verify(
-                signed,
-                &parsed.signed_view(),
-                &key(signed.scope_date())?,
-                &worker.region,
-                worker.now_s(),
-            ),
+            Self::Signed(signed) => {
+                let region = expected_region(worker, signed.region());
+                let key = key(signed.scope_date(), region)?;
+                sigv4::verify(signed, &parsed.signed_view(), &key, region, worker.now_s())
+            }
             Self::SignedV2(signed, payload) => {
                 let host_bucket = parsed.host_bucket.as_deref();
                 signed.verify(
@@ -99,7 +97,8 @@ impl Authentication<'_> {
                 Ok(verified(*payload))
             }
             Self::Form(form) => {
-                form.verify(&key(form.scope_date())?, &worker.region)?;
+                let region = expected_region(worker, form.region());
+                form.verify(&key(form.scope_date(), region)?, region)?;
                 Ok(verified(PayloadHash::Unsigned))
             }
             Self::FormV2(form) => {
@@ -108,6 +107,15 @@ impl Authentication<'_> {
             }
             Self::OnBehalf(_) => Ok(verified(PayloadHash::Unsigned)),
         }
+    }
+}
+
+/// The region for which a signature must be valid. If the client's own is not accepted, the error
+/// names the node's region, and SDKs sign again.
+fn expected_region<'a>(worker: &'a Worker, signed_for: &'a str) -> &'a str {
+    match worker.accepts_region(signed_for) {
+        true => signed_for,
+        false => &worker.region,
     }
 }
 

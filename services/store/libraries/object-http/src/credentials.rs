@@ -53,8 +53,8 @@ pub struct Authorized {
     lifecycle: OnceCell<Option<Rc<Lifecycle>>>,
     logging: OnceCell<Option<Rc<Logging>>>,
     website: OnceCell<Option<Rc<WebsiteConfiguration>>>,
-    /// The signing key last used, and its day: deriving one costs more than verifying a signature.
-    signing: RefCell<Option<(String, SigningKey)>>,
+    /// The signing key last used, with its day and region: deriving one costs more than verifying a signature.
+    signing: RefCell<Option<(String, String, SigningKey)>>,
 }
 
 impl Authorized {
@@ -63,10 +63,10 @@ impl Authorized {
         let secret = &self.key.as_ref()?.secret_key;
         let mut signing = self.signing.borrow_mut();
         Some(match signing.as_ref() {
-            Some((day, key)) if day == date => key.clone(),
+            Some((day, known, key)) if day == date && known == region => key.clone(),
             _ => {
                 let key = SigningKey::derive(secret, date, region);
-                *signing = Some((date.to_owned(), key.clone()));
+                *signing = Some((date.to_owned(), region.to_owned(), key.clone()));
                 key
             }
         })

@@ -21,6 +21,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 pub struct Settings {
     /// The region for which requests must be signed.
     pub region: String,
+    /// Further regions that clients may sign for; `*` stands for all.
+    pub other_regions: Vec<String>,
     /// Host names under which a bucket may be a subdomain; in lower case, without port.
     pub hosts: Vec<String>,
     /// The networks of the proxies that the operator trusts.
@@ -63,6 +65,8 @@ pub struct Memory {
 pub struct Worker {
     /// The region for which requests must be signed.
     pub region: String,
+    /// Further regions that clients may sign for; `*` stands for all.
+    pub other_regions: Vec<String>,
     /// Host names under which a bucket may be a subdomain.
     pub hosts: Vec<String>,
     /// The networks of the proxies that the operator trusts.
@@ -106,6 +110,7 @@ impl Worker {
     ) -> Rc<Self> {
         Rc::new(Self {
             region: settings.region,
+            other_regions: settings.other_regions,
             hosts: settings.hosts,
             trusted_proxies: settings.trusted_proxies,
             path_style_hosts: PathStyleHosts::default(),
@@ -126,6 +131,15 @@ impl Worker {
             seed,
             requests: Cell::new(0),
         })
+    }
+
+    /// Whether clients may use this name for the node's region.
+    pub fn accepts_region(&self, region: &str) -> bool {
+        region == self.region
+            || self
+                .other_regions
+                .iter()
+                .any(|other| other == region || other == "*")
     }
 
     /// [`Credentials::fetch`] over this thread's connection.

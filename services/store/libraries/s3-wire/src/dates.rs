@@ -115,7 +115,8 @@ pub fn parse_amz_date(text: &str) -> Option<u64> {
     unix_seconds(year, month, day, clock)
 }
 
-/// Parses `2009-10-12T17:50:30Z`; fractions of a second are dropped. UTC only.
+/// Parses `2009-10-12T17:50:30Z`, or the same with an offset such as `+02:00`. The seconds are
+/// optional, and their fractions are dropped.
 pub fn parse_iso8601(text: &str) -> Option<u64> {
     let mut cursor = Cursor(text);
     let year = cursor.digits(4)?;
@@ -123,18 +124,19 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
     let month = cursor.digits(2)?;
     cursor.literal("-")?;
     let day = cursor.digits(2)?;
-    cursor.literal("T")?;
-    let clock = cursor.clock()?;
-    if cursor.literal(".").is_some() {
-        let rest = cursor.0.trim_start_matches(|c: char| c.is_ascii_digit());
-        if rest.len() == cursor.0.len() {
-            return None;
+    cursor.one_of(&["T", "t"])?;
+    let hour = cursor.digits(2)?;
+    cursor.literal(":")?;
+    let (minute, mut second) = (cursor.digits(2)?, 0);
+    if cursor.literal(":").is_some() {
+        second = cursor.digits(2)?;
+        if cursor.literal(".").is_some() {
+            cursor.digits(1)?;
+            cursor.0 = cursor.0.trim_start_matches(|c: char| c.is_ascii_digit());
         }
-        cursor.0 = rest;
     }
-    cursor.literal("Z")?;
-    cursor.end()?;
-    unix_seconds(year, month, day, clock)
+    let offset_s = cursor.zone(&["Z", "z"])?;
+    unix_seconds(year, month, day, [hour, minute, second])?.checked_add_signed(-offset_s)
 }
 
 /// Like [`parse_iso8601`], but also accepts a date without a time, which means midnight.
@@ -150,7 +152,7 @@ pub fn parse_http_date(text: &str) -> Option<u64> {
         .or_else(|| asctime_date(text))
 }
 
-/// `Sun, 06 Nov 1994 08:49:37 GMT`.
+/// `Sun, 06 Nov 1994 08:49:37 GMT`. Clients such as s3cmd write the zone as an offset (RFC 5322).
 fn imf_fixdate(text: &str) -> Option<u64> {
     let mut cursor = Cursor(text);
     cursor.one_of(&DAYS)?;
@@ -162,9 +164,9 @@ fn imf_fixdate(text: &str) -> Option<u64> {
     let year = cursor.digits(4)?;
     cursor.literal(" ")?;
     let clock = cursor.clock()?;
-    cursor.literal(" GMT")?;
-    cursor.end()?;
-    unix_seconds(year, month, day, clock)
+    cursor.literal(" ")?;
+    let offset_s = cursor.zone(&["GMT", "UTC"])?;
+    unix_seconds(year, month, day, clock)?.checked_add_signed(-offset_s)
 }
 
 /// `Sunday, 06-Nov-94 08:49:37 GMT`. Two-digit years below 70 mean 20xx, because no date here is
@@ -254,6 +256,26 @@ impl Cursor<'_> {
         Some([hour, minute, self.digits(2)?])
     }
 
+    /// Reads the rest as a name of UTC, or as `+02:00`, `+0200` or `+02`. Returns the offset in
+    /// seconds.
+    fn zone(&mut self, utc_names: &[&str]) -> Option<i64> {
+        if utc_names.contains(&self.0) {
+            return Some(0);
+        }
+        let sign = if self.one_of(&["+", "-"])? == 0 {
+            1
+        } else {
+            -1
+        };
+        let (hours, mut minutes) = (self.digits(2)?, 0);
+        if self.end().is_none() {
+            self.literal(":");
+            minutes = self.digits(2)?;
+        }
+        self.end()?;
+        (hours < 24 && minutes < 60).then(|| sign * (hours * 3_600 + minutes * 60).cast_signed())
+    }
+
     fn end(&self) -> Option<()> {
         self.0.is_empty().then_some(())
     }
@@ -292,6 +314,36 @@ mod tests {
             Some(1_255_369_830)
         );
         assert_eq!(parse_iso8601("2009-10-12T17:50:30Z"), Some(1_255_369_830));
+    }
+
+    #[test]
+    fn offsets_are_converted_to_utc() {
+        for text in [
+            "2009-10-12T19:50:00+02:00",
+            "2009-10-12T19:50:00.123456789+0200",
+            "2009-10-12T19:50+02",
+            "2009-10-12T14:20:00-03:30",
+            "2009-10-13T07:50:00+14:00",
+            "2009-10-12t17:50:00z",
+        ] {
+            assert_eq!(parse_iso8601(text), Some(1_255_369_800), "{text}");
+        }
+        for zone in [
+            "", "+2", "+24:00", "+02:60", "+02:", "+02:00Z", "Z+02:00", " 02:00",
+        ] {
+            assert_eq!(
+                parse_iso8601(&format!("2009-10-12T17:50:00{zone}")),
+                None,
+                "{zone}"
+            );
+        }
+        assert_eq!(parse_iso8601("1970-01-01T00:00:00+02:00"), None);
+        for text in [
+            "Sun, 06 Nov 1994 08:49:37 +0000",
+            "Sun, 06 Nov 1994 09:49:37 +0100",
+        ] {
+            assert_eq!(parse_http_date(text), Some(784_111_777), "{text}");
+        }
     }
 
     #[test]

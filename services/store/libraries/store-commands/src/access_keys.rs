@@ -1,6 +1,6 @@
 //! `key`: the access keys of S3 clients, and their rights.
 
-use crate::{buckets, key_policy, random, roles};
+use crate::{buckets, key_import, key_policy, random, roles};
 use command_syntax::{admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Console, node};
@@ -91,6 +91,14 @@ pub(crate) enum Command {
         #[arg(long)]
         root: bool,
     },
+    /// Import an access key with its secret, or all keys of a Garage or a MinIO with their rights.
+    ///
+    /// The secret of one key is read from the standard input. Garage's export also creates its
+    /// buckets, without their objects. A second run changes nothing. The exit status is 1 if the
+    /// export conflicts with a key or a bucket of this cluster. Not over ssh. See
+    /// docs/reference/key-import.md.
+    #[command(add = admin("key import GK31c2f218a2e44f485b94239e --name blog < secret.txt\nkey import --from garage.json --dry-run"))]
+    Import(key_import::Options),
     /// List the access keys with their rights.
     #[command(add = admin_unaudited("key list"))]
     List,
@@ -152,6 +160,7 @@ impl Command {
                 create_buckets,
                 root,
             } => create_key(console, new_key(&name, root, root || create_buckets)?).await,
+            Self::Import(options) => key_import::run(console, &options, input).await,
             Self::List => list_keys(console).await,
             Self::Delete { key } => delete_key(console, &key).await,
             Self::Allow(options) => set_rights(console, &options, true).await,
@@ -171,10 +180,8 @@ async fn delete_key(console: &Console, key: &str) -> Answer {
     done(sentence, fields)
 }
 
-/// Stores a new key, and shows it with its secret.
-pub(crate) async fn create_key(console: &Console, new: AccessKey) -> Answer {
-    let name = new.name.clone();
-
+/// Checks the name of a new key.
+pub(crate) fn check_name(name: &str) -> Result<(), CommandError> {
     if name.is_empty()
         || name.len() > KEY_NAME_BYTES_MAX
         || name.starts_with("--")
@@ -184,6 +191,13 @@ pub(crate) async fn create_key(console: &Console, new: AccessKey) -> Answer {
             "{name:?} is not a valid name: use 1 to {KEY_NAME_BYTES_MAX} bytes, no control characters, and no -- at the start"
         )));
     }
+    Ok(())
+}
+
+/// Stores a new key, and shows it with its secret.
+pub(crate) async fn create_key(console: &Console, new: AccessKey) -> Answer {
+    let name = new.name.clone();
+    check_name(&name)?;
     let key = console.change(request::CreateKey { key: new }).await?;
     let sentence = format!(
         "key {name}\n  access key  {}\n  secret key  {}\nThe secret key is not shown again.",
@@ -222,7 +236,7 @@ json!({"bucket": bucket, "read": rights.read, "write": rights.write, "owner": ri
 }
 
 /// Abbreviates the rights on one bucket as `bucket:rwo`.
-fn short_rights((bucket, rights): &(String, Rights)) -> String {
+pub(crate) fn short_rights((bucket, rights): &(String, Rights)) -> String {
     let letters = [(rights.read, 'r'), (rights.write, 'w'), (rights.owner, 'o')];
     let letters = letters.map(|(has, letter)| if has { letter } else { '-' });
     format!("{bucket}:{}", String::from_iter(letters))

@@ -1,6 +1,7 @@
 //! `bucket`: creates, lists and deletes buckets, and sets their aliases, quotas and web sites.
 
 pub(crate) mod functions;
+pub(crate) mod import;
 pub(crate) mod keys;
 mod public;
 mod settings;

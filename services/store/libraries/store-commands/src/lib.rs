@@ -18,6 +18,7 @@ mod commands;
 mod disk;
 mod explain;
 mod history;
+mod key_import;
 mod key_policy;
 mod kms;
 mod layout;
@@ -46,6 +47,7 @@ mod vault;
 
 pub use buckets::functions::{FunctionCommand, LimitOptions};
 pub use commands::APPLICATION;
+pub use key_import::Options as KeyImportOptions;
 
 use console::Console;
 use manifests::BuiltIn;

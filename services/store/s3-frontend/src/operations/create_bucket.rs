@@ -29,7 +29,7 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Answer, S
     let document = request.document(CREATE_BUCKET_BYTES_MAX).await?;
     let configuration = CreateBucketConfiguration::parse(&document)?;
     if let Some(region) = &configuration.location_constraint
-        && *region != request.worker.region
+        && !request.worker.accepts_region(region)
     {
         let message = format!(
             "The {region} location constraint is incompatible for the region specific endpoint this \

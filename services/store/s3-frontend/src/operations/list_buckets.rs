@@ -36,7 +36,7 @@ pub(super) async fn list_buckets(request: &mut Request<'_>) -> Result<Answer, S3
         more = page.more && after.is_some();
         let wanted = |bucket: &Bucket| {
             prefix.is_none_or(|prefix| bucket.name.starts_with(prefix))
-                && region.is_none_or(|region| region == request.worker.region)
+                && region.is_none_or(|region| request.worker.accepts_region(region))
         };
         let buckets = page.buckets.into_iter().map(|(bucket, _)| bucket);
         found.extend(buckets.filter(wanted));

@@ -87,6 +87,7 @@ impl Harness {
         };
         let settings = s3_frontend::Settings {
             region: REGION.into(),
+            other_regions: Vec::new(),
             hosts: vec!["localhost".into(), "s3.localhost".into()],
             trusted_proxies: vec![],
             ownership: None,

@@ -3,14 +3,22 @@
 //! Source: <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazons3.html>
 
 use crate::routing::Operation;
+use std::sync::OnceLock;
 
 /// The type of resource that an action applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ResourceType {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ResourceType {
     /// No resource: `*`.
     Service,
+    /// A bucket.
     Bucket,
+    /// An object.
     Object,
+}
+
+impl ResourceType {
+    /// All types.
+    pub const ALL: [Self; 3] = [Self::Service, Self::Bucket, Self::Object];
 }
 
 /// All actions that a policy may contain. Actions for unsupported operations are accepted so that
@@ -206,6 +214,28 @@ pub fn action(operation: Operation, versioned: bool) -> Option<&'static str> {
         O::PutObjectTagging => by_version("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
         O::RenameObject => "s3:RenameObject",
         _ => return None,
+    })
+}
+
+/// The actions on a type of resource that a request to this server can need.
+pub fn implemented_actions(resource_type: ResourceType) -> &'static [&'static str] {
+    static BY_TYPE: [OnceLock<Vec<&str>>; 3] = [const { OnceLock::new() }; 3];
+    let is_checked = |name: &&str| {
+        let needs = |one: &Operation| [false, true].map(|versioned| action(*one, versioned));
+        *name == "s3:BypassGovernanceRetention"
+            || Operation::ALL
+                .iter()
+                .any(|one| needs(one).contains(&Some(name)))
+    };
+    let [service, bucket, object] = &BY_TYPE;
+    let known = match resource_type {
+        ResourceType::Service => service,
+        ResourceType::Bucket => bucket,
+        ResourceType::Object => object,
+    };
+    known.get_or_init(|| {
+        let of_type = ACTIONS.iter().filter(|(_, on)| *on == resource_type);
+        of_type.map(|(name, _)| *name).filter(is_checked).collect()
     })
 }
 

@@ -17,7 +17,7 @@ mod pattern;
 #[cfg(test)]
 mod tests;
 
-pub use actions::action;
+pub use actions::{ResourceType, action, implemented_actions};
 pub use conditions::EXISTING_TAG;
 pub use pattern::matches;
 
@@ -210,6 +210,17 @@ impl Policy {
                 && !matches!(statement.principals, Principals::Named(_))
                 && !statement.conditions.iter().any(Condition::is_restricting)
         })
+    }
+
+    /// Whether an `Allow` can apply to this bucket or to one of its objects.
+    pub fn may_allow_in(&self, bucket: &str) -> bool {
+        let start = format!("{ARN}{bucket}");
+        let reaches = |pattern: &String| {
+            let rest = pattern::strip_matching_prefix(pattern, &start);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '*', '?', '$']))
+        };
+        let mut allowing = self.statements.iter().filter(|statement| statement.allow);
+        allowing.any(|one| one.resources.negated || one.resources.patterns.iter().any(reaches))
     }
 
     /// Whether evaluation needs the object's tags.

@@ -73,6 +73,11 @@ impl<'a> FormSignature<'a> {
         &self.access_key
     }
 
+    /// The region of the signature; [`Self::verify`] checks it.
+    pub fn region(&self) -> &str {
+        &self.scope.region
+    }
+
     /// The date for deriving the signing key, `YYYYMMDD`.
     pub fn scope_date(&self) -> &str {
         &self.scope.date
