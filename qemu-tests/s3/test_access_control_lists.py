@@ -201,3 +201,78 @@ def test_lists_can_be_the_default_for_new_buckets():
         assert home.stop() == 0
         home.run()
         assert home.client(signature_version=UNSIGNED).get_object(Bucket="public", Key="k")["Body"].read() == b"x"
+
+
+def ownership(name):
+    return {"Rules": [{"ObjectOwnership": name}]}
+
+
+@pytest.mark.parametrize("mode", ["ObjectWriter", "BucketOwnerEnforced"])
+@pytest.mark.parametrize("creator", ["client", "command line"])
+def test_owner_has_one_id_everywhere(home, s3, creator, mode):
+    target = {"Bucket": f"b-{uuid.uuid4().hex[:12]}"}
+    if creator == "client":
+        s3.create_bucket(**target)
+    else:
+        home.ask("bucket", "create", target["Bucket"])
+    s3.put_bucket_ownership_controls(**target, OwnershipControls=ownership(mode))
+    me = s3.list_buckets()["Owner"]
+    own = [{"Grantee": me | {"Type": "CanonicalUser"}, "Permission": "FULL_CONTROL"}]
+    s3.put_bucket_acl(**target, AccessControlPolicy={"Owner": me, "Grants": own})
+    s3.put_object(**target, Key="k", GrantFullControl=f"id={me['ID']}", ExpectedBucketOwner=me["ID"])
+    upload = s3.create_multipart_upload(**target, Key="k")["UploadId"]
+    for entry in (
+        s3.get_bucket_acl(**target),
+        s3.get_object_acl(**target, Key="k"),
+        s3.list_objects(**target)["Contents"][0],
+        s3.list_object_versions(**target)["Versions"][0],
+        s3.list_multipart_uploads(**target)["Uploads"][0],
+        s3.list_parts(**target, Key="k", UploadId=upload),
+    ):
+        assert (entry["Owner"], entry.get("Initiator", me), entry.get("Grants", own)) == (me, me, own)
+    s3.put_bucket_ownership_controls(**target, OwnershipControls=ownership("BucketOwnerEnforced"))
+
+
+def test_listings_show_the_writer(home, s3, bucket, other):
+    writer, owner = other.list_buckets()["Owner"], s3.list_buckets()["Owner"]
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": statement}))
+    other.put_object(Bucket=bucket, Key="a", GrantFullControl=f"id={owner['ID']}")
+    with refused("AccessDenied"):
+        other.put_object(Bucket=bucket, Key="a", GrantFullControl=f"id={owner['ID']}", GrantRead=f"uri={EVERYBODY['URI']}")
+    s3.put_object(Bucket=bucket, Key="b")
+    for entries in (
+        s3.list_objects(Bucket=bucket)["Contents"],
+        s3.list_objects_v2(Bucket=bucket, FetchOwner=True)["Contents"],
+        s3.list_object_versions(Bucket=bucket)["Versions"],
+    ):
+        assert [entry["Owner"] for entry in entries] == [writer, owner]
+    upload = other.create_multipart_upload(Bucket=bucket, Key="c")["UploadId"]
+    for mode, expected in (("ObjectWriter", writer), ("BucketOwnerEnforced", owner)):
+        s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ownership(mode))
+        parts = s3.list_parts(Bucket=bucket, Key="c", UploadId=upload)
+        for entry in (parts, *s3.list_multipart_uploads(Bucket=bucket)["Uploads"]):
+            assert (entry["Initiator"], entry["Owner"]) == (writer, expected)
+
+
+def test_grants_are_sorted_and_prevent_enforcement(s3, bucket, app):
+    account, group = f"id={app['access_key']}", f"uri={EVERYBODY['URI']}"
+    s3.put_bucket_acl(Bucket=bucket, GrantFullControl=account, GrantRead=account, GrantReadACP=group, GrantWrite=group)
+    grants = [(grant["Grantee"].get("DisplayName"), grant["Permission"]) for grant in s3.get_bucket_acl(Bucket=bucket)["Grants"]]
+    assert grants == [(None, "WRITE"), (None, "READ_ACP"), (app["access_key"], "READ"), (app["access_key"], "FULL_CONTROL")]
+    with refused("InvalidBucketAclWithObjectOwnership", 400):
+        s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ownership("BucketOwnerEnforced"))
+
+
+def test_creating_again_succeeds_only_with_the_same_access(home, s3, bucket):
+    s3.create_bucket(Bucket=bucket)
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    s3.create_bucket(Bucket=bucket, ACL="public-read", ObjectOwnership="ObjectWriter")
+    for other_access in ({}, {"ACL": "private"}, {"ACL": "public-read", "ObjectOwnership": "BucketOwnerPreferred"}):
+        with refused("BucketAlreadyOwnedByYou", 409):
+            s3.create_bucket(Bucket=bucket, **other_access)
+    s3.put_bucket_acl(Bucket=bucket, ACL="private")
+    home.ask("bucket", "public", bucket, "on")
+    s3.create_bucket(Bucket=bucket)
+    with refused("BucketAlreadyOwnedByYou", 409):
+        s3.create_bucket(Bucket=bucket, ACL="private")

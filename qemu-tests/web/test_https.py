@@ -172,6 +172,22 @@ def test_store_knows_that_the_client_uses_tls(home, s3, root):
     assert urllib.request.urlopen(url, context=context, timeout=60).read() == b"a"
 
 
+def test_policy_knows_the_version_of_tls(home, s3, root):
+    s3.create_bucket(Bucket="modern")
+    s3.put_object(Bucket="modern", Key="a")
+    statement = {
+        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::modern/*",
+        "Condition": {"NumericGreaterThan": {"s3:TlsVersion": 1.2}},
+    }
+    s3.put_bucket_policy(Bucket="modern", Policy=json.dumps({"Statement": statement}))
+    for version, status in ((ssl.TLSVersion.TLSv1_2, b"403"), (ssl.TLSVersion.TLSv1_3, b"200")):
+        context = ssl.create_default_context(cafile=str(root))
+        context.maximum_version = version
+        with home.connect("localhost", context) as client:
+            client.sendall(b"GET /modern/a HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            assert client.recv(1 << 16).split()[1] == status
+
+
 def test_browsers_are_redirected_to_https(home, root):
     home.publish("led")
     assert home.browse("led.web.localhost", root)[:2] == (200, PAGE)

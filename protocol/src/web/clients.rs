@@ -1,7 +1,7 @@
 //! The conversation of `https` with the services that serve HTTP: client connections after their
 //! TLS handshake.
 
-use crate::tls::SessionKeys;
+use crate::tls::{SessionKeys, TlsVersion};
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -24,6 +24,8 @@ pub struct Handover {
     pub client: IpAddr,
     /// The TLS session keys. `None` if the kernel handles encryption (kTLS).
     pub keys: Option<SessionKeys>,
+    /// For policies. `None` for the connection of a function.
+    pub tls_version: Option<TlsVersion>,
     /// `None` if the client speaks HTTP/1.1.
     pub http2: Option<Http2Client>,
 }

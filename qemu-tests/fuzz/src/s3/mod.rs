@@ -11,7 +11,7 @@ use s3_wire::error::ErrorCode;
 use s3_wire::headers::{self, RequestView};
 use s3_wire::query::{self, Query};
 use s3_wire::range::{self, RangeSpec};
-use s3_wire::sigv2::PresignedV2;
+use s3_wire::sigv2::SignatureV2;
 use s3_wire::sigv4::client::{self, Credentials};
 use s3_wire::sigv4::{self, ChunkContext, PayloadHash, SigningKey};
 use s3_wire::{dates, names, routing, xml};
@@ -73,8 +73,8 @@ fn request(bytes: &[u8]) -> bool {
             .map(|merged| headers::user_metadata(merged.as_ref().unwrap_or(&headers)));
         let _ = xml::EncodingType::from_query(query);
         let _ = (query.number("max-keys", 1_000, 1_000), query.get("prefix"));
-        if PresignedV2::is_in(query)
-            && let Ok(signed) = PresignedV2::parse(query)
+        if SignatureV2::is_in(query)
+            && let Ok(signed) = SignatureV2::parse(query)
         {
             let secret = CREDENTIALS.secret_key;
             let _ = signed.verify(&view, host_bucket.as_deref(), secret, NOW_S);

@@ -181,8 +181,12 @@ pub(crate) async fn add(
     let request_line = format!("{} {} {:?}", head.method, head.uri, head.version);
     let error = answer.extensions().get::<ErrorCode>();
     let at_s = worker.now_s();
+    let creator = authorized
+        .bucket
+        .as_ref()
+        .map(|bucket| bucket.owner.as_str());
     let entry = LogEntry {
-        owner: ACCOUNT_ID,
+        owner: creator.filter(|id| !id.is_empty()).unwrap_or(ACCOUNT_ID),
         bucket: &bucket,
         at_s,
         client: parsed.client.address,

@@ -15,6 +15,7 @@
 mod access_log;
 mod body;
 mod console_origin;
+mod health;
 mod operations;
 mod parameters;
 mod request;

@@ -5,6 +5,7 @@ use crate::access_log::{self, AccessLog};
 use crate::body::frames::Frames;
 use crate::body::incoming::Upload;
 use crate::console_origin;
+use crate::health::Probe;
 use crate::operations;
 use crate::parameters::Parameters;
 use http::header::{CONNECTION, EXPECT, HeaderValue};
@@ -169,6 +170,10 @@ async fn answer(
     let is_preflight = head.method == Method::OPTIONS;
     let (mut answer, served) = match ParsedRequest::new(&worker, head, peer) {
         Ok(parsed) => {
+            // Probes come every few seconds, so they are neither counted nor logged.
+            if let Some(probe) = Probe::of(&parsed).filter(|_| body.has_ended()) {
+                return Box::pin(probe.answer(&parsed)).await;
+            }
             let parsed = Rc::new(parsed);
             let handled = match virtual_host::check(&parsed).await {
                 _ if is_preflight && console_headers.is_some() => {
@@ -276,9 +281,7 @@ async fn handle(s3: S3, parsed: &Rc<ParsedRequest>, body: &mut Frames) -> Result
         Authorization::Header(signed) | Authorization::Presigned(signed) => {
             Authentication::Signed(signed)
         }
-        Authorization::PresignedV2 { signature, payload } => {
-            Authentication::SignedV2(signature, *payload)
-        }
+        Authorization::V2 { signature, payload } => Authentication::SignedV2(signature, *payload),
         Authorization::Anonymous { payload } => {
             check_overrides(&query)?;
             Authentication::Anonymous(*payload)

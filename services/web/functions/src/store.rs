@@ -84,6 +84,7 @@ impl Store {
         let call = Handover {
             client: Ipv4Addr::UNSPECIFIED.into(),
             keys: None,
+            tls_version: None,
             http2: None,
         };
         let frontend = self.frontend.client().await?;

@@ -75,6 +75,7 @@ impl HandOver {
             _ if is_for_web => &self.web,
             _ => &self.s3,
         };
+        let tls_version = Some(session.keys.seal.version);
         let is_in_kernel = match port {
             Port::Forwarded => Ok(false),
             _ => self.enable_ktls(socket.as_fd(), &session.keys),
@@ -91,6 +92,7 @@ impl HandOver {
         let call = Handover {
             client,
             keys,
+            tls_version,
             http2,
         };
         for _ in 0..ATTEMPTS_MAX {

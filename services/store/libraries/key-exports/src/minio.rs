@@ -70,7 +70,9 @@ pub(crate) fn plan(archive: &[u8], root: Option<&str>, now_s: u64) -> Result<Pla
             ..Key::default()
         };
         match export.rules_of_user(name, user, &mut plan.notes) {
-            Ok(rules) => drop(plan.add_key(key, rules::to_statements(&rules))),
+            Ok(rules) => {
+                plan.add_key(key, rules::to_statements(&rules));
+            }
             Err(why) => plan.skip_inactive_key(&key, &why),
         }
     }
@@ -131,7 +133,7 @@ impl Export {
             .collect();
         let mut rules = Vec::new();
         for policy in policies {
-            let mut note = |text: &str| drop(notes.insert(format!("policy {policy}: {text}")));
+            let mut note = |text: &str| notes.extend([format!("policy {policy}: {text}")]);
             match self.policies.get(policy) {
                 Some(document) => rules.extend(statements::translate(document, name, &mut note)),
                 None => note("it is attached to a user or a group, but does not exist"),
@@ -184,7 +186,7 @@ impl Export {
         };
         let is_inherited = account.claims.get("sa-policy") != Some(&json!("embedded-policy"));
         if account.session_policy.is_some() || !is_inherited {
-            let mut note = |text: &str| drop(plan.notes.insert(format!("policy of {key}: {text}")));
+            let mut note = |text: &str| plan.notes.extend([format!("policy of {key}: {text}")]);
             let document = account.session_policy.as_ref().unwrap_or(&Value::Null);
             let own = statements::translate(document, parent, &mut note);
             rules = rules::intersect(&rules, &own, &mut note);

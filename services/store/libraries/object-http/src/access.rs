@@ -15,6 +15,7 @@ use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::policy::{self, AccessRequest, Policy, Principal, Verdict};
 use s3_wire::routing::Operation;
 use s3_wire::tags::Tag;
+use s3_wire::xml::Retention;
 use std::rc::Rc;
 
 /// The right that a request needs when no policy applies.
@@ -57,6 +58,8 @@ pub enum Target {
         /// All tags that the object will have.
         tags: Rc<[Tag]>,
     },
+    /// PutObjectRetention with the retention in the body of the request; `None` removes it.
+    Retention(Option<Retention>),
 }
 
 /// The right that an operation needs, and whether the check needs a fresh reply from metadata
@@ -174,10 +177,7 @@ pub fn check(
             authorized,
             parsed,
             tags,
-            body_tags: match target {
-                Target::Tagging { tags, .. } => Some(tags),
-                Target::Request | Target::Object { .. } => None,
-            },
+            target,
             // Policies contain the bucket's own name, even if the request uses an alias.
             bucket_name: authorized
                 .bucket
@@ -188,7 +188,7 @@ pub fn check(
             allowed_by_rights,
             allowed_by_acl,
         };
-        policies.allows(required, target)
+        policies.allows(required)
     };
     if allowed {
         return Ok(());
@@ -224,8 +224,7 @@ struct PolicyCheck<'a> {
     parsed: &'a ParsedRequest,
     /// Tags of the existing object.
     tags: &'a [Tag],
-    /// Tags that the object will have, if the body of the request contains them.
-    body_tags: Option<&'a [Tag]>,
+    target: &'a Target,
     bucket_name: &'a str,
     bucket_policy: Option<&'a Policy>,
     key_policy: Option<&'a Policy>,
@@ -234,22 +233,29 @@ struct PolicyCheck<'a> {
 }
 
 impl PolicyCheck<'_> {
-    fn allows(&self, required: RequiredRight, target: &Target) -> bool {
-        match target {
+    fn allows(&self, required: RequiredRight) -> bool {
+        match self.target {
+            Target::Retention(_) => {
+                self.allows_action("s3:PutObjectRetention", self.parsed.resource.key.as_deref())
+            }
             Target::Object { action, key, .. } => self.allows_action(action, key.as_deref()),
             Target::Tagging { key, version, .. } => {
                 let action = policy::action(Operation::PutObjectTagging, version.is_some());
                 self.allows_action(action.unwrap_or_default(), Some(key))
             }
             Target::Request => match self.parsed.operation() {
-                // Each object key or tag in the body is checked once the body has been read. Until
-                // then, any access key or bucket policy is enough.
-                Some(Operation::DeleteObjects | Operation::PutObjectTagging) => {
+                // The object keys, tags or retention in the body are checked once it has been read.
+                // Until then, any access key or bucket policy is enough.
+                Some(
+                    Operation::DeleteObjects
+                    | Operation::PutObjectTagging
+                    | Operation::PutObjectRetention,
+                ) => {
                     self.allowed_by_rights
                         || self.authorized.key.is_some()
                         || self.bucket_policy.is_some()
                 }
-                Some(operation) => match self.parsed.actions(operation) {
+                Some(operation) => match self.parsed.actions(operation, self.authorized) {
                     actions if actions.is_empty() => self.allowed_by_rights,
                     actions => actions.into_iter().all(|action| match required {
                         RequiredRight::Identity => self.allows_action_in("", action, None),
@@ -277,7 +283,14 @@ impl PolicyCheck<'_> {
             context: &PolicyValues {
                 parsed: self.parsed,
                 tags: self.tags,
-                body_tags: self.body_tags,
+                body_tags: match self.target {
+                    Target::Tagging { tags, .. } => Some(tags),
+                    _ => None,
+                },
+                body_retention: match self.target {
+                    Target::Retention(retention) => *retention,
+                    _ => None,
+                },
                 principal,
             },
         };
@@ -330,9 +343,9 @@ pub fn object_needing_tags(
     match target {
         Target::Object { key, version, .. } => Some((bucket, key.clone()?, *version)),
         Target::Tagging { key, version, .. } => Some((bucket, key.clone(), *version)),
-        Target::Request => {
+        Target::Request | Target::Retention(_) => {
             let creates_object = parsed
-                .actions(parsed.operation()?)
+                .actions(parsed.operation()?, authorized)
                 .contains(&"s3:PutObject");
             let key = parsed.resource.key.clone().filter(|_| !creates_object)?;
             Some((bucket, key, parsed.version()))

@@ -8,9 +8,10 @@ use crate::access::Target;
 use crate::credentials::{ACCESS_LISTS, Authorized};
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
+use crate::worker::Worker;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::request::GetObject;
-use protocol::metadata::{ACCESS_LIST, MetadataError, VersionId, stored_header};
+use protocol::metadata::{ACCESS_LIST, Bucket, MetadataError, VersionId, stored_header};
 use s3_wire::acl::{AccessList, Permission};
 use s3_wire::error::S3Error;
 use s3_wire::routing;
@@ -81,11 +82,11 @@ pub(crate) async fn allow(
             key,
             version,
         } => (vec![*action], key.as_deref(), *version),
-        Target::Tagging { .. } => return Ok(false),
+        Target::Tagging { .. } | Target::Retention(_) => return Ok(false),
         Target::Request => {
             let actions = match parsed.operation() {
                 Some(routing::Operation::DeleteObjects) => vec!["s3:DeleteObject"],
-                Some(operation) => parsed.actions(operation),
+                Some(operation) => parsed.actions(operation, authorized),
                 None => Vec::new(),
             };
             let key = parsed.resource.key.as_deref();
@@ -106,7 +107,7 @@ pub(crate) async fn allow(
             }
             Some(Requirement::Object(permission)) => {
                 if object.is_none() {
-                    object = Some(find(authorized, key, version, parsed).await?);
+                    object = Some(find(&parsed.worker, bucket, key, version).await?);
                 }
                 match object.as_ref().and_then(Option::as_ref) {
                     Some(list) => {
@@ -126,13 +127,16 @@ pub(crate) async fn allow(
 }
 
 /// The ACL of an object; `None` if the object does not exist.
-async fn find(
-    authorized: &Authorized,
+///
+/// # Errors
+/// The call to metadata failed.
+pub async fn find(
+    worker: &Worker,
+    bucket: &Bucket,
     key: Option<&str>,
     version: Option<VersionId>,
-    parsed: &ParsedRequest,
 ) -> Result<Option<AccessList>, S3Error> {
-    let (Some(bucket), Some(key)) = (&authorized.bucket, key) else {
+    let Some(key) = key else {
         return Ok(None);
     };
     let operation = GetObject {
@@ -140,7 +144,7 @@ async fn find(
         key: key.to_owned(),
         version,
     };
-    match parsed.worker.metadata.request(operation, 0).await {
+    match worker.metadata.request(operation, 0).await {
         Ok((object, _)) => Ok(Some(of_object(&object.headers, &bucket.owner))),
         Err(error @ MetadataError::Unavailable(_)) => Err(Failure::from(error).into()),
         Err(_) => Ok(None),

@@ -18,9 +18,10 @@ use protocol::metadata::{
 use s3_wire::acl::BucketAcl;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::form::FormSignature;
+use s3_wire::headers::{EXPECTED_OWNER, EXPECTED_SOURCE_OWNER, single};
 use s3_wire::names::check_bucket_name;
 use s3_wire::policy::Policy;
-use s3_wire::sigv2::{self, PresignedV2};
+use s3_wire::sigv2::{self, SignatureV2};
 use s3_wire::sigv4::{self, PayloadHash, SignedRequest, Verified};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -41,8 +42,8 @@ pub enum Authentication<'a> {
     Anonymous(PayloadHash),
     /// A signed request (Signature Version 4).
     Signed(&'a SignedRequest<'a>),
-    /// A presigned URL (Signature Version 2). Contains the payload hash that the request declares.
-    SignedV2(&'a PresignedV2, PayloadHash),
+    /// A signed request (Signature Version 2). Contains the payload hash that the request declares.
+    SignedV2(&'a SignatureV2, PayloadHash),
     /// A POST form with a signed policy (Signature Version 4).
     Form(&'a FormSignature<'a>),
     /// A POST form with a signed policy (Signature Version 2).
@@ -225,7 +226,20 @@ async fn evaluate(
         check_bucket_name(name)?;
     }
     check(authorized, bucket_name, required, &Target::Request, parsed).await?;
+    check_owner(authorized, parsed, EXPECTED_OWNER)?;
     Ok(verified)
+}
+
+/// Checks the precondition in `header`, which guards against using somebody else's bucket.
+fn check_owner(
+    authorized: &Authorized,
+    parsed: &ParsedRequest,
+    header: &str,
+) -> Result<(), S3Error> {
+    match single(&parsed.head.headers, header)? {
+        Some(id) if !authorized.is_owner_id(id) => Err(ErrorCode::AccessDenied.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Calls [`access::check`] with the tags of the object, if a policy needs them. The check is not
@@ -316,6 +330,16 @@ impl Admission {
     /// The caller's access key; empty for an anonymous caller.
     pub fn access_key(&self) -> &str {
         self.caller().unwrap_or_default()
+    }
+
+    /// See [`Authorized::owner_id`].
+    pub fn owner_id(&self) -> &str {
+        self.authorized.owner_id()
+    }
+
+    /// See [`Authorized::is_owner_id`].
+    pub fn is_owner_id(&self, id: &str) -> bool {
+        self.authorized.is_owner_id(id)
     }
 
     /// The caller's access key, if any.
@@ -516,7 +540,8 @@ impl Admission {
         check_bucket_name(name)?;
         let worker = &self.worker;
         let check = async |authorized: &Authorized| {
-            check(authorized, Some(name), required, &target, &self.parsed).await
+            check(authorized, Some(name), required, &target, &self.parsed).await?;
+            check_owner(authorized, &self.parsed, EXPECTED_SOURCE_OWNER)
         };
         let access_key = self.caller();
         let cached = worker.credentials.cached(access_key, Some(name));

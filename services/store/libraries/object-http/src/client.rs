@@ -7,6 +7,7 @@
 
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
+use protocol::tls::TlsVersion;
 use std::net::{IpAddr, Ipv4Addr};
 
 static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -19,6 +20,8 @@ pub struct Peer {
     pub address: IpAddr,
     /// Whether the connection uses TLS.
     pub uses_tls: bool,
+    /// The version of TLS, if `https` has made the handshake.
+    pub tls_version: Option<TlsVersion>,
 }
 
 /// The sender of a request.
@@ -32,6 +35,8 @@ pub struct Client {
     /// Without trusted proxies, any client can claim this. That suffices where a false claim
     /// affects only the client itself: its redirects, and its encryption keys.
     pub uses_tls: Option<bool>,
+    /// The version of TLS; unknown behind a proxy.
+    pub tls_version: Option<TlsVersion>,
     /// Whether `uses_tls` comes from a trusted proxy or from this node.
     is_verified: bool,
 }
@@ -39,7 +44,7 @@ pub struct Client {
 impl Client {
     /// Determines the client from the connection's `peer` and the request headers.
     pub fn new(peer: Peer, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
-        let peer_tls = peer.uses_tls.then_some(true);
+        let (peer_tls, tls_version) = (peer.uses_tls.then_some(true), peer.tls_version);
         let peer = peer.address.to_canonical();
         let is_trusted = |address: &IpAddr| proxies.iter().any(|network| network.contains(address));
         let is_proxy = is_trusted(&peer);
@@ -47,6 +52,7 @@ impl Client {
             return Self {
                 address: peer,
                 uses_tls: peer_tls,
+                tls_version,
                 is_verified: peer_tls.is_some(),
             };
         }
@@ -82,6 +88,7 @@ impl Client {
         Self {
             address: client,
             uses_tls,
+            tls_version: None,
             is_verified: is_proxy,
         }
     }
@@ -91,6 +98,7 @@ impl Client {
         Self {
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             uses_tls: Some(true),
+            tls_version: None,
             is_verified: true,
         }
     }
@@ -151,6 +159,7 @@ mod tests {
         let peer = Peer {
             address: peer.parse().unwrap(),
             uses_tls: false,
+            tls_version: None,
         };
         Client::new(peer, &headers, &proxies)
     }
@@ -166,6 +175,7 @@ mod tests {
             let peer = Peer {
                 address: address.parse().unwrap(),
                 uses_tls: true,
+                tls_version: None,
             };
             let client = Client::new(peer, &headers, &proxies);
             assert_eq!(client.is_secure(), expected, "{address} {header:?}");

@@ -13,6 +13,7 @@ use protocol::bucket_settings::{Lifecycle, SettingKind, SettingKinds};
 use protocol::metadata::request::{Authorize, GetBucketSetting};
 use protocol::metadata::{AccessKey, Bucket, MetadataError, Rights, reply};
 use s3_wire::acl::BucketAcl;
+use s3_wire::headers::ACCOUNT_ID;
 use s3_wire::policy::{Policy, PolicyOwner};
 use s3_wire::settings::{
     BucketEncryption, BucketLogging, CorsConfiguration, PublicAccessBlock, WebsiteConfiguration,
@@ -58,6 +59,22 @@ pub struct Authorized {
 }
 
 impl Authorized {
+    /// The ID of the bucket's owner in responses: the access key that created it. A bucket from the
+    /// command line has no such key, and appears to belong to the caller. Anonymous callers learn
+    /// no access key, unless the bucket has ACLs.
+    pub fn owner_id(&self) -> &str {
+        let caller = self.key.as_ref().map(|key| key.access_key.as_str());
+        let is_shown = caller.is_some() || self.kinds.has(SettingKind::AccessLists);
+        let creator = self.bucket.as_ref().map(|bucket| bucket.owner.as_str());
+        let creator = creator.filter(|creator| is_shown && !creator.is_empty());
+        creator.or(caller).unwrap_or(ACCOUNT_ID)
+    }
+
+    /// Whether an ID in a request means the bucket's owner.
+    pub fn is_owner_id(&self, id: &str) -> bool {
+        id == ACCOUNT_ID || id == self.owner_id()
+    }
+
     /// The signing key for `date` (`YYYYMMDD`) and `region`; `None` for an anonymous caller.
     pub fn signing_key(&self, date: &str, region: &str) -> Option<SigningKey> {
         let secret = &self.key.as_ref()?.secret_key;

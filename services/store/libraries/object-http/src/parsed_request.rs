@@ -2,6 +2,7 @@
 //! policy condition keys.
 
 use crate::client::{Client, Peer};
+use crate::credentials::Authorized;
 use crate::version_id;
 use crate::worker::Worker;
 use http::header::{AUTHORIZATION, HOST};
@@ -9,17 +10,20 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 use protocol::bucket_settings::SettingKinds;
 use protocol::metadata::VersionId;
+use protocol::tls::TlsVersion;
 use runtime::unix_ms;
-use s3_wire::dates::{iso8601, parse_amz_date};
+use s3_wire::acl::{self, Grantee, Owners, Permission};
+use s3_wire::dates::{DAY_S, iso8601, parse_amz_date, parse_iso8601};
 use s3_wire::encryption;
 use s3_wire::error::{ErrorCode, S3Error};
-use s3_wire::headers::{RequestView, single, unsupported, with_parameters};
+use s3_wire::headers::{RequestView, single, unsupported, with_parameters, without_unset};
 use s3_wire::names::{Resource, split_host, split_path};
 use s3_wire::policy::{CALLER_KEYS, Context, Principal, action};
 use s3_wire::query::{Query, encode_into};
 use s3_wire::routing::{Operation, route};
-use s3_wire::sigv2::PresignedV2;
+use s3_wire::sigv2::SignatureV2;
 use s3_wire::tags::Tag;
+use s3_wire::xml::Retention;
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -27,7 +31,8 @@ use std::rc::Rc;
 /// A parsed request.
 pub struct ParsedRequest {
     /// Method, URL and headers. The `x-amz-*` parameters of the URL are among the headers
-    /// ([`with_parameters`]), so code that reads a header cannot miss them.
+    /// ([`with_parameters`]), so code that reads a header cannot miss them. Empty optional headers
+    /// are not ([`without_unset`]).
     pub head: Parts,
     /// The headers as the client sent and signed them; `None` if identical to those in `head`.
     pub sent_headers: Option<HeaderMap>,
@@ -115,6 +120,7 @@ impl ParsedRequest {
         let peer = Peer {
             address: client.address,
             uses_tls: true,
+            tls_version: None,
         };
         let parsed = Self::new(worker, head, peer).map_err(|refused| refused.0)?;
         Ok(Self { client, ..parsed })
@@ -124,6 +130,7 @@ impl ParsedRequest {
     /// unsigned.
     pub fn signature(&self) -> Option<(&'static str, &'static str)> {
         match self.head.headers.contains_key(AUTHORIZATION) {
+            true if self.has_v2_header() => Some(("SigV2", "AuthHeader")),
             true => Some(("SigV4", "AuthHeader")),
             false if self.parameter("X-Amz-Signature").is_some() => Some(("SigV4", "QueryString")),
             false if self.is_signed_by_v2() => Some(("SigV2", "QueryString")),
@@ -131,8 +138,15 @@ impl ParsedRequest {
         }
     }
 
+    fn has_v2_header(&self) -> bool {
+        let header = self.head.headers.get(AUTHORIZATION);
+        header.is_some_and(|value| value.as_bytes().starts_with(b"AWS "))
+    }
+
     fn is_signed_by_v2(&self) -> bool {
-        self.is_v2_form || Query::parse(self.query()).is_ok_and(|query| PresignedV2::is_in(&query))
+        self.is_v2_form
+            || self.has_v2_header()
+            || Query::parse(self.query()).is_ok_and(|query| SignatureV2::is_in(&query))
     }
 
     /// The client-facing URL of the request's object or bucket.
@@ -174,7 +188,7 @@ impl ParsedRequest {
     }
 
     /// All actions of the request. Policies must allow each of them.
-    pub fn actions(&self, operation: Operation) -> Vec<&'static str> {
+    pub fn actions(&self, operation: Operation, authorized: &Authorized) -> Vec<&'static str> {
         let versioned = self.parameter("versionId").is_some();
         let mut actions: Vec<_> = action(operation, versioned).into_iter().collect();
         let writes = matches!(
@@ -192,7 +206,7 @@ impl ParsedRequest {
         ];
         let with_header = by_header.iter().filter(|(name, _)| writes && has(name));
         actions.extend(with_header.map(|(_, action)| *action));
-        if writes && grants_to_others(&self.head.headers) {
+        if writes && grants_to_others(&self.head.headers, authorized) {
             actions.push("s3:PutObjectAcl");
         }
         actions
@@ -211,13 +225,18 @@ impl ParsedRequest {
     }
 }
 
-/// Whether the headers of an upload grant access to anyone but the owners.
-fn grants_to_others(headers: &HeaderMap) -> bool {
-    let canned = headers.get("x-amz-acl").map(|value| value.as_bytes());
-    let is_owner_only =
-        |acl: &[u8]| [&b""[..], b"private", b"bucket-owner-full-control"].contains(&acl);
-    let mut names = headers.keys();
-    !canned.is_none_or(is_owner_only) || names.any(|name| name.as_str().starts_with("x-amz-grant-"))
+/// Whether the headers of an upload grant anything but full control to the bucket's owner.
+fn grants_to_others(headers: &HeaderMap, authorized: &Authorized) -> bool {
+    let owner = authorized.owner_id();
+    let owners = Owners {
+        own: owner,
+        of_bucket: owner,
+    };
+    let is_for_owner = |grant: &acl::Grant| {
+        grant.permission == Permission::FullControl
+            && matches!(&grant.grantee, Grantee::Account(id) if authorized.is_owner_id(id))
+    };
+    !acl::requested(headers, owners).is_ok_and(|grants| grants.iter().flatten().all(is_for_owner))
 }
 
 /// The values of policy condition keys.
@@ -228,6 +247,8 @@ pub struct PolicyValues<'a> {
     pub tags: &'a [Tag],
     /// Tags that the object will have, if they are in the body of the request and not in a header.
     pub body_tags: Option<&'a [Tag]>,
+    /// The retention in the body of PutObjectRetention.
+    pub body_retention: Option<Retention>,
     /// The caller; `None` without a key.
     pub principal: Option<Principal<'a>>,
 }
@@ -297,11 +318,18 @@ impl PolicyValues<'_> {
                 parsed.parameter(key.strip_prefix("s3:")?)
             }
             "s3:if-match" | "s3:if-none-match" => parsed.header(key.strip_prefix("s3:")?),
-            "s3:object-lock-mode"
-            | "s3:object-lock-legal-hold"
-            | "s3:object-lock-retain-until-date" => {
-                parsed.header(&format!("x-amz-{}", key.strip_prefix("s3:")?))
+            "s3:object-lock-legal-hold" => parsed.header("x-amz-object-lock-legal-hold"),
+            "s3:object-lock-mode" => self.retention().0,
+            "s3:object-lock-retain-until-date" => self.retention().1,
+            "s3:object-lock-remaining-retention-days" => {
+                let remaining_s =
+                    parse_iso8601(&self.retention().1?)?.saturating_sub(parsed.worker.now_s());
+                Some(remaining_s.div_ceil(DAY_S).to_string())
             }
+            "s3:tlsversion" => parsed.client.tls_version.map(|version| match version {
+                TlsVersion::Tls12 => "1.2".into(),
+                TlsVersion::Tls13 => "1.3".into(),
+            }),
             other => parsed.header(
                 other
                     .strip_prefix("s3:")
@@ -310,22 +338,32 @@ impl PolicyValues<'_> {
         }
     }
 
+    /// The mode and the end of the retention that the request sets.
+    fn retention(&self) -> (Option<String>, Option<String>) {
+        let parsed = self.parsed;
+        if parsed.operation() != Some(Operation::PutObjectRetention) {
+            return (
+                parsed.header("x-amz-object-lock-mode"),
+                parsed.header("x-amz-object-lock-retain-until-date"),
+            );
+        }
+        let texts = |one: Retention| (one.mode.name().to_owned(), iso8601(one.until_s * 1000));
+        self.body_retention.map(texts).unzip()
+    }
+
     /// How the request is signed: the value of `s3:authType`.
     fn form(&self) -> &'static str {
         match self.parsed.operation() {
             Some(Operation::PostObject) => "POST",
-            _ if self.parsed.parameter("X-Amz-Signature").is_some()
-                || self.parsed.is_signed_by_v2() =>
-            {
-                "REST-QUERY-STRING"
-            }
+            _ if self.parsed.head.headers.contains_key(AUTHORIZATION) => "REST-HEADER",
+            _ if self.parsed.signature().is_some() => "REST-QUERY-STRING",
             _ => "REST-HEADER",
         }
     }
 }
 
-/// Finds the operation of a request. If the URL has parameters that count as headers, `merged`
-/// receives all headers.
+/// Finds the operation of a request. If the headers that count differ from those that were sent,
+/// `merged` receives them.
 fn find_operation(
     head: &Parts,
     resource: &Resource,
@@ -337,6 +375,10 @@ fn find_operation(
     // the preflight.
     if head.method != Method::OPTIONS {
         *merged = with_parameters(&head.headers, &query)?;
+    }
+    // After the merge, so that a parameter cannot replace a header that was signed as empty.
+    if let Some(headers) = without_unset(merged.as_ref().unwrap_or(&head.headers)) {
+        *merged = Some(headers);
     }
     let headers = merged.as_ref().unwrap_or(&head.headers);
     let operation = route(head.method.as_str(), resource, &query, headers)?;

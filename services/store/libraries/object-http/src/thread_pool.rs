@@ -291,6 +291,7 @@ impl Serve<Clients> for Threads {
         Handover {
             client,
             keys,
+            tls_version,
             http2,
         }: Handover,
         mut descriptors: Vec<OwnedFd>,
@@ -299,6 +300,7 @@ impl Serve<Clients> for Threads {
             let peer = Peer {
                 address: client,
                 uses_tls: true,
+                tls_version,
             };
             self.take(socket.into(), keys, peer, http2).await;
         }
@@ -371,6 +373,7 @@ async fn distribute(listener: Option<&TcpListener>, threads: &Threads) -> std::c
         let peer = Peer {
             address: peer.ip(),
             uses_tls: false,
+            tls_version: None,
         };
         threads.take(socket, None, peer, None).await;
     }

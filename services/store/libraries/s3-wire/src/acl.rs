@@ -34,8 +34,8 @@ pub enum Grantee {
     LogDelivery,
 }
 
-/// The permission of a grant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The permission of a grant, in the order in which AWS lists them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Permission {
     /// Read an object, or list a bucket.
     Read,
@@ -299,6 +299,13 @@ impl AccessList {
         grants.any(|grant| matches!(grant.grantee, Grantee::Everybody | Grantee::Authenticated))
     }
 
+    /// Whether the ACL has a grant to anyone but its owner.
+    pub fn grants_to_others(&self) -> bool {
+        let is_owner =
+            |grantee: &Grantee| matches!(grantee, Grantee::Account(id) if *id == self.owner);
+        self.grants.iter().any(|grant| !is_owner(&grant.grantee))
+    }
+
     /// Serializes the ACL as one space-separated line: the owner, then each grant. Account IDs are
     /// access keys, which contain no spaces.
     pub fn to_text(&self) -> String {
@@ -383,6 +390,10 @@ pub struct BucketAcl {
 }
 
 impl BucketAcl {
+    /// The stored setting after DeleteBucketOwnershipControls. It does not parse, so every release
+    /// treats ACLs as disabled.
+    pub const DELETED: &str = "deleted";
+
     /// The stored form of the setting.
     pub fn to_text(&self) -> String {
         format!("{} {}", self.ownership.name(), self.list.to_text())
@@ -398,20 +409,27 @@ impl BucketAcl {
     }
 }
 
-/// Writes the document `AccessControlPolicy`.
+/// Writes the document `AccessControlPolicy`. As with AWS, the grants to groups come first.
 pub fn to_xml(owner: &Owner<'_>, grants: &[Grant]) -> String {
     let mut document = Document::new("AccessControlPolicy");
     document.owner("Owner", owner);
     document.open("AccessControlList");
+    let mut grants = Vec::from_iter(grants);
+    grants.sort_by_key(|grant| (grant.grantee.uri().is_none(), grant.permission));
     for grant in grants {
         document.open("Grant");
         match (&grant.grantee, grant.grantee.uri()) {
             (Grantee::Account(id), _) => {
                 document.open_with("Grantee", grantee_type!("CanonicalUser"));
                 document.text("ID", id);
-                if id == owner.id {
-                    document.text("DisplayName", owner.display_name);
-                }
+                document.text(
+                    "DisplayName",
+                    if id == owner.id {
+                        owner.display_name
+                    } else {
+                        id
+                    },
+                );
             }
             (_, group) => {
                 document.open_with("Grantee", grantee_type!("Group"));
@@ -541,7 +559,8 @@ mod tests {
         ];
         let document = to_xml(&OWNER, &grants);
         assert!(document.contains("xsi:type=\"CanonicalUser\"><ID>me</ID><DisplayName>I<"));
-        assert_eq!(parse(document.as_bytes()).unwrap(), grants);
+        let sorted = [1, 2, 0].map(|index| grants[index].clone());
+        assert_eq!(parse(document.as_bytes()).unwrap(), sorted);
         for wrong in ["READ", "AllUsers"] {
             let other = document.replace(wrong, "other");
             assert!(parse(other.as_bytes()).is_err(), "{wrong}");

@@ -9,15 +9,19 @@
 use crate::checksum::{self, Algorithm, Checksum};
 use crate::error::{ErrorCode, S3Error};
 use crate::query::Query;
-use crate::sigv2::PresignedV2;
+use crate::sigv2::SignatureV2;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 pub use protocol::metadata::STORAGE_CLASS;
 use std::borrow::Cow;
 
-/// The only account. All keys act for it.
+/// The only account. All keys act for it. In a request, it also stands for the bucket's owner.
 pub const ACCOUNT_ID: &str = "trousseau";
+/// The header with the owner that the client expects the bucket to have.
+pub const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
+/// The same for the source of a copy.
+pub const EXPECTED_SOURCE_OWNER: &str = "x-amz-source-expected-bucket-owner";
 /// The header that determines which small objects a lifecycle moves to another storage class.
 pub const TRANSITION_MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
 /// The maximum size in bytes of user metadata (names without `x-amz-meta-`, and values) that AWS
@@ -125,6 +129,41 @@ pub fn single<'a>(headers: &'a dyn Headers, name: &str) -> Result<Option<&'a str
     }
 }
 
+/// Like [`single`], for a header of a signature: an empty one counts as absent.
+pub(crate) fn optional<'a>(
+    headers: &'a dyn Headers,
+    name: &str,
+) -> Result<Option<&'a str>, S3Error> {
+    Ok(single(headers, name)?.filter(|value| !value.is_empty()))
+}
+
+/// Whether a header is empty and counts as absent. Many clients send an unset option this way.
+///
+/// Conditions, encryption and locks are exceptions: a client that has lost the value by mistake
+/// must not lose the protection, too. Without its source, a copy would store an empty object.
+pub fn is_unset(name: &str, value: &[u8]) -> bool {
+    const KEPT_PARTS: [&str; 4] = ["if-", "encryption", "object-lock", "retention"];
+    value.trim_ascii().is_empty()
+        && !name.starts_with("x-amz-meta-")
+        && !matches!(name, "host" | "x-amz-copy-source" | "x-amz-rename-source")
+        && !KEPT_PARTS.iter().any(|part| name.contains(part))
+}
+
+/// The headers without those that are [unset](is_unset). `None` if there are no such headers; then
+/// nothing is allocated.
+pub fn without_unset(headers: &HeaderMap) -> Option<HeaderMap> {
+    let is_set =
+        |(name, value): &(&HeaderName, &HeaderValue)| !is_unset(name.as_str(), value.as_bytes());
+    if headers.iter().all(|header| is_set(&header)) {
+        return None;
+    }
+    let kept = headers.iter().filter(is_set);
+    Some(
+        kept.map(|(name, value)| (name.clone(), value.clone()))
+            .collect(),
+    )
+}
+
 /// Query parameters that authenticate a request and do not affect the operation.
 const AUTH_PARAMETERS: [&str; 8] = [
     "x-amz-algorithm",
@@ -156,7 +195,7 @@ const AUTH_PARAMETERS: [&str; 8] = [
 /// `NotImplemented` for an invalid header name.
 pub fn with_parameters(sent: &HeaderMap, query: &Query<'_>) -> Result<Option<HeaderMap>, S3Error> {
     let mut merged: Option<HeaderMap> = None;
-    let is_v2 = PresignedV2::is_in(query);
+    let is_v2 = SignatureV2::is_in(query);
     for (name, value) in query.iter() {
         let value = value.unwrap_or_default().trim_matches([' ', '\t']);
         let counts = counts_as_header(name, value) || (is_v2 && is_body_header(name));
@@ -339,10 +378,6 @@ pub fn unsupported(headers: &dyn Headers) -> Option<S3Error> {
         let value = std::str::from_utf8(value).unwrap_or("").trim();
         refusal = match name {
             STORAGE_CLASS => storage_class(value).err(),
-            // A precondition that guards against accessing another account's bucket.
-            "x-amz-expected-bucket-owner" | "x-amz-source-expected-bucket-owner" => {
-                (value != ACCOUNT_ID).then(|| ErrorCode::AccessDenied.into())
-            }
             // Only the S3 Control API uses this header. Its clients fall back to the bucket
             // operations after this error. Source:
             // <https://github.com/hashicorp/terraform-provider-aws/pull/46122>.
@@ -398,6 +433,8 @@ fn is_supported(name: &str, value: &str) -> bool {
         | "x-amz-copy-source-if-none-match"
         | "x-amz-copy-source-if-modified-since"
         | "x-amz-copy-source-if-unmodified-since"
+        | EXPECTED_OWNER // both are compared at admission
+        | EXPECTED_SOURCE_OWNER
         | "x-amz-metadata-directive"
         | "x-amz-mp-object-size" // compared by CompleteMultipartUpload
         | "x-amz-tagging"
@@ -492,11 +529,6 @@ mod tests {
         for (name, value, code) in [
             (STORAGE_CLASS, "GLACIER", ErrorCode::NotImplemented),
             (STORAGE_CLASS, "standard", ErrorCode::InvalidStorageClass),
-            (
-                "x-amz-expected-bucket-owner",
-                "123456789012",
-                ErrorCode::AccessDenied,
-            ),
             ("x-amz-account-id", "1", ErrorCode::MethodNotAllowed),
         ] {
             assert_eq!(check(name, value).unwrap().code, code, "{name}");

@@ -4,7 +4,7 @@ pub(crate) mod functions;
 pub(crate) mod import;
 pub(crate) mod keys;
 mod public;
-mod settings;
+pub(crate) mod settings;
 pub(crate) mod website;
 
 use crate::{access_keys, random};

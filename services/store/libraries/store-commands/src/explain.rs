@@ -11,7 +11,7 @@ use console::report::{Answer, CommandError, Report};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::reply::Authorized;
 use protocol::metadata::{ACCESS_LIST, Bucket, stored_header};
-use s3_wire::acl::{AccessList, Permission};
+use s3_wire::acl::{AccessList, BucketAcl, Permission};
 use s3_wire::policy::{AccessRequest, Context, EXISTING_TAG, Policy, PolicyOwner, Principal};
 use s3_wire::settings::PublicAccessBlock;
 use s3_wire::tags::Tag;
@@ -70,7 +70,11 @@ async fn read<'a>(
         Some(object) => {
             let list = stored_header(&object.headers, ACCESS_LIST).and_then(AccessList::from_text);
             let list = list.unwrap_or_else(|| AccessList::private(&bucket.owner));
-            (object.attributes.tags, Some(list))
+            let (bucket, kinds) = buckets::find(console, &bucket.name).await?;
+            let setting =
+                buckets::settings::get(console, &bucket, kinds, SettingKind::AccessLists).await?;
+            let has_acls = setting.is_some_and(|text| text != BucketAcl::DELETED.as_bytes());
+            (object.attributes.tags, has_acls.then_some(list))
         }
         None => (Vec::new(), None),
     };
@@ -121,7 +125,7 @@ fn rules(caller: &Authorized, object: &Object<'_>) -> Vec<Rule> {
         let bucket_rules = policy_rules(&policy, "bucket", &access_request).into_iter();
         rules.extend(bucket_rules.filter(|rule| !(rule.allows && is_blocked)));
     }
-    if let (Some(list), true) = (&object.list, documents.kinds.has(SettingKind::AccessLists)) {
+    if let Some(list) = &object.list {
         let id = principal.map(|one| one.access_key);
         if id == Some(&list.owner) || list.allows(id, Permission::Read, !block.ignore_public_acls) {
             rules.push(allows("the object's access control list allows it"));

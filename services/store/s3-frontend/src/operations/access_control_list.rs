@@ -13,13 +13,9 @@ use object_http::metadata::Failure;
 use protocol::metadata::{ACCESS_LIST, ACCESS_LIST_BYTES_MAX, MetadataError};
 use s3_wire::acl::{self, AccessList, Grant, Grantee, Owners, Ownership, Permission};
 use s3_wire::error::{ErrorCode, S3Error};
-use s3_wire::headers::ACCOUNT_ID;
 
-/// The owners in a bucket with ACLs disabled.
-const SINGLE_OWNER: Owners<'static> = Owners {
-    own: ACCOUNT_ID,
-    of_bucket: ACCOUNT_ID,
-};
+/// The header of CreateBucket that enables or disables ACLs.
+pub(super) const OWNERSHIP: &str = "x-amz-object-ownership";
 
 /// A stored header.
 pub(super) type Header = (String, String);
@@ -41,7 +37,7 @@ pub(super) async fn acl_for_new_object(
     headers: &HeaderMap,
 ) -> Result<Option<Header>, S3Error> {
     let Some(lists) = admission.access_lists().await? else {
-        if let Some(grants) = acl::requested(headers, SINGLE_OWNER)? {
+        if let Some(grants) = acl::requested(headers, single_owner(admission))? {
             check_redundant(admission, &grants, Level::Object).await?;
         }
         return Ok(None);
@@ -55,6 +51,7 @@ pub(super) async fn acl_for_new_object(
         of_bucket: bucket_owner,
     };
     let grants = acl::requested(headers, owners)?.unwrap_or_else(|| acl::private(writer));
+    let grants = with_stored_ids(admission, grants, owners);
     let mut list = AccessList {
         owner: writer.to_owned(),
         grants,
@@ -67,6 +64,31 @@ pub(super) async fn acl_for_new_object(
     check(admission, &list).await?;
     let is_default = list == AccessList::private(bucket_owner);
     Ok((!is_default).then(|| (ACCESS_LIST.to_owned(), list.to_text())))
+}
+
+/// Replaces the other IDs of the bucket's owner with the stored one.
+pub(super) fn with_stored_ids(
+    admission: &Admission,
+    mut grants: Vec<Grant>,
+    owners: Owners<'_>,
+) -> Vec<Grant> {
+    for grant in &mut grants {
+        if let Grantee::Account(id) = &mut grant.grantee
+            && id != owners.own
+            && admission.is_owner_id(id)
+        {
+            *id = owners.of_bucket.to_owned();
+        }
+    }
+    grants
+}
+
+/// The owners in a bucket with ACLs disabled.
+pub(super) fn single_owner(admission: &Admission) -> Owners<'_> {
+    Owners {
+        own: admission.owner_id(),
+        of_bucket: admission.owner_id(),
+    }
 }
 
 /// Checks a new ACL in a bucket with ACLs enabled.
@@ -118,7 +140,10 @@ pub(super) async fn check_redundant(
     grants: &[Grant],
     level: Level,
 ) -> Result<(), S3Error> {
-    for grant in grants.iter().filter(|grant| !is_owner_grant(grant)) {
+    for grant in grants
+        .iter()
+        .filter(|grant| !is_owner_grant(admission, grant))
+    {
         let action = match (&grant.grantee, grant.permission, level) {
             // In S3, the WRITE permission has no effect on objects.
             (Grantee::Everybody, Permission::Write, Level::Object) => continue,
@@ -148,19 +173,28 @@ pub(super) async fn check_redundant(
 /// For a new bucket with ACLs disabled, rejects an ACL that grants access to anyone but the owner.
 ///
 /// # Errors
-/// Those of [`acl::requested`]; `AccessControlListNotSupported`.
-pub(super) fn check_new_bucket(headers: &HeaderMap) -> Result<(), S3Error> {
-    match acl::requested(headers, SINGLE_OWNER)? {
-        Some(grants) if !grants.iter().all(is_owner_grant) => Err(not_supported(
-            "create it with x-amz-object-ownership: ObjectWriter, or allow access by its policy",
-        )),
-        _ => Ok(()),
+/// Those of [`acl::requested`]; `AccessControlListNotSupported`, or
+/// `InvalidBucketAclWithObjectOwnership` if the request itself disables ACLs.
+pub(super) fn check_new_bucket(admission: &Admission, headers: &HeaderMap) -> Result<(), S3Error> {
+    let grants = acl::requested(headers, single_owner(admission))?;
+    if grants
+        .iter()
+        .flatten()
+        .all(|grant| is_owner_grant(admission, grant))
+    {
+        return Ok(());
     }
+    Err(match headers.contains_key(OWNERSHIP) {
+        true => ErrorCode::InvalidBucketAclWithObjectOwnership.into(),
+        false => not_supported(
+            "create it with x-amz-object-ownership: ObjectWriter, or allow access by its policy",
+        ),
+    })
 }
 
-/// Whether a grant belongs to the only account, which may do everything anyway.
-fn is_owner_grant(grant: &Grant) -> bool {
-    grant.grantee == Grantee::Account(ACCOUNT_ID.to_owned())
+/// Whether a grant is for the bucket's owner or for the caller, whose rights it does not change.
+fn is_owner_grant(admission: &Admission, grant: &Grant) -> bool {
+    matches!(&grant.grantee, Grantee::Account(id) if admission.is_owner_id(id) || id == admission.access_key())
 }
 
 fn not_supported(remedy: &str) -> S3Error {

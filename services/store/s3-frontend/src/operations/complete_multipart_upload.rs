@@ -12,6 +12,7 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::answer::{self, Answer};
 use object_http::encryption;
+use object_http::find_object::find_object;
 use object_http::metadata::Failure;
 use object_http::version_id;
 use protocol::metadata::request::CompleteUpload;
@@ -79,23 +80,24 @@ pub(super) async fn complete(request: &mut Request<'_>) -> Result<Answer, S3Erro
     drop(document);
 
     let (key, name) = (request.key(), input.upload_id);
-    let (mut headers, mut tags) = (None, Vec::new());
-    let (etag, checksum) = match find_parts(&admission, key, name, 0, usize::from(PARTS_MAX)).await
-    {
-        Ok((upload, parts)) => {
-            headers = encryption::for_whole_upload(input.customer_key.as_ref(), &upload)?;
-            let whole = assemble(&input, &upload, &wanted, &parts)?;
-            tags = upload.attributes.tags;
-            whole
-        }
-        // The upload may be complete already: metadata knows whether the object still consists of
-        // these parts.
-        Err(Failure::Metadata(MetadataError::NoSuchUpload)) => {
-            wanted.check_order()?;
-            (claimed_etag(&wanted)?, None)
-        }
-        Err(failure) => return Err(failure.into()),
-    };
+    let (mut headers, mut tags, mut is_repeated) = (None, Vec::new(), false);
+    let (etag, mut checksum) =
+        match find_parts(&admission, key, name, 0, usize::from(PARTS_MAX)).await {
+            Ok((upload, parts)) => {
+                headers = encryption::for_whole_upload(input.customer_key.as_ref(), &upload)?;
+                let whole = assemble(&input, &upload, &wanted, &parts)?;
+                tags = upload.attributes.tags;
+                whole
+            }
+            // The upload may be complete already: metadata knows whether the object still consists of
+            // these parts.
+            Err(Failure::Metadata(MetadataError::NoSuchUpload)) => {
+                wanted.check_order()?;
+                is_repeated = true;
+                (claimed_etag(&wanted)?, None)
+            }
+            Err(failure) => return Err(failure.into()),
+        };
 
     let change = CompleteUpload {
         bucket: admission.bucket()?.id,
@@ -112,6 +114,12 @@ pub(super) async fn complete(request: &mut Request<'_>) -> Result<Answer, S3Erro
         size,
         modified_ms,
     } = admission.write(change).await?;
+    if is_repeated
+        && let Ok(object) = find_object(&admission, admission.bucket()?, key, version).await
+        && object.etag == etag
+    {
+        (checksum, tags) = (object.checksum, object.attributes.tags);
+    }
     let location = admission.address();
     let result = CompleteMultipartUploadResult {
         location: &location,

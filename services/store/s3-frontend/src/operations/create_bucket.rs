@@ -2,11 +2,14 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CreateBucket.html>
 
-use super::access_control_list::{check, check_new_bucket};
+use super::access_control_list::{
+    OWNERSHIP, check, check_new_bucket, single_owner, with_stored_ids,
+};
 use super::bucket_settings::write_to;
 use crate::request::Request;
 use http::StatusCode;
 use object_http::answer::{self, Answer};
+use object_http::credentials::ACCESS_LISTS;
 use object_http::encryption::random;
 use object_http::metadata::Failure;
 use protocol::block::HashKey;
@@ -55,7 +58,8 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Answer, S
         let tags = configuration.tags;
         settings.push((SettingKind::Tagging, Tagging { tags }.to_xml()));
     }
-    if let Some(lists) = access_lists(request).await? {
+    let lists = access_lists(request).await?;
+    if let Some(lists) = &lists {
         settings.push((SettingKind::AccessLists, lists.to_text()));
     }
 
@@ -83,7 +87,8 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Answer, S
                 && !is_alias
                 && request.worker.region == LENIENT_REGION
                 && !locked
-                && !has_tags =>
+                && !has_tags
+                && has_requested_access(request, lists.as_ref()).await? =>
         {
             Ok(created(&name))
         }
@@ -98,6 +103,35 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Answer, S
     }
 }
 
+/// Whether the existing bucket grants exactly the access that the request asks for, so that success
+/// is a true answer. AWS resets the ACL instead, which would close a web site whenever an
+/// application checks for its bucket.
+async fn has_requested_access(
+    request: &Request<'_>,
+    wanted: Option<&BucketAcl>,
+) -> Result<bool, S3Error> {
+    let found = request
+        .worker
+        .setting(request.bucket_name(), true, &ACCESS_LISTS)
+        .await;
+    let (bucket, current) = found.map_err(Failure::from)?;
+    let (current, headers) = (current.as_deref(), request.parameters.headers);
+    let ownership = |lists: Option<&BucketAcl>| lists.map(|lists| lists.ownership);
+    if headers.contains_key(OWNERSHIP) && ownership(current) != ownership(wanted) {
+        return Ok(false);
+    }
+    let private = AccessList::private(request.admission.access_key());
+    let [current, wanted] =
+        [current, wanted].map(|lists| lists.map_or(&private, |lists| &lists.list));
+    let names_acl = acl::requested(headers, single_owner(&request.admission))?.is_some();
+    let has_public_policy = bucket
+        .bucket_policy
+        .as_ref()
+        .is_some_and(|policy| policy.is_public());
+    let is_too_open = names_acl && !wanted.is_public() && has_public_policy;
+    Ok(current == wanted && !is_too_open)
+}
+
 fn created(name: &str) -> Answer {
     let mut answer = answer::empty(StatusCode::OK);
     answer::set(&mut answer, "location", &format!("/{name}"));
@@ -106,13 +140,13 @@ fn created(name: &str) -> Answer {
 
 /// The access control lists of the new bucket; `None` if it has none.
 async fn access_lists(request: &Request<'_>) -> Result<Option<BucketAcl>, S3Error> {
-    let ownership = match request.parameters.header("x-amz-object-ownership")? {
+    let ownership = match request.parameters.header(OWNERSHIP)? {
         Some(name) => Ownership::parse(name)?,
         None => request.ownership,
     };
     let headers = request.parameters.headers;
     let Some(ownership) = ownership else {
-        check_new_bucket(headers)?;
+        check_new_bucket(&request.admission, headers)?;
         return Ok(None);
     };
     let owner = request.admission.access_key();
@@ -123,7 +157,7 @@ async fn access_lists(request: &Request<'_>) -> Result<Option<BucketAcl>, S3Erro
     let grants = acl::requested(headers, owners)?.unwrap_or_else(|| acl::private(owner));
     let list = AccessList {
         owner: owner.to_owned(),
-        grants,
+        grants: with_stored_ids(&request.admission, grants, owners),
     };
     check(&request.admission, &list).await?;
     Ok(Some(BucketAcl { ownership, list }))

@@ -5,6 +5,7 @@
 use super::access_control_list::acl_for_new_object;
 use super::expiration::set_abort_date;
 use super::object_input::ObjectInput;
+use super::owners::new_upload_id;
 use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::answer::{self, Answer};
@@ -55,8 +56,7 @@ pub(super) async fn create(request: &mut Request<'_>) -> Result<Answer, S3Error>
     } = input;
     object.headers.extend(access_list);
 
-    // The id is random, or anyone with write access could tamper with other users' uploads.
-    let name = format!("{:032x}", u128::from_be_bytes(encryption::random()?));
+    let name = new_upload_id(&request.admission)?;
     let cipher = encryption::for_new_object(&object.encryption, &request.admission).await?;
     let upload = Upload {
         upload: name.clone(),

@@ -2,7 +2,7 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListBuckets.html>
 
-use super::OWNER;
+use super::owners::owner;
 use crate::request::Request;
 use object_http::answer::{self, Answer};
 use protocol::metadata::request::ListBuckets;
@@ -45,7 +45,7 @@ pub(super) async fn list_buckets(request: &mut Request<'_>) -> Result<Answer, S3
     found.truncate(limit);
     let paged = query.has("max-buckets");
     let result = ListBucketsResult {
-        owner: OWNER,
+        owner: owner(request.admission.access_key()),
         buckets: found
             .iter()
             .map(|bucket| BucketEntry {

@@ -2,15 +2,16 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListMultipartUploads.html>
 
+use super::algorithm_of;
 use super::list_objects::{LISTING_MEMORY_KIB, is_common_prefix};
-use super::{algorithm_of, owner_in};
+use super::owners::{UploadOwners, owner};
 use crate::request::Request;
 use object_http::answer::{self, Answer};
 use protocol::metadata::request::ListUploadEntries;
 use protocol::metadata::{AfterUpload, PAGE_MAX, UploadEntry, reply};
 use s3_wire::error::S3Error;
 use s3_wire::query::Query;
-use s3_wire::xml::{EncodingType, ListMultipartUploadsResult, ListedUpload, Owner};
+use s3_wire::xml::{EncodingType, ListMultipartUploadsResult, ListedUpload};
 
 /// The parameters of ListMultipartUploads.
 struct ListInput<'a> {
@@ -29,7 +30,11 @@ pub(super) async fn list_uploads(request: &mut Request<'_>) -> Result<Answer, S3
     let (listing, is_truncated) = input.fetch(request).await?;
 
     let next = listing.last().filter(|_| is_truncated).map(markers);
-    let owner = owner_in(&request.admission);
+    let has_acls = request.admission.access_lists().await?.is_some();
+    let ids = listing
+        .iter()
+        .map(|entry| UploadOwners::of(&request.admission, markers(entry).1, has_acls));
+    let ids = Vec::from_iter(ids);
     let result = ListMultipartUploadsResult {
         bucket: request.bucket_name(),
         key_marker: input.key_marker,
@@ -42,7 +47,8 @@ pub(super) async fn list_uploads(request: &mut Request<'_>) -> Result<Answer, S3
         is_truncated,
         uploads: listing
             .iter()
-            .filter_map(|entry| upload(entry, owner))
+            .zip(&ids)
+            .filter_map(|(entry, ids)| upload(entry, ids))
             .collect(),
         common_prefixes: listing.iter().filter_map(prefix).collect(),
     };
@@ -118,7 +124,7 @@ fn prefix(entry: &UploadEntry) -> Option<&str> {
     }
 }
 
-fn upload<'a>(entry: &'a UploadEntry, owner: Owner<'a>) -> Option<ListedUpload<'a>> {
+fn upload<'a>(entry: &'a UploadEntry, ids: &'a UploadOwners) -> Option<ListedUpload<'a>> {
     match entry {
         UploadEntry::Prefix(_) => None,
         UploadEntry::Upload {
@@ -130,7 +136,8 @@ fn upload<'a>(entry: &'a UploadEntry, owner: Owner<'a>) -> Option<ListedUpload<'
         } => Some(ListedUpload {
             key,
             upload_id: upload,
-            initiator: owner,
+            initiator: owner(&ids.initiator),
+            owner: owner(&ids.owner),
             initiated_ms: *initiated_ms,
             storage_class: storage_class.as_deref(),
             checksum: checksum.as_ref().and_then(algorithm_of),

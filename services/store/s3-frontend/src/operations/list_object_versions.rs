@@ -3,8 +3,9 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectVersions.html>
 
+use super::algorithm_of;
 use super::list_objects::{LISTING_MEMORY_KIB, ListInput, class_of};
-use super::{algorithm_of, owner_in};
+use super::owners::{self, owner};
 use crate::request::Request;
 use object_http::answer::{self, Answer};
 use object_http::version_id;
@@ -25,16 +26,23 @@ pub(super) async fn list_object_versions(request: &mut Request<'_>) -> Result<An
 
     // Version ids as text; the entries contain only numbers.
     let names: Vec<String> = entries.iter().map(name).collect();
-    let owner = owner_in(&request.admission);
+    let bucket_owner = owner(request.admission.owner_id());
     let (mut versions, mut common_prefixes) = (Vec::with_capacity(entries.len()), Vec::new());
     for (index, (entry, version_id)) in entries.iter().zip(&names).enumerate() {
-        match listed_version(entry, version_id, class_of(&classes, index), owner) {
+        match listed_version(entry, version_id, class_of(&classes, index), bucket_owner) {
             Some(version) => versions.push(version),
             None => common_prefixes.extend(match entry {
                 VersionEntry::Prefix(prefix) => Some(prefix.as_str()),
                 _ => None,
             }),
         }
+    }
+    let listed = versions
+        .iter()
+        .map(|one| (one.key, version_id::parse(one.version_id).ok()));
+    let ids = owners::of_objects(&request.admission, listed).await?;
+    for (version, id) in versions.iter_mut().zip(&ids) {
+        version.owner = owner(id);
     }
     let next_version = match &next {
         Some(AfterVersion::Version(_, version)) => Some(version_id::text(*version)),

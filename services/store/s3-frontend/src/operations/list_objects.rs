@@ -2,14 +2,15 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html>
 
-use super::{algorithm_of, owner_in};
+use super::algorithm_of;
+use super::owners::{self, owner};
 use crate::request::Request;
 use object_http::answer::{self, Answer};
 use protocol::metadata::request::ListObjects;
 use protocol::metadata::{After, Entries, Entry, PAGE_MAX, reply};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::query::{self, Query};
-use s3_wire::xml::{EncodingType, ListObjectsResult, ListObjectsV2Result, ListedObject, Owner};
+use s3_wire::xml::{EncodingType, ListObjectsResult, ListObjectsV2Result, ListedObject};
 
 /// Memory for a page of a thousand entries and its XML document.
 pub(super) const LISTING_MEMORY_KIB: u32 = 2 * 1024;
@@ -104,10 +105,7 @@ pub(super) fn class_of(classes: &[(u32, String)], index: usize) -> Option<&str> 
 ///
 /// # Errors
 /// `InternalError` for an invalid entry.
-fn split<'a>(
-    pages: &'a [Page],
-    owner: Option<Owner<'a>>,
-) -> Result<(Vec<ListedObject<'a>>, Vec<&'a str>), S3Error> {
+fn split(pages: &[Page]) -> Result<(Vec<ListedObject<'_>>, Vec<&str>), S3Error> {
     // The count comes from a peer, so it must not determine how much memory is allocated.
     let count: usize = pages.iter().map(|page| page.entries.count()).sum();
     let mut objects = Vec::with_capacity(count.min(PAGE_MAX as usize));
@@ -136,13 +134,31 @@ fn split<'a>(
                     etag,
                     size,
                     checksum: checksum.as_ref().and_then(algorithm_of),
-                    owner,
+                    owner: None,
                     storage_class,
                 });
             }
         }
     }
     Ok((objects, prefixes))
+}
+
+/// Sets the owner of each object. `ids` receives the text that they borrow.
+async fn add_owners<'a>(
+    request: &'a Request<'_>,
+    objects: &mut [ListedObject<'a>],
+    ids: &'a mut Vec<String>,
+) -> Result<(), S3Error> {
+    *ids = owners::of_objects(
+        &request.admission,
+        objects.iter().map(|one| (one.key, None)),
+    )
+    .await?;
+    let mut ids = ids.iter().map(String::as_str);
+    for object in objects {
+        object.owner = Some(owner(ids.next().unwrap_or(request.admission.owner_id())));
+    }
+    Ok(())
 }
 
 /// Handles a ListObjects request.
@@ -152,7 +168,8 @@ pub(super) async fn list_objects(request: &mut Request<'_>) -> Result<Answer, S3
     let after = (!marker.is_empty()).then(|| input.position_after(marker));
     let _share = request.worker.budget.take(LISTING_MEMORY_KIB).await?;
     let (entries, next) = input.fetch(request, after).await?;
-    let (objects, common_prefixes) = split(&entries, Some(owner_in(&request.admission)))?;
+    let ((mut objects, common_prefixes), mut ids) = (split(&entries)?, Vec::new());
+    add_owners(request, &mut objects, &mut ids).await?;
     let next_marker = next
         .as_ref()
         .filter(|_| input.delimiter.is_some())
@@ -186,11 +203,12 @@ pub(super) async fn list_objects_v2(request: &mut Request<'_>) -> Result<Answer,
         (None, Some(key)) => Some(input.position_after(key)),
         (None, None) => None,
     };
-    let with_owner = query.get("fetch-owner") == Some("true");
-    let owner = with_owner.then(|| owner_in(&request.admission));
     let _share = request.worker.budget.take(LISTING_MEMORY_KIB).await?;
     let (entries, next) = input.fetch(request, after).await?;
-    let (objects, common_prefixes) = split(&entries, owner)?;
+    let ((mut objects, common_prefixes), mut ids) = (split(&entries)?, Vec::new());
+    if query.get("fetch-owner") == Some("true") {
+        add_owners(request, &mut objects, &mut ids).await?;
+    }
     let next_token = next.as_ref().map(write_token);
     let result = ListObjectsV2Result {
         name: request.bucket_name(),

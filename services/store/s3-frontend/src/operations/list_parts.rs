@@ -2,8 +2,9 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListParts.html>
 
+use super::algorithm_of;
 use super::expiration::set_abort_date;
-use super::{algorithm_of, owner_in};
+use super::owners::{UploadOwners, owner};
 use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::admission::Admission;
@@ -53,11 +54,14 @@ pub(super) async fn list_parts(request: &mut Request<'_>) -> Result<Answer, S3Er
     let is_truncated = parts.len() > max_parts as usize && max_parts > 0;
     parts.truncate(max_parts as usize);
     let last = parts.last().map(|(number, _)| u32::from(*number));
+    let has_acls = request.admission.access_lists().await?.is_some();
+    let ids = UploadOwners::of(&request.admission, name, has_acls);
     let result = ListPartsResult {
         bucket: request.bucket_name(),
         key,
         upload_id: name,
-        initiator: owner_in(&request.admission),
+        initiator: owner(&ids.initiator),
+        owner: owner(&ids.owner),
         part_number_marker: marker,
         next_part_number_marker: last.filter(|_| is_truncated),
         max_parts,

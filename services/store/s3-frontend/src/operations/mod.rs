@@ -29,6 +29,7 @@ mod object_data;
 mod object_input;
 mod object_lock;
 mod object_tagging;
+mod owners;
 mod post_object;
 mod put_object;
 mod rename_object;
@@ -40,26 +41,17 @@ mod versioning;
 
 use crate::request::Request;
 use bucket_settings::{access_lists, documents, fixed, lifecycle, logging, notification, policy};
-use object_http::admission::Admission;
 use object_http::answer::Answer;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::Checksum;
 use s3_wire::checksum::{Algorithm, ChecksumType};
 use s3_wire::error::{ErrorCode, S3Error};
-use s3_wire::headers::ACCOUNT_ID;
 use s3_wire::routing::Operation;
-use s3_wire::xml::Owner;
 use std::pin::Pin;
 
 pub(crate) use delete_objects::Deletions;
 pub(crate) use deliver_log::deliver_log;
 pub(crate) use post_object::post_object;
-
-/// The only account. All access keys belong to it, and key names are not exposed.
-const OWNER: Owner<'static> = Owner {
-    id: ACCOUNT_ID,
-    display_name: ACCOUNT_ID,
-};
 
 /// Runs `operation`.
 ///
@@ -180,16 +172,5 @@ fn type_of(composite: bool) -> ChecksumType {
         ChecksumType::Composite
     } else {
         ChecksumType::FullObject
-    }
-}
-
-/// The owner that a listing shows. With ACLs enabled, owners are access keys.
-fn owner_in(admission: &Admission) -> Owner<'_> {
-    match admission.bucket() {
-        Ok(bucket) if admission.has_setting(SettingKind::AccessLists) => Owner {
-            id: &bucket.owner,
-            display_name: &bucket.owner,
-        },
-        _ => OWNER,
     }
 }

@@ -9,6 +9,7 @@ use super::object_attributes::{
 use super::versioning::{check_lock, find_versioning};
 use crate::request::Request;
 use http::StatusCode;
+use object_http::access::{RequiredRight, Target};
 use object_http::answer::{self, Answer};
 use object_http::find_object::find_object;
 use protocol::metadata::request::PutObjectLock;
@@ -80,6 +81,12 @@ pub(super) async fn put_retention(request: &mut Request<'_>) -> Result<Answer, S
     }
     let document = request.document(LOCK_BYTES_MAX).await?;
     let requested = Retention::parse(&document)?;
+    // A policy can limit the mode and the duration.
+    let target = Target::Retention(requested);
+    request
+        .admission
+        .check_action(target, RequiredRight::Write)
+        .await?;
     if let Some(requested) = &requested {
         check_future(request.worker.now_s(), requested.until_s)?;
     }

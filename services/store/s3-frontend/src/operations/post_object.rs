@@ -27,7 +27,7 @@ use protocol::metadata::{EventKind, NewObject, Precondition};
 use s3_wire::conditions::quoted;
 use s3_wire::error::S3Error;
 use s3_wire::form::{Fields, FormSignature, PostPolicy};
-use s3_wire::headers::unsupported;
+use s3_wire::headers::{is_unset, unsupported};
 use s3_wire::names::{Resource, check_key};
 use s3_wire::query::{Query, encode};
 use s3_wire::routing::Operation;
@@ -197,6 +197,9 @@ fn headers_of(sent: &HeaderMap, form: &FormHead) -> Result<HeaderMap, S3Error> {
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
     let mut set = |name: &str, value: &str| {
+        if is_unset(name, value.as_bytes()) {
+            return Ok(());
+        }
         let invalid = || S3Error::argument("The field is not a valid header", name, value);
         let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;

@@ -60,6 +60,7 @@ impl Pool {
             let peer = Peer {
                 address: address.ip(),
                 uses_tls: false,
+                tls_version: None,
             };
             let taken = self.threads.take(theirs, None, peer, None);
             self.pool.runtime.block_on(taken);

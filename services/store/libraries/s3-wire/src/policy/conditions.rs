@@ -39,12 +39,14 @@ const KEYS: &[&str] = &[
     "s3:max-keys",
     "s3:object-lock-legal-hold",
     "s3:object-lock-mode",
+    "s3:object-lock-remaining-retention-days",
     "s3:object-lock-retain-until-date",
     "s3:prefix",
     "s3:requestobjecttag/",
     "s3:requestobjecttagkeys",
     "s3:signatureage",
     "s3:signatureversion",
+    "s3:tlsversion",
     "s3:versionid",
     "s3:x-amz-acl",
     "s3:x-amz-content-sha256",
@@ -230,9 +232,14 @@ impl Condition {
             Operator::Ip => key == "aws:sourceip",
             Operator::Bool => key == "aws:securetransport",
             Operator::Date(_) => key.ends_with("time") || key == "s3:object-lock-retain-until-date",
-            Operator::Number(_) => {
-                ["aws:epochtime", "s3:max-keys", "s3:signatureage"].contains(&key)
-            }
+            Operator::Number(_) => [
+                "aws:epochtime",
+                "s3:max-keys",
+                "s3:object-lock-remaining-retention-days",
+                "s3:signatureage",
+                "s3:tlsversion",
+            ]
+            .contains(&key),
             _ => true,
         };
         if !fits && !is_tag {

@@ -12,7 +12,7 @@ use crate::error::{ErrorCode, S3Error};
 use crate::headers::{Headers, is_moved_by_v2};
 use crate::names::Resource;
 use crate::query::Query;
-use crate::sigv2::PresignedV2;
+use crate::sigv2::SignatureV2;
 use table::{Level, PARAMETERS, SUBRESOURCES};
 
 /// Determines the operation.
@@ -59,7 +59,7 @@ fn sub_resource<'a>(
     query: &'a Query<'_>,
 ) -> Result<Option<&'a str>, S3Error> {
     let is_sub_resource = |name: &str| SUBRESOURCES.iter().any(|(known, ..)| *known == name);
-    let is_v2 = PresignedV2::is_in(query);
+    let is_v2 = SignatureV2::is_in(query);
     let mut found: Option<&str> = None;
     for (name, value) in query.iter() {
         if is_sub_resource(name) {

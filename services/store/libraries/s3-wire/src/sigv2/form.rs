@@ -40,7 +40,7 @@ impl<'a> FormSignature<'a> {
         if access_key.len() > ACCESS_KEY_BYTES_MAX {
             return Err(ErrorCode::InvalidAccessKeyId.into());
         }
-        if field("x-amz-security-token").is_some() {
+        if field("x-amz-security-token").is_some_and(|token| !token.is_empty()) {
             return Err(ErrorCode::InvalidToken.into());
         }
         let signature = BASE64.decode(signature);

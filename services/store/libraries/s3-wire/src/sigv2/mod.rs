@@ -1,9 +1,10 @@
-//! AWS Signature Version 2, only in presigned URLs and forms: `boto3`, `aws s3 presign` in
-//! us-east-1 and `s3cmd signurl` still generate them by default.
+//! AWS Signature Version 2. `boto3`, `aws s3 presign` in us-east-1 and `s3cmd signurl` still
+//! generate it for URLs and forms by default, and NAS devices send it in the header.
 //!
-//! Version 2 does not sign unknown parameters, unlike Version 4. So a request with any parameter
-//! that is not signed is refused. SDKs move the signed headers into the URL
-//! ([`crate::headers::with_parameters`]); there they count as signed headers.
+//! Version 2 does not sign unknown parameters, unlike Version 4. So a request with a parameter that
+//! is not signed is refused, except for those of a listing in a request with the header. SDKs move
+//! the signed headers into a presigned URL ([`crate::headers::with_parameters`]); there they count
+//! as signed headers.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/RESTAuthentication.html>
 
@@ -13,9 +14,9 @@ pub use form::{FIELDS, FormSignature};
 
 use crate::dates;
 use crate::error::{ErrorCode, S3Error};
-use crate::headers::{RequestView, is_moved_by_v2};
+use crate::headers::{RequestView, is_moved_by_v2, optional};
 use crate::query::Query;
-use crate::sigv4::ACCESS_KEY_BYTES_MAX;
+use crate::sigv4::{ACCESS_KEY_BYTES_MAX, check_skew, header_date};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, Mac};
@@ -60,21 +61,51 @@ const SIGNED_PARAMETERS: [&str; 32] = [
     "versions",
     "website",
 ];
+/// The parameters that select the entries of a listing. No client signs them.
+const LISTING_PARAMETERS: [&str; 17] = [
+    "bucket-region",
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "fetch-owner",
+    "key-marker",
+    "list-type",
+    "marker",
+    "max-buckets",
+    "max-keys",
+    "max-parts",
+    "max-uploads",
+    "part-number-marker",
+    "prefix",
+    "start-after",
+    "upload-id-marker",
+    "version-id-marker",
+];
+
+/// When a signature is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Validity {
+    /// A presigned URL: until this time, in seconds.
+    Until(u64),
+    /// A header: within the allowed clock skew of this time.
+    Around(u64),
+}
 
 /// A parsed signature, not verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PresignedV2 {
+pub struct SignatureV2 {
     access_key: String,
     signature: Vec<u8>,
-    expires: String,
-    expires_at_s: u64,
+    /// The line of the string to sign with `Expires` or `Date`.
+    date: String,
+    validity: Validity,
     /// The signed parameters as in the string to sign, including `?`; empty if there are none.
     parameters: String,
     /// The signed headers that the URL contains, with names in lower case.
     moved_headers: BTreeMap<String, String>,
 }
 
-impl PresignedV2 {
+impl SignatureV2 {
     /// Whether the query has a Version 2 signature.
     pub fn is_in(query: &Query<'_>) -> bool {
         query.has("Signature") && query.has("AWSAccessKeyId")
@@ -87,7 +118,6 @@ impl PresignedV2 {
     /// name; `InvalidAccessKeyId` for a key that is too long; `InvalidToken` for a session token;
     /// `SignatureDoesNotMatch` for invalid base64.
     pub fn parse(query: &Query<'_>) -> Result<Self, S3Error> {
-        let denied = |message: &str| S3Error::with(ErrorCode::AccessDenied, message);
         let access_key = query.get("AWSAccessKeyId").unwrap_or_default();
         if access_key.len() > ACCESS_KEY_BYTES_MAX {
             return Err(ErrorCode::InvalidAccessKeyId.into());
@@ -102,44 +132,68 @@ impl PresignedV2 {
         let signature = BASE64.decode(signature).map_err(|_| {
             S3Error::new(ErrorCode::SignatureDoesNotMatch).and("SignatureProvided", signature)
         })?;
-        let (mut signed, mut moved_headers) = (BTreeMap::new(), BTreeMap::new());
+        let (mut others, mut moved_headers) = (Vec::new(), BTreeMap::new());
         for (name, value) in query
             .iter()
             .filter(|(name, _)| !SIGNATURE_PARAMETERS.contains(name))
         {
             if is_moved_by_v2(name) {
                 let name = name.to_ascii_lowercase();
-                if name == "x-amz-security-token" {
+                let value = value.unwrap_or_default().trim().to_owned();
+                if name == "x-amz-security-token" && !value.is_empty() {
                     return Err(ErrorCode::InvalidToken.into());
                 }
-                let value = value.unwrap_or_default().trim().to_owned();
                 if moved_headers.insert(name, value).is_none() {
                     continue;
                 }
                 let message = "A header is given twice in the query string";
                 return Err(denied(message));
             }
-            if !SIGNED_PARAMETERS.contains(&name) || signed.insert(name, value).is_some() {
-                let message = "Signature Version 2 does not cover a parameter of this request; sign with Version 4";
-                return Err(denied(message).and("Parameter", name));
-            }
-        }
-        let mut parameters = String::new();
-        for (name, value) in signed {
-            parameters.push(if parameters.is_empty() { '?' } else { '&' });
-            parameters.push_str(name);
-            if let Some(value) = value {
-                parameters.push('=');
-                parameters.push_str(value);
-            }
+            others.push((name, value));
         }
         Ok(Self {
             access_key: access_key.to_owned(),
             signature,
-            expires: expires.to_owned(),
-            expires_at_s,
-            parameters,
+            date: expires.to_owned(),
+            validity: Validity::Until(expires_at_s),
+            parameters: signed_parameters(others)?,
             moved_headers,
+        })
+    }
+
+    /// Parses the `KEY:SIGNATURE` of the header `Authorization: AWS …`.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for another form; `AccessDenied` without a date and for an unsigned
+    /// parameter; `InvalidToken` for a session token.
+    pub(crate) fn from_header(credentials: &str, view: &RequestView<'_>) -> Result<Self, S3Error> {
+        let parts = credentials.trim().rsplit_once(':');
+        let parts = parts.filter(|(key, _)| (1..=ACCESS_KEY_BYTES_MAX).contains(&key.len()));
+        let parts = parts.and_then(|(key, signature)| Some((key, BASE64.decode(signature).ok()?)));
+        let (access_key, signature) = parts.ok_or_else(|| {
+            let message = "AWS authorization header is invalid. Expected AwsAccessKeyId:signature";
+            S3Error::argument(message, "Authorization", credentials)
+        })?;
+        if optional(view.headers, "x-amz-security-token")?.is_some() {
+            return Err(ErrorCode::InvalidToken.into());
+        }
+        let (_, signed_at_s) = header_date(view)?;
+        // `x-amz-date` is signed with the other headers, and replaces `Date`.
+        let date = match optional(view.headers, "x-amz-date")? {
+            Some(_) => None,
+            None => optional(view.headers, "date")?,
+        };
+        let query = Query::parse(view.query)?;
+        let parameters = query
+            .iter()
+            .filter(|(name, _)| !LISTING_PARAMETERS.contains(name));
+        Ok(Self {
+            access_key: access_key.to_owned(),
+            signature,
+            date: date.unwrap_or_default().to_owned(),
+            validity: Validity::Around(signed_at_s),
+            parameters: signed_parameters(parameters)?,
+            moved_headers: BTreeMap::new(),
         })
     }
 
@@ -153,7 +207,7 @@ impl PresignedV2 {
     /// in constant time.
     ///
     /// # Errors
-    /// `AccessDenied` after the expiration, `SignatureDoesNotMatch` with the string to sign.
+    /// `AccessDenied` after the expiration, `RequestTimeTooSkewed`, `SignatureDoesNotMatch` with the string to sign.
     pub fn verify(
         &self,
         view: &RequestView<'_>,
@@ -161,18 +215,31 @@ impl PresignedV2 {
         secret_key: &str,
         now_s: u64,
     ) -> Result<(), S3Error> {
-        if now_s > self.expires_at_s {
-            let server_time = dates::iso8601(now_s.saturating_mul(1000));
-            let expired = S3Error::with(ErrorCode::AccessDenied, "Request has expired");
-            return Err(expired
-                .and(
-                    "Expires",
-                    dates::iso8601(self.expires_at_s.saturating_mul(1000)),
-                )
-                .and("ServerTime", server_time));
+        match self.validity {
+            Validity::Around(signed_at_s) => check_skew(signed_at_s, now_s)?,
+            Validity::Until(end_s) if now_s > end_s => {
+                return Err(denied("Request has expired")
+                    .and("Expires", dates::iso8601(end_s.saturating_mul(1000)))
+                    .and("ServerTime", dates::iso8601(now_s.saturating_mul(1000))));
+            }
+            Validity::Until(_) => {}
         }
-        let to_sign = self.string_to_sign(view, host_bucket);
-        if is_signed(&to_sign, secret_key, &self.signature) {
+        let start = self.string_to_sign(view, host_bucket);
+        let to_sign = format!("{start}{}", self.parameters);
+        // Clients sign two forms with the same meaning: `?acl` for `?acl=`, and `/BUCKET/` for
+        // `/BUCKET`.
+        let without_equals = match self.parameters.strip_suffix('=') {
+            Some(parameter) if !parameter.contains('=') => parameter,
+            _ => &self.parameters,
+        };
+        let is_bare_bucket = host_bucket.is_none() && view.path.rfind('/') == Some(0);
+        let slash = if is_bare_bucket { "/" } else { "" };
+        let is_valid = |text: &str| is_signed(text, secret_key, &self.signature);
+        if is_valid(&to_sign)
+            || ["", slash]
+                .iter()
+                .any(|slash| is_valid(&format!("{start}{slash}{without_equals}")))
+        {
             return Ok(());
         }
         Err(S3Error::new(ErrorCode::SignatureDoesNotMatch)
@@ -181,13 +248,14 @@ impl PresignedV2 {
             .and("SignatureProvided", BASE64.encode(&self.signature)))
     }
 
+    /// The string to sign, up to the parameters.
     fn string_to_sign(&self, view: &RequestView<'_>, host_bucket: Option<&str>) -> String {
         let first = |name: &str| match view.headers.first(name) {
             Some(value) => trimmed(value),
             None => self.moved_headers.get(name).cloned().unwrap_or_default(),
         };
         let (md5, content_type) = (first("content-md5"), first("content-type"));
-        let mut text = [view.method, &md5, &content_type, &self.expires].join("\n");
+        let mut text = [view.method, &md5, &content_type, &self.date].join("\n");
         text.push('\n');
         let mut amz: BTreeMap<String, String> = BTreeMap::new();
         view.headers.each(&mut |name, value| {
@@ -212,9 +280,35 @@ impl PresignedV2 {
             text.push_str(bucket);
         }
         text.push_str(view.path);
-        text.push_str(&self.parameters);
         text
     }
+}
+
+/// The parameters as in the string to sign, including `?`; empty if there are none.
+fn signed_parameters<'a>(
+    parameters: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<String, S3Error> {
+    let mut sorted = BTreeMap::new();
+    for (name, value) in parameters {
+        if !SIGNED_PARAMETERS.contains(&name) || sorted.insert(name, value).is_some() {
+            let message = "Signature Version 2 does not cover a parameter of this request; sign with Version 4";
+            return Err(denied(message).and("Parameter", name));
+        }
+    }
+    let mut text = String::new();
+    for (name, value) in sorted {
+        text.push(if text.is_empty() { '?' } else { '&' });
+        text.push_str(name);
+        if let Some(value) = value {
+            text.push('=');
+            text.push_str(value);
+        }
+    }
+    Ok(text)
+}
+
+fn denied(message: &str) -> S3Error {
+    S3Error::with(ErrorCode::AccessDenied, message)
 }
 
 fn trimmed(value: &[u8]) -> String {
@@ -243,10 +337,10 @@ mod tests {
 
     type Headers = Vec<(&'static str, &'static str)>;
 
-    fn parse(query: &str) -> Result<PresignedV2, S3Error> {
+    fn parse(query: &str) -> Result<SignatureV2, S3Error> {
         let query = Query::parse(query).unwrap();
-        assert!(PresignedV2::is_in(&query));
-        PresignedV2::parse(&query)
+        assert!(SignatureV2::is_in(&query));
+        SignatureV2::parse(&query)
     }
 
     fn verify(
@@ -287,6 +381,58 @@ mod tests {
                 wrong
             );
             assert_eq!(code("GET", &Vec::new(), Some("other")), wrong);
+        }
+    }
+
+    #[test]
+    fn aws_examples_with_the_header_verify() {
+        let check = |(path, query), signature: &str, date, now_s| {
+            let headers: Headers = vec![("date", date)];
+            let view = RequestView {
+                method: "GET",
+                path,
+                query,
+                headers: &headers,
+            };
+            let parsed = SignatureV2::from_header(&format!("{ACCESS}:{signature}"), &view);
+            parsed
+                .and_then(|one| one.verify(&view, Some("johnsmith"), SECRET, now_s))
+                .map_err(|error| error.code)
+        };
+        let (listing, date) = (
+            "htDYFYduRNen8P9ZfE/s9SuKy0U=",
+            "Tue, 27 Mar 2007 19:42:41 +0000",
+        );
+        let now_s = dates::parse_http_date(date).unwrap();
+        assert_eq!(
+            check(
+                ("/", "prefix=photos&max-keys=50&marker=puppy"),
+                listing,
+                date,
+                now_s
+            ),
+            Ok(())
+        );
+        assert_eq!(
+            check(("/", ""), listing, date, now_s + 901),
+            Err(ErrorCode::RequestTimeTooSkewed)
+        );
+        assert_eq!(
+            check(("/", "acl"), listing, date, now_s),
+            Err(ErrorCode::SignatureDoesNotMatch)
+        );
+        for unsigned in ["encryption", "x-amz-acl=public-read"] {
+            assert_eq!(
+                check(("/", unsigned), listing, date, now_s),
+                Err(ErrorCode::AccessDenied)
+            );
+        }
+        let (acl, date) = (
+            "c2WLPFtWHVgbEmeEG93a4cG37dM=",
+            "Tue, 27 Mar 2007 19:44:46 +0000",
+        );
+        for query in ["acl", "acl="] {
+            assert_eq!(check(("/", query), acl, date, now_s), Ok(()));
         }
     }
 
@@ -354,7 +500,7 @@ mod tests {
                 continue;
             };
             assert_eq!(
-                PresignedV2::parse(&parsed).unwrap_err().code,
+                SignatureV2::parse(&parsed).unwrap_err().code,
                 code,
                 "{query}"
             );
@@ -374,7 +520,7 @@ mod tests {
         #[test]
         fn no_query_breaks_the_parser(query in "[A-Za-z0-9%&=+/]{0,80}") {
             if let Ok(query) = Query::parse(&query) {
-                let _ = PresignedV2::parse(&query);
+                let _ = SignatureV2::parse(&query);
             }
         }
     }

@@ -55,7 +55,7 @@ impl<'a> FormSignature<'a> {
             return Err(S3Error::argument(message, date, timestamp));
         }
         check_day(timestamp, &scope).map_err(invalid)?;
-        if field("x-amz-security-token").is_some() {
+        if field("x-amz-security-token").is_some_and(|token| !token.is_empty()) {
             return Err(ErrorCode::InvalidToken.into());
         }
         let signature =

@@ -17,12 +17,13 @@ mod tests;
 
 pub use chunks::ChunkContext;
 pub use form::FormSignature;
+pub(crate) use parse::header_date;
 pub use parse::parse_authorization;
 
 use crate::dates;
 use crate::error::{ErrorCode, S3Error};
 use crate::headers::RequestView;
-use crate::sigv2::PresignedV2;
+use crate::sigv2::SignatureV2;
 use canonical::PathForm;
 use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
@@ -70,10 +71,10 @@ pub enum Authorization<'a> {
     Header(SignedRequest<'a>),
     /// In the URL's parameters.
     Presigned(SignedRequest<'a>),
-    /// In the URL's parameters, with Signature Version 2.
-    PresignedV2 {
+    /// In the header or in the URL's parameters, with Signature Version 2.
+    V2 {
         /// The parsed signature.
-        signature: PresignedV2,
+        signature: SignatureV2,
         /// The payload hash mode; never signed chunks, because Version 2 does not sign the body.
         payload: PayloadHash,
     },
@@ -83,7 +84,7 @@ impl<'a> Authorization<'a> {
     /// The parsed Version 4 signature; `None` for other requests.
     pub fn signed(&self) -> Option<&SignedRequest<'a>> {
         match self {
-            Authorization::Anonymous { .. } | Authorization::PresignedV2 { .. } => None,
+            Authorization::Anonymous { .. } | Authorization::V2 { .. } => None,
             Authorization::Header(signed) | Authorization::Presigned(signed) => Some(signed),
         }
     }
@@ -91,7 +92,7 @@ impl<'a> Authorization<'a> {
     /// The access key; `None` for an anonymous request.
     pub fn access_key(&self) -> Option<&str> {
         match self {
-            Authorization::PresignedV2 { signature, .. } => Some(signature.access_key()),
+            Authorization::V2 { signature, .. } => Some(signature.access_key()),
             _ => self.signed().map(SignedRequest::access_key),
         }
     }
@@ -99,9 +100,7 @@ impl<'a> Authorization<'a> {
     /// How the request protects its body.
     pub fn payload(&self) -> PayloadHash {
         match self {
-            Authorization::Anonymous { payload } | Authorization::PresignedV2 { payload, .. } => {
-                *payload
-            }
+            Authorization::Anonymous { payload } | Authorization::V2 { payload, .. } => *payload,
             Authorization::Header(signed) | Authorization::Presigned(signed) => signed.payload,
         }
     }
@@ -226,7 +225,7 @@ pub fn verify(
 ) -> Result<Verified, S3Error> {
     check_region(request, region)?;
     match request.expires_s {
-        None => check_skew(request, now_s)?,
+        None => check_skew(request.signed_at_s, now_s)?,
         Some(expires_s) => check_expiry(request, expires_s, now_s)?,
     }
     check_coverage(request, view)?;
@@ -289,12 +288,12 @@ fn check_region(request: &SignedRequest<'_>, region: &str) -> Result<(), S3Error
 }
 
 /// Checks that a header-authenticated request is recent, which limits replay attacks.
-fn check_skew(request: &SignedRequest<'_>, now_s: u64) -> Result<(), S3Error> {
-    if now_s.abs_diff(request.signed_at_s) <= SKEW_S_MAX {
+pub(crate) fn check_skew(signed_at_s: u64, now_s: u64) -> Result<(), S3Error> {
+    if now_s.abs_diff(signed_at_s) <= SKEW_S_MAX {
         return Ok(());
     }
     Err(S3Error::new(ErrorCode::RequestTimeTooSkewed)
-        .and("RequestTime", request.timestamp.as_ref())
+        .and("RequestTime", dates::amz_date(signed_at_s))
         .and("ServerTime", dates::iso8601(now_s.saturating_mul(1000)))
         .and(
             "MaxAllowedSkewMilliseconds",

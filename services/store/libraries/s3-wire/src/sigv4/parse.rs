@@ -6,9 +6,9 @@ use super::{
 };
 use crate::dates::{self, parse_amz_date, parse_http_date};
 use crate::error::{ErrorCode, S3Error};
-use crate::headers::{RequestView, single};
+use crate::headers::{RequestView, optional};
 use crate::query::Query;
-use crate::sigv2::PresignedV2;
+use crate::sigv2::SignatureV2;
 use std::borrow::Cow;
 
 /// Determines the authentication of a request.
@@ -16,12 +16,12 @@ use std::borrow::Cow;
 /// # Errors
 /// As in AWS: `AuthorizationHeaderMalformed` or `AuthorizationQueryParametersError` with the
 /// reason, `AccessDenied` without a date, `InvalidArgument` for two mechanisms at once or a
-/// malformed `x-amz-content-sha256`, `InvalidRequest` for Signature Version 2 in the header and for
+/// malformed `x-amz-content-sha256`, `InvalidRequest` for
 /// a missing `x-amz-content-sha256`, `NotImplemented` for Version 4A, `InvalidToken` for a session
 /// token (temporary credentials do not exist here), `InvalidURI` for a query that cannot be
 /// decoded.
 pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'a>, S3Error> {
-    let header = single(view.headers, "authorization")?;
+    let header = optional(view.headers, "authorization")?;
     // Percent-encoded parameter names are not recognised here: then the request is anonymous and
     // refused.
     let in_query = view.query.contains("X-Amz-") || view.query.contains("Signature=");
@@ -33,7 +33,7 @@ pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'
     let presigned = query.has("X-Amz-Algorithm")
         || query.has("X-Amz-Credential")
         || query.has("X-Amz-Signature");
-    let version_2 = PresignedV2::is_in(&query);
+    let version_2 = SignatureV2::is_in(&query);
     match header {
         Some(header) if presigned || version_2 => Err(S3Error::argument(
             "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature \
@@ -41,10 +41,16 @@ pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'
             "Authorization",
             header,
         )),
-        Some(header) => from_header(header, view).map(Authorization::Header),
+        Some(header) => match header.strip_prefix("AWS ") {
+            Some(credentials) => Ok(Authorization::V2 {
+                signature: SignatureV2::from_header(credentials, view)?,
+                payload: unsigned_payload(view)?,
+            }),
+            None => from_header(header, view).map(Authorization::Header),
+        },
         None if presigned => from_query(&query, view).map(Authorization::Presigned),
-        None if version_2 => Ok(Authorization::PresignedV2 {
-            signature: PresignedV2::parse(&query)?,
+        None if version_2 => Ok(Authorization::V2 {
+            signature: SignatureV2::parse(&query)?,
             payload: unsigned_payload(view)?,
         }),
         None => Ok(Authorization::Anonymous {
@@ -73,7 +79,6 @@ fn from_header<'a>(header: &'a str, view: &RequestView<'a>) -> Result<SignedRequ
     let (algorithm, fields) = header.split_once([' ', '\t']).unwrap_or((header, ""));
     match algorithm {
         ALGORITHM => {}
-        "AWS" => return Err(unsupported_version()),
         other if other.starts_with("AWS4-ECDSA-") => return Err(version_4a()),
         _ => {
             return Err(S3Error::argument(
@@ -118,7 +123,7 @@ fn from_header<'a>(header: &'a str, view: &RequestView<'a>) -> Result<SignedRequ
     })?;
     let (timestamp, signed_at_s) = header_date(view)?;
     check_day(&timestamp, &scope).map_err(|reason| malformed(&reason))?;
-    if single(view.headers, "x-amz-security-token")?.is_some() {
+    if optional(view.headers, "x-amz-security-token")?.is_some() {
         return Err(ErrorCode::InvalidToken.into());
     }
     let payload_text = content_sha256(view)?.ok_or_else(|| {
@@ -139,15 +144,15 @@ fn from_header<'a>(header: &'a str, view: &RequestView<'a>) -> Result<SignedRequ
 }
 
 /// The date of a header-authenticated request: `x-amz-date`, or else `Date`, in either format.
-fn header_date<'a>(view: &RequestView<'a>) -> Result<(Cow<'a, str>, u64), S3Error> {
+pub(crate) fn header_date<'a>(view: &RequestView<'a>) -> Result<(Cow<'a, str>, u64), S3Error> {
     let missing = || {
         let message = "AWS authentication requires a valid Date or x-amz-date header";
         S3Error::with(ErrorCode::AccessDenied, message)
     };
-    let amz_date = single(view.headers, "x-amz-date")?;
+    let amz_date = optional(view.headers, "x-amz-date")?;
     let text = match amz_date {
         Some(text) => text,
-        None => single(view.headers, "date")?.ok_or_else(missing)?,
+        None => optional(view.headers, "date")?.ok_or_else(missing)?,
     };
     if let Some(seconds) = parse_amz_date(text) {
         return Ok((Cow::Borrowed(text), seconds));
@@ -195,7 +200,10 @@ fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>) -> Result<SignedReq
     })?;
     check_day(timestamp, &scope).map_err(|reason| malformed(&reason))?;
     let expires_s = parse_expires(expires).map_err(malformed)?;
-    if query.has("X-Amz-Security-Token") || single(view.headers, "x-amz-security-token")?.is_some()
+    if query
+        .get("X-Amz-Security-Token")
+        .is_some_and(|token| !token.is_empty())
+        || optional(view.headers, "x-amz-security-token")?.is_some()
     {
         return Err(ErrorCode::InvalidToken.into());
     }
@@ -338,7 +346,7 @@ fn parse_expires(text: &str) -> Result<u64, &'static str> {
 
 /// The `x-amz-content-sha256` header, which must not be repeated.
 fn content_sha256<'a>(view: &RequestView<'a>) -> Result<Option<&'a str>, S3Error> {
-    single(view.headers, "x-amz-content-sha256")
+    optional(view.headers, "x-amz-content-sha256")
 }
 
 /// Parses the value of `x-amz-content-sha256`.
@@ -370,15 +378,6 @@ fn payload(text: &str) -> Result<PayloadHash, S3Error> {
             )),
         },
     }
-}
-
-/// The error for Version 2 signatures; AWS's response in regions that never supported them.
-pub(super) fn unsupported_version() -> S3Error {
-    S3Error::with(
-        ErrorCode::InvalidRequest,
-        "The authorization mechanism you have provided is not supported. Please use \
-         AWS4-HMAC-SHA256.",
-    )
 }
 
 /// The error for Version 4A, which signs for several regions with elliptic curves.

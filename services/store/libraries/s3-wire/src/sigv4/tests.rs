@@ -351,15 +351,21 @@ fn malformed_authorizations_get_aws_error_codes() {
     };
     let authorization = |value: &str| with(good_get(), "authorization", value);
     check(
-        authorization("AWS AKIAIOSFODNN7EXAMPLE:frJIUN8DYpKDtOLCwo//yllqDzg="),
-        C::InvalidRequest,
+        authorization("AWS AKIAIOSFODNN7EXAMPLE"),
+        C::InvalidArgument,
     );
     check(
         authorization("AWS4-ECDSA-P256-SHA256 Credential=a"),
         C::NotImplemented,
     );
     check(authorization("Basic YTpi"), C::InvalidArgument);
-    check(authorization(""), C::InvalidArgument);
+    let empty = authorization("");
+    assert_eq!(
+        parse_authorization(&view("GET", "/k", &empty))
+            .unwrap()
+            .access_key(),
+        None
+    );
     check(
         authorization("AWS4-HMAC-SHA256"),
         C::AuthorizationHeaderMalformed,

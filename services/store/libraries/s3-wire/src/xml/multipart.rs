@@ -92,8 +92,10 @@ pub struct ListedUpload<'a> {
     pub key: &'a str,
     /// The upload.
     pub upload_id: &'a str,
-    /// The initiator; also written as the owner.
+    /// The initiator.
     pub initiator: Owner<'a>,
+    /// The owner of the future object.
+    pub owner: Owner<'a>,
     /// The time the upload was initiated.
     pub initiated_ms: u64,
     /// The checksum algorithm and type of the upload.
@@ -125,7 +127,7 @@ impl ListMultipartUploadsResult<'_> {
             encoding.write(&mut document, "Key", upload.key);
             document.text("UploadId", upload.upload_id);
             document.owner("Initiator", &upload.initiator);
-            document.owner("Owner", &upload.initiator);
+            document.owner("Owner", &upload.owner);
             document.text(
                 "StorageClass",
                 upload.storage_class.unwrap_or(DEFAULT_CLASS),
@@ -148,8 +150,10 @@ pub struct ListPartsResult<'a> {
     pub key: &'a str,
     /// The upload.
     pub upload_id: &'a str,
-    /// The initiator of the upload; also written as its owner.
+    /// The initiator of the upload.
     pub initiator: Owner<'a>,
+    /// The owner of the future object.
+    pub owner: Owner<'a>,
     /// Echoed from the request; zero if absent.
     pub part_number_marker: u32,
     /// The last part of this page, if there is a next one.
@@ -190,7 +194,7 @@ impl ListPartsResult<'_> {
         document.text("Key", self.key);
         document.text("UploadId", self.upload_id);
         document.owner("Initiator", &self.initiator);
-        document.owner("Owner", &self.initiator);
+        document.owner("Owner", &self.owner);
         document.text("StorageClass", self.storage_class.unwrap_or(DEFAULT_CLASS));
         document.number("PartNumberMarker", u64::from(self.part_number_marker));
         if let Some(next) = self.next_part_number_marker {
@@ -288,6 +292,7 @@ mod tests {
                 key: "k k",
                 upload_id: "u",
                 initiator: ME,
+                owner: ME,
                 initiated_ms: 0,
                 checksum: Some((Algorithm::Sha1, ChecksumType::Composite)),
                 storage_class: None,
@@ -312,6 +317,7 @@ mod tests {
             key: "k",
             upload_id: "u",
             initiator: ME,
+            owner: ME,
             part_number_marker: 0,
             next_part_number_marker: Some(1),
             max_parts: 1,

@@ -5,7 +5,7 @@ use console::report::CommandError;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::metadata::{Bucket, request};
 
-pub(super) async fn get(
+pub(crate) async fn get(
     console: &Console,
     bucket: &Bucket,
     kinds: SettingKinds,

@@ -2,9 +2,10 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
-use super::super::access_control_list::{Level, check, check_redundant};
+use super::super::access_control_list::{Level, check, check_redundant, with_stored_ids};
 use super::super::change_attributes::change_attributes;
-use super::{body, write};
+use super::super::owners::{owner, shown_id};
+use super::{body, read, text, write};
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
@@ -13,26 +14,24 @@ use object_http::answer::{self, Answer};
 use object_http::find_object::find_object;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::AttributeChange;
-use s3_wire::acl::{self, AccessList, BucketAcl, Grant, Owners};
+use s3_wire::acl::{self, AccessList, BucketAcl, Grant, Grantee, Owners};
 use s3_wire::error::{ErrorCode, S3Error};
-use s3_wire::headers::ACCOUNT_ID;
 use s3_wire::policy;
 use s3_wire::routing::Operation;
 use s3_wire::settings::{OwnershipControls, SETTING_BYTES_MAX};
-use s3_wire::xml::Owner;
 
 /// GetBucketAcl.
 pub(crate) async fn get_bucket_acl(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let lists = request.admission.access_lists().await?;
     let list = lists.map(|lists| lists.list.clone());
-    Ok(list_response(&list.unwrap_or_else(default_list)))
+    Ok(list_response(request, list))
 }
 
 /// GetObjectAcl.
 pub(crate) async fn get_object_acl(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let list = object_acl(request).await?;
     let lists = request.admission.access_lists().await?;
-    Ok(list_response(&lists.map_or_else(default_list, |_| list)))
+    Ok(list_response(request, lists.map(|_| list)))
 }
 
 /// PutBucketAcl.
@@ -85,16 +84,30 @@ pub(crate) async fn put_object_acl(request: &mut Request<'_>) -> Result<Answer, 
 
 /// GetBucketOwnershipControls.
 pub(crate) async fn get_ownership(request: &mut Request<'_>) -> Result<Answer, S3Error> {
-    let lists = request.admission.access_lists().await?;
-    let ownership = lists.map(|lists| lists.ownership);
+    let ownership = match stored(request).await? {
+        Some(text) if text == BucketAcl::DELETED => {
+            let missing = S3Error::new(ErrorCode::OwnershipControlsNotFoundError);
+            return Err(missing.and("BucketName", request.bucket_name()));
+        }
+        text => text.and_then(|text| Some(BucketAcl::from_text(&text)?.ownership)),
+    };
     Ok(answer::xml(OwnershipControls { ownership }.to_xml()))
 }
 
-/// PutBucketOwnershipControls. `BucketOwnerEnforced` disables all ACLs, as it does with AWS.
+/// PutBucketOwnershipControls. `BucketOwnerEnforced` disables all ACLs. As with AWS, it is refused
+/// while the bucket's ACL grants to others, who would lose their access unnoticed.
 pub(crate) async fn put_ownership(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let document = body(request).await?;
     let OwnershipControls { ownership } = OwnershipControls::parse(&document)?;
-    let current = request.admission.access_lists().await?;
+    let before = stored(request).await?;
+    let current = before.as_deref().and_then(BucketAcl::from_text);
+    if ownership.is_none()
+        && current
+            .as_ref()
+            .is_some_and(|lists| lists.list.grants_to_others())
+    {
+        return Err(ErrorCode::InvalidBucketAclWithObjectOwnership.into());
+    }
     let lists = ownership.map(|ownership| BucketAcl {
         ownership,
         list: match (&current, request.admission.bucket()) {
@@ -102,18 +115,29 @@ pub(crate) async fn put_ownership(request: &mut Request<'_>) -> Result<Answer, S
             (None, bucket) => AccessList::private(bucket.map_or("", |bucket| &bucket.owner)),
         },
     });
-    if lists.is_some() || current.is_some() {
+    if lists.is_some() || before.is_some() {
         store(request, lists.as_ref()).await?;
     }
     Ok(answer::empty(StatusCode::OK))
 }
 
-/// DeleteBucketOwnershipControls: returns to the default, `BucketOwnerEnforced`.
+/// DeleteBucketOwnershipControls. Disables ACLs, and GetBucketOwnershipControls then returns 404.
 pub(crate) async fn delete_ownership(request: &mut Request<'_>) -> Result<Answer, S3Error> {
-    if request.admission.access_lists().await?.is_some() {
-        store(request, None).await?;
-    }
+    write(
+        request,
+        SettingKind::AccessLists,
+        Some(BucketAcl::DELETED.into()),
+    )
+    .await?;
     Ok(answer::empty(StatusCode::NO_CONTENT))
+}
+
+/// The setting from metadata, because the cache can miss a change through another node.
+async fn stored(request: &Request<'_>) -> Result<Option<String>, S3Error> {
+    read(request, SettingKind::AccessLists)
+        .await?
+        .map(text)
+        .transpose()
 }
 
 async fn store(request: &Request<'_>, lists: Option<&BucketAcl>) -> Result<(), S3Error> {
@@ -121,17 +145,19 @@ async fn store(request: &Request<'_>, lists: Option<&BucketAcl>) -> Result<(), S
     write(request, SettingKind::AccessLists, document).await
 }
 
-/// The ACL reported for a bucket and its objects when ACLs are disabled.
-fn default_list() -> AccessList {
-    AccessList::private(ACCOUNT_ID)
-}
-
-fn list_response(list: &AccessList) -> Answer {
-    let owner = Owner {
-        id: &list.owner,
-        display_name: &list.owner,
-    };
-    answer::xml(acl::to_xml(&owner, &list.grants))
+/// `list` is `None` if ACLs are disabled; then the bucket's owner has full control.
+fn list_response(request: &Request<'_>, list: Option<AccessList>) -> Answer {
+    let admission = &request.admission;
+    let mut list = list.unwrap_or_else(|| AccessList::private(admission.owner_id()));
+    for grant in &mut list.grants {
+        if let Grantee::Account(id) = &mut grant.grantee {
+            *id = shown_id(admission, id).to_owned();
+        }
+    }
+    answer::xml(acl::to_xml(
+        &owner(shown_id(admission, &list.owner)),
+        &list.grants,
+    ))
 }
 
 /// The ACL of the request's object.
@@ -154,16 +180,18 @@ async fn requested(
     let owners = Owners { own, of_bucket };
     let header_grants = acl::requested(request.parameters.headers, owners)?;
     let document = request.document(SETTING_BYTES_MAX).await?;
-    match (header_grants, document.is_empty()) {
-        (Some(grants), true) => Ok(grants),
-        (Some(_), false) => Err(ErrorCode::UnexpectedContent.into()),
-        (None, true) => Err(ErrorCode::MissingSecurityHeader.into()),
-        (None, false) => acl::parse(&document),
-    }
+    let grants = match (header_grants, document.is_empty()) {
+        (Some(grants), true) => grants,
+        (Some(_), false) => return Err(ErrorCode::UnexpectedContent.into()),
+        (None, true) => return Err(ErrorCode::MissingSecurityHeader.into()),
+        (None, false) => acl::parse(&document)?,
+    };
+    Ok(with_stored_ids(&request.admission, grants, owners))
 }
 
 /// Accepts an ACL that changes nothing.
 async fn accept_redundant(request: &mut Request<'_>, level: Level) -> Result<(), S3Error> {
-    let grants = requested(request, ACCOUNT_ID, ACCOUNT_ID).await?;
+    let id = request.admission.owner_id().to_owned();
+    let grants = requested(request, &id, &id).await?;
     check_redundant(&request.admission, &grants, level).await
 }

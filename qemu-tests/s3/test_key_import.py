@@ -1,0 +1,243 @@
+"""`key import` with the exports of a real Garage and a real MinIO."""
+
+import json
+import os
+import socket
+import subprocess
+from contextlib import contextmanager, suppress
+
+import pytest
+from botocore.exceptions import ClientError
+
+from home import TARGET, Home, free_port, s3_client, wait_until
+from samples import refused
+
+PROGRAMS = TARGET / "qemu-tests/conda/bin"
+
+
+@pytest.fixture
+def home():
+    with Home.start(web_domains=[]) as home:
+        yield home
+
+
+@contextmanager
+def server(words, port, environment):
+    """Runs another store; yields a function that runs its tools."""
+    environment = {"PATH": f"{PROGRAMS}:{os.environ['PATH']}"} | environment
+
+    def listens():
+        with suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+            return True
+
+    def run(*words):
+        done = subprocess.run(words, env=environment, capture_output=True, text=True, timeout=120)
+        assert done.returncode == 0, (words, done.stderr)
+        return done.stdout
+
+    with subprocess.Popen(words, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        try:
+            wait_until(listens, 60, f"{words[0]} listens")
+            yield run
+        finally:
+            process.kill()
+
+
+@pytest.fixture
+def garage(tmp_path):
+    """Calls the admin API of a Garage."""
+    port, config = free_port(1), tmp_path / "garage.toml"
+    config.write_text(f"""\
+metadata_dir = "{tmp_path}/metadata"
+data_dir = "{tmp_path}/data"
+db_engine = "sqlite"
+replication_factor = 1
+rpc_bind_addr = "127.0.0.1:{port + 1}"
+rpc_public_addr = "127.0.0.1:{port + 1}"
+rpc_secret = "{"ab" * 32}"
+s3_api = {{s3_region = "garage", api_bind_addr = "127.0.0.1:{port}"}}
+""")
+    with server(["garage", "server"], port, {"GARAGE_CONFIG_FILE": str(config)}) as run:
+        run("garage", "layout", "assign", "-z", "a", "-c", "1G", run("garage", "node", "id", "-q")[:16])
+        run("garage", "layout", "apply", "--version", "1")
+        yield lambda call, **fields: json.loads(run("garage", "json-api", call, json.dumps(fields or None)))
+
+
+def import_secret(home, secret, *words):
+    command = [home.program, "--data", home.data, "key", "import", *words]
+    return subprocess.run(command, input=secret, capture_output=True, text=True, timeout=60)
+
+
+def test_one_key_keeps_its_secret(home):
+    key = {"access_key": "ann@example.org", "secret_key": "with spaces+and/ü"}
+    words = [key["access_key"], "--name", "ann", "--create-buckets"]
+    assert "Would import" in import_secret(home, key["secret_key"], *words, "--dry-run").stdout
+    assert "Imported" in import_secret(home, f"\ufeff{key['secret_key']}\r\n", *words).stdout
+    assert "already exists" in import_secret(home, key["secret_key"], *words).stdout
+    for secret, other_words, why in (
+        ("another secret", words, "another secret"),
+        ("12345678", ["other", "--name", "ann"], "another key has this name"),
+        ("", ["other", "--name", "other"], "8 to 255 bytes"),
+        ("12345678", ["a,b", "--name", "other"], "no spaces or commas"),
+    ):
+        done = import_secret(home, secret, *other_words)
+        assert done.returncode == 1 and why in done.stderr, done
+    home.client(key).create_bucket(Bucket="anns")
+    assert key["secret_key"] not in home.trousseau("logs", "--audit").stdout + home.log()
+
+
+def test_garage_moves_in_with_buckets_and_rights(home, garage, tmp_path):
+    def new_key(name, **fields):
+        made = garage("CreateKey", name=name, **fields)
+        return {"access_key": made["accessKeyId"], "secret_key": made["secretAccessKey"]}
+
+    def rights(call, bucket, key, *names):
+        garage(call, bucketId=bucket, accessKeyId=key["access_key"], permissions=dict.fromkeys(names, True))
+
+    def export():
+        keys = [garage("GetKeyInfo", id=one["id"], showSecretKey=True) for one in garage("ListKeys")]
+        buckets = [garage("GetBucketInfo", id=one["id"]) for one in garage("ListBuckets")]
+        (tmp_path / "garage.json").write_text("".join(map(json.dumps, keys + buckets)))
+        return ["key", "import", "--from", tmp_path / "garage.json"]
+
+    writer, reader = new_key("same"), new_key("same", expiration="2099-01-01T00:00:00Z")
+    expired = new_key("old", expiration="2020-01-01T00:00:00Z")
+    blog, taken = (garage("CreateBucket", globalAlias=name)["id"] for name in ("blog", "taken"))
+    garage("AddBucketAlias", bucketId=blog, globalAlias="www.example.org")
+    garage("AddBucketAlias", bucketId=blog, localAlias="mine", accessKeyId=writer["access_key"])
+    site = {"enabled": True, "indexDocument": "start.html", "errorDocument": "404.html"}
+    for bucket in (blog, taken):
+        garage("UpdateBucket", id=bucket, body={"websiteAccess": site, "quotas": {"maxObjects": 1}})
+        rights("AllowBucketKey", bucket, writer, "read", "write")
+    for key in (reader, expired):
+        rights("AllowBucketKey", blog, key, "read")
+    home.s3.create_bucket(Bucket="taken")
+    home.s3.put_object(Bucket="taken", Key="start.html", Body=b"private")
+
+    command = export()
+    planned = json.loads(home.trousseau(*command, "--dry-run", "--json").stdout)
+    assert len(home.ask("key", "list")) == len(home.ask("bucket", "list")) == 1
+    done = home.trousseau(*command, "--json")
+    result = json.loads(done.stdout)
+    assert result == planned | {"dry_run": False} and len(result["changes"]) == 3
+    assert done.returncode == 1 and [line.split(";")[0] for line in result["conflicts"]] == ["bucket taken: it is in use"]
+    assert any(expired["access_key"] in note and "expired" in note for note in result["notes"])
+    assert json.loads(home.trousseau(*command, "--json").stdout)["changes"] == []
+
+    writes, reads, has_expired = (s3_client(home.url, *key.values(), "garage") for key in (writer, reader, expired))
+    writes.put_object(Bucket="mine", Key="start.html", Body=b"hello")
+    assert home.visit("www.example.org")[::2] == (200, b"hello") and home.visit("taken.localhost")[0] == 404
+    assert reads.get_object(Bucket="www.example.org", Key="start.html")["Body"].read() == b"hello"
+    for code, call in (
+        ("QuotaExceeded", lambda: writes.put_object(Bucket="blog", Key="second")),
+        ("AccessDenied", lambda: writes.get_object(Bucket="taken", Key="start.html")),
+        ("AccessDenied", lambda: writes.delete_bucket_website(Bucket="blog")),
+        ("AccessDenied", lambda: reads.delete_object(Bucket="blog", Key="start.html")),
+        ("InvalidAccessKeyId", lambda: has_expired.list_objects_v2(Bucket="blog")),
+    ):
+        with refused(code):
+            call()
+
+    # A later export also takes rights away.
+    rights("DenyBucketKey", blog, writer, "write")
+    assert len(home.ask(*export(), "--merge")["changes"]) == 2
+    assert writes.get_object(Bucket="taken", Key="start.html")["Body"].read() == b"private"
+    with refused("AccessDenied"):
+        writes.delete_object(Bucket="blog", Key="start.html")
+
+
+def statement(effect, actions, resource, **more):
+    return {"Effect": effect, "Action": actions.split(), "Resource": [f"arn:aws:s3:::{resource}"], **more}
+
+
+EVERYTHING = statement("Allow", "s3:*", "*")
+POLICIES = {
+    "objects": [statement("Allow", "s3:*", "photos/*")],
+    "homes": [statement("Allow", "s3:GetObject s3:PutObject s3:DeleteObject", "photos/${aws:username}/*")],
+    "denials": [EVERYTHING, statement("Deny", "s3:GetObject s3:DeleteObject", "photos/homes/*")],
+    "network": [statement("Allow", "s3:*", "*", Condition={"IpAddress": {"aws:SourceIp": ["192.0.2.0/24"]}})],
+    "prefix": [statement("Allow", "s3:ListBucket", "photos", Condition={"StringLike": {"s3:prefix": ["homes/*"]}})],
+}
+"""Each is the policy of the user with the same name."""
+
+
+def allowed_requests(client, admin):
+    """The names of the requests that the store allows to this client."""
+    target = {"Bucket": "photos", "Key": "homes/a"}
+    version = {"VersionId": admin.put_object(**target)["VersionId"]}
+    requests = {
+        "get": lambda: client.get_object(**target),
+        "get version": lambda: client.get_object(**target, **version),
+        "get tags": lambda: client.get_object_tagging(**target, **version),
+        "put": lambda: client.put_object(**target),
+        "put elsewhere": lambda: client.put_object(Bucket="other", Key="a"),
+        "list": lambda: client.list_objects_v2(Bucket="photos"),
+        "list prefix": lambda: client.list_objects_v2(Bucket="photos", Prefix="homes/"),
+        "list versions": lambda: client.list_object_versions(Bucket="photos"),
+        "delete version": lambda: client.delete_object(**target, **version),
+        "delete policy": lambda: client.delete_bucket_policy(Bucket="photos"),
+    }
+    allowed = set()
+    for name, request in requests.items():
+        try:
+            request()
+            allowed.add(name)
+        except ClientError as error:
+            assert error.response["ResponseMetadata"]["HTTPStatusCode"] == 403, (name, error)
+    return allowed
+
+
+def test_keys_of_minio_may_do_the_same_here(home, tmp_path):
+    port, secret, archive = free_port(), "a+secret/key", tmp_path / "iam.zip"
+    environment = {
+        "HOME": str(tmp_path), "MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": "admin-secret",
+        "MINIO_UPDATE": "off", "MINIO_CALLHOME_ENABLE": "off", "MINIO_BROWSER": "off",
+        "MC_HOST_old": f"http://admin:admin-secret@127.0.0.1:{port}", "MC_HOST_new": f"http://any:anything@{home.host}:{home.port}",
+    }
+    with server(["minio", "server", "--address", f"127.0.0.1:{port}", tmp_path / "data"], port, environment) as run:
+        def admin(line, *more):
+            run("mc", "admin", *line.split(), *more)
+
+        for alias in ("old", "new"):
+            assert "is ready" in run("mc", "ready", alias)
+        for name, statements in POLICIES.items():
+            (tmp_path / name).write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+            admin(f"policy create old {name}", tmp_path / name)
+        for name in (*POLICIES, "member", "banned"):
+            admin(f"user add old {name} {secret}")
+        for name in POLICIES:
+            admin(f"policy attach old {name} --user {name}")
+        admin("group add old team member banned")
+        admin("policy attach old readonly --group team")
+        admin("group add old gone banned")
+        admin("group disable old gone")
+        accounts = {
+            "inherits": ["homes"],
+            "narrower": ["denials", "--policy", tmp_path / "objects", "--name", "backup"],
+            "of-root": ["admin"],
+            "disabled": ["objects"],
+        }
+        for name, words in accounts.items():
+            admin("user svcacct add old", *words, "--access-key", name, "--secret-key", secret)
+        admin("user svcacct disable old disabled")
+        admin("cluster iam export old --output", archive)
+
+        command = ["key", "import", "--from", archive, "--minio-root", "admin"]
+        result = home.ask(*command)
+        assert [note.split(" is left out")[0] for note in result["notes"]] == ["key banned", "key objects/disabled (disabled)"]
+        old_url = f"http://127.0.0.1:{port}"
+        admins = {old_url: s3_client(old_url, "admin", "admin-secret", "us-east-1"), home.url: home.s3}
+        for client in admins.values():
+            for bucket in ("photos", "other"):
+                client.create_bucket(Bucket=bucket)
+            client.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
+        for name in (*POLICIES, "member", "banned", *accounts):
+            there, here = (allowed_requests(s3_client(url, name, secret, "us-east-1"), admins[url]) for url in admins)
+            assert here == there and bool(here) == (name not in ("network", "banned", "disabled")), name
+    assert home.ask(*command)["changes"] == []
+
+    # A policy for all buckets would now open buckets that are in use.
+    home.ask("key", "delete", "denials")
+    done = home.trousseau(*command)
+    assert done.returncode == 1 and "its policy covers bucket other" in done.stdout
+    assert len(home.ask(*command, "--merge")["changes"]) == 1

@@ -1,0 +1,62 @@
+//! The health addresses, for proxies and container runtimes. They need no key.
+//!
+//! `_health` is not a valid bucket name. `minio` is, so only unsigned requests get MinIO's paths.
+
+use http::{Method, StatusCode};
+use object_http::answer::{self, Answer};
+use object_http::parsed_request::ParsedRequest;
+use std::time::Duration;
+
+/// A node whose metadata takes longer to answer is not ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The question that a health check asks.
+#[derive(Clone, Copy)]
+pub(crate) enum Probe {
+    /// Does the S3 service run?
+    Live,
+    /// Can it authorize requests? In a cluster, this needs a majority of the voters.
+    Ready,
+    /// Can this node be stopped safely? `trousseau status` answers that, not this service.
+    Maintenance,
+}
+
+impl Probe {
+    /// The probe of a request, if it is one.
+    pub(crate) fn of(parsed: &ParsedRequest) -> Option<Self> {
+        let head = &parsed.head;
+        let probe = match head.uri.path() {
+            "/_health"
+            | "/minio/health/ready"
+            | "/minio/health/cluster"
+            | "/minio/health/cluster/read" => Self::Ready,
+            "/minio/health/live" => Self::Live,
+            _ => return None,
+        };
+        let is_probe = matches!(head.method, Method::GET | Method::HEAD)
+            && parsed.host_bucket.is_none()
+            && parsed.signature().is_none();
+        match parsed.query().contains("maintenance=true") {
+            true => is_probe.then_some(Self::Maintenance),
+            false => is_probe.then_some(probe),
+        }
+    }
+
+    /// The response, which reveals nothing but its status.
+    pub(crate) async fn answer(self, parsed: &ParsedRequest) -> Answer {
+        let status = match self {
+            Self::Live => StatusCode::OK,
+            Self::Maintenance => StatusCode::PRECONDITION_FAILED,
+            Self::Ready => {
+                match tokio::time::timeout(READY_TIMEOUT, parsed.worker.authorize(None, None)).await
+                {
+                    Ok(Ok(_)) => StatusCode::OK,
+                    _ => StatusCode::SERVICE_UNAVAILABLE,
+                }
+            }
+        };
+        let mut answer = answer::empty(status);
+        answer::set(&mut answer, "cache-control", "no-store");
+        answer
+    }
+}
