@@ -131,6 +131,14 @@ def test_gateway_serves_and_stores_nothing():
         cluster.wait_until_replicated()
 
 
+def test_node_that_is_not_the_leader_invites():
+    with Cluster.of(1) as cluster:
+        follower = cluster.add(zone="z1")
+        invitation = follower.ask("invite")
+        assert invitation["addresses"] == [follower.arguments[follower.arguments.index("--mesh") + 1]]
+        assert len(cluster.add(zone="z2", join=invitation["token"]).ask("members")) == 3
+
+
 def test_node_without_a_valid_token_cannot_join():
     with Cluster.of(1) as cluster, Cluster.of(1) as elsewhere:
         token = cluster.invitation()

@@ -47,7 +47,7 @@ class Cluster:
         home = self.new_home()
         home.data = data or home.data
         words = {"name": name, "zone": zone, "mesh": self.mesh(), **options}
-        if self.homes:
+        if self.homes and "join" not in words:
             words["join"] = self.invitation()
         home.name = name
         for key, value in words.items():

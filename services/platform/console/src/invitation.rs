@@ -36,11 +36,11 @@ pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer 
     let for_ms = options.for_ms.unwrap_or(INVITATION_MS_DEFAULT);
     let Invited { token, expires_ms } = console.change(request::Invite { for_ms }).await?;
     let mut token: Token = token.parse().or(Err(CommandError::Mismatch("metadata")))?;
-    // The roster has the address that this node had at its last start.
+    // The token names the leader, at the address of its last start. The operator expects this node.
     let own = known_members(console).await?.into_iter().next();
-    token.mesh = own
-        .and_then(|own| address_of(&own.mesh))
-        .unwrap_or(token.mesh);
+    if let Some(contact) = own.and_then(|own| Some((own.key, address_of(&own.mesh)?))) {
+        (token.key, token.mesh) = contact;
+    }
     let (paths, mapped) = tokio::join!(status::paths(console), mapped_address(console));
     token.others = other_contacts(&token, options.address, mapped, &paths);
 
