@@ -4,9 +4,8 @@ import subprocess
 
 import pytest
 
-from home import TARGET
+from home import CONDA
 
-CONDA = TARGET / "qemu-tests/conda"
 RESOURCES = """
 data "aws_canonical_user_id" "me" {}
 resource "aws_s3_bucket" "site" {
@@ -39,7 +38,9 @@ resource "aws_s3_bucket_policy" "site" {
   bucket = aws_s3_bucket.site.id
   policy = jsonencode({
     Version   = "2012-10-17"
-    Statement = [{ Effect = "Allow", Principal = "*", Action = "s3:GetObject", Resource = "${aws_s3_bucket.site.arn}/*" }]
+    Statement = [{
+      Effect = "Allow", Principal = "*", Action = "s3:GetObject", Resource = "${aws_s3_bucket.site.arn}/*"
+    }]
   })
 }
 resource "aws_s3_bucket_versioning" "site" {

@@ -31,6 +31,7 @@ from botocore.config import Config
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))
+CONDA = TARGET / "qemu-tests/conda"
 TRIPLE = "x86_64-unknown-linux-gnu"
 
 NOBODY = 65534

@@ -239,7 +239,9 @@ def test_listings_show_the_writer(home, s3, bucket, other):
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": statement}))
     other.put_object(Bucket=bucket, Key="a", GrantFullControl=f"id={owner['ID']}")
     with refused("AccessDenied"):
-        other.put_object(Bucket=bucket, Key="a", GrantFullControl=f"id={owner['ID']}", GrantRead=f"uri={EVERYBODY['URI']}")
+        other.put_object(
+            Bucket=bucket, Key="a", GrantFullControl=f"id={owner['ID']}", GrantRead=f"uri={EVERYBODY['URI']}"
+        )
     s3.put_object(Bucket=bucket, Key="b")
     for entries in (
         s3.list_objects(Bucket=bucket)["Contents"],
@@ -258,8 +260,16 @@ def test_listings_show_the_writer(home, s3, bucket, other):
 def test_grants_are_sorted_and_prevent_enforcement(s3, bucket, app):
     account, group = f"id={app['access_key']}", f"uri={EVERYBODY['URI']}"
     s3.put_bucket_acl(Bucket=bucket, GrantFullControl=account, GrantRead=account, GrantReadACP=group, GrantWrite=group)
-    grants = [(grant["Grantee"].get("DisplayName"), grant["Permission"]) for grant in s3.get_bucket_acl(Bucket=bucket)["Grants"]]
-    assert grants == [(None, "WRITE"), (None, "READ_ACP"), (app["access_key"], "READ"), (app["access_key"], "FULL_CONTROL")]
+    grants = [
+        (grant["Grantee"].get("DisplayName"), grant["Permission"])
+        for grant in s3.get_bucket_acl(Bucket=bucket)["Grants"]
+    ]
+    assert grants == [
+        (None, "WRITE"),
+        (None, "READ_ACP"),
+        (app["access_key"], "READ"),
+        (app["access_key"], "FULL_CONTROL"),
+    ]
     with refused("InvalidBucketAclWithObjectOwnership", 400):
         s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ownership("BucketOwnerEnforced"))
 

@@ -137,23 +137,55 @@ def test_settings_survive_a_restart(own_home):
     assert own_home.s3.get_bucket_tagging(Bucket="kept")["TagSet"] == [{"Key": "a", "Value": "b"}]
 
 
-@pytest.mark.parametrize(("setting", "code", "document"), [
-    ("bucket_ownership_controls", "OwnershipControlsNotFoundError",
-     {"OwnershipControls": {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}}),
-    ("bucket_ownership_controls", "OwnershipControlsNotFoundError",
-     {"OwnershipControls": {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}}),
-    ("bucket_cors", "NoSuchCORSConfiguration",
-     {"CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}}),
-    ("bucket_encryption", "ServerSideEncryptionConfigurationNotFoundError",
-     {"ServerSideEncryptionConfiguration": {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}}),
-    ("bucket_lifecycle_configuration", "NoSuchLifecycleConfiguration",
-     {"LifecycleConfiguration": {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}}),
-    ("bucket_policy", "NoSuchBucketPolicy",
-     {"Policy": '{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::t*"}}'}),
-    ("bucket_tagging", "NoSuchTagSet", {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}),
-    ("bucket_website", "NoSuchWebsiteConfiguration", {"WebsiteConfiguration": {"IndexDocument": {"Suffix": "i"}}}),
-    ("public_access_block", "NoSuchPublicAccessBlockConfiguration", {"PublicAccessBlockConfiguration": {"BlockPublicAcls": True}}),
-])
+@pytest.mark.parametrize(
+    ("setting", "code", "document"),
+    [
+        (
+            "bucket_ownership_controls",
+            "OwnershipControlsNotFoundError",
+            {"OwnershipControls": {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}},
+        ),
+        (
+            "bucket_ownership_controls",
+            "OwnershipControlsNotFoundError",
+            {"OwnershipControls": {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}},
+        ),
+        (
+            "bucket_cors",
+            "NoSuchCORSConfiguration",
+            {"CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}},
+        ),
+        (
+            "bucket_encryption",
+            "ServerSideEncryptionConfigurationNotFoundError",
+            {
+                "ServerSideEncryptionConfiguration": {
+                    "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]
+                }
+            },
+        ),
+        (
+            "bucket_lifecycle_configuration",
+            "NoSuchLifecycleConfiguration",
+            {"LifecycleConfiguration": {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}},
+        ),
+        (
+            "bucket_policy",
+            "NoSuchBucketPolicy",
+            {
+                "Policy": '{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", '
+                '"Resource": "arn:aws:s3:::t*"}}'
+            },
+        ),
+        ("bucket_tagging", "NoSuchTagSet", {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}),
+        ("bucket_website", "NoSuchWebsiteConfiguration", {"WebsiteConfiguration": {"IndexDocument": {"Suffix": "i"}}}),
+        (
+            "public_access_block",
+            "NoSuchPublicAccessBlockConfiguration",
+            {"PublicAccessBlockConfiguration": {"BlockPublicAcls": True}},
+        ),
+    ],
+)
 def test_deleted_setting_is_not_found(s3, bucket, setting, code, document):
     """Terraform and OpenTofu wait for the 404 when they destroy a resource."""
     for _ in range(2):

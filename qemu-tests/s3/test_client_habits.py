@@ -21,7 +21,11 @@ def ask(home, key, method, path, query=(), headers=(), body=b""):
 
 def deny(s3, bucket, action, condition):
     statement = {
-        "Effect": "Deny", "Principal": "*", "Action": action, "Resource": f"arn:aws:s3:::{bucket}/*", "Condition": condition,
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": action,
+        "Resource": f"arn:aws:s3:::{bucket}/*",
+        "Condition": condition,
     }
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": statement}))
 
@@ -49,11 +53,17 @@ def test_dates_may_have_an_offset(home, s3, key):
     lock = {"x-amz-object-lock-mode": "GOVERNANCE", "x-amz-object-lock-retain-until-date": "2099-01-01T08:30:00+02:00"}
     lock["x-amz-checksum-crc32"] = "AAAAAA=="
     assert ask(home, key, "PUT", "/dates/k", headers=lock).status == 200
-    assert s3.head_object(Bucket="dates", Key="k")["ObjectLockRetainUntilDate"] == datetime(2099, 1, 1, 6, 30, tzinfo=UTC)
-    body = b"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2099-01-01T22:00:00.5-03:00</RetainUntilDate></Retention>"
+    assert s3.head_object(Bucket="dates", Key="k")["ObjectLockRetainUntilDate"] == datetime(
+        2099, 1, 1, 6, 30, tzinfo=UTC
+    )
+    body = (
+        b"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2099-01-01T22:00:00.5-03:00</RetainUntilDate></Retention>"
+    )
     assert ask(home, key, "PUT", "/dates/k", [("retention", "")], body=body).status == 200
     assert s3.head_object(Bucket="dates", Key="k")["ObjectLockRetainUntilDate"] == datetime(2099, 1, 2, 1, tzinfo=UTC)
-    rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Date>2099-01-01T02:00:00+02:00</Date></Expiration></Rule>"
+    rule = (
+        "<Rule><Status>Enabled</Status><Filter/><Expiration><Date>2099-01-01T02:00:00+02:00</Date></Expiration></Rule>"
+    )
     body = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>".encode()
     assert ask(home, key, "PUT", "/dates", [("lifecycle", "")], body=body).status == 200
     (rule,) = s3.get_bucket_lifecycle_configuration(Bucket="dates")["Rules"]
@@ -82,7 +92,9 @@ def test_empty_optional_header_counts_as_absent(home, s3, bucket, key):
     assert s3.head_object(Bucket=bucket, Key="copy")["Metadata"] == {"kept": ""}
 
 
-@pytest.mark.parametrize("name", ["If-Match", "x-amz-server-side-encryption", "x-amz-object-lock-mode", "x-amz-copy-source"])
+@pytest.mark.parametrize(
+    "name", ["If-Match", "x-amz-server-side-encryption", "x-amz-object-lock-mode", "x-amz-copy-source"]
+)
 def test_empty_protection_is_refused(home, s3, bucket, key, name):
     s3.put_object(Bucket=bucket, Key="k", Body=b"kept")
     assert ask(home, key, "PUT", f"/{bucket}/k", headers={name: ""}).status >= 400
@@ -102,7 +114,9 @@ def test_signature_version_2_in_the_header(home, bucket):
     old.complete_multipart_upload(**target, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
     with refused("SignatureDoesNotMatch", 403):
         home.client(home.ready | {"secret_key": "wrong"}, signature_version="s3").list_buckets()
-    deny(home.s3, bucket, "s3:PutObject", {"StringEquals": {"s3:signatureversion": "AWS", "s3:authType": "REST-HEADER"}})
+    deny(
+        home.s3, bucket, "s3:PutObject", {"StringEquals": {"s3:signatureversion": "AWS", "s3:authType": "REST-HEADER"}}
+    )
     home.s3.put_object(Bucket=bucket, Key="k")
     with refused("AccessDenied"):
         old.put_object(Bucket=bucket, Key="k")
@@ -110,7 +124,9 @@ def test_signature_version_2_in_the_header(home, bucket):
 
 def test_policy_limits_the_retention(s3):
     s3.create_bucket(Bucket="limited", ObjectLockEnabledForBucket=True)
-    deny(s3, "limited", "s3:PutObjectRetention", {"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": 10}})
+    deny(
+        s3, "limited", "s3:PutObjectRetention", {"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": 10}}
+    )
     target = {"Bucket": "limited", "Key": "k"}
     for lock in (
         lambda end: s3.put_object(**target, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=end),

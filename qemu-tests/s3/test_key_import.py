@@ -1,18 +1,14 @@
 """`key import` with the exports of a real Garage and a real MinIO."""
 
 import json
-import os
-import socket
 import subprocess
-from contextlib import contextmanager, suppress
 
 import pytest
 from botocore.exceptions import ClientError
 
-from home import TARGET, Home, free_port, s3_client, wait_until
+from home import Home, s3_client
+from other_stores import Garage, Minio
 from samples import refused
-
-PROGRAMS = TARGET / "qemu-tests/conda/bin"
 
 
 @pytest.fixture
@@ -21,46 +17,12 @@ def home():
         yield home
 
 
-@contextmanager
-def server(words, port, environment):
-    """Runs another store; yields a function that runs its tools."""
-    environment = {"PATH": f"{PROGRAMS}:{os.environ['PATH']}"} | environment
-
-    def listens():
-        with suppress(OSError), socket.create_connection(("127.0.0.1", port)):
-            return True
-
-    def run(*words):
-        done = subprocess.run(words, env=environment, capture_output=True, text=True, timeout=120)
-        assert done.returncode == 0, (words, done.stderr)
-        return done.stdout
-
-    with subprocess.Popen(words, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-        try:
-            wait_until(listens, 60, f"{words[0]} listens")
-            yield run
-        finally:
-            process.kill()
-
-
 @pytest.fixture
-def garage(tmp_path):
-    """Calls the admin API of a Garage."""
-    port, config = free_port(1), tmp_path / "garage.toml"
-    config.write_text(f"""\
-metadata_dir = "{tmp_path}/metadata"
-data_dir = "{tmp_path}/data"
-db_engine = "sqlite"
-replication_factor = 1
-rpc_bind_addr = "127.0.0.1:{port + 1}"
-rpc_public_addr = "127.0.0.1:{port + 1}"
-rpc_secret = "{"ab" * 32}"
-s3_api = {{s3_region = "garage", api_bind_addr = "127.0.0.1:{port}"}}
-""")
-    with server(["garage", "server"], port, {"GARAGE_CONFIG_FILE": str(config)}) as run:
-        run("garage", "layout", "assign", "-z", "a", "-c", "1G", run("garage", "node", "id", "-q")[:16])
-        run("garage", "layout", "apply", "--version", "1")
-        yield lambda call, **fields: json.loads(run("garage", "json-api", call, json.dumps(fields or None)))
+def garage():
+    """Calls the admin API of a Garage without keys."""
+    with Garage() as store:
+        store.api("DeleteKey", id=store.access_key)
+        yield store.api
 
 
 def import_secret(home, secret, *words):
@@ -120,7 +82,9 @@ def test_garage_moves_in_with_buckets_and_rights(home, garage, tmp_path):
     done = home.trousseau(*command, "--json")
     result = json.loads(done.stdout)
     assert result == planned | {"dry_run": False} and len(result["changes"]) == 3
-    assert done.returncode == 1 and [line.split(";")[0] for line in result["conflicts"]] == ["bucket taken: it is in use"]
+    assert done.returncode == 1 and [line.split(";")[0] for line in result["conflicts"]] == [
+        "bucket taken: it is in use"
+    ]
     assert any(expired["access_key"] in note and "expired" in note for note in result["notes"])
     assert json.loads(home.trousseau(*command, "--json").stdout)["changes"] == []
 
@@ -188,18 +152,13 @@ def allowed_requests(client, admin):
 
 
 def test_keys_of_minio_may_do_the_same_here(home, tmp_path):
-    port, secret, archive = free_port(), "a+secret/key", tmp_path / "iam.zip"
-    environment = {
-        "HOME": str(tmp_path), "MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": "admin-secret",
-        "MINIO_UPDATE": "off", "MINIO_CALLHOME_ENABLE": "off", "MINIO_BROWSER": "off",
-        "MC_HOST_old": f"http://admin:admin-secret@127.0.0.1:{port}", "MC_HOST_new": f"http://any:anything@{home.host}:{home.port}",
-    }
-    with server(["minio", "server", "--address", f"127.0.0.1:{port}", tmp_path / "data"], port, environment) as run:
+    secret, archive = "a+secret/key", tmp_path / "iam.zip"
+    with Minio() as minio:
         def admin(line, *more):
-            run("mc", "admin", *line.split(), *more)
+            minio.run("mc", "admin", *line.split(), *more)
 
-        for alias in ("old", "new"):
-            assert "is ready" in run("mc", "ready", alias)
+        minio.tool_environment["MC_HOST_new"] = f"http://any:anything@{home.host}:{home.port}"
+        assert "is ready" in minio.run("mc", "ready", "new")
         for name, statements in POLICIES.items():
             (tmp_path / name).write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
             admin(f"policy create old {name}", tmp_path / name)
@@ -224,9 +183,11 @@ def test_keys_of_minio_may_do_the_same_here(home, tmp_path):
 
         command = ["key", "import", "--from", archive, "--minio-root", "admin"]
         result = home.ask(*command)
-        assert [note.split(" is left out")[0] for note in result["notes"]] == ["key banned", "key objects/disabled (disabled)"]
-        old_url = f"http://127.0.0.1:{port}"
-        admins = {old_url: s3_client(old_url, "admin", "admin-secret", "us-east-1"), home.url: home.s3}
+        assert [note.split(" is left out")[0] for note in result["notes"]] == [
+            "key banned",
+            "key objects/disabled (disabled)",
+        ]
+        admins = {minio.url: minio.s3, home.url: home.s3}
         for client in admins.values():
             for bucket in ("photos", "other"):
                 client.create_bucket(Bucket=bucket)

@@ -1,0 +1,117 @@
+"""A real Garage and a real MinIO on loopback: the stores from which users move in."""
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+from home import CONDA, free_port, s3_client, wait_until
+
+
+class OtherStore:
+    """A server with new data, which runs within a `with` block. `s3` is a client with all rights,
+    and `environment` has the same key as `AWS_*` variables."""
+
+    def __init__(self, port, access_key, secret_key, region):
+        self.directory = Path(tempfile.mkdtemp(prefix="trousseau-other-"))
+        self.port, self.url = port, f"http://127.0.0.1:{port}"
+        self.access_key, self.secret_key = access_key, secret_key
+        self.s3 = s3_client(self.url, access_key, secret_key, region)
+        self.environment = {
+            "AWS_ENDPOINT_URL": self.url, "AWS_REGION": region,
+            "AWS_ACCESS_KEY_ID": access_key, "AWS_SECRET_ACCESS_KEY": secret_key,
+        }
+        self.tool_environment = {"PATH": f"{CONDA / 'bin'}:{os.environ['PATH']}", "HOME": str(self.directory)}
+        self.server = None
+
+    def __enter__(self):
+        try:
+            self.start()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.stop()
+        shutil.rmtree(self.directory)
+
+    def launch(self, *words):
+        def listens():
+            assert self.server.poll() is None, log.read_text()
+            with suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
+                return True
+
+        log = self.directory / "log"
+        with log.open("ab") as output:
+            self.server = subprocess.Popen(words, env=self.tool_environment, stdout=output, stderr=output)
+        wait_until(listens, 60, log.read_text)
+
+    def stop(self):
+        if self.server:
+            self.server.kill()
+            self.server.wait()
+
+    def run(self, *words):
+        """Runs one of the store's own tools, and returns its output."""
+        done = subprocess.run(words, env=self.tool_environment, capture_output=True, text=True, timeout=120)
+        assert done.returncode == 0, (words, done.stderr)
+        return done.stdout
+
+
+class Garage(OtherStore):
+    """Its web sites are at `web_port`, as BUCKET.web.test or under the bucket's name."""
+
+    def __init__(self):
+        super().__init__(free_port(1, 2), "GK" + "1" * 24, "2" * 64, "garage")
+        self.web_port = self.port + 2
+        config = self.directory / "garage.toml"
+        config.write_text(f"""\
+metadata_dir = "{self.directory}/metadata"
+data_dir = "{self.directory}/data"
+replication_factor = 1
+rpc_bind_addr = "127.0.0.1:{self.port + 1}"
+rpc_public_addr = "127.0.0.1:{self.port + 1}"
+rpc_secret = "{"ab" * 32}"
+s3_api = {{s3_region = "garage", api_bind_addr = "127.0.0.1:{self.port}"}}
+s3_web = {{bind_addr = "127.0.0.1:{self.web_port}", root_domain = ".web.test"}}
+""")
+        self.tool_environment |= {"GARAGE_CONFIG_FILE": str(config), "RUST_LOG": "error"}
+
+    def start(self):
+        self.launch("garage", "server")
+        self.cli("layout", "assign", "-z", "a", "-c", "1G", self.cli("node", "id", "-q")[:16])
+        self.cli("layout", "apply", "--version", "1")
+        self.cli("key", "import", "--yes", "-n", "admin", self.access_key, self.secret_key)
+
+    def cli(self, *words):
+        return self.run("garage", *words)
+
+    def api(self, call, **fields):
+        """Calls the admin API."""
+        return json.loads(self.cli("json-api", call, json.dumps(fields or None)))
+
+    def create_bucket(self, name):
+        """Creates a bucket that `s3` owns."""
+        self.cli("bucket", "create", name)
+        self.cli("bucket", "allow", "--read", "--write", "--owner", name, "--key", self.access_key)
+
+
+class Minio(OtherStore):
+    """`mc` knows it as `old`."""
+
+    def __init__(self):
+        super().__init__(free_port(), "admin", "admin-secret", "us-east-1")
+        self.tool_environment |= {
+            "MINIO_ROOT_USER": self.access_key, "MINIO_ROOT_PASSWORD": self.secret_key,
+            "MINIO_UPDATE": "off", "MINIO_CALLHOME_ENABLE": "off", "MINIO_BROWSER": "off",
+            "MC_HOST_old": f"http://{self.access_key}:{self.secret_key}@127.0.0.1:{self.port}",
+        }
+
+    def start(self):
+        self.launch("minio", "server", "--address", f"127.0.0.1:{self.port}", self.directory / "data")
+        self.run("mc", "ready", "old")
