@@ -92,9 +92,14 @@ def test_wrong_md5_stores_nothing(s3, bucket):
 
 
 def test_invalid_checksum_values_are_refused(s3, bucket):
-    for value in ("AAAA", "not base64!", ""):
+    for value in ("AAAA", "not base64!"):
         with refused("InvalidRequest", 400):
             s3.put_object(Bucket=bucket, Key="k", Body=b"body", ChecksumCRC32=value)
+
+
+def test_empty_checksum_counts_as_absent(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k", Body=b"body", ChecksumCRC32="")
+    assert s3.get_object(Bucket=bucket, Key="k", ChecksumMode="ENABLED")["Body"].read() == b"body"
 
 
 # Chunked bodies, as SDKs send them over TLS; here the test signs them.
