@@ -1,14 +1,14 @@
 // The shell of the web console: login, navigation, and the view that the URL selects.
 
-import {address, button, field, fill, form, h, problem, t, tabs} from "./elements.js";
+import {button, errorMessage, field, fill, form, h, t, tabs, viewUrl} from "./elements.js";
 import {command, isAdmin, logIn, session} from "./session.js";
 
 const root = document.documentElement, main = document.querySelector("main");
-const OF_A_BUCKET = ["files", "object", "settings"];
-let turn = 0;
+const BUCKET_VIEWS = ["files", "object", "settings"];
+let latestRender = 0;
 
 /** The views that this key may use. Each is a module in `views`, and a function of its parameters. */
-function offered() {
+function availableViews() {
   if (!session.me) return [];
   const isOperator = session.me.role;
   return [
@@ -32,11 +32,11 @@ function login() {
 }
 
 function header(view) {
-  const {me} = session, current = OF_A_BUCKET.includes(view) ? "buckets" : view;
+  const {me} = session, current = BUCKET_VIEWS.includes(view) ? "buckets" : view;
   const [lang, name] = root.lang === "fr" ? ["en", "English"] : ["fr", "Français"];
   return [
     h("strong", {}, "Trousseau"), me && h("small", {}, `${me.name} · ${me.node} · ${me.version}`),
-    tabs(t("Pages"), offered().map(([one, label]) => [label, address(one), one === current])),
+    tabs(t("Pages"), availableViews().map(([id, label]) => [label, viewUrl(id), id === current])),
     h("button", {lang, onclick: () => { root.lang = lang; show(); }}, name),
     me && button(t("Log out"), () => location.replace("/")),
   ];
@@ -48,12 +48,12 @@ async function load(view, parameters) {
 }
 
 async function show() {
-  const own = ++turn, parameters = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
-  const views = [...offered().map(([view]) => view), ...OF_A_BUCKET];
+  const render = ++latestRender, parameters = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+  const views = [...availableViews().map(([view]) => view), ...BUCKET_VIEWS];
   const view = views.includes(parameters.view) ? parameters.view : views[0];
   main.ariaBusy = "true";
-  const content = session.me ? await load(view, parameters).catch(problem) : login();
-  if (own !== turn) return;
+  const content = session.me ? await load(view, parameters).catch(errorMessage) : login();
+  if (render !== latestRender) return;
   fill(document.querySelector("header"), header(view));
   fill(main, content);
   main.ariaBusy = "false";

@@ -10,8 +10,8 @@ const SVG = ["svg", "g", "rect", "line", "text"];
 export const t = (text, ...values) =>
   (root.lang === "fr" && Object.hasOwn(french, text) ? french[text] : text).replaceAll("{}", () => values.shift());
 
-const shown = children => children.flat(Infinity).filter(child => child || child === 0);
-export const fill = (element, ...children) => element.replaceChildren(...shown(children));
+const flatten = children => children.flat(Infinity).filter(child => child || child === 0);
+export const fill = (element, ...children) => element.replaceChildren(...flatten(children));
 
 /** Creates an element. Function attributes become listeners; `false` omits an attribute or a child. */
 export function h(tag, attributes, ...children) {
@@ -32,20 +32,20 @@ export function size(bytes) {
   return `${number(bytes / 1024 ** power)}\u00a0${["", "Ki", "Mi", "Gi", "Ti"][power]}${t("B")}`;
 }
 
-export const address = (view, parameters = {}) => `#${new URLSearchParams({view, ...parameters})}`;
-export const link = (label, view, parameters) => h("a", {href: address(view, parameters)}, label);
+export const viewUrl = (view, parameters = {}) => `#${new URLSearchParams({view, ...parameters})}`;
+export const link = (label, view, parameters) => h("a", {href: viewUrl(view, parameters)}, label);
 export const section = (title, ...children) => h("section", {}, h("h2", {}, title), children);
 export const button = (label, onclick) => h("button", {type: "button", onclick}, label);
 export const row = (...children) => h("div", {class: "row"}, children);
-export const problem = error => h("p", {class: "bad", role: "alert"}, error.message);
+export const errorMessage = error => h("p", {class: "bad", role: "alert"}, error.message);
 /** Renders a message from the node, in which commands are enclosed in backticks. */
-export const sentence = text => h("span", {lang: "en"}, text.split("`").map((part, at) => at % 2 ? h("code", {}, part) : part));
+export const nodeMessage = text => h("span", {lang: "en"}, text.split("`").map((part, index) => index % 2 ? h("code", {}, part) : part));
 
-export function table(heads, rows) {
+export function table(headers, rows) {
   if (!rows.length) return h("p", {}, h("small", {}, t("Nothing here.")));
   return h("div", {class: "scroll", tabindex: 0}, h("table", {},
-    h("thead", {}, h("tr", {}, heads.map(head => h("th", {}, head)))),
-    h("tbody", {}, rows.map(cells => h("tr", {}, heads.map((head, at) => h("td", {"data-head": head}, cells[at])))))));
+    h("thead", {}, h("tr", {}, headers.map(header => h("th", {}, header)))),
+    h("tbody", {}, rows.map(cells => h("tr", {}, headers.map((header, index) => h("td", {"data-head": header}, cells[index])))))));
 }
 
 /** Tab links, each as [label, URL, whether it is the current page]. */
@@ -55,8 +55,8 @@ export const tabs = (label, links) => h("nav", {"aria-label": label},
 export const field = (label, name, attributes = {}) =>
   h("label", {}, label, h("input", {name, required: true, autocapitalize: "none", spellcheck: "false", ...attributes}));
 /** A select element with options given as [value, label]. */
-export const choice = (label, name, options, chosen) => h("label", {}, label,
-  h("select", {name}, options.map(([value, text]) => h("option", {value, selected: value === chosen}, text))));
+export const dropdown = (label, name, options, selected) => h("label", {}, label,
+  h("select", {name}, options.map(([value, text]) => h("option", {value, selected: value === selected}, text))));
 
 /** Renders the current view again. */
 export const refresh = () => dispatchEvent(new Event("refresh"));
@@ -70,35 +70,35 @@ export function announce(text) {
 /** Calls `load` periodically while its result is on the page. */
 export async function live(seconds, load) {
   const box = h("div", {}, await load());
-  const again = async () => {
+  const poll = async () => {
     if (!box.isConnected) return;
     const isInUse = box.contains(document.activeElement) || (box.contains(getSelection().anchorNode) && !getSelection().isCollapsed);
-    if (!document.hidden && !isInUse) fill(box, await load().catch(problem));
-    setTimeout(again, seconds * 1000);
+    if (!document.hidden && !isInUse) fill(box, await load().catch(errorMessage));
+    setTimeout(poll, seconds * 1000);
   };
-  setTimeout(again, seconds * 1000);
+  setTimeout(poll, seconds * 1000);
   return box;
 }
 
-const quoted = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+const shellQuote = arg => /^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`;
 
-/** A form that shows its command. `words` builds the command from the field values. The node
+/** A form that shows its command. `args` builds the command from the field values. The node
  * runs it, unless `run` is given. `finish` gets the result. */
-export function form(label, {fields, words, run, finish}) {
+export function form(label, {fields, args, run, finish}) {
   const code = h("code", {}), error = h("p", {class: "bad", role: "alert"});
   const submit = h("button", {type: "submit"}, label), element = h("form", {}, fields, submit, code, error);
   const values = () => Object.fromEntries([...new FormData(element)].map(([name, value]) => [name, value.trim()]));
-  const typed = () => shown(words?.(values()) ?? []).map(String);
-  element.oninput = () => fill(code, typed().map(quoted).join(" "));
+  const currentArgs = () => flatten(args?.(values()) ?? []).map(String);
+  element.oninput = () => fill(code, currentArgs().map(shellQuote).join(" "));
   element.oninput();
   element.onsubmit = async event => {
     event.preventDefault();
     submit.disabled = true;
     fill(error);
     try {
-      finish(await (run ? run(values()) : command(...typed().slice(1))));
+      finish(await (run ? run(values()) : command(...currentArgs().slice(1))));
     } catch (failure) {
-      fill(error, sentence(failure.message));
+      fill(error, nodeMessage(failure.message));
     }
     submit.disabled = false;
   };
@@ -106,30 +106,30 @@ export function form(label, {fields, words, run, finish}) {
 }
 
 /** A button that opens such a form in a dialog. `result` renders what the dialog shows afterwards. */
-export function action(label, {about, result, ...options}) {
+export function action(label, {description, result, ...options}) {
   return button(label, () => {
     const content = h("div", {"aria-live": "polite"}), close = button(t("Close"), () => dialog.close());
     const dialog = h("dialog", {"aria-label": label, onclose: () => dialog.remove()}, h("h2", {}, label), content, close);
-    const finish = answer => {
+    const finish = output => {
       refresh();
       if (result) {
-        fill(content, result(answer));
+        fill(content, result(output));
         close.focus();
       } else {
         dialog.close();
         announce(t("{}: done", label));
       }
     };
-    fill(content, about && h("p", {}, about), form(label, {...options, fields: options.fields?.(), finish}));
+    fill(content, description && h("p", {}, description), form(label, {...options, fields: options.fields?.(), finish}));
     document.body.append(dialog);
     dialog.showModal();
   });
 }
 
-export const toCopy = (label, value) => h("p", {},
+export const copyField = (label, value) => h("p", {},
   field(label, "", {value, readonly: true, onfocus: event => event.target.select()}));
 
 export const newKey = key => [
-  toCopy(t("Access key"), key.access_key), toCopy(t("Secret key"), key.secret_key),
+  copyField(t("Access key"), key.access_key), copyField(t("Secret key"), key.secret_key),
   h("p", {}, t("The secret key is not shown again.")),
 ];

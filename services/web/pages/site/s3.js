@@ -1,12 +1,12 @@
 // Requests to S3, signed with Signature Version 4.
 
 import {t} from "./elements.js";
-import {hex, hmac, keyOf, session, sha256} from "./session.js";
+import {hex, hmac, hmacKey, session, sha256} from "./session.js";
 
 export const endpoint = document.documentElement.dataset.s3;
 const ALGORITHM = "AWS4-HMAC-SHA256";
 
-const encode = text => encodeURIComponent(text).replace(/[!'()*]/g, one => `%${one.charCodeAt(0).toString(16).toUpperCase()}`);
+const encode = text => encodeURIComponent(text).replace(/[!'()*]/g, char => `%${char.charCodeAt(0).toString(16).toUpperCase()}`);
 const queryOf = query => Object.keys(query).filter(name => query[name] !== undefined).sort()
   .map(name => `${name}=${encode(query[name])}`).join("&");
 const now = () => new Date().toISOString().replace(/[-:]|\.\d+/g, "");
@@ -25,18 +25,18 @@ async function signature(time, method, resource, query, headers, payload) {
   const lines = names.map(name => `${name}:${headers[name]}`);
   const canonical = [method, pathOf(resource), queryOf(query), ...lines, "", names.join(";"), payload].join("\n");
   let key = session.s3Key;
-  for (const part of scopeOf(time).split("/")) key = await keyOf(await hmac(key, part));
+  for (const part of scopeOf(time).split("/")) key = await hmacKey(await hmac(key, part));
   return hex(await hmac(key, [ALGORITHM, time, scopeOf(time), hex(await sha256(canonical))].join("\n")));
 }
 
 /** Sends a request. Returns the headers and the XML of the response; an error has S3's `code`. */
-export async function s3(method, resource, query = {}, body = undefined, more = {}) {
+export async function s3(method, resource, query = {}, body = undefined, extra = {}) {
   const time = now(), hash = await sha256(body ?? "");
-  const headers = {...more, host: new URL(endpoint).host, "x-amz-date": time, "x-amz-content-sha256": hex(hash)};
+  const headers = {...extra, host: new URL(endpoint).host, "x-amz-date": time, "x-amz-content-sha256": hex(hash)};
   if (method === "PUT" && body !== undefined) headers["x-amz-checksum-sha256"] = base64(hash);
-  const signed = await signature(time, method, resource, query, headers, hex(hash));
+  const digest = await signature(time, method, resource, query, headers, hex(hash));
   headers.authorization = `${ALGORITHM} Credential=${session.accessKey}/${scopeOf(time)},`
-    + `SignedHeaders=${Object.keys(headers).sort().join(";")},Signature=${signed}`;
+    + `SignedHeaders=${Object.keys(headers).sort().join(";")},Signature=${digest}`;
   delete headers.host;
   headers["cache-control"] = "no-cache";
   // Unlike fetch, it parses XML without DOMParser, which the page's policy forbids.
@@ -53,17 +53,17 @@ export async function s3(method, resource, query = {}, body = undefined, more = 
 }
 
 /** A presigned URL that lets anyone download an object for a limited time. */
-export async function presign(resource, seconds, more = {}, origin = endpoint) {
+export async function presign(resource, seconds, extra = {}, origin = endpoint) {
   const time = now();
   const query = {
-    ...more, "X-Amz-Algorithm": ALGORITHM, "X-Amz-Credential": `${session.accessKey}/${scopeOf(time)}`,
+    ...extra, "X-Amz-Algorithm": ALGORITHM, "X-Amz-Credential": `${session.accessKey}/${scopeOf(time)}`,
     "X-Amz-Date": time, "X-Amz-Expires": seconds, "X-Amz-SignedHeaders": "host",
   };
-  const signed = await signature(time, "GET", resource, query, {host: new URL(origin).host}, "UNSIGNED-PAYLOAD");
-  return `${origin}${pathOf(resource)}?${queryOf(query)}&X-Amz-Signature=${signed}`;
+  const digest = await signature(time, "GET", resource, query, {host: new URL(origin).host}, "UNSIGNED-PAYLOAD");
+  return `${origin}${pathOf(resource)}?${queryOf(query)}&X-Amz-Signature=${digest}`;
 }
 
 export const all = (xml, selector) => [...xml.querySelectorAll(selector)];
 export const text = (xml, selector) => xml?.querySelector(selector)?.textContent;
 /** Decodes a name in a listing with `encoding-type=url`, which supports names that XML cannot carry. */
-export const decoded = (xml, selector) => decodeURIComponent((text(xml, selector) ?? "").replaceAll("+", " "));
+export const decodedText = (xml, selector) => decodeURIComponent((text(xml, selector) ?? "").replaceAll("+", " "));

@@ -8,26 +8,26 @@ const bytes = data => typeof data === "string" ? new TextEncoder().encode(data) 
 export const hex = buffer => Array.from(new Uint8Array(buffer), byte => byte.toString(16).padStart(2, "0")).join("");
 export const sha256 = data => crypto.subtle.digest("SHA-256", bytes(data));
 export const hmac = (key, text) => crypto.subtle.sign("HMAC", key, bytes(text));
-export const keyOf = data => crypto.subtle.importKey("raw", bytes(data), {name: "HMAC", hash: "SHA-256"}, false, ["sign"]);
+export const hmacKey = data => crypto.subtle.importKey("raw", bytes(data), {name: "HMAC", hash: "SHA-256"}, false, ["sign"]);
 
 export async function logIn(accessKey, secret) {
   session.accessKey = accessKey;
-  session.commandKey = await keyOf(`trousseau-console:${secret}`);
-  session.s3Key = await keyOf(`AWS4${secret}`);
+  session.commandKey = await hmacKey(`trousseau-console:${secret}`);
+  session.s3Key = await hmacKey(`AWS4${secret}`);
   session.me = await command("whoami");
 }
 
-/** Runs `trousseau WORDS… --json`. */
-export async function command(...words) {
+/** Runs `trousseau ARGS… --json`. */
+export async function command(...args) {
   for (;;) {
-    const body = JSON.stringify({access_key: session.accessKey, challenge, nonce: crypto.randomUUID(), words});
+    const body = JSON.stringify({access_key: session.accessKey, challenge, nonce: crypto.randomUUID(), words: args});
     const headers = {"x-signature": hex(await hmac(session.commandKey, body))};
     const response = await fetch("/command", {method: "POST", headers, body});
     if (!response.ok) throw new Error(await response.text());
-    const answer = await response.json();
-    if ("done" in answer) return answer.done;
-    if (!answer.challenge || body.includes(answer.challenge)) throw new Error(answer.failed ?? answer.denied ?? body);
-    challenge = answer.challenge;
+    const reply = await response.json();
+    if ("done" in reply) return reply.done;
+    if (!reply.challenge || body.includes(reply.challenge)) throw new Error(reply.failed ?? reply.denied ?? body);
+    challenge = reply.challenge;
   }
 }
 
@@ -37,8 +37,8 @@ export const isAdmin = () => session.me.role === "admin";
 export function may(bucket, right) {
   const {root, has_policy, rights} = session.me;
   if (has_policy) return right !== "owner";
-  return root || rights.some(([name, held]) => name === bucket && held[right]);
+  return root || rights.some(([name, granted]) => name === bucket && granted[right]);
 }
 
 /** Whether the key may use the commands that manage a bucket. */
-export const manages = bucket => isAdmin() || may(bucket, "owner");
+export const mayManage = bucket => isAdmin() || may(bucket, "owner");

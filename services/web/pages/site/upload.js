@@ -11,41 +11,41 @@ export async function upload(bucket, key, file, progress) {
   if (file.size <= PART_BYTES) return s3("PUT", resource, {}, await file.arrayBuffer(), type);
   const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
   const part = number => file.slice((number - 1) * size, number * size).arrayBuffer();
-  const {uploadId, arrived} = await interrupted(bucket, key, base64(await sha256(await part(1)))) ?? await begin(resource, type);
+  const {uploadId, storedParts} = await findInterrupted(bucket, key, base64(await sha256(await part(1)))) ?? await createUpload(resource, type);
   let parts = "";
   for (let number = 1; (number - 1) * size < file.size; number++) {
-    const data = await part(number), sum = base64(await sha256(data));
-    const etag = arrived.get(`${number} ${sum}`)
+    const data = await part(number), checksum = base64(await sha256(data));
+    const etag = storedParts.get(`${number} ${checksum}`)
       ?? (await s3("PUT", resource, {uploadId, partNumber: number}, data)).header("etag");
-    parts += `<Part><PartNumber>${number}</PartNumber><ETag>${etag}</ETag><ChecksumSHA256>${sum}</ChecksumSHA256></Part>`;
+    parts += `<Part><PartNumber>${number}</PartNumber><ETag>${etag}</ETag><ChecksumSHA256>${checksum}</ChecksumSHA256></Part>`;
     progress(number * size);
   }
   return s3("POST", resource, {uploadId}, `<CompleteMultipartUpload>${parts}</CompleteMultipartUpload>`);
 }
 
-async function begin(resource, type) {
+async function createUpload(resource, type) {
   const {xml} = await s3("POST", resource, {uploads: ""}, undefined, {...type, "x-amz-checksum-algorithm": "SHA256"});
-  return {uploadId: text(xml, "UploadId"), arrived: new Map()};
+  return {uploadId: text(xml, "UploadId"), storedParts: new Map()};
 }
 
 /** An upload of this key whose first part has this checksum, with its ETags by number and checksum. */
-async function interrupted(bucket, key, firstSum) {
-  const listed = await s3("GET", bucket, {uploads: "", prefix: key}).catch(() => null); // a policy may forbid it
-  for (const one of listed ? all(listed.xml, "Upload").filter(one => text(one, "Key") === key) : []) {
-    const uploadId = text(one, "UploadId"), arrived = new Map();
+async function findInterrupted(bucket, key, firstChecksum) {
+  const listing = await s3("GET", bucket, {uploads: "", prefix: key}).catch(() => null); // a policy may forbid it
+  for (const entry of listing ? all(listing.xml, "Upload").filter(entry => text(entry, "Key") === key) : []) {
+    const uploadId = text(entry, "UploadId"), storedParts = new Map();
     for (let marker = "0"; marker;) {
       const {xml} = await s3("GET", `${bucket}/${key}`, {uploadId, "part-number-marker": marker});
       for (const part of all(xml, "Part")) {
-        arrived.set(`${text(part, "PartNumber")} ${text(part, "ChecksumSHA256")}`, text(part, "ETag"));
+        storedParts.set(`${text(part, "PartNumber")} ${text(part, "ChecksumSHA256")}`, text(part, "ETag"));
       }
       marker = text(xml, "IsTruncated") === "true" && text(xml, "NextPartNumberMarker");
     }
-    if (arrived.has(`1 ${firstSum}`)) return {uploadId, arrived};
+    if (storedParts.has(`1 ${firstChecksum}`)) return {uploadId, storedParts};
   }
 }
 
 /** The dropped files as [path, file], with all files of dropped folders. */
-export async function dropped(transfer) {
+export async function droppedFiles(transfer) {
   const entries = [...transfer.items].map(item => item.webkitGetAsEntry()).filter(Boolean), files = [];
   if (!entries.length) return [...transfer.files].map(file => [file.name, file]);
   for (const entry of entries) {
@@ -54,7 +54,7 @@ export async function dropped(transfer) {
       continue;
     }
     const reader = entry.createReader();
-    for (let some; (some = await new Promise(reader.readEntries.bind(reader))).length;) entries.push(...some);
+    for (let batch; (batch = await new Promise(reader.readEntries.bind(reader))).length;) entries.push(...batch);
   }
   return files;
 }

@@ -25,12 +25,12 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 static RUNNING: Semaphore = Semaphore::const_new(6);
 
 /// The sender of a request. The errors of its methods say why the `console` service did not reply.
-pub(crate) struct Visitor<'a> {
+pub(crate) struct Client<'a> {
     pub(crate) bus: &'a Bus,
     pub(crate) address: IpAddr,
 }
 
-impl Visitor<'_> {
+impl Client<'_> {
     /// `POST /command`, with the signature in the header `x-signature`.
     pub(crate) async fn command(
         &self,
@@ -48,7 +48,7 @@ impl Visitor<'_> {
             let why = format!("expected x-signature and at most {INPUT_BYTES_MAX} bytes of text\n");
             return Ok(respond(StatusCode::BAD_REQUEST, TEXT, why));
         };
-        let json = self.ask(signature, text).await?;
+        let json = self.forward(signature, text).await?;
         Ok(respond(StatusCode::OK, "application/json", json))
     }
 
@@ -58,7 +58,7 @@ impl Visitor<'_> {
         headers: &HeaderMap,
         request_id: &str,
     ) -> Result<Answer, String> {
-        let Some((access_key, secret)) = basic_login(headers) else {
+        let Some((access_key, secret)) = basic_credentials(headers) else {
             return Ok(unauthorized(
                 "log in with an access key that has a role, and its secret key",
             ));
@@ -74,9 +74,9 @@ impl Visitor<'_> {
         for _ in 0..2 {
             let text = json!(command).to_string();
             let signature = hex::encode(mac.clone().chain_update(&text).finalize().into_bytes());
-            let json = self.ask(&signature, text).await?;
-            let answer = serde_json::from_str::<SignedAnswer<Vec<String>>>(&json);
-            match answer.map_err(|error| error.to_string())? {
+            let json = self.forward(&signature, text).await?;
+            let reply = serde_json::from_str::<SignedAnswer<Vec<String>>>(&json);
+            match reply.map_err(|error| error.to_string())? {
                 SignedAnswer::Challenge(challenge) => command.challenge = challenge,
                 SignedAnswer::Denied(why) => return Ok(unauthorized(&why)),
                 SignedAnswer::Failed(why) => return Err(why),
@@ -89,7 +89,7 @@ impl Visitor<'_> {
         Err("the `console` service restarted; try again\n".into())
     }
 
-    async fn ask(&self, signature: &str, text: String) -> Result<String, String> {
+    async fn forward(&self, signature: &str, text: String) -> Result<String, String> {
         let command = OperatorCommand {
             words: vec![SIGNED.into(), signature.into(), self.address.to_string()],
             json: true,
@@ -97,13 +97,13 @@ impl Visitor<'_> {
             role: Role::Inspect,
         };
         let (permit, bus) = (RUNNING.acquire().await, self.bus.clone());
-        // The `console` service continues if the visitor disconnects, so the command keeps its
+        // The `console` service continues if the client disconnects, so the command keeps its
         // permit.
         let running = tokio::task::spawn_local(async move {
             let (_permit, mut status, mut text) = (permit, 0, String::new());
-            let add = async |piece: Outcome| {
-                status = piece.status;
-                text += &piece.text;
+            let add = async |chunk: Outcome| {
+                status = chunk.status;
+                text += &chunk.text;
             };
             runtime::ask_console(&bus, SIGNED, command, add).await?;
             if status == 0 { Ok(text) } else { Err(text) }
@@ -113,7 +113,7 @@ impl Visitor<'_> {
 }
 
 /// User and password (RFC 7617).
-fn basic_login(headers: &HeaderMap) -> Option<(String, String)> {
+fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let header = headers.get(AUTHORIZATION)?.as_bytes();
     let encoded = header.strip_prefix(b"Basic ")?;
     let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
@@ -122,7 +122,7 @@ fn basic_login(headers: &HeaderMap) -> Option<(String, String)> {
 }
 
 fn unauthorized(why: &str) -> Answer {
-    let mut answer = respond(StatusCode::UNAUTHORIZED, TEXT, format!("{why}\n"));
-    answer::set(&mut answer, "www-authenticate", "Basic realm=\"metrics\"");
-    answer
+    let mut response = respond(StatusCode::UNAUTHORIZED, TEXT, format!("{why}\n"));
+    answer::set(&mut response, "www-authenticate", "Basic realm=\"metrics\"");
+    response
 }

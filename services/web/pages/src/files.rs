@@ -35,14 +35,14 @@ pub(crate) fn file(path: &str, s3: &str) -> Answer {
 /// The origin at which the client reaches `listener`. It contains no character that is special in
 /// HTML or in a Content-Security-Policy.
 pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) -> String {
-    let named = headers
+    let authority = headers
         .get(HOST)
         .and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let is_plain = |host: &&str| {
         host.bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte))
     };
-    match named.as_ref().map(Authority::host).filter(is_plain) {
+    match authority.as_ref().map(Authority::host).filter(is_plain) {
         // With TLS, the name is the one whose certificate the browser has accepted.
         Some(host) if listener.ip().is_unspecified() || scheme == "https" => {
             format!("{scheme}://{host}:{}", listener.port())
@@ -53,16 +53,16 @@ pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) ->
 
 /// Sets a Content-Security-Policy that allows only the console's own files and S3. Requiring
 /// Trusted Types without a policy blocks all DOM injection sinks.
-pub(crate) fn protect(answer: &mut Answer, s3: &str) {
+pub(crate) fn set_security_headers(response: &mut Answer, s3: &str) {
     let policy = format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {s3}; \
          img-src data: {s3}; media-src {s3}; frame-src {s3}; base-uri 'none'; form-action 'none'; \
          frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
     );
-    answer::set(answer, "content-security-policy", &policy);
-    answer::set(answer, "cross-origin-opener-policy", "same-origin");
-    answer::set(answer, "x-content-type-options", "nosniff");
-    answer::set(answer, "cache-control", "no-store");
+    answer::set(response, "content-security-policy", &policy);
+    answer::set(response, "cross-origin-opener-policy", "same-origin");
+    answer::set(response, "x-content-type-options", "nosniff");
+    answer::set(response, "cache-control", "no-store");
 }
 
 #[cfg(test)]

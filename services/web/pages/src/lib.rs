@@ -76,7 +76,7 @@ impl Handler for Pages {
         request_id: &str,
     ) -> Answer {
         let (head, body) = request.into_parts();
-        let visitor = commands::Visitor {
+        let client = commands::Client {
             bus: &worker.bus,
             address: peer.address.to_canonical(),
         };
@@ -84,23 +84,23 @@ impl Handler for Pages {
             Some(https) => files::origin("https", https, &head.headers),
             None => files::origin("http", self.s3, &head.headers),
         };
-        let answered = match (&head.method, head.uri.path()) {
-            (&Method::POST, "/command") => visitor.command(&head.headers, body).await,
-            (&Method::GET, "/metrics") => visitor.metrics(&head.headers, request_id).await,
+        let result = match (&head.method, head.uri.path()) {
+            (&Method::POST, "/command") => client.command(&head.headers, body).await,
+            (&Method::GET, "/metrics") => client.metrics(&head.headers, request_id).await,
             (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &s3)),
             _ => Ok(respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),
         };
-        let mut answer =
-            answered.unwrap_or_else(|why| respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why));
-        files::protect(&mut answer, &s3);
-        answer
+        let mut response =
+            result.unwrap_or_else(|why| respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why));
+        files::set_security_headers(&mut response, &s3);
+        response
     }
 }
 
 /// A response with this body.
 fn respond(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Answer {
-    let mut answer = Answer::new(AnswerBody::of(Chunk::Bytes(body.into())));
-    *answer.status_mut() = status;
-    answer::set(&mut answer, "content-type", content_type);
-    answer
+    let mut response = Answer::new(AnswerBody::of(Chunk::Bytes(body.into())));
+    *response.status_mut() = status;
+    answer::set(&mut response, "content-type", content_type);
+    response
 }

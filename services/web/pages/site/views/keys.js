@@ -1,6 +1,6 @@
 // All access keys, their rights and their roles.
 
-import {action, choice, field, h, newKey, row, t, table} from "../elements.js";
+import {action, dropdown, field, h, newKey, row, t, table} from "../elements.js";
 import {command, session} from "../session.js";
 
 export default async function () {
@@ -10,9 +10,9 @@ export default async function () {
     h("section", {},
       action(t("New key"), {
         fields: () => [
-          field(t("Name"), "name"), choice(t("May create buckets"), "creates", [["", t("no")], ["--create-buckets", t("yes")]]),
+          field(t("Name"), "name"), dropdown(t("May create buckets"), "creates", [["", t("no")], ["--create-buckets", t("yes")]]),
         ],
-        words: ({name, creates}) => ["trousseau", "key", "create", name, creates],
+        args: ({name, creates}) => ["trousseau", "key", "create", name, creates],
         result: newKey,
       }),
       table([t("Name"), t("Access key"), t("Role"), t("Rights"), t("Actions")], (await command("key", "list")).map(cells))),
@@ -24,12 +24,12 @@ function actions({access_key, root, role}) {
   const roles = [["none", t("none")], ["inspect", t("inspect: sees the state and the logs")], ["admin", t("admin: may do everything")]];
   return row(
     !root && action(t("Give access"), {
-      fields: () => [field(t("Bucket"), "bucket"), choice(t("Rights"), "given", rights)],
-      words: ({bucket, given}) => ["trousseau", "key", "allow", access_key, "--bucket", bucket, given.split(" ")],
+      fields: () => [field(t("Bucket"), "bucket"), dropdown(t("Rights"), "flags", rights)],
+      args: ({bucket, flags}) => ["trousseau", "key", "allow", access_key, "--bucket", bucket, flags.split(" ")],
     }),
     !root && action(t("Set role"), {
-      fields: () => choice(t("Role"), "next", roles, role),
-      words: ({next}) => ["trousseau", "key", "role", access_key, next],
+      fields: () => dropdown(t("Role"), "next", roles, role),
+      args: ({next}) => ["trousseau", "key", "role", access_key, next],
     }),
-    access_key !== session.accessKey && action(t("Delete"), {words: () => ["trousseau", "key", "delete", access_key]}));
+    access_key !== session.accessKey && action(t("Delete"), {args: () => ["trousseau", "key", "delete", access_key]}));
 }

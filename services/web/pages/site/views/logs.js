@@ -1,16 +1,16 @@
 // The logs of this node, newest line first, with live updates.
 
-import {address, date, h, link, live, number, size, t, table, tabs} from "../elements.js";
+import {date, h, link, live, number, size, t, table, tabs, viewUrl} from "../elements.js";
 import {command} from "../session.js";
 
 const changes = rows => table([t("Time"), t("Who"), t("Command"), t("Result")],
-  rows.reverse().map(one => [date(one.at_ms), one.by, one.command, t(one.result)]));
+  rows.reverse().map(entry => [date(entry.at_ms), entry.by, entry.command, t(entry.result)]));
 
 const requests = rows => table([t("Time"), t("Who"), t("Address"), t("Operation"), t("Name"), t("Result"), t("Size"), "ms"],
-  rows.reverse().map(one => [
-    link(date(one.at_ms), "logs", {log: "request", id: one.id}), one.caller ?? "–", one.client, one.operation,
-    [one.bucket, one.object].filter(Boolean).join("/"), h("span", {class: one.status >= 400 && "bad"}, one.status),
-    size(one.received_bytes + one.sent_bytes), number(one.duration_us / 1000),
+  rows.reverse().map(entry => [
+    link(date(entry.at_ms), "logs", {log: "request", id: entry.id}), entry.caller ?? "–", entry.client, entry.operation,
+    [entry.bucket, entry.object].filter(Boolean).join("/"), h("span", {class: entry.status >= 400 && "bad"}, entry.status),
+    size(entry.received_bytes + entry.sent_bytes), number(entry.duration_us / 1000),
   ]));
 
 const lines = rows => h("pre", {lang: "en"}, rows.reverse().join("\n"));
@@ -25,7 +25,7 @@ export default async function ({log = "changes", id}) {
   const logs = [["changes", t("Changes")], ["requests", t("Requests")], ["processes", t("Processes")]];
   return [
     h("h1", {}, t("Logs")),
-    tabs(t("Logs"), logs.map(([one, label]) => [label, address("logs", {log: one}), one === log])),
+    tabs(t("Logs"), logs.map(([name, label]) => [label, viewUrl("logs", {log: name}), name === log])),
     h("section", {}, h("small", {}, h("code", {}, `trousseau logs ${options.join(" ")}`)),
       await live(2, async () => show(await command("logs", ...options)))),
   ];

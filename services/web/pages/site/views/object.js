@@ -1,8 +1,8 @@
 // One object: its preview, links to it, its versions, and who can read it.
 
-import {action, choice, date, h, problem, row, section, sentence, size, t, table, toCopy} from "../elements.js";
-import {all, decoded, endpoint, pathOf, presign, s3, text} from "../s3.js";
-import {command, manages, may, session} from "../session.js";
+import {action, copyField, date, dropdown, errorMessage, h, nodeMessage, row, section, size, t, table} from "../elements.js";
+import {all, decodedText, endpoint, pathOf, presign, s3, text} from "../s3.js";
+import {command, may, mayManage, session} from "../session.js";
 import {heading} from "./files.js";
 
 const HOUR_S = 3600, TEXT_BYTES_MAX = 1 << 20;
@@ -10,9 +10,9 @@ const HOUR_S = 3600, TEXT_BYTES_MAX = 1 << 20;
 export default async function ({bucket, key}) {
   return [
     heading(bucket, key),
-    h("section", {}, await current(bucket, `${bucket}/${key}`).catch(problem)),
-    manages(bucket) && section(t("Who can read this?"), await readers(`${bucket}/${key}`).catch(problem)),
-    section(t("Versions"), await versions(bucket, key).catch(problem)),
+    h("section", {}, await current(bucket, `${bucket}/${key}`).catch(errorMessage)),
+    mayManage(bucket) && section(t("Who can read this?"), await readers(`${bucket}/${key}`).catch(errorMessage)),
+    section(t("Versions"), await versions(bucket, key).catch(errorMessage)),
   ];
 }
 
@@ -23,23 +23,23 @@ const download = async (resource, versionId) => h("a", {
 async function current(bucket, resource) {
   const {header} = await s3("HEAD", resource), type = header("content-type") ?? "", bytes = Number(header("content-length"));
   const origin = session.me.public_s3 ?? endpoint;
-  const ends = [[168 * HOUR_S, t("Week")], [24 * HOUR_S, t("Day")], [HOUR_S, t("Hour")]];
+  const expiries = [[168 * HOUR_S, t("Week")], [24 * HOUR_S, t("Day")], [HOUR_S, t("Hour")]];
   return [
     row(
       await download(resource),
       action(t("Share link"), {
-        about: t("Anybody with the link can read the file until the link ends, or your key is deleted."),
-        fields: () => choice(t("Valid for one"), "seconds", ends),
-        words: ({seconds}) => ["aws", "s3", "presign", `s3://${resource}`, "--expires-in", seconds],
+        description: t("Anybody with the link can read the file until the link ends, or your key is deleted."),
+        fields: () => dropdown(t("Valid for one"), "seconds", expiries),
+        args: ({seconds}) => ["aws", "s3", "presign", `s3://${resource}`, "--expires-in", seconds],
         run: ({seconds}) => presign(resource, seconds, {}, origin),
         result: url => [
-          toCopy(t("Link"), url),
+          copyField(t("Link"), url),
           /\/\/(127\.|localhost)/.test(origin) && h("p", {class: "warn"}, t("This address works on this computer only.")),
         ],
       }),
       may(bucket, "write") && action(t("Delete"), {
-        about: t("A bucket keeps deleted files only while it keeps versions."),
-        words: () => ["aws", "s3", "rm", `s3://${resource}`],
+        description: t("A bucket keeps deleted files only while it keeps versions."),
+        args: () => ["aws", "s3", "rm", `s3://${resource}`],
         run: () => s3("DELETE", resource).then(() => document.querySelector("main nav a").click()),
       })),
     h("p", {}, h("small", {}, `${size(bytes)} · ${type} · ${date(header("last-modified"))}`)),
@@ -58,24 +58,24 @@ async function preview(resource, type, bytes) {
 }
 
 async function readers(resource) {
-  const answers = {yes: t("yes"), no: t("no"), sometimes: t("sometimes")};
+  const labels = {yes: t("yes"), no: t("no"), sometimes: t("sometimes")};
   const rows = (await command("explain", resource))
-    .map(one => [one.access_key ? one.who : h("em", {}, t("everybody")), answers[one.can_read], sentence(one.because)]);
+    .map(entry => [entry.access_key ? entry.who : h("em", {}, t("everybody")), labels[entry.can_read], nodeMessage(entry.because)]);
   return [table([t("Who"), t("Reads"), t("Rule")], rows), h("small", {}, t("A share link has the rights of the key that has made it."))];
 }
 
 async function versions(bucket, key) {
   const resource = `${bucket}/${key}`, {xml} = await s3("GET", bucket, {versions: "", prefix: key, "encoding-type": "url"});
-  const cells = async one => {
-    const id = text(one, "VersionId"), time = date(text(one, "LastModified")), source = `${pathOf(resource)}?versionId=${id}`;
-    if (one.localName === "DeleteMarker") return [time, t("Deleted"), ""];
-    const restore = text(one, "IsLatest") !== "true" && may(bucket, "write") && action(t("Restore"), {
-      about: t("The present file is lost, unless the bucket keeps versions now."),
-      words: () => ["aws", "s3api", "copy-object", "--bucket", bucket, "--key", key, "--copy-source", `${resource}?versionId=${id}`],
+  const cells = async entry => {
+    const id = text(entry, "VersionId"), time = date(text(entry, "LastModified")), source = `${pathOf(resource)}?versionId=${id}`;
+    if (entry.localName === "DeleteMarker") return [time, t("Deleted"), ""];
+    const restore = text(entry, "IsLatest") !== "true" && may(bucket, "write") && action(t("Restore"), {
+      description: t("The present file is lost, unless the bucket keeps versions now."),
+      args: () => ["aws", "s3api", "copy-object", "--bucket", bucket, "--key", key, "--copy-source", `${resource}?versionId=${id}`],
       run: () => s3("PUT", resource, {}, undefined, {"x-amz-copy-source": source}),
     });
-    return [time, size(text(one, "Size")), row(await download(resource, id), restore)];
+    return [time, size(text(entry, "Size")), row(await download(resource, id), restore)];
   };
-  const own = all(xml, "Version, DeleteMarker").filter(one => decoded(one, "Key") === key);
-  return table([t("Time"), t("Size"), t("Actions")], await Promise.all(own.map(cells)));
+  const entries = all(xml, "Version, DeleteMarker").filter(entry => decodedText(entry, "Key") === key);
+  return table([t("Time"), t("Size"), t("Actions")], await Promise.all(entries.map(cells)));
 }

@@ -1,6 +1,6 @@
 // The settings of a bucket, and the keys that may use it.
 
-import {action, address, choice, field, h, newKey, number, problem, row, section, size, t, table} from "../elements.js";
+import {action, dropdown, errorMessage, field, h, newKey, number, row, section, size, t, table, viewUrl} from "../elements.js";
 import {all, s3, text} from "../s3.js";
 import {command, isAdmin, may} from "../session.js";
 import {heading} from "./files.js";
@@ -8,7 +8,7 @@ import {heading} from "./files.js";
 /** The lifecycle rule that this page manages. Other rules are left unchanged. */
 const RULE = "console";
 
-const about = (...words) => () => ["trousseau", "bucket", ...words];
+const bucketCommand = (...args) => () => ["trousseau", "bucket", ...args];
 
 export default async function ({bucket}) {
   const info = await command("bucket", "info", bucket);
@@ -17,15 +17,15 @@ export default async function ({bucket}) {
     section(t("Access"), await access(info.name)),
     h("div", {class: "tiles"},
       section(t("Public"), h("p", {}, info.public ? t("Its policy lets everybody in.") : t("Its policy makes nothing public.")),
-        action(info.public ? t("Make private") : t("Make public"), {words: about("public", bucket, info.public ? "off" : "on")})),
+        action(info.public ? t("Make private") : t("Make public"), {args: bucketCommand("public", bucket, info.public ? "off" : "on")})),
       section(t("Web site"), website(info)),
       section(t("Quota"), quota(info)),
       may(bucket, "owner") && [
-        section(t("Versions"), await versioning(bucket).catch(problem)),
-        section(t("Lifecycle"), await lifecycle(bucket).catch(problem)),
+        section(t("Versions"), await versioning(bucket).catch(errorMessage)),
+        section(t("Lifecycle"), await lifecycle(bucket).catch(errorMessage)),
         section(t("Deletion"), h("p", {}, t("Only an empty bucket can be deleted.")), action(t("Delete bucket"), {
-          words: () => ["aws", "s3", "rb", `s3://${bucket}`],
-          run: () => s3("DELETE", bucket).then(() => location.assign(address("buckets"))),
+          args: () => ["aws", "s3", "rb", `s3://${bucket}`],
+          run: () => s3("DELETE", bucket).then(() => location.assign(viewUrl("buckets"))),
         })),
       ]),
   ];
@@ -33,17 +33,17 @@ export default async function ({bucket}) {
 
 async function access(bucket) {
   const revocation = key => key.own
-    ? about("key", "remove", bucket, key.name)
+    ? bucketCommand("key", "remove", bucket, key.name)
     : isAdmin() && (() => ["trousseau", "key", "deny", key.access_key, "--bucket", bucket, "--read", "--write", "--owner"]);
   const rights = key => [key.read && t("read"), key.write && t("write"), key.owner && t("owner")].filter(Boolean).join(", ");
   const keys = await command("bucket", "key", "list", bucket);
   return [
     table([t("Name"), t("Rights"), t("Actions")],
-      keys.map(key => [key.name, rights(key), revocation(key) && action(t("Take back"), {words: revocation(key)})])),
+      keys.map(key => [key.name, rights(key), revocation(key) && action(t("Take back"), {args: revocation(key)})])),
     action(t("Give access"), {
-      about: t("Makes a key for this bucket only, for a friend or a program."),
-      fields: () => [field(t("Name"), "name"), choice(t("Rights"), "write", [["", t("read")], ["--write", t("read and write")]])],
-      words: ({name, write}) => ["trousseau", "bucket", "key", "add", bucket, name, write],
+      description: t("Makes a key for this bucket only, for a friend or a program."),
+      fields: () => [field(t("Name"), "name"), dropdown(t("Rights"), "write", [["", t("read")], ["--write", t("read and write")]])],
+      args: ({name, write}) => ["trousseau", "bucket", "key", "add", bucket, name, write],
       result: newKey,
     }),
   ];
@@ -53,26 +53,26 @@ function website({name, website, site_url}) {
   if (!site_url) return h("p", {}, t("This node serves no web sites. Start it with --web or --https."));
   if (website) return [
     h("p", {}, h("a", {href: site_url, target: "_blank"}, site_url)),
-    action(t("End the site"), {about: t("The files stay public until you make them private."), words: about("website", name, "--none")}),
+    action(t("End the site"), {description: t("The files stay public until you make them private."), args: bucketCommand("website", name, "--none")}),
   ];
   return [h("p", {}, t("It is no web site.")), action(t("Publish"), {
-    about: t("Everybody can then read all files of this bucket."),
+    description: t("Everybody can then read all files of this bucket."),
     fields: () => field(t("First page"), "index", {value: "index.html"}),
-    words: ({index}) => ["trousseau", "bucket", "website", name, "--index", index, "--public"],
+    args: ({index}) => ["trousseau", "bucket", "website", name, "--index", index, "--public"],
   })];
 }
 
 function quota({name, bytes, max_bytes, objects, max_objects}) {
-  const of = (used, max, format) => max === null ? format(used) : t("{} of {}", format(used), format(max));
+  const usage = (used, max, format) => max === null ? format(used) : t("{} of {}", format(used), format(max));
   return [
-    h("p", {}, `${of(bytes, max_bytes, size)} · ${t("Objects")} ${of(objects, max_objects, number)}`),
+    h("p", {}, `${usage(bytes, max_bytes, size)} · ${t("Objects")} ${usage(objects, max_objects, number)}`),
     isAdmin() && action(t("Set quota"), {
-      about: t("Empty: no limit."),
+      description: t("Empty: no limit."),
       fields: () => [
         field(t("Size"), "space", {required: false, placeholder: "10GB", value: max_bytes ?? ""}),
         field(t("Objects"), "count", {required: false, type: "number", value: max_objects ?? ""}),
       ],
-      words: ({space, count}) =>
+      args: ({space, count}) =>
         ["trousseau", "bucket", "quota", name, "--none", space && ["--max-size", space], count && ["--max-objects", count]],
     }),
   ];
@@ -83,7 +83,7 @@ async function versioning(bucket) {
   return [
     h("p", {}, isOn ? t("Replaced and deleted files are kept.") : t("Replaced and deleted files are lost.")),
     action(isOn ? t("Stop keeping versions") : t("Keep versions"), {
-      words: () => ["aws", "s3api", "put-bucket-versioning", "--bucket", bucket, "--versioning-configuration", `Status=${next}`],
+      args: () => ["aws", "s3api", "put-bucket-versioning", "--bucket", bucket, "--versioning-configuration", `Status=${next}`],
       run: () => s3("PUT", bucket, {versioning: ""}, `<VersioningConfiguration><Status>${next}</Status></VersioningConfiguration>`),
     }),
   ];
@@ -95,8 +95,8 @@ async function rulesOf(bucket) {
     if (error.code !== "NoSuchLifecycleConfiguration") throw error;
     return [];
   });
-  const own = rules.find(rule => text(rule, "ID") === RULE);
-  return [own, rules.filter(rule => rule !== own)];
+  const managed = rules.find(rule => text(rule, "ID") === RULE);
+  return [managed, rules.filter(rule => rule !== managed)];
 }
 
 async function lifecycle(bucket) {
@@ -104,7 +104,7 @@ async function lifecycle(bucket) {
     ["Expiration", "Days", t("Days until files are deleted")],
     ["NoncurrentVersionExpiration", "NoncurrentDays", t("Days until old versions are deleted")],
   ];
-  const [own, others] = await rulesOf(bucket);
+  const [managed, others] = await rulesOf(bucket);
   async function run(days) {
     const set = limits.map(([outer, name]) => days[name] && `<${outer}><${name}>${Number(days[name])}</${name}></${outer}>`).join("");
     const rules = (await rulesOf(bucket))[1].map(rule => rule.outerHTML).join("")
@@ -113,12 +113,12 @@ async function lifecycle(bucket) {
     else await s3("DELETE", bucket, {lifecycle: ""});
   }
   return [
-    h("p", {}, limits.map(([, name, label]) => [`${label}: ${text(own, name) ?? "∞"}`, h("br", {})]),
+    h("p", {}, limits.map(([, name, label]) => [`${label}: ${text(managed, name) ?? "∞"}`, h("br", {})]),
       others.length > 0 && t("Further rules: {}", others.length)),
     row(action(t("Set lifecycle"), {
-      about: t("Empty: no limit."),
-      fields: () => limits.map(([, name, label]) => field(label, name, {type: "number", min: 1, required: false, value: text(own, name)})),
-      words: () => ["aws", "s3api", "put-bucket-lifecycle-configuration", "--bucket", bucket, "--lifecycle-configuration", "file://RULES.json"],
+      description: t("Empty: no limit."),
+      fields: () => limits.map(([, name, label]) => field(label, name, {type: "number", min: 1, required: false, value: text(managed, name)})),
+      args: () => ["aws", "s3api", "put-bucket-lifecycle-configuration", "--bucket", bucket, "--lifecycle-configuration", "file://RULES.json"],
       run,
     })),
   ];

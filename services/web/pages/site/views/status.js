@@ -1,6 +1,6 @@
 // Problems and their remedies, the zones with their nodes, and this node's metrics history.
 
-import {address, h, live, number, section, sentence, size, t, tabs} from "../elements.js";
+import {h, live, nodeMessage, number, section, size, t, tabs, viewUrl} from "../elements.js";
 import {command} from "../session.js";
 
 const PERIODS_MS = {hour: 3600e3, day: 86400e3, month: 30 * 86400e3}, STEPS = 120;
@@ -11,15 +11,15 @@ export default async function ({period = "hour"}) {
     h("h1", {}, t("Status")),
     await live(5, state),
     section(t("This node"),
-      tabs(t("Period"), periods.map(([one, label]) => [label, address("status", {period: one}), one === period])),
+      tabs(t("Period"), periods.map(([name, label]) => [label, viewUrl("status", {period: name}), name === period])),
       await live(15, () => charts(period))),
   ];
 }
 
 function headline({cluster, findings = [], ready}) {
   if (!cluster) {
-    const isWell = ready && findings.every(one => one.level === "note");
-    return isWell ? ["good", t("The node serves")] : ["warn", t("The node needs attention")];
+    const isHealthy = ready && findings.every(finding => finding.level === "note");
+    return isHealthy ? ["good", t("The node serves")] : ["warn", t("The node needs attention")];
   }
   return {
     "safe": ["good", t("The cluster is safe")],
@@ -39,16 +39,16 @@ async function state() {
   }];
   return [
     section(h("span", {class: colour}, title),
-      h("p", {}, cluster ? sentence(cluster.summary ?? cluster.unknown) : t("It is alone: only a backup outlives its disk.")),
+      h("p", {}, cluster ? nodeMessage(cluster.summary ?? cluster.unknown) : t("It is alone: only a backup outlives its disk.")),
       status.not_ready.length > 0 && h("p", {class: "bad"}, t("Not ready: {}", status.not_ready.join(", "))),
-      [status.upgrade, status.rolling_restart].map(text => text && h("p", {}, sentence(text))),
-      findings.map(one => h("p", {}, h("strong", {}, sentence(one.what)), h("br", {}), sentence(one.do)))),
+      [status.upgrade, status.rolling_restart].map(text => text && h("p", {}, nodeMessage(text))),
+      findings.map(finding => h("p", {}, h("strong", {}, nodeMessage(finding.what)), h("br", {}), nodeMessage(finding.do)))),
     h("div", {class: "tiles"}, [...new Set(nodes.map(node => node.zone))].map(zone =>
-      section(t("Zone {}", zone), nodes.filter(node => node.zone === zone).map(machine), loss(zone, cluster)))),
+      section(t("Zone {}", zone), nodes.filter(node => node.zone === zone).map(nodeSummary), lossImpact(zone, cluster)))),
   ];
 }
 
-function machine(node) {
+function nodeSummary(node) {
   return h("p", {},
     h("strong", {}, node.node), " ", h("span", {class: node.state.startsWith("alive") ? "good" : "bad"}, t(node.state)),
     " ", h("small", {}, node.version),
@@ -58,7 +58,7 @@ function machine(node) {
     ]);
 }
 
-function loss(zone, cluster) {
+function lossImpact(zone, cluster) {
   const losses = cluster ? cluster.losses : {data: [zone]};
   if (losses?.data.includes(zone)) return h("span", {class: "bad"}, t("Losing it would lose data."));
   if (losses?.service.includes(zone)) return h("span", {class: "warn"}, t("Its loss stops the store."));
@@ -67,7 +67,7 @@ function loss(zone, cluster) {
 
 async function charts(period) {
   const steps = await command("metrics", "--history", period), end = steps.at(-1)?.at_ms;
-  const sum = value => steps.reduce((all, step) => all + value(step), 0);
+  const sum = value => steps.reduce((total, step) => total + value(step), 0);
   const chart = (title, name, format, total = sum(step => step[name])) => {
     const top = Math.max(0, ...steps.map(step => step[name])), highest = t("Highest bar: {}", format(top));
     const bar = step => {
