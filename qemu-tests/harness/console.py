@@ -1,4 +1,4 @@
-"""The web console of a node, used by a program that signs its commands or through Chromium."""
+"""Clients of the web console: one sends signed commands over HTTP, the other drives Chromium."""
 
 import base64
 import hmac
@@ -15,7 +15,7 @@ from clients import JAVASCRIPT
 from home import free_port
 
 PICTURES = os.environ.get("PICTURES")
-"""A directory for screenshots of each view that a test examines."""
+"""A directory for screenshots of each view that a test checks."""
 
 
 def console_options():
@@ -26,11 +26,11 @@ def fetch(home, path, body=None, **headers):
     """The status and body of a response from the web console."""
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
     try:
-        answer = urllib.request.urlopen(urllib.request.Request(home.ready["console"] + path, body, headers), timeout=60)
+        response = urllib.request.urlopen(urllib.request.Request(home.ready["console"] + path, body, headers), timeout=60)
     except urllib.error.HTTPError as error:
-        answer = error
-    with answer:
-        return answer.status, answer.read().decode()
+        response = error
+    with response:
+        return response.status, response.read().decode()
 
 
 def scrape(home, key):
@@ -44,18 +44,18 @@ def send(home, body, signature):
     return json.loads(text)
 
 
-def sign(home, key, *words):
+def sign(home, key, *args):
     """The body of a command, and its signature."""
-    fields = {"access_key": key["access_key"], "nonce": secrets.token_hex(), "words": words}
+    fields = {"access_key": key["access_key"], "nonce": secrets.token_hex(), "words": args}
     body = json.dumps(fields | send(home, b"", "00")).encode()
     return body, hmac.digest(f"trousseau-console:{key['secret_key']}".encode(), body, "sha256").hex()
 
 
-def command(home, key, *words):
-    return send(home, *sign(home, key, *words))
+def command(home, key, *args):
+    return send(home, *sign(home, key, *args))
 
 
-class Person:
+class ConsoleUser:
     """Drives the browser like a user. Finds elements by ARIA role and name, as a screen reader
     does."""
 
@@ -78,8 +78,8 @@ class Person:
     def do(self, action, row=None, read=(), **fields):
         """Clicks a button, fills in its dialog and confirms. Returns the result fields named in
         `read`. Stores the command that the dialog displayed in `self.command`."""
-        place = self.main.get_by_role("row").filter(has_text=row) if row else self.main
-        place.get_by_role("button", name=action, exact=True).click()
+        scope = self.main.get_by_role("row").filter(has_text=row) if row else self.main
+        scope.get_by_role("button", name=action, exact=True).click()
         for label, value in fields.items():
             self.dialog.get_by_label(label).fill(value)
         self.command = self.dialog.locator("form > code").inner_text()
@@ -97,16 +97,16 @@ class Person:
     def sees(self, text):
         expect(self.main).to_contain_text(text)
 
-    def examine(self, name):
+    def check_view(self, name):
         """Checks that the view fits phone and desktop screens, and passes the accessibility checks
         in both colour schemes."""
         self.page.evaluate((JAVASCRIPT / "node_modules/axe-core/axe.min.js").read_text())
-        both = [(380, "dark"), (1400, "light")]
-        for width, scheme in [(380, "light"), (1400, "dark"), *both] if PICTURES else both:
+        variants = [(380, "dark"), (1400, "light")]
+        for width, scheme in [(380, "light"), (1400, "dark"), *variants] if PICTURES else variants:
             self.page.set_viewport_size({"width": width, "height": 800})
             self.page.emulate_media(color_scheme=scheme)
             if PICTURES:
                 self.page.screenshot(path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=True)
             assert self.page.evaluate("document.documentElement.scrollWidth") <= width
-            broken = self.page.evaluate("axe.run({iframes: false, preload: false})")["violations"]
-            assert [(rule["id"], rule["nodes"][0]["html"]) for rule in broken] == []
+            violations = self.page.evaluate("axe.run({iframes: false, preload: false})")["violations"]
+            assert [(rule["id"], rule["nodes"][0]["html"]) for rule in violations] == []

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect, sync_playwright
 
 from cluster import Cluster
-from console import Person, console_options
+from console import ConsoleUser, console_options
 from home import REPOSITORY, Home, free_port, wait_until
 from samples import MIB, bytes_of, refused
 
@@ -31,7 +31,7 @@ def home():
 
 @pytest.fixture
 def log_in(chromium):
-    """No script of the pages may fail, and no text may run as one."""
+    """Logs in. Fails the test if a script throws an error, or if injected text runs as a script."""
     errors = []
     with chromium.new_context(locale="en-GB", ignore_https_errors=True) as context:
         context.set_default_timeout(60_000)
@@ -41,19 +41,19 @@ def log_in(chromium):
             page.on("pageerror", lambda error: errors.append(error.stack))
             page.on("dialog", lambda dialog: (errors.append(dialog.message), dialog.dismiss()))
             page.goto(home.ready["console"].replace("0.0.0.0", "127.0.0.1"))
-            return Person(page, key or home.ready)
+            return ConsoleUser(page, key or home.ready)
 
         yield log_in
     assert errors == []
 
 
-def test_owner_makes_a_bucket_shares_undeletes_and_publishes(home, log_in):
+def test_owner_creates_shares_undeletes_and_publishes(home, log_in):
     owner = log_in(home, home.ask("key", "create", "choir", "--create-buckets"))
     owner.do("New bucket", Name="scores")
     assert owner.command == "aws s3 mb s3://scores"
     expect(owner.page.get_by_role("navigation").get_by_role("link")).to_have_text(["Buckets"])
     owner.go("scores", "Settings")
-    owner.do("Keep versions")
+    owner.do("Enable versioning")
     owner.go("Files")
     owner.upload(MARKUP, b"<script>alert(2)</script>", "text/html")
     owner.go(MARKUP)
@@ -61,7 +61,7 @@ def test_owner_makes_a_bucket_shares_undeletes_and_publishes(home, log_in):
     (link,) = owner.do("Share link", read=["Link"])
     assert "X-Amz-Expires=604800" in link and urllib.request.urlopen(link).read().startswith(b"<script>")
     owner.sees("the key has the right to read the bucket")
-    owner.examine("object")
+    owner.check_view("object")
 
     owner.do("Delete")
     with refused("NoSuchKey"):
@@ -80,7 +80,7 @@ def test_owner_makes_a_bucket_shares_undeletes_and_publishes(home, log_in):
     )
     owner.main.locator(".drop").dispatch_event("drop", {"dataTransfer": files})
     expect(owner.main.get_by_role("link", name="index.html")).to_be_visible()
-    owner.examine("files")
+    owner.check_view("files")
     owner.go("Settings")
     owner.do("Publish")
     owner.sees(f"http://scores.web.localhost:{home.web_port}")
@@ -88,80 +88,80 @@ def test_owner_makes_a_bucket_shares_undeletes_and_publishes(home, log_in):
     owner.do("Make private")
     assert home.visit("scores.web.localhost")[0] == 403
 
-    access, secret = owner.do("Give access", Name="friend", read=["Access key", "Secret key"])
-    owner.examine("settings")
+    access, secret = owner.do("Grant access", Name="friend", read=["Access key", "Secret key"])
+    owner.check_view("settings")
     friend = log_in(home, {"access_key": access, "secret_key": secret})
     friend.go("scores", "index.html")
     expect(friend.main.get_by_role("button")).to_have_text(["Share link"])
-    owner.do("Take back", row="friend")
+    owner.do("Revoke", row="friend")
     friend.go("Files")
     friend.sees("the access key or the secret key is wrong")
     assert owner.page.context.storage_state() == {"cookies": [], "origins": []}
 
 
-def test_large_upload_continues_after_a_lost_connection(home, bucket, log_in):
-    person, body, sent = log_in(home), bytes_of(17 * MIB), []
+def test_large_upload_resumes_after_a_lost_connection(home, bucket, log_in):
+    user, body, sent = log_in(home), bytes_of(17 * MIB), []
 
-    def lose_the_third(route):
+    def drop_third_part(route):
         sent.append(re.search(r"partNumber=(\d+)", route.request.url)[1])
         route.abort() if len(sent) == 3 else route.continue_()
 
-    person.go("Buckets", bucket)
-    person.page.route(re.compile("partNumber"), lose_the_third)
-    person.upload("film", body)
-    person.sees("Choose the files again")
+    user.go("Buckets", bucket)
+    user.page.route(re.compile("partNumber"), drop_third_part)
+    user.upload("film", body)
+    user.sees("Select the files again")
     body = body[:9 * MIB] + b"changed" + body[9 * MIB:]
-    person.upload("film", body)
-    expect(person.main.get_by_role("link", name="film")).to_be_visible()
+    user.upload("film", body)
+    expect(user.main.get_by_role("link", name="film")).to_be_visible()
     assert sent == ["1", "2", "3", "2", "3"] and home.get("film", bucket) == body
 
 
-def test_operator_finds_what_fills_the_disk_and_who_did_what(home, log_in, report):
+def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     home.put("films/large", bytes_of(20 * MIB), "videos")
     other = {"ID": "other", "Status": "Enabled", "Filter": {"Prefix": "<&"}, "Expiration": {"Days": 9}}
     home.s3.put_bucket_lifecycle_configuration(Bucket="videos", LifecycleConfiguration={"Rules": [other]})
     operator = log_in(home)
-    operator.sees("Losing it would lose data")
-    loaded = operator.page.evaluate("performance.getEntries().reduce((sum, one) => sum + (one.transferSize ?? 0), 0)")
+    operator.sees("Losing this zone would cause data loss")
+    loaded = operator.page.evaluate("performance.getEntries().reduce((sum, item) => sum + (item.transferSize ?? 0), 0)")
     report(f"login and first view: {loaded} bytes; pages: {home.services()['pages']['memory_kb']} KiB")
     assert 10_000 < loaded < 100_000
     operator.go("Buckets")
     expect(operator.main.get_by_role("row").nth(1)).to_contain_text("videos20 MiB")
-    operator.examine("buckets")
+    operator.check_view("buckets")
     operator.go("videos", "films/", "Settings")
     operator.do("Set quota", Size="1GB")
     assert home.ask("bucket", "info", "videos")["max_bytes"] == 10**9
     operator.do("Set lifecycle", **{"until files": "30"})
-    kept, own = home.s3.get_bucket_lifecycle_configuration(Bucket="videos")["Rules"]
-    assert kept == other and own["Expiration"] == {"Days": 30}
+    kept, added = home.s3.get_bucket_lifecycle_configuration(Bucket="videos")["Rules"]
+    assert kept == other and added["Expiration"] == {"Days": 30}
     operator.go("Keys")
     operator.do("New key", Name=MARKUP, read=["Secret key"])
-    operator.do("Give access", row=MARKUP, Bucket="videos")
+    operator.do("Grant access", row=MARKUP, Bucket="videos")
     operator.sees("videos:r--")
-    operator.examine("keys")
+    operator.check_view("keys")
     operator.go("Logs")
     expect(operator.main.get_by_role("row").filter(has_text="bucket quota videos")).to_contain_text("key root")
     operator.go("Requests")
     home.put(MARKUP)
     operator.sees(f"home/{MARKUP}")
-    operator.examine("logs")
+    operator.check_view("logs")
 
     operator.go("Processes")
-    for pair, answer in {
+    for pair, expected in {
         ("pages", "metadata"): "pages can never reach metadata",
         ("pages", "console"): "pages can reach console:signed",
         ("web", "metadata"): "web calls metadata for public-objects",
     }.items():
         for name in pair:
             operator.main.get_by_role("button", name=name, exact=True).press("Enter")
-        operator.sees(answer)
+        operator.sees(expected)
     expect(operator.main.locator("td .bad")).to_have_text([])
-    operator.examine("processes")
+    operator.check_view("processes")
     operator.page.get_by_role("button", name="Français").click()
     operator.sees("A peut-il atteindre B")
 
 
-def test_operator_sees_what_is_unsafe_and_replaces_a_dead_home(log_in):
+def test_operator_sees_risks_and_replaces_a_failed_node(log_in):
     with Cluster() as cluster:
         for number in range(3):
             cluster.add(f"z{number}", console=f"127.0.0.1:{free_port()}")
@@ -169,12 +169,12 @@ def test_operator_sees_what_is_unsafe_and_replaces_a_dead_home(log_in):
         for number in range(20):
             cluster[0].put(f"{number}", bytes_of(100_000, number))
         operator = log_in(cluster[0])
-        operator.sees("Losing it would lose no data")
+        operator.sees("Losing this zone would not cause data loss")
         cluster[2].kill_tree()
         operator.sees("n2 in zone z2 does not answer")
-        operator.sees("Its loss stops the store")
+        operator.sees("Losing this zone would cause an outage")
         expect(operator.main.get_by_role("heading", name="1.9 MiB")).to_be_visible()
-        operator.examine("status")
+        operator.check_view("status")
         operator.go("Cluster")
         operator.do("Revoke", row="n2")
         (start,) = operator.do("Invite a node", read=["Run this"])
@@ -185,7 +185,7 @@ def test_operator_sees_what_is_unsafe_and_replaces_a_dead_home(log_in):
         operator.do("Assign", row="n3")
         operator.do("Remove", row="n2")
         operator.sees("Staged")
-        operator.examine("cluster")
+        operator.check_view("cluster")
         operator.do("Apply")
         cluster[0].wait_until_moved()
         operator.go("Status")
@@ -193,19 +193,19 @@ def test_operator_sees_what_is_unsafe_and_replaces_a_dead_home(log_in):
         assert len(new.blocks()) == 20
 
 
-def test_console_for_other_computers_uses_https(log_in):
+def test_console_on_a_public_address_uses_https(log_in):
     options = ["--https", f"127.0.0.1:{free_port()}", "--console", f"0.0.0.0:{free_port()}"]
     with Home.start(options=options) as home, home.without_restarts():
         assert home.ready["console"].startswith("https://")
-        wait_until(lambda: home.trousseau("certificate", "authority").returncode == 0, 30, "there is an authority")
+        wait_until(lambda: home.trousseau("certificate", "authority").returncode == 0, 30, "the CA exists")
         home.put("picture", b'<svg xmlns="http://www.w3.org/2000/svg" width="7"/>', ContentType="image/svg+xml")
-        person = log_in(home)
-        person.go("Buckets", "home", "picture")
-        expect(person.main.get_by_alt_text("Preview")).to_have_js_property("naturalWidth", 7)
-        assert person.main.get_by_alt_text("Preview").get_attribute("src").startswith(home.ready["https"])
+        user = log_in(home)
+        user.go("Buckets", "home", "picture")
+        expect(user.main.get_by_alt_text("Preview")).to_have_js_property("naturalWidth", 7)
+        assert user.main.get_by_alt_text("Preview").get_attribute("src").startswith(home.ready["https"])
 
 
-def test_every_text_has_a_french_translation():
+def test_every_string_has_a_french_translation():
     used = {text for file in SITE.rglob("*.js") for text in re.findall(r'\bt\("([^"]+)"', file.read_text())}
     french = dict(re.findall(r'"([^"]+)":\s+"([^"]+)"', (SITE / "french.js").read_text()))
     assert used and used - french.keys() == set()

@@ -21,7 +21,7 @@ def home():
         yield home
 
 
-def test_without_a_signature_there_are_only_the_files_of_the_source(home):
+def test_unsigned_requests_get_only_static_files(home):
     for file in SITE.rglob("*.*"):
         path = f"/{file.relative_to(SITE)}".removesuffix("index.html")
         assert fetch(home, path) == (200, file.read_text().replace("{S3}", home.url))
@@ -33,42 +33,42 @@ def test_without_a_signature_there_are_only_the_files_of_the_source(home):
     assert not any(home.ask("caps", "--can", "pages", to)["can"] for to in ("metadata", "block-store", "network"))
 
 
-def test_every_command_is_denied_to_wrong_keys_and_to_strangers(home):
+def test_invalid_and_unprivileged_keys_can_run_no_command(home):
     wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.ask("key", "create", "stranger")]
     assert len(COMMANDS) > 50
-    for key in (home.ready | one for one in wrong):
+    for key in (home.ready | fields for fields in wrong):
         assert scrape(home, key)[0] == 401
-        for words in COMMANDS:
+        for args in COMMANDS:
             for rest in ([], ["home"], ["home/secret"], ["home", "on"]):
-                assert command(home, key, *words, *rest).keys() == {"denied"}, words
+                assert command(home, key, *args, *rest).keys() == {"denied"}, args
 
 
-def test_signature_counts_once_and_for_its_words(home):
+def test_signature_is_valid_once_and_for_one_command(home):
     body, signature = sign(home, home.ready, "status")
     assert "denied" in send(home, body.replace(b"status", b"members"), signature)
     assert send(home, body, signature)["done"]["ready"]
     assert send(home, body, signature.upper()) == {"denied": "this signature was used already"}
 
 
-def test_role_decides_from_the_next_command_on(home):
+def test_role_change_applies_to_the_next_command(home):
     key = home.ask("key", "create", "watch")
     for role, reads, changes in (("inspect", True, False), ("admin", True, True), ("none", False, False)):
         home.ask("key", "role", "watch", role)
         assert (scrape(home, key)[0] == 200, "done" in command(home, key, "first-key")) == (reads, changes)
 
 
-def test_owner_manages_the_own_bucket_only(home, tmp_path):
+def test_owner_manages_only_their_own_bucket(home, tmp_path):
     owner = home.ask("key", "create", "owner", "--create-buckets")
     home.client(owner).create_bucket(Bucket="own")
     friend = command(home, owner, "bucket", "key", "add", "own", "root", "--write")["done"]
     assert re.fullmatch("@own:root:[0-9a-f]{8}", friend["name"])
     home.client(friend).put_object(Bucket="own", Key="gift")
     assert command(home, friend, "bucket", "info", "own")["done"]["objects"] == 1
-    for key, words in (
+    for key, args in (
         (friend, "bucket public own on"), (friend, "bucket key add own more"), (friend, "explain own/gift"),
         (owner, "bucket quota own --none"), (owner, "bucket key add home own"), (owner, "explain s3://home/secret"),
     ):
-        assert "denied" in command(home, key, *words.split()), words
+        assert "denied" in command(home, key, *args.split()), args
     home.ask("key", "allow", friend["name"], "--bucket", "home", "--read")
     assert "has other rights" in command(home, owner, "bucket", "key", "remove", "own", "root")["failed"]
     policy = tmp_path / "policy.json"

@@ -7,7 +7,7 @@ const root = document.documentElement, main = document.querySelector("main");
 const BUCKET_VIEWS = ["files", "object", "settings"];
 let latestRender = 0;
 
-/** The views that this key may use. Each is a module in `views`, and a function of its parameters. */
+/** The views that this key may use. Each is a module in `views` that exports a render function. */
 function availableViews() {
   if (!session.me) return [];
   const isOperator = session.me.role;
@@ -27,8 +27,8 @@ function login() {
       run: ({key, secret}) => logIn(key, secret),
       finish: show,
     }),
-    h("small", {}, t("The secret key stays in this tab. Operators get theirs by "), h("code", {}, "trousseau first-key")),
-  ] : h("p", {}, t("Browsers sign only with https or on localhost. Start the node with --https.")));
+    h("small", {}, t("The secret key never leaves this tab. Operators can get the first key with "), h("code", {}, "trousseau first-key")),
+  ] : h("p", {}, t("Logging in requires HTTPS or localhost. Start the node with --https.")));
 }
 
 function header(view) {

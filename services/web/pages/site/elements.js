@@ -42,7 +42,7 @@ export const errorMessage = error => h("p", {class: "bad", role: "alert"}, error
 export const nodeMessage = text => h("span", {lang: "en"}, text.split("`").map((part, index) => index % 2 ? h("code", {}, part) : part));
 
 export function table(headers, rows) {
-  if (!rows.length) return h("p", {}, h("small", {}, t("Nothing here.")));
+  if (!rows.length) return h("p", {}, h("small", {}, t("No entries.")));
   return h("div", {class: "scroll", tabindex: 0}, h("table", {},
     h("thead", {}, h("tr", {}, headers.map(header => h("th", {}, header)))),
     h("tbody", {}, rows.map(cells => h("tr", {}, headers.map((header, index) => h("td", {"data-head": header}, cells[index])))))));
@@ -67,7 +67,7 @@ export function announce(text) {
   setTimeout(() => status.textContent === text && fill(status), 4000);
 }
 
-/** Calls `load` periodically while its result is on the page. */
+/** Renders the result of `load`, and reloads it periodically while it is on the page. */
 export async function live(seconds, load) {
   const box = h("div", {}, await load());
   const poll = async () => {
@@ -105,7 +105,7 @@ export function form(label, {fields, args, run, finish}) {
   return element;
 }
 
-/** A button that opens such a form in a dialog. `result` renders what the dialog shows afterwards. */
+/** A button that opens a `form` in a dialog. `result` renders what the dialog shows afterwards. */
 export function action(label, {description, result, ...options}) {
   return button(label, () => {
     const content = h("div", {"aria-live": "polite"}), close = button(t("Close"), () => dialog.close());
@@ -131,5 +131,5 @@ export const copyField = (label, value) => h("p", {},
 
 export const newKey = key => [
   copyField(t("Access key"), key.access_key), copyField(t("Secret key"), key.secret_key),
-  h("p", {}, t("The secret key is not shown again.")),
+  h("p", {}, t("The secret key will not be shown again.")),
 ];

@@ -13,10 +13,10 @@ const now = () => new Date().toISOString().replace(/[-:]|\.\d+/g, "");
 const scopeOf = time => `${time.slice(0, 8)}/${session.me.region}/s3/aws4_request`;
 export const base64 = buffer => btoa(String.fromCharCode(...new Uint8Array(buffer)));
 
-/** The encoded form of `BUCKET/KEY`. */
+/** The URL-encoded path of `BUCKET/KEY`. */
 export function pathOf(resource) {
   const parts = resource.split("/");
-  if (parts.includes(".") || parts.includes("..")) throw new Error(t("A browser cannot address this name. Use an S3 client."));
+  if (parts.includes(".") || parts.includes("..")) throw new Error(t("Browsers cannot access an object with this key. Use an S3 client."));
   return `/${parts.map(encode).join("/")}`;
 }
 
@@ -39,12 +39,12 @@ export async function s3(method, resource, query = {}, body = undefined, extra =
     + `SignedHeaders=${Object.keys(headers).sort().join(";")},Signature=${digest}`;
   delete headers.host;
   headers["cache-control"] = "no-cache";
-  // Unlike fetch, it parses XML without DOMParser, which the page's policy forbids.
+  // Unlike fetch, XMLHttpRequest parses XML without DOMParser, which the Content-Security-Policy forbids.
   const request = new XMLHttpRequest();
   request.open(method, `${endpoint}${pathOf(resource)}?${queryOf(query)}`);
   for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
   await new Promise(done => { request.onloadend = done; request.send(body); });
-  if (request.status === 0) throw new Error(t("S3 does not answer at {}.", endpoint));
+  if (request.status === 0) throw new Error(t("Cannot reach the S3 endpoint at {}.", endpoint));
   const xml = request.responseXML?.documentElement;
   if (request.status >= 300 || xml?.localName === "Error") {
     throw Object.assign(new Error(text(xml, "Message") ?? request.statusText), {code: text(xml, "Code")});

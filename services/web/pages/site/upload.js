@@ -28,10 +28,11 @@ async function createUpload(resource, type) {
   return {uploadId: text(xml, "UploadId"), storedParts: new Map()};
 }
 
-/** An upload of this key whose first part has this checksum, with its ETags by number and checksum. */
+/** Finds an unfinished upload of `key` whose first part has this checksum. Returns its ID, and the ETags
+ * of its parts by part number and checksum. */
 async function findInterrupted(bucket, key, firstChecksum) {
   const listing = await s3("GET", bucket, {uploads: "", prefix: key}).catch(() => null); // a policy may forbid it
-  for (const entry of listing ? all(listing.xml, "Upload").filter(entry => text(entry, "Key") === key) : []) {
+  for (const entry of listing ? all(listing.xml, "Upload").filter(item => text(item, "Key") === key) : []) {
     const uploadId = text(entry, "UploadId"), storedParts = new Map();
     for (let marker = "0"; marker;) {
       const {xml} = await s3("GET", `${bucket}/${key}`, {uploadId, "part-number-marker": marker});

@@ -20,8 +20,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent commands: few, so that the `console` service has capacity left
-/// for ssh.
+/// The maximum number of concurrent commands. It is low, so that the `console` service has capacity
+/// left for ssh.
 static RUNNING: Semaphore = Semaphore::const_new(6);
 
 /// The sender of a request. The errors of its methods say why the `console` service did not reply.
@@ -112,7 +112,7 @@ impl Client<'_> {
     }
 }
 
-/// User and password (RFC 7617).
+/// Parses the user name and password of HTTP Basic authentication (RFC 7617).
 fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let header = headers.get(AUTHORIZATION)?.as_bytes();
     let encoded = header.strip_prefix(b"Basic ")?;

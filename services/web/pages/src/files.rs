@@ -43,7 +43,7 @@ pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) ->
             .all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte))
     };
     match authority.as_ref().map(Authority::host).filter(is_plain) {
-        // With TLS, the name is the one whose certificate the browser has accepted.
+        // With TLS, use the host name for which the browser has accepted the certificate.
         Some(host) if listener.ip().is_unspecified() || scheme == "https" => {
             format!("{scheme}://{host}:{}", listener.port())
         }

@@ -1,11 +1,11 @@
 //! pages: serves the web console to browsers, and the metrics to Prometheus.
 //!
-//! Given: `console` (a listening socket, unless `https` has it), `door`, `bus`. Serves: HTTP.
-//! Calls: the `console` service, with commands that a visitor has signed. Stores no keys, sessions
-//! or objects. The browser sends its S3 requests to the frontend itself.
+//! Given: `console` (a listening socket, unless `https` owns it), `door`, `bus`. Serves: HTTP.
+//! Calls: the `console` service, with commands that a client has signed. Stores no keys, sessions
+//! or objects. The browser sends its S3 requests directly to the frontend.
 //!
 //! Modules: [`files`] serves the folder `site`, whose entry point is `site/app.js`; [`commands`]
-//! answers `/command` and `/metrics`.
+//! handles `/command` and `/metrics`.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -38,9 +38,9 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// The part of the node's configuration that this service needs.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
-    /// The address of the S3 listener, to which the pages send their requests.
+    /// The address of the S3 listener, to which the browser sends its S3 requests.
     pub s3: SocketAddr,
-    /// The address of the https listener, which pages loaded over HTTPS use instead.
+    /// The address of the https listener, used instead if the console was loaded over HTTPS.
     pub https: Option<SocketAddr>,
 }
 

@@ -1,4 +1,4 @@
-// The buckets of a key; for operators all of them, the largest first.
+// The buckets that the key can access. Operators see all buckets, sorted by size.
 
 import {action, field, fill, h, link, number, row, size, t, table} from "../elements.js";
 import {all, s3, text} from "../s3.js";
@@ -16,9 +16,9 @@ export default async function () {
   const show = search => {
     const found = buckets.filter(bucket => bucket.name.includes(search));
     fill(list,
-      table([t("Name"), ...role ? [t("Size"), t("Share"), t("Objects")] : []],
+      table([t("Name"), ...role ? [t("Size"), t("Share of total"), t("Objects")] : []],
         found.slice(0, ROWS_MAX).map(bucket => [name(bucket.name), ...role ? usage(bucket) : []])),
-      found.length > ROWS_MAX && t("{} more: search for them.", number(found.length - ROWS_MAX)));
+      found.length > ROWS_MAX && t("{} more. Use the search to find them.", number(found.length - ROWS_MAX)));
   };
   show("");
   const creation = create_buckets

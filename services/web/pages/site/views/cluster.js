@@ -14,29 +14,29 @@ export default async function () {
       row(button(t("Refresh"), refresh), isAdmin() && [
         action(t("Invite a node"), {
           args: () => ["trousseau", "invite"],
-          result: invitation => copyField(t("Run this on the new node, within a day"), invitation.command),
+          result: invitation => copyField(t("Run this on the new node within 24 hours"), invitation.command),
         }),
-        commandButton(t("Upgrade"), ["upgrade"], t("Starts the installed program on all nodes, one after the other.")),
+        commandButton(t("Upgrade"), ["upgrade"], t("Restarts the nodes one at a time with the installed release.")),
       ]),
       isAdmin() && h("p", {}, h("small", {},
-        t("To replace a dead node: revoke it, invite a new one and assign it, remove the dead one from the layout, and apply.")))),
+        t("To replace a failed node: revoke it, invite and assign a new node, remove the failed node from the layout, and apply the layout.")))),
     section(t("Layout"), await layout().catch(errorMessage)),
   ];
 }
 
 const actions = ({name, draining, state}) => state !== "left" && row(
   action(t("Assign"), {
-    description: t("Stages that this node keeps data."),
-    fields: () => field(t("Capacity (empty: all that it offers)"), "capacity", {required: false, placeholder: "500GB"}),
+    description: t("Stages a storage role for this node."),
+    fields: () => field(t("Capacity (default: the node's full capacity)"), "capacity", {required: false, placeholder: "500GB"}),
     args: ({capacity}) => ["trousseau", "layout", "assign", name, capacity && ["--capacity", capacity]],
   }),
-  draining ? commandButton(t("End draining"), ["node", "undrain", name]) : commandButton(t("Drain"), ["node", "drain", name]),
-  commandButton(t("Revoke"), ["node", "revoke", name], t("Excludes this node immediately and permanently.")));
+  draining ? commandButton(t("Stop draining"), ["node", "undrain", name]) : commandButton(t("Drain"), ["node", "drain", name]),
+  commandButton(t("Revoke"), ["node", "revoke", name], t("Excludes this node from the cluster immediately and permanently.")));
 
 async function layout() {
   const {version, present, moving, staged} = await command("layout");
-  if (!present) return h("p", {}, t("It is alone: only a backup outlives its disk."));
-  const stages = [[t("Applied"), present], [t("Under way"), moving?.to], [t("Staged"), staged?.to]].filter(([, stage]) => stage);
+  if (!present) return h("p", {}, t("This is a standalone node. If its disk fails, you can recover the data only from a backup."));
+  const stages = [[t("Applied"), present], [t("In progress"), moving?.to], [t("Staged"), staged?.to]].filter(([, stage]) => stage);
   const perStage = cell => stages.map(([, stage]) => cell(stage));
   const share = (stage, name) => stage.nodes.find(node => node.node === name)?.share;
   const rows = [...new Set(perStage(stage => stage.nodes.map(node => node.node)).flat())].sort().map(name => [
@@ -46,7 +46,7 @@ async function layout() {
   return [
     table([t("Node"), ...stages.map(([label]) => label), ...isAdmin() ? [t("Actions")] : []],
       [...rows, [t("Copies"), ...perStage(stage => stage.copies)], [t("Usable"), ...perStage(stage => size(stage.usable_bytes))]]),
-    moving && h("p", {}, t("Data moves. Not done: {}", moving.waiting_for.join(", "))),
+    moving && h("p", {}, t("Rebalancing data. Waiting for: {}", moving.waiting_for.join(", "))),
     staged?.impossible && h("p", {class: "warn"}, nodeMessage(staged.impossible)),
     isAdmin() && row(
       staged?.to && commandButton(t("Apply"), ["layout", "apply", "--version", version]),

@@ -7,7 +7,7 @@ import {droppedFiles, upload} from "../upload.js";
 
 const PAGE_SIZE = 200;
 
-/** The title and the tabs of all views of a bucket. */
+/** The title and tabs that all bucket views share. */
 export function heading(bucket, path, current) {
   const folders = path.split("/"), name = folders.pop(), prefix = path.slice(0, path.length - name.length);
   const prefixUpTo = index => `${folders.slice(0, index + 1).join("/")}/`;
@@ -47,7 +47,7 @@ async function listing({after, ...params}) {
   });
   const next = deleted ? decodedText(xml, "NextKeyMarker") : text(xml, "NextContinuationToken");
   return [
-    deleted && h("p", {}, t("A bucket keeps deleted files only while it keeps versions.")),
+    deleted && h("p", {}, t("Deleted files can be restored only if versioning is enabled.")),
     table([t("Name"), t("Time"), deleted ? t("Actions") : t("Size")], [...folders, ...files]),
     next && link(t("Next page"), "files", {...params, after: next}),
   ];
@@ -57,7 +57,7 @@ async function listing({after, ...params}) {
 const undelete = (bucket, key, versionId) => action(t("Undelete"), {
   args: () => ["aws", "s3api", "delete-object", "--bucket", bucket, "--key", key, "--version-id", versionId],
   async run() {
-    // The version `null` may have become a file in the meantime, which must not be deleted.
+    // An upload may have replaced the `null` version in the meantime, and must not be deleted.
     const {xml} = await s3("GET", bucket, {versions: "", prefix: key, "max-keys": 1, "encoding-type": "url"});
     if (text(xml, "DeleteMarker VersionId") === versionId) await s3("DELETE", `${bucket}/${key}`, {versionId});
   },
@@ -78,7 +78,7 @@ function uploads(bucket, prefix) {
       announce(t("Uploaded: {}", files.length));
       if (states.isConnected && !states.querySelector("progress")) refresh();
     } catch (error) {
-      state.querySelector("progress").replaceWith(errorMessage(error), t("Choose the files again: a large one continues where it has stopped."));
+      state.querySelector("progress").replaceWith(errorMessage(error), t("Select the files again to retry. Large uploads resume where they stopped."));
       if (!state.isConnected) document.querySelector("main").prepend(state);
     }
     removeEventListener("beforeunload", confirmLeave);
@@ -88,7 +88,7 @@ function uploads(bucket, prefix) {
     target.value = "";
   };
   return h("section", {class: "drop", ondrop: async event => send(await droppedFiles(event.dataTransfer))},
-    field(t("Drop files or folders here, or choose files. They replace those of the same name."), "files",
+    field(t("Drop files or folders here, or select files. Existing files with the same name are overwritten."), "files",
       {type: "file", multiple: true, required: false, onchange}),
     h("small", {}, h("code", {}, `aws s3 cp FILE s3://${bucket}/${prefix}`)), states);
 }

@@ -1,4 +1,4 @@
-// All access keys, their rights and their roles.
+// All access keys, with their permissions and roles.
 
 import {action, dropdown, field, h, newKey, row, t, table} from "../elements.js";
 import {command, session} from "../session.js";
@@ -10,21 +10,21 @@ export default async function () {
     h("section", {},
       action(t("New key"), {
         fields: () => [
-          field(t("Name"), "name"), dropdown(t("May create buckets"), "creates", [["", t("no")], ["--create-buckets", t("yes")]]),
+          field(t("Name"), "name"), dropdown(t("Can create buckets"), "creates", [["", t("no")], ["--create-buckets", t("yes")]]),
         ],
         args: ({name, creates}) => ["trousseau", "key", "create", name, creates],
         result: newKey,
       }),
-      table([t("Name"), t("Access key"), t("Role"), t("Rights"), t("Actions")], (await command("key", "list")).map(cells))),
+      table([t("Name"), t("Access key"), t("Role"), t("Permissions"), t("Actions")], (await command("key", "list")).map(cells))),
   ];
 }
 
 function actions({access_key, root, role}) {
   const rights = [["--read", t("read")], ["--read --write", t("read and write")], ["--read --write --owner", t("owner")]];
-  const roles = [["none", t("none")], ["inspect", t("inspect: sees the state and the logs")], ["admin", t("admin: may do everything")]];
+  const roles = [["none", t("none")], ["inspect", t("inspect: can view status and logs")], ["admin", t("admin: full access")]];
   return row(
-    !root && action(t("Give access"), {
-      fields: () => [field(t("Bucket"), "bucket"), dropdown(t("Rights"), "flags", rights)],
+    !root && action(t("Grant access"), {
+      fields: () => [field(t("Bucket"), "bucket"), dropdown(t("Permissions"), "flags", rights)],
       args: ({bucket, flags}) => ["trousseau", "key", "allow", access_key, "--bucket", bucket, flags.split(" ")],
     }),
     !root && action(t("Set role"), {

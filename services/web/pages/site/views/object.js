@@ -28,8 +28,8 @@ async function current(bucket, resource) {
     row(
       await download(resource),
       action(t("Share link"), {
-        description: t("Anybody with the link can read the file until the link ends, or your key is deleted."),
-        fields: () => dropdown(t("Valid for one"), "seconds", expiries),
+        description: t("Anyone with the link can read the file until the link expires or your key is deleted."),
+        fields: () => dropdown(t("Expires after one"), "seconds", expiries),
         args: ({seconds}) => ["aws", "s3", "presign", `s3://${resource}`, "--expires-in", seconds],
         run: ({seconds}) => presign(resource, seconds, {}, origin),
         result: url => [
@@ -38,7 +38,7 @@ async function current(bucket, resource) {
         ],
       }),
       may(bucket, "write") && action(t("Delete"), {
-        description: t("A bucket keeps deleted files only while it keeps versions."),
+        description: t("Deleted files can be restored only if versioning is enabled."),
         args: () => ["aws", "s3", "rm", `s3://${resource}`],
         run: () => s3("DELETE", resource).then(() => document.querySelector("main nav a").click()),
       })),
@@ -60,8 +60,8 @@ async function preview(resource, type, bytes) {
 async function readers(resource) {
   const labels = {yes: t("yes"), no: t("no"), sometimes: t("sometimes")};
   const rows = (await command("explain", resource))
-    .map(entry => [entry.access_key ? entry.who : h("em", {}, t("everybody")), labels[entry.can_read], nodeMessage(entry.because)]);
-  return [table([t("Who"), t("Reads"), t("Rule")], rows), h("small", {}, t("A share link has the rights of the key that has made it."))];
+    .map(entry => [entry.access_key ? entry.who : h("em", {}, t("everyone")), labels[entry.can_read], nodeMessage(entry.because)]);
+  return [table([t("User"), t("Can read"), t("Rule")], rows), h("small", {}, t("A share link has the permissions of the key that created it."))];
 }
 
 async function versions(bucket, key) {
@@ -70,7 +70,7 @@ async function versions(bucket, key) {
     const id = text(entry, "VersionId"), time = date(text(entry, "LastModified")), source = `${pathOf(resource)}?versionId=${id}`;
     if (entry.localName === "DeleteMarker") return [time, t("Deleted"), ""];
     const restore = text(entry, "IsLatest") !== "true" && may(bucket, "write") && action(t("Restore"), {
-      description: t("The present file is lost, unless the bucket keeps versions now."),
+      description: t("The current version will be lost unless versioning is enabled."),
       args: () => ["aws", "s3api", "copy-object", "--bucket", bucket, "--key", key, "--copy-source", `${resource}?versionId=${id}`],
       run: () => s3("PUT", resource, {}, undefined, {"x-amz-copy-source": source}),
     });

@@ -1,4 +1,4 @@
-// The capability graph: each process, what it holds, and what it can ever reach.
+// The capability graph: each process, its descriptors, and everything that it can reach.
 
 import {errorMessage, field, fill, form, h, live, nodeMessage, section, t, table} from "../elements.js";
 import {command} from "../session.js";
@@ -20,20 +20,20 @@ export default async function () {
   const comparison = await live(5, async () => {
     processes = await command("caps");
     draw();
-    return table([t("Process"), t("Descriptors"), t("Allowed system calls"), t("Held, and not promised")], processes.map(process => [
+    return table([t("Process"), t("Descriptors"), t("Allowed system calls"), t("Undeclared descriptors")], processes.map(process => [
       process.name, process.descriptors, process.seccomp ? process.allowed_calls : "–",
-      h("span", {class: process.alarm ? "bad" : "good"}, process.unexplained.join(", ") || t("nothing")),
+      h("span", {class: process.alarm ? "bad" : "good"}, process.unexplained.join(", ") || t("none")),
     ]));
   });
   return [
     h("h1", {}, t("Processes")),
-    section(t("Can A reach B?"), h("p", {}, t("Choose a process to see what it holds, then a second one.")), diagram, result,
-      form(t("Ask"), {
+    section(t("Can A reach B?"), h("p", {}, t("Select a process to see its capabilities. Then select a second one to check whether the first can reach it.")), diagram, result,
+      form(t("Check"), {
         fields: [field("A", "from", {placeholder: "pages"}), field("B", "to", {placeholder: "metadata:keys"})],
         args: ({from, to}) => ["trousseau", "caps", "--can", from, to],
         finish,
       })),
-    section(t("Promised and held"), comparison),
+    section(t("Declared and open descriptors"), comparison),
   ];
 }
 
@@ -63,8 +63,8 @@ function graph(processes, selected, select) {
 
 const capabilities = ({name, declared, calls, outside, actual}) => [
   h("h3", {}, name),
-  [[t("Promised"), declared], [t("May call"), [...calls, ...outside]], [t("Held"), actual]]
-    .map(([label, list]) => h("p", {}, h("strong", {}, label), " ", h("code", {}, list.join(", ") || t("nothing")))),
+  [[t("Declared"), declared], [t("Can call"), [...calls, ...outside]], [t("Open descriptors"), actual]]
+    .map(([label, list]) => h("p", {}, h("strong", {}, label), " ", h("code", {}, list.join(", ") || t("none")))),
 ];
 
 function reachability({from, to, can, path, reachable}) {
@@ -72,6 +72,6 @@ function reachability({from, to, can, path, reachable}) {
   const contained = reachable.filter(target => target.startsWith(`${to}:`)).join(", ");
   return [
     h("h3", {}, contained ? t("{} can reach {}", from, contained) : t("{} can never reach {}", from, to)),
-    h("p", {}, t("All that it can reach: "), h("code", {}, reachable.join(", "))),
+    h("p", {}, t("It can reach only: "), h("code", {}, reachable.join(", "))),
   ];
 }

@@ -16,12 +16,12 @@ export default async function ({bucket}) {
     heading(bucket, "", "settings"),
     section(t("Access"), await access(info.name)),
     h("div", {class: "tiles"},
-      section(t("Public"), h("p", {}, info.public ? t("Its policy lets everybody in.") : t("Its policy makes nothing public.")),
+      section(t("Public access"), h("p", {}, info.public ? t("The bucket policy allows public access.") : t("The bucket policy does not allow public access.")),
         action(info.public ? t("Make private") : t("Make public"), {args: bucketCommand("public", bucket, info.public ? "off" : "on")})),
-      section(t("Web site"), website(info)),
+      section(t("Website"), website(info)),
       section(t("Quota"), quota(info)),
       may(bucket, "owner") && [
-        section(t("Versions"), await versioning(bucket).catch(errorMessage)),
+        section(t("Versioning"), await versioning(bucket).catch(errorMessage)),
         section(t("Lifecycle"), await lifecycle(bucket).catch(errorMessage)),
         section(t("Deletion"), h("p", {}, t("Only an empty bucket can be deleted.")), action(t("Delete bucket"), {
           args: () => ["aws", "s3", "rb", `s3://${bucket}`],
@@ -38,11 +38,11 @@ async function access(bucket) {
   const rights = key => [key.read && t("read"), key.write && t("write"), key.owner && t("owner")].filter(Boolean).join(", ");
   const keys = await command("bucket", "key", "list", bucket);
   return [
-    table([t("Name"), t("Rights"), t("Actions")],
-      keys.map(key => [key.name, rights(key), revocation(key) && action(t("Take back"), {args: revocation(key)})])),
-    action(t("Give access"), {
-      description: t("Makes a key for this bucket only, for a friend or a program."),
-      fields: () => [field(t("Name"), "name"), dropdown(t("Rights"), "write", [["", t("read")], ["--write", t("read and write")]])],
+    table([t("Name"), t("Permissions"), t("Actions")],
+      keys.map(key => [key.name, rights(key), revocation(key) && action(t("Revoke"), {args: revocation(key)})])),
+    action(t("Grant access"), {
+      description: t("Creates an access key that is limited to this bucket, for a person or an application."),
+      fields: () => [field(t("Name"), "name"), dropdown(t("Permissions"), "write", [["", t("read")], ["--write", t("read and write")]])],
       args: ({name, write}) => ["trousseau", "bucket", "key", "add", bucket, name, write],
       result: newKey,
     }),
@@ -50,14 +50,14 @@ async function access(bucket) {
 }
 
 function website({name, website, site_url}) {
-  if (!site_url) return h("p", {}, t("This node serves no web sites. Start it with --web or --https."));
+  if (!site_url) return h("p", {}, t("This node does not serve websites. Start it with --web or --https."));
   if (website) return [
     h("p", {}, h("a", {href: site_url, target: "_blank"}, site_url)),
-    action(t("End the site"), {description: t("The files stay public until you make them private."), args: bucketCommand("website", name, "--none")}),
+    action(t("Unpublish"), {description: t("The files stay public until you make them private."), args: bucketCommand("website", name, "--none")}),
   ];
-  return [h("p", {}, t("It is no web site.")), action(t("Publish"), {
-    description: t("Everybody can then read all files of this bucket."),
-    fields: () => field(t("First page"), "index", {value: "index.html"}),
+  return [h("p", {}, t("Website hosting is off.")), action(t("Publish"), {
+    description: t("Anyone will be able to read all files in this bucket."),
+    fields: () => field(t("Index document"), "index", {value: "index.html"}),
     args: ({index}) => ["trousseau", "bucket", "website", name, "--index", index, "--public"],
   })];
 }
@@ -67,7 +67,7 @@ function quota({name, bytes, max_bytes, objects, max_objects}) {
   return [
     h("p", {}, `${usage(bytes, max_bytes, size)} · ${t("Objects")} ${usage(objects, max_objects, number)}`),
     isAdmin() && action(t("Set quota"), {
-      description: t("Empty: no limit."),
+      description: t("Leave a field empty for no limit."),
       fields: () => [
         field(t("Size"), "space", {required: false, placeholder: "10GB", value: max_bytes ?? ""}),
         field(t("Objects"), "count", {required: false, type: "number", value: max_objects ?? ""}),
@@ -81,8 +81,8 @@ function quota({name, bytes, max_bytes, objects, max_objects}) {
 async function versioning(bucket) {
   const isOn = text((await s3("GET", bucket, {versioning: ""})).xml, "Status") === "Enabled", next = isOn ? "Suspended" : "Enabled";
   return [
-    h("p", {}, isOn ? t("Replaced and deleted files are kept.") : t("Replaced and deleted files are lost.")),
-    action(isOn ? t("Stop keeping versions") : t("Keep versions"), {
+    h("p", {}, isOn ? t("Overwritten and deleted files are kept as older versions.") : t("Overwritten and deleted files cannot be restored.")),
+    action(isOn ? t("Suspend versioning") : t("Enable versioning"), {
       args: () => ["aws", "s3api", "put-bucket-versioning", "--bucket", bucket, "--versioning-configuration", `Status=${next}`],
       run: () => s3("PUT", bucket, {versioning: ""}, `<VersioningConfiguration><Status>${next}</Status></VersioningConfiguration>`),
     }),
@@ -114,9 +114,9 @@ async function lifecycle(bucket) {
   }
   return [
     h("p", {}, limits.map(([, name, label]) => [`${label}: ${text(managed, name) ?? "∞"}`, h("br", {})]),
-      others.length > 0 && t("Further rules: {}", others.length)),
+      others.length > 0 && t("Other rules: {}", others.length)),
     row(action(t("Set lifecycle"), {
-      description: t("Empty: no limit."),
+      description: t("Leave a field empty for no limit."),
       fields: () => limits.map(([, name, label]) => field(label, name, {type: "number", min: 1, required: false, value: text(managed, name)})),
       args: () => ["aws", "s3api", "put-bucket-lifecycle-configuration", "--bucket", bucket, "--lifecycle-configuration", "file://RULES.json"],
       run,

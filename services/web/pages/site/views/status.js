@@ -19,15 +19,15 @@ export default async function ({period = "hour"}) {
 function headline({cluster, findings = [], ready}) {
   if (!cluster) {
     const isHealthy = ready && findings.every(finding => finding.level === "note");
-    return isHealthy ? ["good", t("The node serves")] : ["warn", t("The node needs attention")];
+    return isHealthy ? ["good", t("The node is healthy")] : ["warn", t("The node needs attention")];
   }
   return {
     "safe": ["good", t("The cluster is safe")],
     "catching up": ["warn", t("The cluster is catching up")],
     "degraded": ["warn", t("The cluster is degraded")],
-    "at risk": ["bad", t("One more loss may lose data")],
-    "out of reach": ["bad", t("Some data is out of reach")],
-  }[cluster.state] ?? ["warn", t("The state of the cluster is not known")];
+    "at risk": ["bad", t("One more failure could cause data loss")],
+    "out of reach": ["bad", t("Some data is unavailable")],
+  }[cluster.state] ?? ["warn", t("The state of the cluster is unknown")];
 }
 
 async function state() {
@@ -39,7 +39,7 @@ async function state() {
   }];
   return [
     section(h("span", {class: colour}, title),
-      h("p", {}, cluster ? nodeMessage(cluster.summary ?? cluster.unknown) : t("It is alone: only a backup outlives its disk.")),
+      h("p", {}, cluster ? nodeMessage(cluster.summary ?? cluster.unknown) : t("This is a standalone node. If its disk fails, you can recover the data only from a backup.")),
       status.not_ready.length > 0 && h("p", {class: "bad"}, t("Not ready: {}", status.not_ready.join(", "))),
       [status.upgrade, status.rolling_restart].map(text => text && h("p", {}, nodeMessage(text))),
       findings.map(finding => h("p", {}, h("strong", {}, nodeMessage(finding.what)), h("br", {}), nodeMessage(finding.do)))),
@@ -60,16 +60,16 @@ function nodeSummary(node) {
 
 function lossImpact(zone, cluster) {
   const losses = cluster ? cluster.losses : {data: [zone]};
-  if (losses?.data.includes(zone)) return h("span", {class: "bad"}, t("Losing it would lose data."));
-  if (losses?.service.includes(zone)) return h("span", {class: "warn"}, t("Its loss stops the store."));
-  return losses?.complete && h("span", {class: "good"}, t("Losing it would lose no data."));
+  if (losses?.data.includes(zone)) return h("span", {class: "bad"}, t("Losing this zone would cause data loss."));
+  if (losses?.service.includes(zone)) return h("span", {class: "warn"}, t("Losing this zone would cause an outage."));
+  return losses?.complete && h("span", {class: "good"}, t("Losing this zone would not cause data loss."));
 }
 
 async function charts(period) {
   const steps = await command("metrics", "--history", period), end = steps.at(-1)?.at_ms;
   const sum = value => steps.reduce((total, step) => total + value(step), 0);
   const chart = (title, name, format, total = sum(step => step[name])) => {
-    const top = Math.max(0, ...steps.map(step => step[name])), highest = t("Highest bar: {}", format(top));
+    const top = Math.max(0, ...steps.map(step => step[name])), highest = t("Peak: {}", format(top));
     const bar = step => {
       const height = step[name] / (top || 1), x = STEPS - 1 - (end - step.at_ms) / PERIODS_MS[period] * STEPS;
       return h("rect", {x, y: 1 - height, width: .85, height});
