@@ -29,14 +29,14 @@ PROGRAM = {
 }
 PARTS = [*KERNEL, OTHER_KERNEL, *PROGRAM]
 # Background work is attributed to an operation for this many seconds after it.
-REST_S = 3
+SETTLE_S = 3
 
 
 def output(*command):
     return subprocess.check_output(command, text=True)
 
 
-def function_at(program):
+def symbolizer(program):
     """The names of functions by their offsets. perf cannot read the sealed copy that runs."""
     code = re.search(r"LOAD +(\S+) (\S+).* R E", output("readelf", "-lW", program))
     shift = int(code[2], 16) - int(code[1], 16)
@@ -45,7 +45,7 @@ def function_at(program):
     return lambda offset: symbols[bisect(starts, offset) - 1][1]
 
 
-def costs_in(report):
+def parse_costs(report):
     """The CPU time of each operation, from the first table."""
     rows = [line.strip("| ").split(" | ") for line in re.search(r"(?m)(^\|.*\n)+", report)[0].splitlines()]
     column = next(number for number, title in enumerate(rows[0]) if title.startswith("CPU µs"))
@@ -61,7 +61,7 @@ def samples(data):
             yield thread, process, float(time.rstrip(":")), [frame.split()[:2] for frame in stack]
 
 
-def place_of(stack, name_of):
+def classify(stack, name_of):
     """The part to which a sample is attributed, and its function."""
     address, _ = stack[0]
     if len(address) < 16:
@@ -80,19 +80,19 @@ def print_table(costs, counts, columns):
 
 
 def main(benches, program, *options):
-    name_of, operation, client, seen = function_at(program), None, None, 0
+    name_of, operation, client, last_seen = symbolizer(program), None, None, 0
     parts, threads, functions = (defaultdict(Counter) for _ in range(3))
     with tempfile.TemporaryDirectory() as directory:
         per_second = "250" if "--objects" in options else "2000"
         record = ["perf", "record", "-qg", "-F", per_second, "-o", f"{directory}/data"]
         report = output(*record, benches, "--binary", program, *options)
         print(report, end="", flush=True)
-        costs = costs_in(report)
+        costs = parse_costs(report)
         for thread, process, time, stack in samples(f"{directory}/data"):
             if thread in costs:  # the client's threads have the name of their operation
-                operation, client, seen = thread, process, time
-            elif operation and process != client and time - seen < REST_S:
-                part, function = place_of(stack, name_of)
+                operation, client, last_seen = thread, process, time
+            elif operation and process != client and time - last_seen < SETTLE_S:
+                part, function = classify(stack, name_of)
                 parts[operation][part] += 1
                 threads[operation][re.sub(r"-\d+$", "", thread)] += 1
                 functions[operation][function] += 1

@@ -76,14 +76,14 @@ impl Connection {
         self.sign(request)?;
         let begin = Instant::now();
         // Small bodies are sent with the headers, so that a PUT is one packet.
-        let together = request.body.len() <= 16 << 10;
-        if together {
+        let is_inline = request.body.len() <= 16 << 10;
+        if is_inline {
             self.out.extend_from_slice(request.body);
         }
         self.stream
             .write_all(&self.out)
             .map_err(Error::io("sending a request"))?;
-        if !together {
+        if !is_inline {
             self.stream
                 .write_all(request.body)
                 .map_err(Error::io("sending a body"))?;
@@ -142,9 +142,9 @@ impl Connection {
         let signed = sign_with_key(&credentials, &self.key.1, &view, request.payload, now_s())
             .map_err(|error| Error::Response(error.to_string()))?;
         self.out.clear();
-        let mark = if request.query.is_empty() { "" } else { "?" };
+        let separator = if request.query.is_empty() { "" } else { "?" };
         let line = format!(
-            "{} {}{mark}{} HTTP/1.1\r\n",
+            "{} {}{separator}{} HTTP/1.1\r\n",
             request.method, request.path, request.query
         );
         self.out.extend_from_slice(line.as_bytes());
@@ -196,7 +196,7 @@ impl Connection {
         loop {
             let from = searched.min(self.head.len());
             let rest = self.head.get(from..).unwrap_or_default();
-            if let Some(at) = rest.windows(4).position(|four| four == b"\r\n\r\n") {
+            if let Some(at) = rest.windows(4).position(|window| window == b"\r\n\r\n") {
                 return Ok(from + at + 4);
             }
             if self.head.len() > HEAD_BYTES_MAX {
@@ -209,25 +209,25 @@ impl Connection {
 
     /// Appends received bytes to `self.head`.
     fn receive_some(&mut self) -> Result<(), Error> {
-        let mut piece = [0; 16 << 10];
+        let mut chunk = [0; 16 << 10];
         let bytes = self
             .stream
-            .read(&mut piece)
+            .read(&mut chunk)
             .map_err(Error::io("receiving a response"))?;
         if bytes == 0 {
             return Err(Error::Response("the connection was closed".to_owned()));
         }
         self.head
-            .extend_from_slice(piece.get(..bytes).unwrap_or_default());
+            .extend_from_slice(chunk.get(..bytes).unwrap_or_default());
         Ok(())
     }
 
     fn receive_exactly(&mut self, bytes: usize) -> Result<(), Error> {
-        let here = bytes.min(self.head.len());
-        self.body.extend(self.head.drain(..here));
-        let begun = self.body.len();
+        let buffered = bytes.min(self.head.len());
+        self.body.extend(self.head.drain(..buffered));
+        let filled = self.body.len();
         self.body.resize(bytes, 0);
-        let rest = self.body.get_mut(begun..).unwrap_or_default();
+        let rest = self.body.get_mut(filled..).unwrap_or_default();
         self.stream
             .read_exact(rest)
             .map_err(Error::io("receiving a body"))
@@ -254,7 +254,7 @@ impl Connection {
 
     fn receive_line(&mut self) -> Result<String, Error> {
         loop {
-            if let Some(at) = self.head.windows(2).position(|two| two == b"\r\n") {
+            if let Some(at) = self.head.windows(2).position(|window| window == b"\r\n") {
                 let line: Vec<u8> = self.head.drain(..at + 2).take(at).collect();
                 return Ok(String::from_utf8_lossy(&line).into_owned());
             }
@@ -341,13 +341,13 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    /// Answers each request on one connection with the next of `answers`.
-    fn server(answers: Vec<&'static [u8]>) -> Target {
+    /// Answers each request on one connection with the next of `responses`.
+    fn server(responses: Vec<&'static [u8]>) -> Target {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            for response in answers {
+            for response in responses {
                 let mut request = [0; 4096];
                 assert!(stream.read(&mut request).unwrap() > 0);
                 // In two pieces, so that boundaries fall into different places.

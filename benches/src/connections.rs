@@ -43,14 +43,20 @@ pub(crate) fn run(node: &Node, idle: usize, slow: usize) -> Result<String, Error
     busy.expect(&unsigned(PATH, &[7; BYTES]), &[200])?;
     let mut rows = Vec::new();
     measure(node, &mut busy)?; // the first requests allocate memory that the comparison must not count
-    rows.push(Row::of("none".to_owned(), 0, SLOW_WAIT, node, &mut busy)?);
+    rows.push(Row::measure(
+        "none".to_owned(),
+        0,
+        SLOW_WAIT,
+        node,
+        &mut busy,
+    )?);
     let mut idle_connections = Vec::with_capacity(idle);
     for _ in 0..idle {
         let mut connection = Connection::open(target)?;
         connection.expect(&plain("HEAD", PATH, ""), &[200])?;
         idle_connections.push(connection);
     }
-    rows.push(Row::of(
+    rows.push(Row::measure(
         format!("{idle} idle"),
         idle,
         IDLE_WAIT,
@@ -59,38 +65,38 @@ pub(crate) fn run(node: &Node, idle: usize, slow: usize) -> Result<String, Error
     )?);
     let mut slow_connections = Vec::with_capacity(slow);
     for _ in 0..slow {
-        slow_connections.push(begin_slowly(target)?);
+        slow_connections.push(open_slow_connection(target)?);
     }
     let is_done = AtomicBool::new(false);
-    let among_slow = std::thread::scope(|scope| {
+    let slow_row = std::thread::scope(|scope| {
         scope.spawn(|| send_slowly(&slow_connections, &is_done));
-        let row = Row::of(format!("and {slow} slow"), slow, SLOW_WAIT, node, &mut busy);
+        let row = Row::measure(format!("and {slow} slow"), slow, SLOW_WAIT, node, &mut busy);
         is_done.store(true, Ordering::Relaxed);
         row
     });
-    rows.push(among_slow?);
+    rows.push(slow_row?);
     let still_open = slow_connections
         .iter()
         .filter(|stream| is_open(stream))
         .count();
-    let mut kept = 0;
+    let mut still_working = 0;
     for connection in &mut idle_connections {
         // Fails if the server has closed the connection.
-        kept += usize::from(connection.send(&plain("HEAD", PATH, "")).is_ok());
+        still_working += usize::from(connection.send(&plain("HEAD", PATH, "")).is_ok());
     }
     busy.expect(&plain("DELETE", PATH, ""), &[204])?;
     let mut out = table(&rows);
     let _ = writeln!(
         out,
-        "\nAt the end {kept} of the {idle} idle connections still worked, and {still_open} of the {slow} slow ones were still open."
+        "\nAt the end {still_working} of the {idle} idle connections still worked, and {still_open} of the {slow} slow ones were still open."
     );
     Ok(out)
 }
 
 /// Whether the server has kept the connection open.
 fn is_open(stream: &TcpStream) -> bool {
-    let waits = |error: std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
-    stream.set_nonblocking(true).is_ok() && stream.peek(&mut [0]).is_err_and(waits)
+    let would_block = |error: std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
+    stream.set_nonblocking(true).is_ok() && stream.peek(&mut [0]).is_err_and(would_block)
 }
 
 /// One measurement.
@@ -108,7 +114,7 @@ struct Row {
 }
 
 impl Row {
-    fn of(
+    fn measure(
         others: String,
         connections: usize,
         pause: Duration,
@@ -141,8 +147,8 @@ fn cpu_us(node: &Node) -> f64 {
 /// The memory of the process that owns the connections, without the kernel's socket buffers.
 fn frontend_bytes(node: &Node) -> u64 {
     let memory = process_tree::memory(node.root_pid().unwrap_or(0));
-    let frontend = memory.iter().find(|one| one.name == "s3-frontend");
-    frontend.map_or(0, |one| one.pss_bytes)
+    let frontend = memory.iter().find(|process| process.name == "s3-frontend");
+    frontend.map_or(0, |process| process.pss_bytes)
 }
 
 /// p50 and p99 of a small GET and the node's CPU time for it, in microseconds; each is the best of
@@ -158,15 +164,20 @@ fn measure(node: &Node, connection: &mut Connection) -> Result<((u64, u64), f64)
         }
         let cpu_us = (cpu_us(node) - before) / float(REQUESTS);
         latencies.sort_unstable();
-        let at = |share: usize| latencies.get(REQUESTS * share / 100).copied().unwrap_or(0);
-        best.0.0 = best.0.0.min(at(50));
-        best.0.1 = best.0.1.min(at(99));
+        let percentile = |percent: usize| {
+            latencies
+                .get(REQUESTS * percent / 100)
+                .copied()
+                .unwrap_or(0)
+        };
+        best.0.0 = best.0.0.min(percentile(50));
+        best.0.1 = best.0.1.min(percentile(99));
         best.1 = best.1.min(cpu_us);
     }
     Ok(best)
 }
 
-fn begin_slowly(target: &Target) -> Result<TcpStream, Error> {
+fn open_slow_connection(target: &Target) -> Result<TcpStream, Error> {
     let action = "a slow connection";
     let mut stream = TcpStream::connect(&target.address).map_err(Error::io(action))?;
     stream

@@ -39,12 +39,12 @@ pub(crate) fn run(node: &Node, nodes: u16) -> Result<String, Error> {
         .current_dir(&directory)
         .status()
         .map_err(Error::io(script))?;
-    let (probe, alone) = (directory.join("probe"), free_address()?);
+    let (probe, standalone) = (directory.join("probe"), free_address()?);
     let mut child = Command::new(&probe)
-        .args(alone.rsplit(':').next())
+        .args(standalone.rsplit(':').next())
         .spawn()
         .map_err(Error::io("probe"))?;
-    let rows = measure(node, nodes, &probe, &alone);
+    let rows = measure(node, nodes, &probe, &standalone);
     let _ = child.kill().and(child.wait());
     Ok(format!(
         "{}; {nodes} nodes\n\n| | |\n|---|---|\n| {} |",
@@ -53,7 +53,7 @@ pub(crate) fn run(node: &Node, nodes: u16) -> Result<String, Error> {
     ))
 }
 
-fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<String>, Error> {
+fn measure(node: &Node, nodes: u16, probe: &Path, standalone: &str) -> Result<Vec<String>, Error> {
     let (web, path) = (node.web().unwrap_or_default(), &*probe.to_string_lossy());
     node.command(&["function", "deploy", "f0", path, "--bucket", "many"])?;
     node.command(&[
@@ -67,17 +67,17 @@ fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<Str
         "1",
     ])?;
     let mut rows = vec![idle(node, &std::fs::read(probe).map_err(Error::io(path))?)?];
-    for (what, different) in [
+    for (label, distinct) in [
         ("cold start, program read from the bucket", STARTS),
         ("cold start, program in memory", ROTATION),
         ("already running", 1),
     ] {
         let times = (0..STARTS).map(|number| {
-            sleep(CACHE_DELAY / different.clamp(ROTATION, 50) as u32);
-            first_byte(web, &format!("/f{}", STARTS - number % different))
+            sleep(CACHE_DELAY / distinct.clamp(ROTATION, 50) as u32);
+            first_byte(web, &format!("/f{}", STARTS - number % distinct))
         });
         rows.push(format!(
-            "first byte after a pause; {what} | {}",
+            "first byte after a pause; {label} | {}",
             quantiles(times.collect::<Result<_, _>>()?)
         ));
     }
@@ -88,10 +88,10 @@ fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<Str
     rows.push(format!(
         "requests per second, {CLIENTS} clients | {:.0}; the program alone {:.0}",
         rate(web)?,
-        rate(alone)?
+        rate(standalone)?
     ));
     for fault in ["loop", "eat", "fork"] {
-        rows.push(neighbour(web, fault)?);
+        rows.push(noisy_neighbour(web, fault)?);
     }
     if nodes == 1 {
         let listener = free_address()?;
@@ -110,7 +110,7 @@ fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<Str
             "80",
         ])?;
         rows.extend(alternate([
-            ("the program alone", alone),
+            ("the program alone", standalone),
             ("as an installed server", &listener),
         ])?);
     }
@@ -121,12 +121,14 @@ fn measure(node: &Node, nodes: u16, probe: &Path, alone: &str) -> Result<Vec<Str
 fn idle(node: &Node, program: &[u8]) -> Result<String, Error> {
     let state = || {
         let all = process_tree::memory(node.root_pid().unwrap_or_default());
-        let own = all
-            .iter()
-            .filter(|one| ["functions", "web", "orchestrator"].contains(&one.name.as_str()));
+        let involved = all.iter().filter(|process| {
+            ["functions", "web", "orchestrator"].contains(&process.name.as_str())
+        });
         (
             all.len() as i64,
-            own.map(|one| one.rss_bytes as i64).sum::<i64>(),
+            involved
+                .map(|process| process.rss_bytes as i64)
+                .sum::<i64>(),
         )
     };
     let (before, mut s3) = (state(), Connection::open(node.target())?);
@@ -147,7 +149,7 @@ fn idle(node: &Node, program: &[u8]) -> Result<String, Error> {
 }
 
 /// Rounds with and without a function that misbehaves, in turn.
-fn neighbour(web: &str, fault: &str) -> Result<String, Error> {
+fn noisy_neighbour(web: &str, fault: &str) -> Result<String, Error> {
     let (mut baseline, mut disturbed) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         sleep(SETTLE_DELAY);
@@ -230,9 +232,9 @@ fn alternate(servers: [(&str, &str); 2]) -> Result<Vec<String>, Error> {
             rates.push(throughput(address).map_err(Error::io("a download"))?);
         }
     }
-    let row = |((what, _), times, rates): ((&str, &str), _, Vec<f64>)| {
+    let row = |((label, _), times, rates): ((&str, &str), _, Vec<f64>)| {
         let (times, rate) = (quantiles(times), cell(median(&rates)));
-        format!("{what}: first byte; download | {times}; {rate} MiB/s")
+        format!("{label}: first byte; download | {times}; {rate} MiB/s")
     };
     Ok(rows.map(row).into())
 }

@@ -23,32 +23,32 @@ impl Garage {
         let directory = data.join(format!("garage-bench-{}", std::process::id()));
         let (address, rpc) = (free_address()?, free_address()?);
         let (key, secret) = (format!("GK{}", "1".repeat(24)), "2".repeat(64));
-        let (place, config) = (directory.display(), directory.join("garage.toml"));
+        let (root, config) = (directory.display(), directory.join("garage.toml"));
         let text = format!(
-            "metadata_dir = '{place}/meta'\ndata_dir = '{place}/data'\nreplication_factor = 1\n\
+            "metadata_dir = '{root}/meta'\ndata_dir = '{root}/data'\nreplication_factor = 1\n\
              rpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\nrpc_secret = '{secret}'\n\
              [s3_api]\ns3_region = 'garage'\napi_bind_addr = '{address}'\n"
         );
         let written = fs::create_dir(&directory).and_then(|()| fs::write(&config, text));
-        written.map_err(Error::io(place.to_string()))?;
-        let command = |words: &str| {
+        written.map_err(Error::io(root.to_string()))?;
+        let command = |args: &str| {
             let mut command = Command::new(program);
             command
                 .arg("-c")
                 .arg(&config)
-                .args(words.split_whitespace())
+                .args(args.split_whitespace())
                 .env("RUST_LOG", "error");
             command
         };
-        let run = |words: &str| {
+        let run = |args: &str| {
             for _ in 0..ATTEMPTS_MAX {
-                let done = command(words).output().map_err(Error::io("garage"))?;
-                if done.status.success() {
-                    return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
+                let output = command(args).output().map_err(Error::io("garage"))?;
+                if output.status.success() {
+                    return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
                 }
                 std::thread::sleep(Duration::from_millis(100));
             }
-            Err(Error::Node(format!("`garage {words}` failed")))
+            Err(Error::Node(format!("`garage {args}` failed")))
         };
         let child = command("server").stdout(Stdio::null()).spawn();
         let garage = Self {

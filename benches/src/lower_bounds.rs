@@ -10,7 +10,7 @@ use crate::nginx::Nginx;
 use crate::node::{Node, Target};
 use crate::options::Options;
 use crate::report::{self, cell, float, median};
-use crate::threads::{connect, share};
+use crate::threads::{connect, distribute};
 use crate::{comparison, process_tree};
 use md5_lanes::Md5;
 use nix::time::{ClockId, clock_gettime};
@@ -63,8 +63,8 @@ fn bounds(options: &Options, node: &Node, directory: &Path) -> Result<String, Er
     }
     let nginx = Nginx::start(directory, None)?;
     let root = node.root_pid().unwrap_or(0);
-    let of_node = |count, request: &Request<'_>| {
-        cpu_of(node.target(), root, options.connections, count, request)
+    let node_cpu_us = |count, request: &Request<'_>| {
+        cpu_us_per_request(node.target(), root, options.connections, count, request)
     };
     Connection::open(node.target())?.expect(&plain("PUT", BUCKET, ""), &[200])?;
     let mut out = String::from(
@@ -80,7 +80,7 @@ fn bounds(options: &Options, node: &Node, directory: &Path) -> Result<String, Er
             puts.push(put(directory, bytes, count / 4)?);
             if let Some(nginx) = &nginx {
                 let (target, get) = (nginx.target(), plain("GET", &file, ""));
-                files.push(cpu_of(
+                files.push(cpu_us_per_request(
                     target,
                     nginx.pid(),
                     options.connections,
@@ -88,12 +88,13 @@ fn bounds(options: &Options, node: &Node, directory: &Path) -> Result<String, Er
                     &get,
                 )?);
             }
-            objects.push(of_node(count, &plain("GET", &object, ""))?);
+            objects.push(node_cpu_us(count, &plain("GET", &object, ""))?);
         }
         let cells = [puts, files, objects].map(|values| cell(median(&values)));
         let _ = writeln!(out, "| {name} | {} |", cells.join(" | "));
     }
-    let empty = (0..options.passes).map(|_| of_node(EMPTY_REQUESTS, &plain("HEAD", BUCKET, "")));
+    let empty =
+        (0..options.passes).map(|_| node_cpu_us(EMPTY_REQUESTS, &plain("HEAD", BUCKET, "")));
     let empty = cell(median(&empty.collect::<Result<Vec<_>, _>>()?));
     Ok(format!(
         "{out}\nA signed request without effect (HeadBucket): {empty} µs.\n"
@@ -148,7 +149,7 @@ fn thread_cpu() -> Duration {
 
 /// CPU time of the processes below `root` per request, for `count` equal requests on several
 /// connections.
-fn cpu_of(
+fn cpu_us_per_request(
     target: &Target,
     root: i32,
     connections: usize,
@@ -156,7 +157,7 @@ fn cpu_of(
     request: &Request<'_>,
 ) -> Result<f64, Error> {
     let before = process_tree::usage(root);
-    share(
+    distribute(
         "bounds",
         connect(target, connections)?,
         0..count,

@@ -93,7 +93,7 @@ impl Node {
     }
 
     /// Runs a command of the operator, and returns its output.
-    pub(crate) fn command(&self, words: &[&str]) -> Result<String, Error> {
+    pub(crate) fn command(&self, args: &[&str]) -> Result<String, Error> {
         let process = self
             .process
             .as_ref()
@@ -105,9 +105,9 @@ impl Node {
                     .filter(|first| first.exists())
                     .unwrap_or(data)
             }))
-            .args(words)
+            .args(args)
             .output();
-        let output = output.map_err(Error::io(words.join(" ")))?;
+        let output = output.map_err(Error::io(args.join(" ")))?;
         match output.status.success() {
             true => Ok(String::from_utf8_lossy(&output.stdout).into()),
             false => Err(Error::Node(format!(
@@ -247,24 +247,24 @@ pub(crate) fn log_tail(directory: &Path) -> String {
 
 /// The options of `up` for web sites.
 fn web_options<'a>(web: Option<&'a str>, https: Option<&'a (String, Certificate)>) -> Vec<&'a str> {
-    let mut words = web.map_or(Vec::new(), |web| vec!["--web", web]);
+    let mut args = web.map_or(Vec::new(), |web| vec!["--web", web]);
     if let Some((address, Certificate { chain, key, .. })) = https {
-        words.extend(["--https", address]);
+        args.extend(["--https", address]);
         for file in [chain, key] {
-            words.extend(["--certificate", file.to_str().unwrap_or_default()]);
+            args.extend(["--certificate", file.to_str().unwrap_or_default()]);
         }
     }
-    words
+    args
 }
 
-/// Starts a node on `directory`. `command` is the program without arguments; `more` are the
+/// Starts a node on `directory`. `command` is the program without arguments; `extra_args` are the
 /// arguments in addition to the data directory and the S3 address. The log is written to
 /// `directory`, too.
 pub(crate) fn spawn<'a>(
     mut command: Command,
     directory: &Path,
     address: &str,
-    more: impl IntoIterator<Item = &'a str>,
+    extra_args: impl IntoIterator<Item = &'a str>,
 ) -> Result<Child, Error> {
     let log = directory.join("log");
     let log = File::options().create(true).append(true).open(log);
@@ -273,7 +273,7 @@ pub(crate) fn spawn<'a>(
         .arg("--data")
         .arg(directory.join("data"))
         .args(["--s3", address, "--json"])
-        .args(more)
+        .args(extra_args)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(log.map_err(Error::io("the log file"))?);

@@ -9,7 +9,7 @@ use crate::node::{Node, Target};
 use crate::options::Options;
 use crate::process_tree;
 use crate::report::{float, mib, totals};
-use crate::threads::{connect, share};
+use crate::threads::{connect, distribute};
 use std::fmt::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 /// The size of one object.
 const BYTES: usize = 128;
 /// Keys per page of a listing.
-const PAGE: usize = 1000;
+const PAGE_KEYS: usize = 1000;
 /// The time for background work of the PUTs before anything else is measured.
 const SETTLE_DELAY: Duration = Duration::from_secs(3);
 const BUCKET: &str = "/many-objects";
 /// Connections for the PUTs that are not measured.
-const FILLING_CONNECTIONS: usize = 128;
+const PREFILL_CONNECTIONS: usize = 128;
 /// The nodes take turns this many times, because the speed of a machine drifts.
 const ROUNDS: usize = 10;
 
@@ -67,25 +67,32 @@ fn compare(options: &Options, nodes: [(&mut Node, usize); 2]) -> Result<Vec<Row>
         stored: 0,
         elapsed: Duration::ZERO,
     });
-    for one in &mut nodes {
+    for instance in &mut nodes {
         let create = plain("PUT", BUCKET, "");
-        Connection::open(one.node.target())?.expect(&create, &[200])?;
-        let count = one.objects.saturating_sub(puts / 2);
-        one.put("filling", FILLING_CONNECTIONS, count)?;
+        Connection::open(instance.node.target())?.expect(&create, &[200])?;
+        let count = instance.objects.saturating_sub(puts / 2);
+        instance.put("filling", PREFILL_CONNECTIONS, count)?;
     }
-    let before = nodes.each_ref().map(|one| process_tree::usage(one.root()));
+    let before = nodes
+        .each_ref()
+        .map(|instance| process_tree::usage(instance.root()));
     for _ in 0..ROUNDS {
-        for one in &mut nodes {
-            let elapsed = one.put(&one.objects.to_string(), options.connections, puts / ROUNDS)?;
-            one.elapsed += elapsed;
+        for instance in &mut nodes {
+            let elapsed = instance.put(
+                &instance.objects.to_string(),
+                options.connections,
+                puts / ROUNDS,
+            )?;
+            instance.elapsed += elapsed;
         }
     }
     let costs = nodes.iter().zip(&before);
     let costs: Vec<f64> = costs
-        .map(|(one, before)| cpu_us_since(before, one.root()))
+        .map(|(instance, before)| cpu_us_since(before, instance.root()))
         .collect();
     let rows = nodes.iter_mut().zip(costs);
-    rows.map(|(one, cpu_us)| one.row(puts, cpu_us)).collect()
+    rows.map(|(instance, cpu_us)| instance.row(puts, cpu_us))
+        .collect()
 }
 
 impl Instance<'_> {
@@ -100,7 +107,7 @@ impl Instance<'_> {
         self.stored = numbers.end;
         let begin = Instant::now();
         let connections = connect(self.node.target(), connections)?;
-        share(name, connections, numbers, |connection, number| {
+        distribute(name, connections, numbers, |connection, number| {
             let key = scramble(number);
             let path = format!("{BUCKET}/{key:016x}");
             let body = key.to_le_bytes().repeat(BYTES / 8);
@@ -117,7 +124,8 @@ impl Instance<'_> {
         let (before, begin) = (process_tree::usage(self.root()), Instant::now());
         list(self.node.target(), self.stored)?;
         let list_keys_per_s = float(self.stored) / begin.elapsed().as_secs_f64();
-        let list_cpu_us = cpu_us_since(&before, self.root()) / float(self.stored) * float(PAGE);
+        let list_cpu_us =
+            cpu_us_since(&before, self.root()) / float(self.stored) * float(PAGE_KEYS);
         let start = self.node.restart()?;
         std::thread::sleep(SETTLE_DELAY);
         Ok(Row {
@@ -139,7 +147,7 @@ fn list(target: &Target, expected: usize) -> Result<(), Error> {
     let mut connection = Connection::open(target)?;
     let (mut keys, mut token) = (0, None::<String>);
     loop {
-        let mut query = format!("list-type=2&max-keys={PAGE}");
+        let mut query = format!("list-type=2&max-keys={PAGE_KEYS}");
         if let Some(token) = &token {
             let _ = write!(
                 query,
@@ -180,8 +188,8 @@ fn disk_usage(directory: &Path) -> u64 {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries
         .map(|entry| match entry.metadata() {
-            Ok(found) if found.is_dir() => disk_usage(&entry.path()),
-            Ok(found) => found.blocks() * 512,
+            Ok(metadata) if metadata.is_dir() => disk_usage(&entry.path()),
+            Ok(metadata) => metadata.blocks() * 512,
             Err(_) => 0,
         })
         .sum()
@@ -189,8 +197,8 @@ fn disk_usage(directory: &Path) -> u64 {
 
 fn table(options: &Options, rows: &[Row]) -> String {
     let mut out = format!(
-        "Objects of {BYTES} bytes in one bucket, put in random order on {} connections, listed in pages of {PAGE} on one.\n\n\
-         | objects | puts per s | CPU µs per put | keys listed per s | CPU µs per {PAGE} keys | PSS, MiB | disk, MiB | start, ms | PSS after the start |\n\
+        "Objects of {BYTES} bytes in one bucket, put in random order on {} connections, listed in pages of {PAGE_KEYS} on one.\n\n\
+         | objects | puts per s | CPU µs per put | keys listed per s | CPU µs per {PAGE_KEYS} keys | PSS, MiB | disk, MiB | start, ms | PSS after the start |\n\
          |---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
         options.connections
     );

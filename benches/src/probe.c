@@ -11,7 +11,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-static char request[1 << 20], piece[1 << 20];
+static char request[1 << 20], buffer[1 << 20];
 
 // Reads one message of HTTP into `to`, and returns its body.
 static char *receive(int from, char *to) {
@@ -23,10 +23,10 @@ static char *receive(int from, char *to) {
     return NULL;
 }
 
-static void answer(int client, const char *body) {
-    char what[16] = "", *word = getenv("WORD") ?: "hello";
-    sscanf(request, "%*s %*[^? ]?%15[^ ]", what);
-#define IS(name) (strcmp(what, name) == 0)
+static void respond(int client, const char *body) {
+    char query[16] = "", *word = getenv("WORD") ?: "hello";
+    sscanf(request, "%*s %*[^? ]?%15[^ ]", query);
+#define IS(name) (strcmp(query, name) == 0)
     if (!strstr(request, "trigger: web") && strstr(request, "trigger: ")) {
         dprintf(1, "called: %.5s %.80s\n", strstr(request, "trigger: ") + 9, body);
         if (strstr(body, word)) exit(3);
@@ -35,11 +35,11 @@ static void answer(int client, const char *body) {
     while (IS("eat")) *(volatile char *)malloc(4096) = 1;
     while (IS("fork")) fork();
     if (IS("sleep")) usleep(300000);
-    dprintf(client, "HTTP/1.0 200 OK\r\n\r\n%s", *what && !IS("sleep") ? "" : word);
+    dprintf(client, "HTTP/1.0 200 OK\r\n\r\n%s", *query && !IS("sleep") ? "" : word);
     if (IS("echo")) dprintf(client, "%s", request);
     if (IS("log")) dprintf(1, "%s\n", body);
-    if (IS("s3") && client != 4 && dprintf(4, "%s", body) > 0 && receive(4, piece)) dprintf(client, "%s", piece);
-    for (int n = 0; IS("large") && n < 64 && write(client, piece, sizeof piece) > 0; n++) {}
+    if (IS("s3") && client != 4 && dprintf(4, "%s", body) > 0 && receive(4, buffer)) dprintf(client, "%s", buffer);
+    for (int n = 0; IS("large") && n < 64 && write(client, buffer, sizeof buffer) > 0; n++) {}
     if (IS("stall")) sleep(600);
     if (IS("exit")) exit(0);
 #define TRY(call) dprintf(client, "%s\n", (long)(call) == -1 ? strerror(errno) : #call)
@@ -53,13 +53,13 @@ int main(int count, char **arguments) {
     int listener = 3;
     signal(SIGPIPE, SIG_IGN);
     if (count > 1) {
-        struct sockaddr_in at = {AF_INET, htons(atoi(arguments[1])), {htonl(INADDR_LOOPBACK)}, {0}};
+        struct sockaddr_in address = {AF_INET, htons(atoi(arguments[1])), {htonl(INADDR_LOOPBACK)}, {0}};
         listener = socket(AF_INET, SOCK_STREAM, 0);
-        if (bind(listener, (struct sockaddr *)&at, sizeof at) || listen(listener, 128)) return 1;
+        if (bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 128)) return 1;
     }
     for (int client; (client = accept(listener, NULL, NULL)) >= 0; close(client)) {
         const char *body = receive(client, request);
-        if (body) answer(client, body);
+        if (body) respond(client, body);
     }
     return 1;
 }

@@ -77,13 +77,13 @@ fn members(root: i32) -> BTreeMap<i32, Stat> {
     let parents: BTreeMap<i32, i32> = all.iter().map(|(pid, stat)| (*pid, stat.parent)).collect();
     all.retain(|pid, _| {
         // A chain of parents is at most as long as the number of processes.
-        let mut at = *pid;
+        let mut ancestor = *pid;
         for _ in 0..=parents.len() {
-            if at == root {
+            if ancestor == root {
                 return true;
             }
-            match parents.get(&at) {
-                Some(parent) => at = *parent,
+            match parents.get(&ancestor) {
+                Some(parent) => ancestor = *parent,
                 None => return false,
             }
         }

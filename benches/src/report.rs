@@ -198,7 +198,7 @@ pub(crate) fn json(options: &Options, measured: &Measurements) -> Value {
         let (rss_bytes, pss_bytes) = totals(list);
         let processes: Vec<Value> = list
             .iter()
-            .map(|one| json!({"name": one.name, "rss_bytes": one.rss_bytes, "pss_bytes": one.pss_bytes}))
+            .map(|process| json!({"name": process.name, "rss_bytes": process.rss_bytes, "pss_bytes": process.pss_bytes}))
             .collect();
         json!({"rss_bytes": rss_bytes, "pss_bytes": pss_bytes, "processes": processes})
     };

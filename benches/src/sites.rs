@@ -5,16 +5,16 @@ use crate::load::cpu_us_since;
 use crate::nginx::Nginx;
 use crate::node::{Node, SITE};
 use crate::process_tree;
-use crate::threads::share;
+use crate::threads::distribute;
 use crate::tls::Certificate;
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
 use std::time::Instant;
 
-const FEW: usize = 10;
+const INITIAL_SITES: usize = 10;
 /// The number of certificates that fit into one command.
-const PER_COMMAND: usize = 10;
+const SITES_PER_COMMAND: usize = 10;
 const HANDSHAKES: usize = 10_000;
 /// The fastest start counts.
 const STARTS: usize = 3;
@@ -35,7 +35,7 @@ pub(crate) fn run(
     );
     let handshakes = |address: &str, root, host: &(dyn Fn(usize) -> String + Sync)| {
         let (before, begin) = (process_tree::usage(root), Instant::now());
-        share("sites", 0..clients, 0..HANDSHAKES, |_, number| {
+        distribute("sites", 0..clients, 0..HANDSHAKES, |_, number| {
             let tcp = TcpStream::connect(address).map_err(Error::io(address))?;
             certificate
                 .connect(&host(number), tcp)?
@@ -50,10 +50,10 @@ pub(crate) fn run(
         let measured = handshakes(&nginx.target().address, nginx.pid(), &|_| SITE.into())?;
         report += &format!("| nginx, 1 site | {measured} | | |\n");
     }
-    for new in [0..FEW, FEW..count.max(FEW)] {
-        let commands = new.start / PER_COMMAND..new.end.div_ceil(PER_COMMAND);
-        share("sites", 0..4, commands, |_, at| {
-            add(node, &certificate, at * PER_COMMAND, directory)
+    for new in [0..INITIAL_SITES, INITIAL_SITES..count.max(INITIAL_SITES)] {
+        let commands = new.start / SITES_PER_COMMAND..new.end.div_ceil(SITES_PER_COMMAND);
+        distribute("sites", 0..4, commands, |_, index| {
+            add_sites(node, &certificate, index * SITES_PER_COMMAND, directory)
         })?;
         let mut start = node.restart()?;
         for _ in 1..STARTS {
@@ -64,7 +64,7 @@ pub(crate) fn run(
         let measured = handshakes(&address, root, &|number| host(number * 7_919 % new.end))?;
         let bytes: u64 = process_tree::memory(root)
             .iter()
-            .map(|one| one.pss_bytes)
+            .map(|process| process.pss_bytes)
             .sum();
         report += &format!(
             "| {} sites | {measured} | {} | {} |\n",
@@ -80,15 +80,15 @@ fn host(number: usize) -> String {
     format!("site-{number}.example.org")
 }
 
-/// Adds [`PER_COMMAND`] sites as an operator does.
-fn add(
+/// Adds [`SITES_PER_COMMAND`] sites as an operator does.
+fn add_sites(
     node: &Node,
     certificate: &Certificate,
     first: usize,
     directory: &Path,
 ) -> Result<(), Error> {
     let mut text = String::new();
-    for number in first..first + PER_COMMAND {
+    for number in first..first + SITES_PER_COMMAND {
         let bucket = format!("site-{number}");
         node.command(&["bucket", "create", &bucket])?;
         node.command(&["bucket", "alias", "add", &bucket, &host(number)])?;

@@ -6,40 +6,43 @@ use crate::node::Target;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Runs each of `works` in a thread with this name, and returns their results.
-pub(crate) fn in_threads<T: Send>(
+/// Runs each of `tasks` in a thread with this name, and returns their results.
+pub(crate) fn run_in_threads<T: Send>(
     name: &str,
-    works: impl IntoIterator<Item = impl FnOnce() -> Result<T, Error> + Send>,
+    tasks: impl IntoIterator<Item = impl FnOnce() -> Result<T, Error> + Send>,
 ) -> Result<Vec<T>, Error> {
     std::thread::scope(|scope| {
         let builder = || std::thread::Builder::new().name(name.into());
-        let threads: Vec<_> = works
+        let threads: Vec<_> = tasks
             .into_iter()
             .map(|work| builder().spawn_scoped(scope, work))
             .collect();
         let results = threads.into_iter().map(|thread| {
-            let ended = thread.map_err(Error::io("a thread of the client"))?.join();
-            ended.map_err(|_| Error::Response("a thread of the client panicked".to_owned()))?
+            let joined = thread.map_err(Error::io("a thread of the client"))?.join();
+            joined.map_err(|_| Error::Response("a thread of the client panicked".to_owned()))?
         });
         results.collect()
     })
 }
 
 /// Calls `work` once for each of `numbers`. Each client has a thread, and takes the next number.
-pub(crate) fn share<C: Send>(
+pub(crate) fn distribute<C: Send>(
     name: &str,
     clients: impl IntoIterator<Item = C>,
     numbers: Range<usize>,
     work: impl Fn(&mut C, usize) -> Result<(), Error> + Sync,
 ) -> Result<(), Error> {
     let next = AtomicUsize::new(numbers.start);
-    let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|at| numbers.contains(at));
-    let run = &|mut client| std::iter::from_fn(&take).try_for_each(|at| work(&mut client, at));
-    let works = clients.into_iter().map(|client| move || run(client));
-    in_threads(name, works).map(drop)
+    let next_number =
+        || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| numbers.contains(number));
+    let run = &|mut client| {
+        std::iter::from_fn(&next_number).try_for_each(|number| work(&mut client, number))
+    };
+    let tasks = clients.into_iter().map(|client| move || run(client));
+    run_in_threads(name, tasks).map(drop)
 }
 
-/// Opens this many connections, as clients for [`share`].
+/// Opens this many connections, as clients for [`distribute`].
 pub(crate) fn connect(target: &Target, count: usize) -> Result<Vec<Connection>, Error> {
     (0..count).map(|_| Connection::open(target)).collect()
 }

@@ -10,7 +10,7 @@ use crate::node::{Node, SITE};
 use crate::options::Options;
 use crate::process_tree;
 use crate::report::float;
-use crate::threads::in_threads;
+use crate::threads::run_in_threads;
 use crate::tls::{Certificate, Stream};
 use nix::sys::socket::{MsgFlags, recv};
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ const ROUNDS: usize = 5;
 /// The longest wait for data of a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of bytes per read from a socket.
-const PIECE_BYTES: usize = 256 << 10;
+const READ_BYTES_MAX: usize = 256 << 10;
 
 /// A server of the page.
 struct Server {
@@ -184,7 +184,7 @@ fn compare_with_nginx(
 
 /// Makes one visit and compares the content.
 fn check(server: &Server) -> Result<(), Error> {
-    let mut buffer = vec![0; PIECE_BYTES];
+    let mut buffer = vec![0; READ_BYTES_MAX];
     let mut visitor = Visitor::new(server, &mut buffer)?;
     for (number, (name, _, kib)) in FILES.iter().enumerate() {
         let mut body = Vec::new();
@@ -204,7 +204,7 @@ fn round(server: &Server, visitors: usize) -> Result<Round, Error> {
     let begin = Instant::now();
     let work = || -> Result<Vec<Duration>, Error> {
         let mut durations = Vec::new();
-        let mut buffer = vec![0; PIECE_BYTES];
+        let mut buffer = vec![0; READ_BYTES_MAX];
         while next.fetch_add(1, Ordering::Relaxed) < VISITS {
             let begin = Instant::now();
             let mut visitor = Visitor::new(server, &mut buffer)?;
@@ -216,22 +216,22 @@ fn round(server: &Server, visitors: usize) -> Result<Round, Error> {
         }
         Ok(durations)
     };
-    let mut visits = in_threads("visitors", vec![work; visitors])?.concat();
+    let mut visits = run_in_threads("visitors", vec![work; visitors])?.concat();
     let elapsed = begin.elapsed();
     let requests = float(VISITS * FILES.len());
     let mut by_process = difference(&before, &process_tree::usage(server.root)).1;
     by_process.values_mut().for_each(|us| *us /= requests);
     visits.sort_unstable();
-    let at = |share: usize| {
-        let visit = visits.get(visits.len() * share / 100);
+    let percentile = |percent: usize| {
+        let visit = visits.get(visits.len() * percent / 100);
         visit.map_or(0.0, |durations| durations.as_secs_f64() * 1000.0)
     };
     Ok(Round {
         requests_per_s: requests / elapsed.as_secs_f64(),
         cpu_us: by_process.values().sum(),
         by_process,
-        p50_ms: at(50),
-        p99_ms: at(99),
+        p50_ms: percentile(50),
+        p99_ms: percentile(99),
     })
 }
 
@@ -243,7 +243,7 @@ struct Visitor<'a> {
 }
 
 impl<'a> Visitor<'a> {
-    /// Connects; `buffer` has [`PIECE_BYTES`] bytes.
+    /// Connects; `buffer` has [`READ_BYTES_MAX`] bytes.
     fn new(server: &'a Server, buffer: &'a mut [u8]) -> Result<Self, Error> {
         let action = || format!("connecting to {}", server.name);
         let stream = TcpStream::connect(&server.address).map_err(Error::io(action()))?;
@@ -262,7 +262,7 @@ impl<'a> Visitor<'a> {
     }
 
     /// Fetches one file; the kernel discards the content unless it is wanted.
-    fn fetch(&mut self, number: usize, wanted: Option<&mut Vec<u8>>) -> Result<(), Error> {
+    fn fetch(&mut self, number: usize, output: Option<&mut Vec<u8>>) -> Result<(), Error> {
         let (name, _, kib) = FILES.get(number).copied().unwrap_or_default();
         let path = if number == 0 { "" } else { name };
         let request = format!(
@@ -273,16 +273,19 @@ impl<'a> Visitor<'a> {
         );
         let sent = self.stream.write_all(request.as_bytes());
         sent.map_err(Error::io("sending a request"))?;
-        let mut here = 0;
+        let mut filled = 0;
         let head_bytes = loop {
-            let head = self.buffer.get(..here).unwrap_or_default();
-            if let Some(at) = head.windows(4).position(|four| four == b"\r\n\r\n") {
+            let head = self.buffer.get(..filled).unwrap_or_default();
+            if let Some(at) = head.windows(4).position(|window| window == b"\r\n\r\n") {
                 break at + 4;
             }
             // Reads little at a time: body bytes that arrive with the headers are copied, all
             // others are discarded.
-            let room = self.buffer.get_mut(here..here + 1024).unwrap_or_default();
-            let read = self.stream.read(room);
+            let space = self
+                .buffer
+                .get_mut(filled..filled + 1024)
+                .unwrap_or_default();
+            let read = self.stream.read(space);
             let read = read.map_err(Error::io("receiving a response"))?;
             if read == 0 {
                 let what = format!(
@@ -291,7 +294,7 @@ impl<'a> Visitor<'a> {
                 );
                 return Err(Error::Response(what));
             }
-            here += read;
+            filled += read;
         };
         let head = String::from_utf8_lossy(self.buffer.get(..head_bytes).unwrap_or_default());
         let length = format!("\r\ncontent-length: {}\r\n", kib << 10);
@@ -299,12 +302,12 @@ impl<'a> Visitor<'a> {
             let what = format!("{} responded to {path:?} with {head}", self.server.name);
             return Err(Error::Response(what));
         }
-        let begun = self.buffer.get(head_bytes..here).unwrap_or_default();
-        let left = (kib << 10).saturating_sub(begun.len());
-        match wanted {
+        let body_start = self.buffer.get(head_bytes..filled).unwrap_or_default();
+        let left = (kib << 10).saturating_sub(body_start.len());
+        match output {
             None => self.discard(left),
             Some(body) => {
-                body.extend_from_slice(begun);
+                body.extend_from_slice(body_start);
                 let rest = (&mut self.stream).take(left as u64).read_to_end(body);
                 rest.map(drop).map_err(Error::io("receiving a body"))
             }
@@ -314,12 +317,12 @@ impl<'a> Visitor<'a> {
     /// Discards received bytes, those of plain connections in the kernel with `MSG_TRUNC` (tcp(7)).
     fn discard(&mut self, mut left: usize) -> Result<(), Error> {
         while left > 0 {
-            let room = self.buffer.get_mut(..left.min(PIECE_BYTES));
-            let room = room.unwrap_or_default();
+            let space = self.buffer.get_mut(..left.min(READ_BYTES_MAX));
+            let space = space.unwrap_or_default();
             let read = match &mut self.stream {
-                Stream::Tcp(tcp) => recv(tcp.as_raw_fd(), room, MsgFlags::MSG_TRUNC)
+                Stream::Tcp(tcp) => recv(tcp.as_raw_fd(), space, MsgFlags::MSG_TRUNC)
                     .map_err(|errno| Error::Io("receiving a body".to_owned(), errno.into()))?,
-                tls => tls.read(room).map_err(Error::io("receiving a body"))?,
+                tls => tls.read(space).map_err(Error::io("receiving a body"))?,
             };
             if read == 0 {
                 let what = format!("{} closed the connection within the body", self.server.name);
@@ -338,20 +341,20 @@ fn table(measured: &[(&str, Vec<Round>)], visitors: usize) -> String {
          | | requests per s | CPU µs per request | a visit, p50 ms | p99 ms |\n|---|---:|---:|---:|---:|\n",
         FILES.len()
     );
-    let best = |rounds: &[Round], of: fn(&Round) -> f64| {
-        let all = rounds.iter().map(of);
+    let best = |rounds: &[Round], metric: fn(&Round) -> f64| {
+        let all = rounds.iter().map(metric);
         all.fold(f64::INFINITY, f64::min)
     };
     let mut cpu = Vec::new();
     for (name, rounds) in measured {
         let (cpu_us, rate) = (
-            best(rounds, |one| one.cpu_us),
-            -best(rounds, |one| -one.requests_per_s),
+            best(rounds, |round| round.cpu_us),
+            -best(rounds, |round| -round.requests_per_s),
         );
         cpu.push((cpu_us, rate));
         let (p50, p99) = (
-            best(rounds, |one| one.p50_ms),
-            best(rounds, |one| one.p99_ms),
+            best(rounds, |round| round.p50_ms),
+            best(rounds, |round| round.p99_ms),
         );
         let _ = writeln!(
             out,

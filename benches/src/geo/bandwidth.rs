@@ -82,10 +82,10 @@ pub(crate) fn measure(
             )),
         }
     };
-    let here = measure_transfer(zones, format!("get in {}", label(node)), 0, || get(node))?;
-    let there = format!("get by the gateway {}", label(gateway));
-    let there = measure_transfer(zones, there, BYTES, || get(gateway))?;
-    Ok(vec![put, here, there])
+    let local_get = measure_transfer(zones, format!("get in {}", label(node)), 0, || get(node))?;
+    let gateway_get = format!("get by the gateway {}", label(gateway));
+    let gateway_get = measure_transfer(zones, gateway_get, BYTES, || get(gateway))?;
+    Ok(vec![put, local_get, gateway_get])
 }
 
 fn measure_transfer(

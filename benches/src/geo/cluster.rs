@@ -82,7 +82,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The memory of each process of the first node.
-    pub(crate) fn memory_of_first(&self) -> Vec<Memory> {
+    pub(crate) fn first_node_memory(&self) -> Vec<Memory> {
         let pid = self.all.first().map(|first| first.child.id().cast_signed());
         pid.map(process_tree::memory).unwrap_or_default()
     }
@@ -101,14 +101,14 @@ impl<'a> Cluster<'a> {
         let number = u16::try_from(self.all.len()).unwrap_or_default();
         let directory = self.directory.join(&name);
         fs::create_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
-        let (in_zone, mesh) = (zone_name(zone), format!("{ip}:{}", MESH_PORT + number));
-        let mut words = vec!["--name", &name, "--zone", &in_zone, "--mesh", &mesh];
-        words.extend(capacity.into_iter().flat_map(|bytes| ["--capacity", bytes]));
+        let (zone_arg, mesh) = (zone_name(zone), format!("{ip}:{}", MESH_PORT + number));
+        let mut args = vec!["--name", &name, "--zone", &zone_arg, "--mesh", &mesh];
+        args.extend(capacity.into_iter().flat_map(|bytes| ["--capacity", bytes]));
         let token = self.all.first().map(|_| self.join_token()).transpose()?;
-        words.extend(token.iter().flat_map(|token| ["--join", token]));
+        args.extend(token.iter().flat_map(|token| ["--join", token]));
         let command = self.zones.command(zone, &self.binary);
         let s3 = format!("{ip}:{}", S3_PORT + number);
-        let mut child = node::spawn(command, &directory, &s3, words)?;
+        let mut child = node::spawn(command, &directory, &s3, args)?;
         let target = node::first_line(&mut child).and_then(|line| node::parse_ready(&line));
         let target = match target {
             Ok(target) => target,
@@ -146,8 +146,8 @@ impl<'a> Cluster<'a> {
                     .map(Some)
             })?;
         }
-        for words in [&["layout", "copies", "3"][..], &["layout", "apply"]] {
-            wait_for(&words.join(" "), || self.run_on_first(words).map(Some))?;
+        for args in [&["layout", "copies", "3"][..], &["layout", "apply"]] {
+            wait_for(&args.join(" "), || self.run_on_first(args).map(Some))?;
         }
         wait_for("all blocks and shards moved", || {
             let status = self.run_on_first(&["status"])?;
@@ -157,8 +157,8 @@ impl<'a> Cluster<'a> {
     }
 
     /// Runs a command on the first node.
-    pub(crate) fn run_on_first(&self, words: &[&str]) -> Result<Value, Error> {
-        self.run(self.first()?, words)
+    pub(crate) fn run_on_first(&self, args: &[&str]) -> Result<Value, Error> {
+        self.run(self.first()?, args)
     }
 
     /// The join token for the next node, as soon as the cluster exists.
@@ -171,14 +171,14 @@ impl<'a> Cluster<'a> {
     }
 
     /// Runs a command in a node's zone and returns its JSON output. Fails if the node refuses it.
-    fn run(&self, node: &ClusterNode, words: &[&str]) -> Result<Value, Error> {
-        let action = || format!("{}: {}", node.name, words.join(" "));
+    fn run(&self, node: &ClusterNode, args: &[&str]) -> Result<Value, Error> {
+        let action = || format!("{}: {}", node.name, args.join(" "));
         let mut command = self.zones.command(node.zone, &self.binary);
         command
             .arg("--data")
             .arg(node.directory.join("data"))
             .arg("--json")
-            .args(words);
+            .args(args);
         let done = command
             .stdin(Stdio::null())
             .output()
@@ -211,7 +211,7 @@ impl<'a> Cluster<'a> {
             let shards = self.shards()?;
             Ok(shards
                 .iter()
-                .position(|node| node.get(shard).is_some_and(|one| one.leads)))
+                .position(|node| node.get(shard).is_some_and(|state| state.leads)))
         })
     }
 }

@@ -15,8 +15,8 @@ enum { BLOCK = 4096, MIB = 1 << 20, THREADS_MAX = 64 };
 static char buffer[MIB];
 static long count;
 
-static void check(int is_fine, const char *what) {
-    if (!is_fine) {
+static void check(int is_ok, const char *what) {
+    if (!is_ok) {
         perror(what);
         exit(1);
     }
@@ -45,9 +45,9 @@ static void *flush(void *number) {
 static void run(const char *operation, long threads) {
     int file = open_file("large", 0);
     if (strcmp(operation, "flush") == 0) {
-        pthread_t all[THREADS_MAX];
-        for (long one = 0; one < threads; one++) check(pthread_create(&all[one], NULL, flush, (void *)one) == 0, "thread");
-        for (long one = 0; one < threads; one++) pthread_join(all[one], NULL);
+        pthread_t workers[THREADS_MAX];
+        for (long i = 0; i < threads; i++) check(pthread_create(&workers[i], NULL, flush, (void *)i) == 0, "thread");
+        for (long i = 0; i < threads; i++) pthread_join(workers[i], NULL);
     } else if (strcmp(operation, "write") == 0) {
         for (long done = 0; done < count; done++) {
             check(getrandom(buffer, MIB, 0) == MIB && write(file, buffer, MIB) == MIB, "write");
@@ -57,13 +57,13 @@ static void run(const char *operation, long threads) {
         // One sixteenth is random and the rest compresses, so that three copies fit on one disk.
         memset(buffer, 1, MIB);
         for (long done = 0; done < count; done++) {
-            for (int at = 0; at < MIB; at += 16 * BLOCK) check(getrandom(buffer + at, BLOCK, 0) == BLOCK, "getrandom");
+            for (int offset = 0; offset < MIB; offset += 16 * BLOCK) check(getrandom(buffer + offset, BLOCK, 0) == BLOCK, "getrandom");
             check(write(file, buffer, MIB) == MIB, "write");
         }
         check(fsync(file) == 0, "fsync");
     } else {
         for (long done = 0; done < count; done++) {
-            for (off_t at = 0; pread(file, buffer, MIB, at) == MIB;) at += MIB;
+            for (off_t offset = 0; pread(file, buffer, MIB, offset) == MIB;) offset += MIB;
         }
     }
     close(file);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const BUCKET: &str = "geography";
 /// Objects that stay in the bucket, to be listed.
-const KEPT: usize = 20;
+const LISTED_OBJECTS: usize = 20;
 /// The size of a small object, which is stored with its metadata.
 const SMALL_BYTES: usize = 4 << 10;
 /// The size of an object that is stored as a block.
@@ -89,7 +89,7 @@ pub(crate) struct Latencies {
     pub(crate) round_trip: Vec<f64>,
     pub(crate) shard: usize,
     /// The leaders and the nodes that the clients used, as text; one line per combination.
-    pub(crate) scenes: Vec<String>,
+    pub(crate) placements: Vec<String>,
 }
 
 /// Measures each operation `rounds` times from a node in the leader's zone and from one in another
@@ -102,7 +102,7 @@ pub(crate) fn measure(
     let round_trip = echo(zones, rounds)?;
     let mut client = connect(zones, cluster.first()?)?;
     client.expect(&plain("PUT", &format!("/{BUCKET}"), ""), &[200])?;
-    for number in 0..KEPT {
+    for number in 0..LISTED_OBJECTS {
         let body = body_of(SMALL_BYTES, number);
         client.expect(&signed(&format!("/{BUCKET}/kept-{number}"), &body), &[200])?;
     }
@@ -111,7 +111,7 @@ pub(crate) fn measure(
         series: Vec::new(),
         round_trip,
         shard,
-        scenes: Vec::new(),
+        placements: Vec::new(),
     };
     for operation in OPERATIONS {
         let (leader_zone, other_zone) = (Vec::new(), Vec::new());
@@ -140,9 +140,9 @@ pub(crate) fn measure(
             series.leader_zone.extend(leader_zone);
             series.other_zone.extend(other_zone);
         }
-        let scene = describe(cluster, leader, leader_zone, other_zone);
-        if !latencies.scenes.contains(&scene) {
-            latencies.scenes.push(scene);
+        let placement = describe(cluster, leader, leader_zone, other_zone);
+        if !latencies.placements.contains(&placement) {
+            latencies.placements.push(placement);
         }
     }
     Ok(latencies)
@@ -157,7 +157,7 @@ fn choose_nodes<'a>(
     let zone = cluster.all().get(leader).map(|node| node.zone);
     let near = || all().filter(|(_, node)| Some(node.zone) == zone);
     let leader_zone = near()
-        .find(|(at, _)| *at != leader)
+        .find(|(index, _)| *index != leader)
         .or_else(|| near().next());
     let other_zone = all().find(|(_, node)| Some(node.zone) != zone);
     match (leader_zone, other_zone) {
@@ -190,19 +190,19 @@ fn batch(
     let mut clients = [connect(zones, leader_zone)?, connect(zones, other_zone)?];
     // The measurements exclude the setup of connections and leases.
     std::thread::sleep(WARM_UP);
-    for (place, client) in clients.iter_mut().enumerate() {
+    for (index, client) in clients.iter_mut().enumerate() {
         for operation in OPERATIONS {
-            execute(client, operation.kind, &format!("warm-{place}"))?;
+            execute(client, operation.kind, &format!("warm-{index}"))?;
         }
     }
     let mut measured: Vec<[Vec<f64>; 2]> = OPERATIONS.iter().map(|_| [vec![], vec![]]).collect();
     for round in rounds {
-        for (operation, found) in OPERATIONS.iter().zip(&mut measured) {
-            for (place, (client, found)) in clients.iter_mut().zip(found).enumerate() {
-                found.push(execute(
+        for (operation, samples) in OPERATIONS.iter().zip(&mut measured) {
+            for (index, (client, samples)) in clients.iter_mut().zip(samples).enumerate() {
+                samples.push(execute(
                     client,
                     operation.kind,
-                    &format!("{place}-{round}"),
+                    &format!("{index}-{round}"),
                 )?);
             }
         }
@@ -222,7 +222,7 @@ fn execute(client: &mut Connection, kind: Kind, name: &str) -> Result<f64, Error
             let listed = String::from_utf8_lossy(client.body())
                 .matches("<Contents>")
                 .count();
-            if listed != KEPT {
+            if listed != LISTED_OBJECTS {
                 return Err(Error::Response(format!("a listing of {listed} keys")));
             }
             response
@@ -273,11 +273,11 @@ fn shard_of_bucket(cluster: &Cluster<'_>, client: &mut Connection) -> Result<usi
     let applied = || -> Result<Vec<u64>, Error> {
         let shards = cluster.shards()?;
         let count = shards.first().map_or(0, Vec::len);
-        let of = |shard: usize| {
+        let applied_max = |shard: usize| {
             let seen = shards.iter().filter_map(|node| node.get(shard));
-            seen.map(|one| one.applied).max().unwrap_or(0)
+            seen.map(|state| state.applied).max().unwrap_or(0)
         };
-        Ok((0..count).map(of).collect())
+        Ok((0..count).map(applied_max).collect())
     };
     let before = applied()?;
     for _ in 0..TRACER_PUTS {
@@ -289,12 +289,12 @@ fn shard_of_bucket(cluster: &Cluster<'_>, client: &mut Connection) -> Result<usi
         .map(|(after, before)| after - before)
         .collect();
     client.expect(&plain("DELETE", &format!("/{BUCKET}/tracer"), ""), &[204])?;
-    let mut which = (0..growth.len()).filter(|shard| {
+    let mut candidates = (0..growth.len()).filter(|shard| {
         growth
             .get(*shard)
             .is_some_and(|growth| *growth >= TRACER_PUTS)
     });
-    match (which.next(), which.next()) {
+    match (candidates.next(), candidates.next()) {
         (Some(shard), None) => Ok(shard),
         _ => Err(Error::Node(format!(
             "cannot determine the bucket's shard: {growth:?}"
@@ -309,9 +309,11 @@ pub(super) fn connect(zones: &Zones, node: &ClusterNode) -> Result<Connection, E
 
 /// Measures the echo of one byte to another zone over an established connection.
 fn echo(zones: &Zones, times: usize) -> Result<Vec<f64>, Error> {
-    let there = format!("{}:{ECHO_PORT}", address(1));
+    let echo_address = format!("{}:{ECHO_PORT}", address(1));
     let action = || "an echo between zones".to_owned();
-    let listener = zones.within(1, || TcpListener::bind(&there).map_err(Error::io(action())))?;
+    let listener = zones.within(1, || {
+        TcpListener::bind(&echo_address).map_err(Error::io(action()))
+    })?;
     let server = std::thread::spawn(move || -> std::io::Result<()> {
         let (mut stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
@@ -322,7 +324,7 @@ fn echo(zones: &Zones, times: usize) -> Result<Vec<f64>, Error> {
         Ok(())
     });
     let mut stream = zones.within(0, || {
-        TcpStream::connect(&there).map_err(Error::io(action()))
+        TcpStream::connect(&echo_address).map_err(Error::io(action()))
     })?;
     stream.set_nodelay(true).map_err(Error::io(action()))?;
     let mut round_trip = || {
@@ -333,8 +335,8 @@ fn echo(zones: &Zones, times: usize) -> Result<Vec<f64>, Error> {
     };
     let measured: std::io::Result<Vec<f64>> = (0..times).map(|_| round_trip()).collect();
     drop(stream);
-    let ended = server.join();
-    ended
+    let joined = server.join();
+    joined
         .map_err(|_| Error::Node(action()))?
         .and(measured)
         .map_err(Error::io(action()))

@@ -44,8 +44,8 @@ pub(crate) fn markdown(latencies: &Latencies, transfers: &[Transfer], plot: &Pat
         2 * JITTER_MS,
         latencies.shard
     );
-    for scene in &latencies.scenes {
-        let _ = writeln!(out, "- {scene}");
+    for placement in &latencies.placements {
+        let _ = writeln!(out, "- {placement}");
     }
     out.push_str("\n| operation | from | mean ms | min | max | in round trips | goal |\n");
     out.push_str("|---|---|---:|---:|---:|---:|---:|\n");
@@ -110,21 +110,21 @@ fn bandwidth(out: &mut String, transfers: &[Transfer]) {
     );
     out.push_str("| | response after s | all copies sent after s | minimum for one uplink, s | sent MiB | of which needed | packets lost |\n");
     out.push_str("|---|---:|---:|---:|---|---:|---:|\n");
-    for one in transfers {
-        let sent = one.sent.iter().enumerate();
+    for transfer in transfers {
+        let sent = transfer.sent.iter().enumerate();
         let sent: Vec<String> = sent
             .map(|(zone, bytes)| format!("{} {:.1}", zone_name(zone), *bytes as f64 / MIB))
             .collect();
         let _ = writeln!(
             out,
             "| {} | {:.1} | {:.1} | {:.1} | {} | {:.0} | {} |",
-            one.what,
-            one.latency.as_secs_f64(),
-            one.completion.as_secs_f64(),
-            one.ideal().as_secs_f64(),
+            transfer.what,
+            transfer.latency.as_secs_f64(),
+            transfer.completion.as_secs_f64(),
+            transfer.ideal().as_secs_f64(),
             sent.join(", "),
-            one.needed_bytes as f64 / MIB,
-            one.dropped,
+            transfer.needed_bytes as f64 / MIB,
+            transfer.dropped,
         );
     }
 }
@@ -138,15 +138,15 @@ pub(crate) fn json(latencies: &Latencies, transfers: &[Transfer]) -> Value {
             "goal_beside": series.operation.goal_leader_zone, "goal_elsewhere": series.operation.goal_other_zone,
         })
     });
-    let transfers = transfers.iter().map(|one| {
+    let transfers = transfers.iter().map(|transfer| {
         json!({
-            "what": one.what, "answered_s": one.latency.as_secs_f64(), "over_s": one.completion.as_secs_f64(),
-            "ideal_s": one.ideal().as_secs_f64(), "sent_bytes": one.sent, "needed_bytes": one.needed_bytes,
-            "lost_packets": one.dropped,
+            "what": transfer.what, "answered_s": transfer.latency.as_secs_f64(), "over_s": transfer.completion.as_secs_f64(),
+            "ideal_s": transfer.ideal().as_secs_f64(), "sent_bytes": transfer.sent, "needed_bytes": transfer.needed_bytes,
+            "lost_packets": transfer.dropped,
         })
     });
     json!({
-        "round_trip_ms": latencies.round_trip, "shard": latencies.shard, "scenes": latencies.scenes,
+        "round_trip_ms": latencies.round_trip, "shard": latencies.shard, "scenes": latencies.placements,
         "operations": series.collect::<Vec<_>>(), "bandwidth": transfers.collect::<Vec<_>>(),
     })
 }

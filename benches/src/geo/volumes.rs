@@ -114,10 +114,13 @@ fn other_writes(zones: &Zones, cluster: &Cluster<'_>) -> Result<String, Error> {
 
 fn idle_memory(cluster: &Cluster<'_>) -> String {
     std::thread::sleep(SETTLE_TIME);
-    let all = cluster.memory_of_first();
-    let volumes = all.iter().filter(|one| one.name.starts_with("volume-"));
-    let sizes =
-        Vec::from_iter(volumes.map(|one| format!("{} {} KiB", one.name, one.pss_bytes >> 10)));
+    let all = cluster.first_node_memory();
+    let volumes = all
+        .iter()
+        .filter(|process| process.name.starts_with("volume-"));
+    let sizes = Vec::from_iter(
+        volumes.map(|process| format!("{} {} KiB", process.name, process.pss_bytes >> 10)),
+    );
     format!("Idle memory (PSS): {}.", sizes.join(", "))
 }
 
@@ -130,7 +133,7 @@ fn pauses(zones: &Zones, cluster: &mut Cluster<'_>) -> Result<String, Error> {
     zones.set_delay(ROUND_TRIP_MS / 2, 0)?;
     (0..ZONES).try_for_each(|zone| zones.limit_uplink(zone, UPLINK_BITS_PER_S))?;
 
-    let flush_elsewhere = || {
+    let flush_via_other_node = || {
         wait_for("a flush", || {
             request(zones, 1, port, "flush 1 1\n").map(Some)
         })
@@ -139,12 +142,12 @@ fn pauses(zones: &Zones, cluster: &mut Cluster<'_>) -> Result<String, Error> {
     for node in ["n3", "n1"] {
         let begin = Instant::now();
         cluster.run_on_first(&["move", name, node])?;
-        flush_elsewhere()?;
+        flush_via_other_node()?;
         text += &format!("; move to {node}: {:.1} s", begin.elapsed().as_secs_f64());
     }
     let begin = Instant::now();
     cluster.kill_first();
-    flush_elsewhere()?;
+    flush_via_other_node()?;
     Ok(text + &format!("; failover: {:.1} s.", begin.elapsed().as_secs_f64()))
 }
 

@@ -52,11 +52,14 @@ impl Zones {
             return Err(Error::Node(format!("{EMULATOR}: no pipes")));
         };
         let mut output = BufReader::new(output);
-        let homes = read_reply(&mut output)?;
-        let homes = homes.get("homes").and_then(Value::as_array).into_iter();
+        let descriptors = read_reply(&mut output)?;
+        let descriptors = descriptors
+            .get("homes")
+            .and_then(Value::as_array)
+            .into_iter();
         let namespace = |number: &Value| format!("/proc/{}/fd/{number}", emulator.id()).into();
         let zones = Zones {
-            namespaces: homes.flatten().map(namespace).collect(),
+            namespaces: descriptors.flatten().map(namespace).collect(),
             emulator,
             pipes: Mutex::new((input, output)),
         };
@@ -75,13 +78,14 @@ impl Zones {
     /// Sets the delay from zone to zone, and the maximum deviation of each packet from it.
     pub(crate) fn set_delay(&self, delay_ms: u64, jitter_ms: u64) -> Result<(), Error> {
         let count = self.count();
-        let pairs = (0..count).flat_map(|one| (0..count).map(move |other| (one, other)));
+        let pairs =
+            (0..count).flat_map(|source| (0..count).map(move |destination| (source, destination)));
         let delay = json!({
             "delay": (delay_ms - jitter_ms) as f64 / 1_000.0,
             "jitter": (2 * jitter_ms) as f64 / 1_000.0,
         });
         let faults: Vec<Value> = pairs
-            .map(|(one, other)| json!([one, other, delay]))
+            .map(|(source, destination)| json!([source, destination, delay]))
             .collect();
         self.request(&json!({"faults": faults, "seed": SEED}))
             .map(drop)

@@ -139,7 +139,7 @@ fn passes(options: &Options, drivers: &mut [Driver<'_>]) -> Result<(), Error> {
     let sizes: Vec<&Size> = SIZES.iter().filter(is_wanted).collect();
     for pass in 0..options.passes {
         for size in &sizes {
-            one_size(options, drivers, pass, size)?;
+            measure_size(options, drivers, pass, size)?;
         }
     }
     Ok(())
@@ -147,7 +147,7 @@ fn passes(options: &Options, drivers: &mut [Driver<'_>]) -> Result<(), Error> {
 
 /// Puts, gets and deletes the objects of one size. HEAD and listing are measured with the smallest
 /// size only, because they do not depend on the size.
-fn one_size(
+fn measure_size(
     options: &Options,
     drivers: &mut [Driver<'_>],
     pass: usize,

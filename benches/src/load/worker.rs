@@ -3,7 +3,7 @@
 use crate::client::{Connection, Request, Response};
 use crate::error::Error;
 use crate::options::Payload;
-use crate::threads::share;
+use crate::threads::distribute;
 use s3_wire::aws_chunked;
 use s3_wire::checksum::{Algorithm, of};
 use s3_wire::sigv4::PayloadHash;
@@ -48,7 +48,7 @@ pub(super) struct Job<'a> {
 
 /// Runs the operations of a job; each worker takes the next one.
 pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error> {
-    share(job.name, workers, 0..job.count, |worker, number| {
+    distribute(job.name, workers, 0..job.count, |worker, number| {
         worker.execute(job, number)
     })
 }
