@@ -25,8 +25,9 @@ def console_options():
 def fetch(home, path, body=None, **headers):
     """The status and body of a response from the web console."""
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    request = urllib.request.Request(home.ready["console"] + path, body, headers)
     try:
-        response = urllib.request.urlopen(urllib.request.Request(home.ready["console"] + path, body, headers), timeout=60)
+        response = urllib.request.urlopen(request, timeout=60)
     except urllib.error.HTTPError as error:
         response = error
     with response:
