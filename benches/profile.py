@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Breaks down the CPU time of each operation by where it is spent. Needs perf, nm and root.
 
-benches/profile.py BENCHES TROUSSEAU [OPTION OF BENCHES]...
+benches/profile.py BENCHES TROUSSEAU [BENCHES OPTION]...
 
-For the usual operations, or with --objects.
+Supports the default benchmark and --objects.
 """
 
 import re
@@ -37,7 +37,7 @@ def output(*command):
 
 
 def symbolizer(program):
-    """The names of functions by their offsets. perf cannot read the sealed copy that runs."""
+    """Returns a lookup from offset to symbol, because perf cannot read the running sealed copy."""
     code = re.search(r"LOAD +(\S+) (\S+).* R E", output("readelf", "-lW", program))
     shift = int(code[2], 16) - int(code[1], 16)
     symbols = re.findall(r"(?m)^(\w+) [tTW] (.*)", output("nm", "-nC", program))
@@ -89,7 +89,7 @@ def main(benches, program, *options):
         print(report, end="", flush=True)
         costs = parse_costs(report)
         for thread, process, time, stack in samples(f"{directory}/data"):
-            if thread in costs:  # the client's threads have the name of their operation
+            if thread in costs:  # client threads are named after their operation
                 operation, client, last_seen = thread, process, time
             elif operation and process != client and time - last_seen < SETTLE_S:
                 part, function = classify(stack, name_of)

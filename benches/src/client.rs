@@ -1,5 +1,4 @@
-//! A small S3 client: one keep-alive connection, one request at a time, with little CPU time of its
-//! own.
+//! A small S3 client: one keep-alive connection, one request at a time, and little CPU overhead.
 
 use crate::error::Error;
 use crate::node::Target;
@@ -11,7 +10,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The longest wait for data of a response.
+/// The read timeout for responses.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of the response headers in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -33,7 +32,7 @@ pub(crate) struct Request<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Response {
     pub(crate) status: u16,
-    /// From the first byte sent to the last byte received, in nanoseconds, without the signing.
+    /// From the first byte sent to the last byte received, in nanoseconds. Excludes signing.
     pub(crate) elapsed_ns: u64,
 }
 
@@ -51,7 +50,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects.
+    /// Connects to the server and derives the signing key.
     pub(crate) fn open(target: &Target) -> Result<Connection, Error> {
         let stream = connect(target)?;
         let day = today();
@@ -96,7 +95,7 @@ impl Connection {
         Ok(Response { status, elapsed_ns })
     }
 
-    /// Sends a request and fails if the status is none of `statuses`.
+    /// Sends a request and fails unless the status is one of `statuses`.
     pub(crate) fn expect(
         &mut self,
         request: &Request<'_>,
@@ -285,8 +284,8 @@ impl Head {
             .nth(1)
             .and_then(|code| code.parse().ok());
         let status = status.ok_or_else(|| Error::Response(status_line.to_owned()))?;
-        // A response without a length ends with the connection; no S3 server sends one over
-        // keep-alive.
+        // A response without a length would end when the connection closes. No S3 server sends
+        // one on a keep-alive connection.
         let mut head = Head {
             status,
             length: Length::Known(0),
@@ -328,7 +327,7 @@ fn now_s() -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
-/// `YYYYMMDD`
+/// The current date as `YYYYMMDD`.
 fn today() -> String {
     let mut date = amz_date(now_s());
     date.truncate(8);
@@ -341,7 +340,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    /// Answers each request on one connection with the next of `responses`.
+    /// Starts a server that sends `responses` in order on one connection, one per request.
     fn server(responses: Vec<&'static [u8]>) -> Target {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -350,7 +349,7 @@ mod tests {
             for response in responses {
                 let mut request = [0; 4096];
                 assert!(stream.read(&mut request).unwrap() > 0);
-                // In two pieces, so that boundaries fall into different places.
+                // Two writes, so that the read boundaries vary.
                 let (first, second) = response.split_at(response.len() / 2);
                 stream.write_all(first).unwrap();
                 std::thread::sleep(Duration::from_millis(5));

@@ -1,4 +1,4 @@
-//! `--garage`: the node and a peer in alternation, with few and with many connections.
+//! `--garage`: benchmarks the node and Garage alternately, with few and with many connections.
 
 use crate::error::Error;
 use crate::garage::Garage;
@@ -10,18 +10,18 @@ use std::path::Path;
 
 const CONNECTIONS: [usize; 3] = [1, 16, 32];
 
-/// One table, whose cells have the node's value and the peer's.
+/// Returns a table in which each cell has the node's value and Garage's value.
 pub(crate) fn run(options: &Options, node: &Node, program: &Path) -> Result<String, Error> {
     let mut rows = Vec::new();
     let mut memory = String::new();
     for connections in CONNECTIONS {
         let options = Options {
             connections,
-            // A single connection takes long, because it waits for each response.
+            // A single connection is slow, because it waits for each response.
             scale: options.scale * if connections == 1 { 0.2 } else { 1.0 },
             ..options.clone()
         };
-        // A new peer each time, so that its deferred work does not slow the node down.
+        // Start a new Garage each time, so that its deferred work does not slow the node down.
         let garage = Garage::start(program, &options.data)?;
         let [own, peer] = load::run(&options, [node.server(), (&garage.target, garage.pid())])?;
         let pairs = own.cases.iter().zip(&peer.cases);

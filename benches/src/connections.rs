@@ -16,22 +16,21 @@ use std::time::{Duration, Instant};
 
 /// The interval at which a slow connection sends one byte.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
-/// Requests per series on the busy connection. Of several series the best counts, because the
-/// others were delayed by other work on the machine.
+/// Requests per series on the busy connection. Only the best series is reported, to exclude noise
+/// from other work on the machine.
 const REQUESTS: usize = 2000;
 const SERIES: usize = 3;
-/// The wait before a measurement with idle connections; by then a server that frees their memory
-/// has done so.
+/// The delay before measuring with idle connections, so that the server can free their memory.
 const IDLE_WAIT: Duration = Duration::from_secs(15);
-/// The wait with slow connections; shorter, because a server may close them.
+/// The delay before measuring with slow connections; shorter, because a server may close them.
 const SLOW_WAIT: Duration = Duration::from_secs(3);
-/// The size of the object that the busy connection gets.
+/// The size of the object that the busy connection downloads.
 const BYTES: usize = 4 << 10;
 const PATH: &str = "/connections/object";
-/// Descriptors for other purposes than the measured connections.
+/// Descriptors needed in addition to the measured connections.
 const OTHER_FILES: usize = 64;
 
-/// Measures without other connections, then with them.
+/// Measures a baseline, then adds the idle and the slow connections.
 pub(crate) fn run(node: &Node, idle: usize, slow: usize) -> Result<String, Error> {
     let files = (idle + slow + OTHER_FILES) as u64;
     let hard = getrlimit(Resource::RLIMIT_NOFILE).map_or(files, |(_, hard)| hard.max(files));

@@ -1,6 +1,6 @@
 //! The errors of a measurement.
 
-/// Every error ends the run: measurements of a server that fails are worthless.
+/// Every error ends the run: measurements of a failing server are meaningless.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// A system call failed: the action, and the error.
@@ -18,7 +18,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// For `map_err` on I/O errors.
+    /// Returns a `map_err` closure that adds `action` to an I/O error.
     pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Error {
         let action = action.into();
         move |error| Error::Io(action, error)

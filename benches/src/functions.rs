@@ -1,4 +1,5 @@
-//! `--functions`: one small program (`probe.c`) as a function, as an installed server, and alone.
+//! `--functions`: one small program (`probe.c`) as a function, as an installed server, and
+//! standalone.
 
 use crate::client::{Connection, Request};
 use crate::error::Error;
@@ -15,15 +16,15 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 const FUNCTIONS: usize = 1_000;
-/// More functions than one bucket may run at a time, so calling them in turn makes each call a cold
-/// start.
+/// More functions than one bucket may run at a time, so calling them round-robin makes each call a
+/// cold start.
 const ROTATION: usize = 12;
-/// Longer than the node caches a function.
+/// A delay longer than the node's function cache lifetime.
 const CACHE_DELAY: Duration = Duration::from_millis(1_100);
 const STARTS: usize = 300;
 const ROUNDS: usize = 7;
 const CLIENTS: usize = 8;
-/// The function that misbehaves has a time limit of a second, and has ended after this pause.
+/// A pause that lets the misbehaving function exit. Its time limit is one second.
 const SETTLE_DELAY: Duration = Duration::from_millis(300);
 
 pub(crate) fn run(node: &Node, nodes: u16) -> Result<String, Error> {
@@ -117,7 +118,7 @@ fn measure(node: &Node, nodes: u16, probe: &Path, standalone: &str) -> Result<Ve
     Ok(rows)
 }
 
-/// Deploys many functions, and compares processes and memory before and afterwards.
+/// Deploys many functions, and compares processes and memory before and after.
 fn idle(node: &Node, program: &[u8]) -> Result<String, Error> {
     let state = || {
         let all = process_tree::memory(node.root_pid().unwrap_or_default());
@@ -148,7 +149,7 @@ fn idle(node: &Node, program: &[u8]) -> Result<String, Error> {
     ))
 }
 
-/// Rounds with and without a function that misbehaves, in turn.
+/// Measures latency with and without a misbehaving function, in alternating rounds.
 fn noisy_neighbour(web: &str, fault: &str) -> Result<String, Error> {
     let (mut baseline, mut disturbed) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
@@ -181,7 +182,7 @@ fn request(address: &str, path: &str) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Nanoseconds from before the connection to the first byte of a successful response.
+/// The time to first byte of a successful response in nanoseconds, including connection setup.
 fn first_byte(address: &str, path: &str) -> Result<u64, Error> {
     let (begin, mut rest) = (Instant::now(), String::new());
     let elapsed = request(address, path).and_then(|mut stream| {
@@ -223,7 +224,7 @@ fn rate(address: &str) -> Result<f64, Error> {
     Ok(count? as f64 / begin.elapsed().as_secs_f64())
 }
 
-/// Rounds with each of two servers, in turn.
+/// Measures two servers in alternating rounds.
 fn alternate(servers: [(&str, &str); 2]) -> Result<Vec<String>, Error> {
     let mut rows = servers.map(|server| (server, Vec::new(), Vec::new()));
     for _ in 0..3 * ROUNDS {
@@ -239,7 +240,7 @@ fn alternate(servers: [(&str, &str); 2]) -> Result<Vec<String>, Error> {
     Ok(rows.map(row).into())
 }
 
-/// MiB per second.
+/// The download rate in MiB per second.
 fn throughput(address: &str) -> std::io::Result<f64> {
     let (begin, stream) = (Instant::now(), request(address, "/?large")?);
     let mut stream = std::io::BufReader::with_capacity(1 << 20, stream);

@@ -1,4 +1,4 @@
-//! One node of Garage, with its defaults, as a peer to compare with.
+//! A single Garage node with default settings, for comparison.
 
 use crate::error::Error;
 use crate::node::{Target, free_address, terminate};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Attempts to reach a starting server, 100 ms apart.
+/// The maximum number of attempts, 100 ms apart, to reach the server during startup.
 const ATTEMPTS_MAX: usize = 100;
 
 /// A running server. Its directory is removed when it is dropped.

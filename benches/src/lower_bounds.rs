@@ -1,6 +1,6 @@
 //! Lower bounds for any server, measured in the same run as the node: the hashes and a synced write
-//! of a PUT, nginx with the same bytes as static files for a GET, and a signed request without
-//! effect. nginx sends one file again and again, so the node is also measured with one object.
+//! of a PUT, nginx with the same bytes as static files for a GET, and a signed no-op request.
+//! nginx sends the same file repeatedly, so the node is also measured with one object.
 
 use crate::client::{Connection, Request};
 use crate::error::Error;
@@ -23,14 +23,14 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Names, sizes and repetitions; the names are those of the main report.
+/// Name, size and repetitions of each case. The names match the main report.
 const SIZES: [(&str, usize, usize); 4] = [
     ("4KiB", 4 << 10, 4000),
     ("64KiB", 64 << 10, 2000),
     ("1MiB", 1 << 20, 300),
     ("16MiB", 16 << 20, 24),
 ];
-/// The number of signed requests without effect.
+/// The number of signed no-op requests.
 const EMPTY_REQUESTS: usize = 8000;
 const BUCKET: &str = "/lower-bounds";
 
@@ -56,7 +56,7 @@ pub(crate) fn run(options: &Options, node: &Node) -> Result<String, Error> {
     ))
 }
 
-/// The table of the bounds. What is compared is measured in turns; the cells are medians.
+/// Returns the table of lower bounds. The columns are measured alternately; the cells are medians.
 fn bounds(options: &Options, node: &Node, directory: &Path) -> Result<String, Error> {
     for (name, bytes, _) in SIZES {
         fs::write(directory.join(name), vec![0x5a; bytes]).map_err(Error::io(name))?;
@@ -147,7 +147,7 @@ fn thread_cpu() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
-/// CPU time of the processes below `root` per request, for `count` equal requests on several
+/// CPU time of the processes below `root` per request, for `count` identical requests on several
 /// connections.
 fn cpu_us_per_request(
     target: &Target,

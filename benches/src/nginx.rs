@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The longest time until nginx accepts connections.
+/// The timeout for nginx to start accepting connections.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running nginx with one worker per core; stopped when dropped.
@@ -19,8 +19,8 @@ pub(crate) struct Nginx {
 }
 
 impl Nginx {
-    /// Starts nginx with `directory` as its root and for its own files, with TLS if there is a
-    /// certificate; `None` if it is not installed.
+    /// Starts nginx with `directory` as its document root and working directory, with TLS if there
+    /// is a certificate. Returns `None` if nginx is not installed.
     pub(crate) fn start(
         directory: &Path,
         certificate: Option<&Certificate>,
@@ -81,7 +81,7 @@ impl Nginx {
         let begin = Instant::now();
         while Connection::open(&nginx.target).is_err() {
             if begin.elapsed() > TIMEOUT {
-                return Err(Error::Node("nginx accepts no connections".to_owned()));
+                return Err(Error::Node("timed out waiting for nginx".to_owned()));
             }
             std::thread::sleep(Duration::from_millis(20));
         }

@@ -15,10 +15,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// The longest time from start to the ready line, and from SIGTERM to the exit.
+/// The timeout for startup (until the ready line) and for shutdown after SIGTERM.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The host name of the site of `--visitors`.
+/// The host name of the website for `--visitors`.
 pub(crate) const SITE: &str = "visited.web.localhost";
 
 /// The server's address and the credentials.
@@ -31,7 +31,7 @@ pub(crate) struct Target {
     pub(crate) region: String,
 }
 
-/// A node and what must be cleaned up after it.
+/// The node under test. Dropping it stops the node, if this run started it.
 pub(crate) struct Node {
     target: Target,
     root_pid: Option<i32>,
@@ -73,7 +73,7 @@ impl Node {
         &self.target
     }
 
-    /// The node's first process, if known.
+    /// The PID of the node's root process, if known.
     pub(crate) fn root_pid(&self) -> Option<i32> {
         self.root_pid
     }
@@ -82,17 +82,17 @@ impl Node {
         (&self.target, self.root_pid)
     }
 
-    /// The address of web sites; only with `--visitors` and `--functions`.
+    /// The website address; only with `--visitors` and `--functions`.
     pub(crate) fn web(&self) -> Option<&str> {
         self.process.as_ref()?.web.as_deref()
     }
 
-    /// The address with TLS, and the certificate of the site [`SITE`]; only with `--tls`.
+    /// The HTTPS address, and the certificate of the site [`SITE`]; only with `--tls`.
     pub(crate) fn https(&self) -> Option<&(String, Certificate)> {
         self.process.as_ref()?.https.as_ref()
     }
 
-    /// Runs a command of the operator, and returns its output.
+    /// Runs an operator command, and returns its output.
     pub(crate) fn command(&self, args: &[&str]) -> Result<String, Error> {
         let process = self
             .process
@@ -257,9 +257,8 @@ fn web_options<'a>(web: Option<&'a str>, https: Option<&'a (String, Certificate)
     args
 }
 
-/// Starts a node on `directory`. `command` is the program without arguments; `extra_args` are the
-/// arguments in addition to the data directory and the S3 address. The log is written to
-/// `directory`, too.
+/// Starts a node on `directory`. `command` is the program without arguments; `extra_args` follow
+/// the data directory and the S3 address. The log is also written to `directory`.
 pub(crate) fn spawn<'a>(
     mut command: Command,
     directory: &Path,
@@ -333,6 +332,7 @@ pub(crate) fn first_line(child: &mut Child) -> Result<String, Error> {
     }
 }
 
+/// Parses the ready line:
 /// `{"ready":true,"s3":"http://…","access_key":"…","secret_key":"…","region":"…"}`
 pub(crate) fn parse_ready(line: &str) -> Result<Target, Error> {
     let malformed = || Error::Node(format!("malformed ready line: {line}"));

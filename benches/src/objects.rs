@@ -1,5 +1,5 @@
-//! Many small objects in one bucket: the cost of each, the speed of listing, and what grows with
-//! their number.
+//! Many small objects in one bucket: the cost per object, the listing speed, and how resource use
+//! grows with the number of objects.
 
 use crate::client::Connection;
 use crate::error::Error;
@@ -18,12 +18,12 @@ use std::time::{Duration, Instant};
 const BYTES: usize = 128;
 /// Keys per page of a listing.
 const PAGE_KEYS: usize = 1000;
-/// The time for background work of the PUTs before anything else is measured.
+/// A delay that lets the background work from the PUTs finish before the next measurement.
 const SETTLE_DELAY: Duration = Duration::from_secs(3);
 const BUCKET: &str = "/many-objects";
 /// Connections for the PUTs that are not measured.
 const PREFILL_CONNECTIONS: usize = 128;
-/// The nodes take turns this many times, because the speed of a machine drifts.
+/// The nodes alternate for this many rounds, because the machine's speed drifts.
 const ROUNDS: usize = 10;
 
 /// A node with its bucket.
@@ -32,7 +32,7 @@ struct Instance<'a> {
     /// The number of objects in the middle of the measurement.
     objects: usize,
     stored: usize,
-    /// Of the measured PUTs.
+    /// Total duration of the measured PUTs.
     elapsed: Duration,
 }
 
@@ -49,8 +49,8 @@ struct Row {
     idle_pss: u64,
 }
 
-/// Compares `node` with `count` objects to a second node with a tenth of them. Each gets as many
-/// measured PUTs as that tenth: half of them before it has its number, and half after.
+/// Compares `node` with `count` objects to a second node with a tenth of them. Each node gets
+/// `count / 10` measured PUTs: half before it reaches its target object count, and half after.
 pub(crate) fn run(options: &Options, node: &mut Node, count: usize) -> Result<String, Error> {
     let mut second = Node::start_or_attach(options)?;
     let rows = compare(options, [(&mut second, count / 10), (node, count)]);
@@ -100,8 +100,8 @@ impl Instance<'_> {
         self.node.root_pid().unwrap_or(0)
     }
 
-    /// Puts further objects in random order of their keys, and returns how long that took. Then
-    /// waits for the merges that they cause. `name` is that of the threads.
+    /// Uploads more objects in random key order, and returns how long that took. Then
+    /// waits for the resulting compactions. `name` is the thread name.
     fn put(&mut self, name: &str, connections: usize, count: usize) -> Result<Duration, Error> {
         let numbers = self.stored..self.stored + count;
         self.stored = numbers.end;
@@ -118,7 +118,7 @@ impl Instance<'_> {
         Ok(elapsed)
     }
 
-    /// Measures all but the PUTs, of which `puts` have cost `cpu_us`.
+    /// Takes the remaining measurements. `cpu_us` is the CPU time of the `puts` measured PUTs.
     fn row(&mut self, puts: usize, cpu_us: f64) -> Result<Row, Error> {
         let node_pss = totals(&process_tree::memory(self.root())).1;
         let (before, begin) = (process_tree::usage(self.root()), Instant::now());

@@ -4,7 +4,7 @@ use clap::{ArgAction, ArgGroup, Parser, ValueEnum};
 use std::num::ParseIntError;
 use std::path::PathBuf;
 
-/// The options that exclude each other. `--attach` supports only the default measurement.
+/// The mutually exclusive options. `--attach` supports only the default measurement.
 const MODES: [&str; 8] = [
     "attach",
     "objects",
@@ -35,7 +35,7 @@ pub(crate) struct Options {
         requires = "secret_key"
     )]
     pub(crate) attach: Option<String>,
-    /// With --attach: the server's first process; CPU time and memory include its descendants
+    /// With --attach: the server's main PID; CPU time and memory include its descendants
     #[arg(long)]
     pub(crate) pid: Option<i32>,
     /// With --attach: the access key
@@ -77,7 +77,8 @@ pub(crate) struct Options {
     /// Measure latency and memory with N idle keep-alive connections
     #[arg(long, value_name = "N")]
     pub(crate) idle: Option<usize>,
-    /// Measure them with N connections that send one byte of a request every five seconds
+    /// Measure latency and memory with N connections that send one byte of a request every five
+    /// seconds
     #[arg(long, value_name = "N", conflicts_with_all = modes_except("idle"))]
     pub(crate) slow: Option<usize>,
     /// Measure `web` and nginx (if installed) with N concurrent visitors, each of which fetches the
@@ -93,7 +94,7 @@ pub(crate) struct Options {
     #[arg(conflicts_with_all = modes_except("visitors"))]
     pub(crate) sites: Option<usize>,
     /// Also measure lower bounds: hashes and a synced write, nginx (if installed) with the same
-    /// bytes as files, and a signed request without effect
+    /// bytes as files, and a signed no-op request
     #[arg(long)]
     pub(crate) floors: bool,
     /// With --floors: compare with this Garage binary, with 1, 16 and 32 connections
@@ -107,8 +108,8 @@ pub(crate) struct Options {
     /// With --geo: write the plot to FILE
     #[arg(long, value_name = "FILE", default_value = "geo.svg")]
     pub(crate) plot: PathBuf,
-    /// Measure a replicated volume beside a local disk, in three zones that are 20 ms apart; needs root,
-    /// cc and tar
+    /// Compare a replicated volume with a local disk, in three zones that are 20 ms apart; needs
+    /// root, cc and tar
     #[arg(long, conflicts_with = "json")]
     pub(crate) volumes: bool,
     /// Measure cold starts, rate, memory and isolation of functions, and the connections of an

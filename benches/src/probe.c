@@ -1,5 +1,5 @@
-// A program for measurements and tests. It answers at descriptor 3 as a function, or at the port of
-// its argument. The query of a request chooses what it does.
+// An HTTP server for benchmarks and tests. It listens on descriptor 3 as a function, or on the port
+// given as its argument. The query string selects its behaviour.
 
 #include <errno.h>
 #include <fcntl.h>
@@ -13,7 +13,7 @@
 
 static char request[1 << 20], buffer[1 << 20];
 
-// Reads one message of HTTP into `to`, and returns its body.
+// Reads one HTTP message into `to`, and returns its body.
 static char *receive(int from, char *to) {
     for (long length = 0, count; (count = read(from, to + length, sizeof request - 1 - length)) > 0;) {
         to[length += count] = 0;

@@ -15,9 +15,9 @@ const TICK_NS: u64 = 10_000_000;
 pub(crate) struct Usage {
     /// The process name, which is its role.
     pub(crate) name: String,
-    /// CPU time of all threads, including ended ones.
+    /// CPU time of all threads, including exited ones.
     pub(crate) cpu_ns: u64,
-    /// CPU time of ended children that the process has waited for, in whole ticks.
+    /// CPU time of the children that the process has reaped, in whole ticks.
     pub(crate) reaped_cpu_ns: u64,
     /// Bytes written to storage.
     pub(crate) written_bytes: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Memory {
 
 /// The usage of a process and all of its descendants, by process ID.
 ///
-/// The CPU time of a process that ends between two samples is then in its parent's `reaped_cpu_ns`.
+/// The CPU time of a process that exits between two samples moves to its parent's `reaped_cpu_ns`.
 pub(crate) fn usage(root: i32) -> BTreeMap<i32, Usage> {
     members(root)
         .into_iter()
@@ -54,7 +54,7 @@ pub(crate) fn memory(root: i32) -> Vec<Memory> {
     list
 }
 
-/// The used fields of /proc/PID/stat.
+/// The relevant fields of /proc/PID/stat.
 struct Stat {
     name: String,
     parent: i32,

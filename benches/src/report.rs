@@ -60,7 +60,7 @@ fn cpu_us_per_mib(case: &Case) -> Option<f64> {
         .map(|cpu| cpu / size)
 }
 
-/// The machine's description, because figures of different machines are not comparable.
+/// Describes the machine, because results from different machines are not comparable.
 pub(crate) fn machine() -> String {
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn medians_and_quantiles_are_of_sorted_values() {
+    fn medians_and_quantiles_are_computed() {
         assert_eq!(median(&[3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(&[4.0, 1.0]), Some(2.5));
         assert_eq!(median(&[]), None);

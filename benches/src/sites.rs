@@ -1,4 +1,4 @@
-//! A node with few and with many sites: its start, its handshakes and its memory.
+//! Startup time, TLS handshakes and memory of a node with few and with many sites.
 
 use crate::error::Error;
 use crate::load::cpu_us_since;
@@ -16,7 +16,7 @@ const INITIAL_SITES: usize = 10;
 /// The number of certificates that fit into one command.
 const SITES_PER_COMMAND: usize = 10;
 const HANDSHAKES: usize = 10_000;
-/// The fastest start counts.
+/// The number of restarts; the fastest one is reported.
 const STARTS: usize = 3;
 
 /// Adds the sites in two steps, and measures after each. Returns the report.
@@ -60,7 +60,7 @@ pub(crate) fn run(
             start = start.min(node.restart()?);
         }
         let root = node.root_pid().unwrap_or(0);
-        // A prime, so that every site has its turn before one has a second.
+        // A prime stride, so that every site is visited before any is repeated.
         let measured = handshakes(&address, root, &|number| host(number * 7_919 % new.end))?;
         let bytes: u64 = process_tree::memory(root)
             .iter()

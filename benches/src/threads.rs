@@ -25,7 +25,8 @@ pub(crate) fn run_in_threads<T: Send>(
     })
 }
 
-/// Calls `work` once for each of `numbers`. Each client has a thread, and takes the next number.
+/// Calls `work` once for each of `numbers`. Each client runs in its own thread, and takes the next
+/// unprocessed number.
 pub(crate) fn distribute<C: Send>(
     name: &str,
     clients: impl IntoIterator<Item = C>,

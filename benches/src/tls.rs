@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A certificate in files, and the client that trusts it.
+/// The files of a certificate, and a client configuration that trusts it.
 #[derive(Clone)]
 pub(crate) struct Certificate {
     pub(crate) chain: PathBuf,
@@ -48,7 +48,7 @@ impl Certificate {
         Ok(certificate)
     }
 
-    /// Another certificate that the client accepts, and its key, in PEM.
+    /// Issues a certificate that the client trusts. Returns it and its key in PEM format.
     pub(crate) fn issue(&self, host: &str) -> Result<[String; 2], Error> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new([host.to_owned()])?;
@@ -57,7 +57,7 @@ impl Certificate {
         Ok([certificate.pem(), key.serialize_pem()])
     }
 
-    /// Begins TLS with `host` on a connection. The handshake follows with the first bytes.
+    /// Wraps a connection in TLS for `host`. The handshake runs on the first read or write.
     pub(crate) fn connect(&self, host: &str, tcp: TcpStream) -> Result<Stream, Error> {
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|error| Error::Node(format!("{host}: {error}")))?;

@@ -35,25 +35,25 @@ const FILES: [(&str, &str, usize); 8] = [
     ("font.woff2", "font/woff2", 60),
 ];
 const BUCKET: &str = "visited";
-/// The longest wait until the node uses the certificate.
+/// The timeout for the node to start serving the certificate.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Visits per round.
 const VISITS: usize = 1000;
-/// Rounds per server. The best one counts, because the others were delayed by other work on the
+/// Rounds per server. Only the best one is reported, to exclude noise from other work on the
 /// machine.
 const ROUNDS: usize = 5;
-/// The longest wait for data of a response.
+/// The read timeout for responses.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of bytes per read from a socket.
 const READ_BYTES_MAX: usize = 256 << 10;
 
-/// A server of the page.
+/// A server under test.
 struct Server {
     name: &'static str,
     address: String,
     /// The `Host` header.
     host: String,
-    /// Its first process.
+    /// The PID of its root process.
     root: i32,
     certificate: Option<Certificate>,
 }
@@ -99,7 +99,7 @@ pub(crate) fn run(options: &Options, node: &mut Node, visitors: usize) -> Result
                 certificate,
             };
             let begin = Instant::now();
-            // Until then, it has a certificate from its own CA.
+            // The node serves a certificate from its own CA until it has loaded ours.
             while check(&ours).is_err() && begin.elapsed() < CERTIFICATE_TIMEOUT {
                 std::thread::sleep(Duration::from_millis(500));
             }
@@ -197,7 +197,7 @@ fn check(server: &Server) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs concurrent visitors until all visits of a round are made.
+/// Runs concurrent visitors until all visits of a round are complete.
 fn round(server: &Server, visitors: usize) -> Result<Round, Error> {
     let next = AtomicUsize::new(0);
     let before = process_tree::usage(server.root);
@@ -261,7 +261,7 @@ impl<'a> Visitor<'a> {
         })
     }
 
-    /// Fetches one file; the kernel discards the content unless it is wanted.
+    /// Fetches one file into `output`, or discards its content if `output` is `None`.
     fn fetch(&mut self, number: usize, output: Option<&mut Vec<u8>>) -> Result<(), Error> {
         let (name, _, kib) = FILES.get(number).copied().unwrap_or_default();
         let path = if number == 0 { "" } else { name };
@@ -279,7 +279,7 @@ impl<'a> Visitor<'a> {
             if let Some(at) = head.windows(4).position(|window| window == b"\r\n\r\n") {
                 break at + 4;
             }
-            // Reads little at a time: body bytes that arrive with the headers are copied, all
+            // Small reads: body bytes that arrive with the headers are copied, all
             // others are discarded.
             let space = self
                 .buffer
@@ -314,7 +314,7 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Discards received bytes, those of plain connections in the kernel with `MSG_TRUNC` (tcp(7)).
+    /// Discards `left` received bytes. Without TLS, the kernel drops them (`MSG_TRUNC`, tcp(7)).
     fn discard(&mut self, mut left: usize) -> Result<(), Error> {
         while left > 0 {
             let space = self.buffer.get_mut(..left.min(READ_BYTES_MAX));

@@ -14,26 +14,26 @@ pub(crate) const BYTES: usize = 64 << 20;
 /// Copies that leave the zone of the PUT: there are three, and one stays.
 pub(crate) const COPIES_SENT: usize = 2;
 const BUCKET: &str = "bandwidth";
-/// A transfer has ended when all zones together send fewer bytes than this …
+/// A transfer is complete when all zones together send fewer bytes than this within [`QUIET`].
 const QUIET_BYTES: u64 = 200_000;
-/// … in this time.
+/// The sampling interval for [`QUIET_BYTES`].
 const QUIET: Duration = Duration::from_secs(1);
 /// How long the copies may take after the response.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(180);
-/// The time in which a new node connects to the cluster.
+/// The time allowed for a new node to connect to the cluster.
 const JOIN_WAIT: Duration = Duration::from_secs(5);
 
 /// One transfer.
 pub(crate) struct Transfer {
     pub(crate) what: String,
-    /// Until the client had the response.
+    /// The time until the client received the response.
     pub(crate) latency: Duration,
-    /// Until all copies were sent, approximately.
+    /// The approximate time until all copies were sent.
     pub(crate) completion: Duration,
     /// Bytes sent by each zone.
     pub(crate) sent: Vec<u64>,
     pub(crate) dropped: u64,
-    /// The bytes that the uplinks must carry at least.
+    /// The minimum number of bytes that the uplinks must carry.
     pub(crate) needed_bytes: u64,
 }
 

@@ -10,18 +10,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-/// The longest duration of one step of the cluster's setup.
+/// The timeout for each step of the cluster's setup.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The interval between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The ports of the first node; the next ones follow.
+/// The ports of the first node; the other nodes use consecutive ports.
 const S3_PORT: u16 = 4500;
 const MESH_PORT: u16 = 4600;
 
 /// One node.
 pub(crate) struct ClusterNode {
     pub(crate) name: String,
-    /// Counted from 0.
+    /// The zero-based zone index.
     pub(crate) zone: usize,
     pub(crate) target: Target,
     child: Child,
@@ -94,7 +94,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Adds a node with an invitation of the first one; `capacity` as `--capacity` takes it.
+    /// Adds a node with an invitation from the first node. `capacity` is passed to `--capacity`.
     pub(crate) fn add(&mut self, zone: usize, capacity: Option<&str>) -> Result<(), Error> {
         let name = format!("n{}", self.all.len() + 1);
         let ip = address(zone);

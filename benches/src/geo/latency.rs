@@ -11,7 +11,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 const BUCKET: &str = "geography";
-/// Objects that stay in the bucket, to be listed.
+/// The number of objects that stay in the bucket for the listing benchmark.
 const LISTED_OBJECTS: usize = 20;
 /// The size of a small object, which is stored with its metadata.
 const SMALL_BYTES: usize = 4 << 10;
@@ -21,9 +21,9 @@ const BLOCK_BYTES: usize = 256 << 10;
 const BATCH: usize = 10;
 /// The run fails after this many invalid batches.
 const INVALID_MAX: usize = 20;
-/// PUTs that show which shard stores the bucket.
+/// The number of PUTs used to identify the bucket's shard.
 const TRACER_PUTS: u64 = 60;
-/// The time after which connections and leases are established.
+/// The time allowed for establishing connections and leases.
 const WARM_UP: Duration = Duration::from_secs(5);
 /// The port of the echo server that measures the round trip.
 const ECHO_PORT: u16 = 4520;
@@ -59,7 +59,7 @@ const fn operation(name: &'static str, goal: Option<(u32, u32)>, kind: Kind) -> 
     }
 }
 
-/// The order matters: each operation uses what the previous ones have left.
+/// The order matters: each operation depends on the state that the previous ones leave.
 const OPERATIONS: &[Operation] = &[
     operation("ListBuckets", Some((0, 0)), Kind::ListBuckets),
     operation("ListObjects", Some((0, 2)), Kind::ListObjects),
@@ -85,7 +85,7 @@ pub(crate) struct Series {
 /// The measurements of all operations and of the round trip.
 pub(crate) struct Latencies {
     pub(crate) series: Vec<Series>,
-    /// The echo of one byte to another zone, in milliseconds.
+    /// The round-trip times of a one-byte echo between zones, in milliseconds.
     pub(crate) round_trip: Vec<f64>,
     pub(crate) shard: usize,
     /// The leaders and the nodes that the clients used, as text; one line per combination.
@@ -180,7 +180,7 @@ fn describe(
     )
 }
 
-/// Measures each operation in turn from both nodes.
+/// Measures each operation from both nodes alternately.
 fn batch(
     zones: &Zones,
     nodes: [&ClusterNode; 2],

@@ -1,4 +1,4 @@
-//! The plot: for each operation and position of the client, a bar for the mean and a line from
+//! The plot: for each operation and client location, a bar for the mean and a line from
 //! minimum to maximum.
 
 use super::latency::Latencies;
@@ -58,7 +58,7 @@ pub(crate) fn svg(latencies: &Latencies) -> String {
     out
 }
 
-/// Draws a line at each round trip.
+/// Draws a grid line at each multiple of the round-trip time.
 fn grid(out: &mut String, longest: f64, scale: f64, bottom: f64) {
     let mut trips = 0.0;
     while trips * ROUND_TRIP_MS <= longest {

@@ -20,7 +20,7 @@ pub(super) struct Spread {
     pub(super) max: f64,
 }
 
-/// `None` without values.
+/// Returns `None` if `values` is empty.
 pub(super) fn spread(values: &[f64]) -> Option<Spread> {
     let min = values.iter().copied().reduce(f64::min)?;
     let max = values.iter().copied().reduce(f64::max)?;

@@ -21,7 +21,7 @@ const WRITTEN_MIB: u32 = 64;
 const READ_PASSES: u32 = 20;
 const FILLED_MIB: u32 = 10 << 10;
 
-/// The time in which the shard's leader moves to the writer, and in which an idle volume frees its
+/// The time allowed for shard leadership to move to the writer, or for an idle volume to free its
 /// memory.
 const SETTLE_TIME: Duration = Duration::from_secs(25);
 
@@ -124,7 +124,8 @@ fn idle_memory(cluster: &Cluster<'_>) -> String {
     format!("Idle memory (PSS): {}.", sizes.join(", "))
 }
 
-/// The time until the next flush through another node, after moves and after a power cut.
+/// Measures downtime after moves and after a crash: the time until a flush through a different node
+/// succeeds.
 fn pauses(zones: &Zones, cluster: &mut Cluster<'_>) -> Result<String, Error> {
     let [_, (name, _, port), _] = SERVERS;
     zones.set_delay(0, 0)?;

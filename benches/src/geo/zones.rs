@@ -1,5 +1,5 @@
-//! Zones as network namespaces, and the slow network between them. The emulator of the tests makes
-//! both: `qemu-tests/harness/wires.py`.
+//! Zones as network namespaces, and the slow network between them. The tests' network emulator
+//! creates both: `qemu-tests/harness/wires.py`.
 
 use crate::error::Error;
 use nix::sched::{CloneFlags, setns};
@@ -22,7 +22,7 @@ const EMULATOR: &str = concat!(
     "/../qemu-tests/harness/wires.py"
 );
 
-/// The zones. They disappear with the emulator's process.
+/// The zones. They are removed when the emulator exits.
 pub(crate) struct Zones {
     emulator: Child,
     pipes: Mutex<(ChildStdin, BufReader<ChildStdout>)>,
@@ -30,9 +30,9 @@ pub(crate) struct Zones {
     namespaces: Vec<PathBuf>,
 }
 
-/// What the zones have sent to each other so far.
+/// Cumulative traffic between the zones.
 pub(crate) struct Traffic {
-    /// Bytes of each zone, including IP headers.
+    /// Bytes sent by each zone, including IP headers.
     pub(crate) sent: Vec<u64>,
     /// Packets dropped because the queue before a limited uplink was full.
     pub(crate) dropped: u64,
@@ -115,7 +115,7 @@ impl Zones {
             .map(drop)
     }
 
-    /// What the zones have sent so far.
+    /// Returns the traffic counters.
     pub(crate) fn traffic(&self) -> Result<Traffic, Error> {
         let response = self.request(&json!({"traffic": true}))?;
         let sent = response.get("sent").and_then(Value::as_array).into_iter();
@@ -125,7 +125,7 @@ impl Zones {
         })
     }
 
-    /// Sends a command to the emulator and returns its answer.
+    /// Sends a command to the emulator and returns its reply.
     fn request(&self, request: &Value) -> Result<Value, Error> {
         let mut pipes = self
             .pipes
@@ -190,7 +190,7 @@ fn read_reply(output: &mut impl BufRead) -> Result<Value, Error> {
     }
 }
 
-/// The address of a zone (counted from 0) for the other zones, as `mesh_address` in the emulator.
+/// The address at which other zones reach a zone (zero-based); `mesh_address` in the emulator.
 pub(crate) fn address(zone: usize) -> String {
     format!("198.18.0.{}", zone + 1)
 }

@@ -1,5 +1,5 @@
-//! The main measurements: the operations, their number and order, and the CPU time, memory and
-//! latency around them.
+//! The main measurements: the operations, their number and order, and their CPU time, memory and
+//! latency.
 
 pub(crate) mod worker;
 
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use worker::{Job, LIST_KEYS, Operation, Worker, plain, run_job};
 
-/// The wait before a case begins or memory is measured. The node's background work in that time (a
+/// The delay before a case begins or memory is measured. The node's background work in that time (a
 /// flush, a compaction) is attributed to the previous case.
 const SETTLE_DELAY: Duration = Duration::from_millis(300);
 /// How long an idle node is observed.
@@ -59,7 +59,7 @@ pub(crate) const SIZES: [Size; 4] = [
 /// The measurements of one operation over all passes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Case {
-    /// `put 4KiB`
+    /// The case name, such as `put 4KiB`.
     pub(crate) name: String,
     /// The object's size; zero for operations without a body.
     pub(crate) bytes: usize,
@@ -68,13 +68,13 @@ pub(crate) struct Case {
     /// CPU time of the whole node per operation, one value per pass. Empty if the process ID is
     /// unknown.
     pub(crate) cpu_us: Vec<f64>,
-    /// The same per process name, summed over the passes.
+    /// CPU time per operation by process name, summed over the passes.
     pub(crate) cpu_us_by_process: BTreeMap<String, f64>,
     /// Bytes written to storage per operation, one value per pass.
     pub(crate) written_bytes: Vec<f64>,
     /// Operations per second, one value per pass.
     pub(crate) rate: Vec<f64>,
-    /// Of all passes, sorted.
+    /// The latencies of all passes, sorted.
     pub(crate) latency_ns: Vec<u64>,
 }
 
@@ -82,19 +82,19 @@ pub(crate) struct Case {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Measurements {
     pub(crate) cases: Vec<Case>,
-    /// Before the first request.
+    /// Memory use before the first request.
     pub(crate) memory_idle: Vec<Memory>,
-    /// After the last pass and a wait.
+    /// Memory use a few seconds after the last pass.
     pub(crate) memory_after: Vec<Memory>,
     /// CPU time of the idle node, microseconds per second.
     pub(crate) idle_cpu_us_per_s: Option<f64>,
 }
 
-/// A server, and its first process if that is known.
+/// A server, and the PID of its root process if known.
 pub(crate) type Server<'a> = (&'a Target, Option<i32>);
 
-/// Runs all operations and measures. Several servers take turns at each case, because the speed of
-/// a machine drifts.
+/// Runs and measures all operations. Multiple servers alternate for each case, because the
+/// machine's speed drifts.
 pub(crate) fn run<const N: usize>(
     options: &Options,
     servers: [Server<'_>; N],
@@ -338,7 +338,7 @@ pub(crate) fn difference(
             *by_process.entry("(ended)".to_owned()).or_default() += reaped_ns / 1000.0;
         }
     }
-    // After a process has ended, all CPU time of its life is in its parent's `reaped`, including
+    // After a process has exited, its entire CPU time is in its parent's `reaped`, including
     // the time before the first sample.
     for (pid, usage) in before {
         if !after.contains_key(pid) {

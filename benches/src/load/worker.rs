@@ -34,7 +34,7 @@ pub(super) struct Worker {
 
 /// One case of one pass.
 pub(super) struct Job<'a> {
-    /// The name of its threads, by which `benches/profile.py` finds it.
+    /// The thread name, which `benches/profile.py` uses to identify the job.
     pub(super) name: &'a str,
     pub(super) operation: Operation,
     pub(super) bucket: &'a str,
@@ -46,7 +46,7 @@ pub(super) struct Job<'a> {
     pub(super) payload: Payload,
 }
 
-/// Runs the operations of a job; each worker takes the next one.
+/// Distributes the operations of a job among the workers.
 pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error> {
     distribute(job.name, workers, 0..job.count, |worker, number| {
         worker.execute(job, number)
@@ -174,7 +174,7 @@ pub(crate) fn signed<'a>(path: &'a str, body: &'a [u8]) -> Request<'a> {
     }
 }
 
-/// Makes the object of a key different from all others of this run.
+/// Writes a stamp that makes this key's object unique within the run.
 fn stamp(data: &mut [u8], prefix: &str, key: usize) {
     let hash = Sha256::digest(format!("{} {prefix} {key}", std::process::id()));
     for (to, from) in data.iter_mut().zip(hash.iter().take(STAMP_BYTES)) {
