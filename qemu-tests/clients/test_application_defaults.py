@@ -107,7 +107,7 @@ def test_nextcloud_keeps_its_files(home, key, s3, name):
     assert ask(home, key, "PUT", f"/{name}").status == 200
     path, body = f"/{name}/urn:oid:7", bytes_of(2 * MIB, 7)
     usual = {"x_amz_acl": "private", "x_amz_storage_class": "STANDARD"}
-    # curl waits for the answer to `Expect` before a large body.
+    # curl waits for the response to `Expect` before a large body.
     stored = ask(home, key, "PUT", path, body=body, Expect="100-continue", Content_Type="text/plain", **usual)
     assert stored.status == 200
     rest = ask(home, key, "GET", path, Range="bytes=1048576-")
@@ -120,7 +120,7 @@ def test_nextcloud_keeps_its_files(home, key, s3, name):
 
 
 def test_flysystem_sets_and_reads_visibility(home, key, s3, bucket):
-    """Pixelfed and other programs on Laravel store files through it: `AwsS3V3Adapter`."""
+    """Pixelfed and other programs on Laravel store files through its `AwsS3V3Adapter`."""
     path = f"/{bucket}/public/m/a.jpg"
     allow_everybody(s3, bucket)
     assert ask(home, key, "PUT", path, body=b"x", x_amz_acl="public-read").status == 200
@@ -174,7 +174,7 @@ def post(form, body):
 
 
 def test_addresses_and_forms_of_signature_version_2(home, bucket):
-    """boto3 creates them in us-east-1, unless told otherwise."""
+    """boto3 uses this version in us-east-1 by default."""
     s3 = home.client(signature_version=None)
     about = {
         "Bucket": bucket, "Key": "k", "ContentType": "text/plain", "Metadata": {"a": "b"}, "ACL": "private",
@@ -184,7 +184,7 @@ def test_addresses_and_forms_of_signature_version_2(home, bucket):
     assert "AWSAccessKeyId=" in url
     request = HttpRequest(url, b"body\n", {"Content-Type": "text/plain"}, method="PUT")
     with pytest.raises(OSError, match="400"):
-        urlopen(request, timeout=30)  # The MD5 is that of other bytes.
+        urlopen(request, timeout=30)  # The MD5 does not match the body.
     url = s3.generate_presigned_url("put_object", Params={k: v for k, v in about.items() if k != "ContentMD5"})
     urlopen(HttpRequest(url, b"body\n", {"Content-Type": "text/plain"}, method="PUT"), timeout=30).close()
     stored = s3.head_object(Bucket=bucket, Key="k")
@@ -281,7 +281,7 @@ def test_answers_about_odd_keys_can_be_parsed(home, key, s3, bucket, odd):
 
 def test_tools_create_the_bucket_before_each_upload(home, s3, name):
     for _ in range(2):
-        s3.create_bucket(Bucket=name)  # The second time, us-east-1 answers as the first time.
+        s3.create_bucket(Bucket=name)  # In us-east-1, repeating this succeeds.
     worker = home.ask("key", "create", f"worker-{name}")
     assert home.trousseau("key", "allow", worker["access_key"], "--bucket", name, "--write").returncode == 0
     with refused("BucketAlreadyOwnedByYou", 409):
@@ -384,7 +384,7 @@ def test_bucket_is_found_in_the_host(proxied, name):
 
 
 def test_trusted_proxy_says_who_the_client_is(proxied, home, key, s3, name):
-    """The usual policy that demands TLS, and one for an address."""
+    """Covers the common policy that requires TLS, and one that requires a source address."""
     own = Key(proxied.ready["access_key"], proxied.ready["secret_key"])
     resources = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/*"]
     for condition, headers in (

@@ -1,6 +1,6 @@
-"""Applications that keep their data in S3, unmodified and with their default settings. Each program
-in applications/ uses one of them; for those that cannot be installed here, it sends their requests
-by the library that they use."""
+"""Applications that store their data in S3, unmodified and with their default settings. Each
+program in applications/ runs one of them. If an application cannot be installed here, the program
+sends the same requests with the same library."""
 
 import os
 import subprocess

@@ -51,7 +51,7 @@ def test_aws_makes_and_removes_buckets(run, s3, bucket):
     assert f"{bucket}-more" not in run("aws", "s3", "ls").decode()
 
 
-@pytest.mark.parametrize("version", ["as it is", "s3v4"])
+@pytest.mark.parametrize("version", ["default", "s3v4"])
 def test_aws_presigns(run, s3, bucket, tmp_path, version):
     """Version 1 of the aws-cli signs URLs in us-east-1 with Signature Version 2 by default."""
     if version == "s3v4":

@@ -23,8 +23,8 @@ def test_javascript_client_uses_the_store(run, home, bucket, big, client):
 
 
 class Origin(http.server.ThreadingHTTPServer):
-    """The page's own server: another origin than the store's. It keeps the result that the page
-    reports."""
+    """The page's server, which has a different origin than the store. It records the result that
+    the page reports."""
 
     def __init__(self, script):
         super().__init__(("127.0.0.1", 0), Page)
@@ -127,4 +127,4 @@ def test_browser_page_signs_requests_and_follows_cors(home, s3, bucket, script, 
     assert result["put"] == {"status": 200, "etag": stored["ETag"], "text": ""}
     assert result["keys"] == ["from a page"]
     assert (result["got"]["status"], result["got"]["text"]) == (200, "written by a browser")
-    assert result["removed"] == "TypeError", "no rule allows DELETE: the browser does not even ask"
+    assert result["removed"] == "TypeError", "no rule allows DELETE: the browser does not send the request"

@@ -1,4 +1,4 @@
-"""A bucket as a directory: s3fs and rclone mount it, if the machine has FUSE."""
+"""A bucket as a directory: s3fs and rclone mount it, if FUSE is available."""
 
 import os
 import shutil
@@ -11,7 +11,7 @@ from home import wait_until
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not os.access("/dev/fuse", os.W_OK),
-    reason="this machine gives no FUSE: /dev/fuse cannot be opened",
+    reason="FUSE is unavailable: /dev/fuse cannot be opened",
 )
 
 
@@ -85,7 +85,7 @@ def test_files_are_written_read_renamed_and_removed(mounted, s3, bucket, tree, b
     wait_until(lambda: there("renamed") == b"seen and extended", 60, "it was extended")
     (mounted / "renamed").unlink()
     wait_until(lambda: there("renamed") is None, 60, "it was removed")
-    # rclone has no empty directories: this one may disappear before its turn.
+    # rclone has no empty directories: this one may disappear before rmtree reaches it.
     shutil.rmtree(mounted / "tree", ignore_errors=True)
     wait_until(
         lambda: "Contents" not in s3.list_objects_v2(Bucket=bucket, Prefix="tree/"), 60, "the directory was removed"

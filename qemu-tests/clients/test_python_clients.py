@@ -1,4 +1,4 @@
-"""MinIO's client for Python. (boto3 is what most other tests use.)"""
+"""MinIO's client for Python. (Most other tests use boto3.)"""
 
 import io
 import urllib.request

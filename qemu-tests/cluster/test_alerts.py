@@ -102,7 +102,7 @@ def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, report):
     begin = time.monotonic()
     cluster[1].kill_tree()
     wait_until(lambda: phone.alerts, ALERT_TIMEOUT, "the loss is reported")
-    report(f"told {time.monotonic() - begin:.0f} s after the loss")
+    report(f"reported {time.monotonic() - begin:.0f} s after the loss")
     (alert,) = phone.alerts
     (silent,) = [one for one in alert["new"] if "n1 in zone z1 does not answer" in one["what"]]
     assert silent["do"].startswith("Start it again") and silent["do"] in alert["text"]
@@ -112,7 +112,7 @@ def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, report):
     begin = time.monotonic()
     cluster.restart(1)
     wait_until(lambda: len(phone.alerts) > 1, ALERT_TIMEOUT, "the return is reported")
-    report(f"told {time.monotonic() - begin:.0f} s after the return")
+    report(f"reported {time.monotonic() - begin:.0f} s after the return")
     _, alert = phone.alerts
     assert alert["safe"] and alert["new"] == []
     assert any(re.search("n1 .* does not answer", what) for what in alert["over"])

@@ -73,7 +73,7 @@ def test_any_one_node_can_fail_and_return(cluster):
             assert left[1 - number % 2].get(key) == body
             worst = max(worst, time.monotonic() - step)
             kept[key] = body
-        print(f"without n{lost}: 60 puts and gets in {time.monotonic() - began:.1f} s, the longest {worst:.1f} s")
+        print(f"without n{lost}: 60 puts and gets in {time.monotonic() - began:.1f} s, the slowest {worst:.1f} s")
         back = cluster.restart(lost)
         assert all(back.get(key) == body for key, body in kept.items())
         cluster.wait_until_replicas_match()
@@ -126,8 +126,8 @@ def test_joining_node_gets_its_share_during_writes(pause):
 def test_gateway_serves_and_stores_nothing():
     with Cluster.of(3) as cluster:
         gateway = cluster.add(zone="z0", capacity="0")
-        gateway.put("by way of it", bytes_of(2 * MIB, 1))
-        assert gateway.get("by way of it") == cluster[2].get("by way of it") == bytes_of(2 * MIB, 1)
+        gateway.put("via gateway", bytes_of(2 * MIB, 1))
+        assert gateway.get("via gateway") == cluster[2].get("via gateway") == bytes_of(2 * MIB, 1)
         cluster.wait_until_replicated()
 
 
@@ -177,8 +177,8 @@ def test_one_command_runs_a_cluster_on_one_machine(tmp_path):
 
         os.kill(nodes[2]["pid"], signal.SIGTERM)
         command = re.compile(r"trousseau up --data (\S+) --s3 \S+:(\d+)$", re.M)
-        command = wait_until(lambda: command.search(home.log()), 60, "the log says how to start the ended node")
+        command = wait_until(lambda: command.search(home.log()), 60, "the log says how to start the stopped node")
         with Home(data=command[1], port=int(command[2])) as third:
             third.run()
-            assert third.get("k") == b"v", "it is a member again, without being told its address"
+            assert third.get("k") == b"v", "it rejoins without a --mesh option"
         assert home.stop() == 0

@@ -1,5 +1,5 @@
-"""`status` of a cluster: whether it is safe, what the loss of a node costs, and what to do. Also
-the progress of a move, the number of copies, and which nodes can leave."""
+"""A cluster's `status`: whether the cluster is safe, the impact of losing a node, and the advice.
+These tests also cover the progress of a move, the number of copies, and which nodes can leave."""
 
 import time
 
@@ -15,12 +15,12 @@ RECOVERY_TIMEOUT = 90
 WRITING = 40
 """Seconds: longer than the interval between two sweeps."""
 LEADER_MOVE_TIMEOUT = 300
-"""Seconds: a new leader stays for half a minute, and earlier requests lose their weight gradually
+"""Seconds: a new leader stays for half a minute, and the weight of earlier requests decays slowly
 (services/store/metadata/src/cluster/voter_changes.rs)."""
 
 
 def cluster_of(home):
-    """The node's view of its cluster, which it has to return within seconds even if other nodes are
+    """The node's view of its cluster, which it must return within seconds even if other nodes are
     down."""
     began = time.monotonic()
     status = home.ask("status")
@@ -109,7 +109,7 @@ def follow(home, advice):
 def test_writes_raise_no_alarm_and_advice_for_a_loss_works(pause):
     with Cluster.of(3) as cluster:
         cluster[0].put("first", b"makes the bucket")
-        wait_until(lambda: has_stable_leaders(cluster[0]), RECOVERY_TIMEOUT, "the leaders stay")
+        wait_until(lambda: has_stable_leaders(cluster[0]), RECOVERY_TIMEOUT, "the leaders are stable")
         wait_until(lambda: is_healthy(cluster[0]), RECOVERY_TIMEOUT, "three nodes are safe")
 
         def write(number, turn):
@@ -129,7 +129,7 @@ def test_writes_raise_no_alarm_and_advice_for_a_loss_works(pause):
                 )
                 asked += 1
                 time.sleep(pause / 4)
-        print(f"{asked} answers during {sum(writers.done)} writes")
+        print(f"{asked} status polls during {sum(writers.done)} writes")
         cluster[2].kill_tree()
         first, missing = cluster[0], "n2 in zone z2 does not answer"
         wait_until(lambda: has_finding(cluster_of(first), missing), 30, "n2 is reported as down")
@@ -166,8 +166,8 @@ def test_shard_leaders_move_to_the_zone_that_writes(writers, report):
 
             with Writers(len(buckets), write, pause=0.25):
                 began = time.monotonic()
-                wait_until(lambda: leads(home) >= shards, LEADER_MOVE_TIMEOUT, f"{home.name} leads what it writes")
-                report(f"{home.name} leads what it writes after {time.monotonic() - began:.0f} s")
+                wait_until(lambda: leads(home) >= shards, LEADER_MOVE_TIMEOUT, f"{home.name} leads the shards it uses")
+                report(f"{home.name} leads the shards it uses after {time.monotonic() - began:.0f} s")
 
 
 def test_with_two_copies_a_second_loss_loses_data():
@@ -192,7 +192,7 @@ def test_with_two_copies_a_second_loss_loses_data():
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "all copies are made")
         cluster[2].kill_tree()
         wait_until(
-            lambda: has_finding(cluster_of(first), "have only one reachable copy"), 60, "one copy of some is left"
+            lambda: has_finding(cluster_of(first), "have only one reachable copy"), 60, "some blocks have one copy"
         )
         whole = cluster_of(first)
         assert has_finding(whole, "Losing zone z0 would lose data") and has_finding(
@@ -217,7 +217,7 @@ def test_remaining_nodes_replace_a_lost_node():
         whole = wait_until(
             lambda: has_finding(cluster_of(first), "n3 was revoked") and cluster_of(first),
             30,
-            "its part is to be taken over",
+            "status reports the revoked node",
         )
         assert "`trousseau layout remove n3`" in advice(whole, "n3 was revoked")[0]
         for words in (("remove", "n3"), ("apply",)):
@@ -262,9 +262,9 @@ def test_layout_shows_the_progress_of_a_move():
             if newcomer.name in progress and progress[newcomer.name]["blocks"] is not None:
                 reports.append(progress[newcomer.name])
                 time.sleep(0.2)  # Only the first report must not be missed.
-        assert "moving" not in first.ask("layout"), "the move is over"
-        assert reports and reports[0]["blocks"] > 0, "what is to come is shown from the start"
-        assert reports[0]["blocks"] >= reports[-1]["blocks"], "and becomes less"
+        assert "moving" not in first.ask("layout"), "the move has finished"
+        assert reports and reports[0]["blocks"] > 0, "the remaining work is shown from the start"
+        assert reports[0]["blocks"] >= reports[-1]["blocks"], "the remaining work decreases"
         moving = [one for one in reports if one["bytes_per_second"] > 0 and one["blocks"] > 0]
         assert all(one["bytes"] > 0 and one["seconds_left"] >= 0 for one in moving)
         wait_until(lambda: all(is_healthy(home) for home in cluster), RECOVERY_TIMEOUT, "four nodes are safe")

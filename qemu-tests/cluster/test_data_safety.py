@@ -1,5 +1,5 @@
-"""What `status` says about pending copies, full nodes and damaged objects. Also the limit of
-`--capacity`, and the start of a node whose disk is not mounted."""
+"""How `status` reports pending copies, full nodes and damaged objects. These tests also cover
+`--capacity`, and starting a node whose disk is not mounted."""
 
 import shutil
 

@@ -69,7 +69,7 @@ def failover_during_failover(homes, bank, number):
 
 def loss_of_the_majority(homes, bank, number):
     homes.fault_everywhere(cut=True)
-    wait_until(lambda: "volume-3000" not in homes[number].services(), 60, "the node gives the volume up")
+    wait_until(lambda: "volume-3000" not in homes[number].services(), 60, "the node releases the volume")
     homes.fault_everywhere(delay=DELAY)
     return bank.wait_for_commits(others(number))
 

@@ -97,9 +97,9 @@ def test_returning_disk_drops_deleted_blocks():
         wait_until(
             lambda: not any(home.trousseau("sweep").returncode for home in left),
             MEMBERSHIP_TIMEOUT,
-            "the two lead all shards",
+            "the survivors lead all shards",
         )
-        wait_until_swept(left, lambda: not any(blocks(home) & garbage for home in left), "the two others free it")
+        wait_until_swept(left, lambda: not any(blocks(home) & garbage for home in left), "the survivors free it")
         back = cluster.restart(2)
         assert blocks(back) >= garbage
 
@@ -115,6 +115,6 @@ def test_returning_disk_drops_deleted_blocks():
         wait_until(is_clean, CATCH_UP_TIMEOUT, "the returned node has dropped the garbage")
         print(f"dropped {time.monotonic() - began:.0f} s after the node's return")
         wait_until(
-            lambda: cluster[0].ask("status")["cluster"]["done"], CATCH_UP_TIMEOUT, "all three are as they should be"
+            lambda: cluster[0].ask("status")["cluster"]["done"], CATCH_UP_TIMEOUT, "all three nodes are in sync"
         )
         assert all(home.get("stays") == bytes_of(MIB, 1) for home in cluster)

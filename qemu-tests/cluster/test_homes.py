@@ -53,7 +53,7 @@ def test_traffic_between_nodes_is_encrypted(homes, tmp_path, report):
     homes.capture(None)
     captured = wire.read_bytes()
     report(f"{len(captured) >> 10} KiB were captured")
-    assert len(captured) > 2 * len(secret) * 60_000, "the capture has the blocks in it"
+    assert len(captured) > 2 * len(secret) * 60_000, "the capture contains the blocks"
     secrets = [
         secret,
         b"diary-of-a-homeowner",
@@ -128,7 +128,7 @@ def test_token_of_another_cluster_is_refused(homes):
         wait_until(
             lambda: "its key is not the expected one" in stranger.log(),
             MEMBERSHIP_TIMEOUT,
-            "the log of the stranger names the reason",
+            "the outsider's log gives the reason",
         )
         refused = f"connection from {mesh_address(4)}: TLS"
         wait_until(lambda: any(refused in home.log() for home in homes), MEMBERSHIP_TIMEOUT, "a member logs it, too")

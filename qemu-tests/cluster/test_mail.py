@@ -36,12 +36,12 @@ TEXT = b"I bring leeks and a secret recipe"
 """Every body begins with this."""
 EIGHT_BIT = bytes.maketrans(b"\0\r\n", b"abc")
 NOISE = os.urandom(32).translate(EIGHT_BIT)
-"""Large bodies have this among random bytes, where compression without encryption would keep it."""
+"""Large bodies embed this among random bytes, where compression alone would leave it visible."""
 
 
 def stand_in():
-    """A substitute for the image in the Compose file. It has the same name, and the real image's
-    Debian packages and accounts that the file needs."""
+    """A substitute for the image in the Compose file, with the same name. It has the Debian
+    packages and accounts of the real image that the file needs."""
     packages = ("dovecot-imapd", "dovecot-lmtpd", "postfix", "libsasl2-modules", "ca-certificates", "diffutils")
     accounts = ("postfix", "postdrop", "dovecot", "dovenull")
     return images.build(
@@ -271,7 +271,8 @@ def check_disks(homes):
 
 
 def check_search_finds_unencrypted_mail(homes):
-    """Plain objects are the control. One of them is compressed with zstd, as volumes are."""
+    """Unencrypted objects are the positive control. One of them is compressed with zstd, as volumes
+    are."""
     homes[0].put("plain", message("control"))
     compressed = subprocess.run(["zstd"], input=message("control", large=True), capture_output=True, check=True)
     homes[0].put("compressed", compressed.stdout)

@@ -30,7 +30,7 @@ def test_mesh_address_rejects_connections_without_a_key(user):
                 answer = answer_until_close(home.mesh_port, request)
             except ConnectionResetError:
                 answer = b""
-            assert len(answer) < 20, "at most an alert of TLS"
+            assert len(answer) < 20, "at most a TLS alert"
         home.put("k", b"it serves on")
         assert home.get("k") == b"it serves on"
         alarms = [row for row in home.ask("caps") if row["alarm"]]

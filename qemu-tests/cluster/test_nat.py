@@ -54,7 +54,7 @@ def exchange_objects(*homes):
                 return False
         return True
 
-    wait_until(exchange, TIMEOUT, "each node serves what another has stored")
+    wait_until(exchange, TIMEOUT, "each node serves the objects of another")
 
 
 def test_homes_behind_routers_form_a_cluster_by_invitations(internet):

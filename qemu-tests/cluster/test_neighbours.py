@@ -1,10 +1,10 @@
-"""Clients of a service that runs on one node of three: each is connected to it wherever it runs,
-and again after it has moved.
+"""A service runs on one of three nodes. Its clients on every node reach it, also after it has
+moved.
 
-The service and its clients are the program of qemu-tests/hostile, which behaves normally here. The
-greeter returns to each client its location, as the bus has verified it, and each node's caller logs
-every new response. Two of the nodes know one caller. The third also has an intruder, which only its
-own manifests allow.
+The service and its clients run the qemu-tests/hostile program, which behaves normally here. The
+greeter sends each client its location, as verified by the bus, and each node's caller logs every
+new response. All nodes run a caller. The third also runs an intruder, which only that node's
+manifests allow.
 """
 
 import re
@@ -20,7 +20,7 @@ MOVE_TIMEOUT = 60
 client has found it, which takes at most one more refused call (20 s)."""
 RESPONSE_TIMEOUT = 60
 """Seconds until a request that involves two nodes is done, on a busy machine."""
-BEHAVES = "Behaves, for a test."
+BEHAVES = "A well-behaved test service."
 
 
 def greeter(directory, *clients, across="across = true"):
@@ -28,13 +28,13 @@ def greeter(directory, *clients, across="across = true"):
 [[grant]]
 name = "door"
 kind = "door"
-why = "Whoever asks."
+why = "Accepts clients."
 
 [[serves]]
 conversation = "greeting"
 to = [{", ".join(f'"{client}"' for client in clients)}]
 {across}
-why = "Each is told where it is."
+why = "Sends each client its location."
 """
     path, top = directory / f"greeter-of-{len(clients)}.toml", 'placement = { count = 1, zones = "distinct" }'
     return guest_manifest(path, "greeter", 90, "console", tables, BEHAVES, top, part="greeter")
@@ -51,7 +51,7 @@ why = "Connections by name."
 service = "greeter"
 conversation = "greeting"
 {across}
-why = "Asks where it is."
+why = "Requests its location."
 """
     return guest_manifest(directory / f"{name}.toml", name, rank, "console", tables, BEHAVES, part="caller")
 
@@ -70,15 +70,15 @@ def cluster(tmp_path_factory):
 
 
 def last_answer(home, client="caller"):
-    """The last response that this node's client got: the responding process, and the client's
-    location as that process saw it. Without a response, the reason."""
+    """The last response that this node's client got: the responder's pid, and the client's location
+    as the responder saw it. If the call failed, the third field is the reason."""
     lines = re.findall(rf"{client}\b.*?(?:greeted by (\d+): you are (.*)|not greeted: (.*))", home.log())
     return lines[-1] if lines else None
 
 
 def host(cluster, among):
-    """The number of the node on which the service runs, if the same process has answered each
-    client of these nodes."""
+    """The number of the node that runs the service, if the same process has responded to the
+    clients on all these nodes."""
     answers = {number: last_answer(cluster[number]) for number in among}
     if (
         not all(answer and answer[0] for answer in answers.values())
@@ -91,8 +91,8 @@ def host(cluster, among):
 
 
 def answered_from(cluster, among=range(3), but=None, within=MOVE_TIMEOUT):
-    """Waits until one process answers all clients of these nodes, and runs on one of them that is
-    not `but`; returns its number."""
+    """Waits until one process responds to the clients on all these nodes. It must run on one of
+    them other than `but`. Returns that node's number."""
     found = wait_until(
         lambda: (at := host(cluster, among)) not in (None, but) and [at],
         within,

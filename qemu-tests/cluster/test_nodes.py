@@ -20,7 +20,7 @@ def node(**options):
 
 def own(home):
     """The node's entry for itself."""
-    return wait_until(lambda: home.ask("members"), 30, "membership answers")[0]
+    return wait_until(lambda: home.ask("members"), 30, "membership responds")[0]
 
 
 def test_node_keeps_its_key_when_its_options_change():
@@ -118,7 +118,7 @@ def test_usage_errors_are_refused_with_a_reason(words, message):
             words = [word.replace("TOKEN-", token[:-1]).replace("TOKEN", token) for word in words]
         done = home.trousseau("up", *words)
         assert done.returncode == 2 and message in done.stderr.splitlines()[0], done.stderr
-        assert len(done.stderr.splitlines()) == 2, "the mistake is not lost in the help"
+        assert len(done.stderr.splitlines()) == 2, "no help text buries the error"
 
 
 def test_founding_node_ignores_an_invitation():
@@ -160,7 +160,7 @@ def test_membership_survives_a_kill_and_a_damaged_roster():
         assert "the roster in the data directory is damaged" in home.log()
         # Metadata has the right roster, and sends it again.
         wait_until(
-            lambda: key in str(home.ask("members")) and b"trroster" in roster.read_bytes(), 30, "it is kept again"
+            lambda: key in str(home.ask("members")) and b"trroster" in roster.read_bytes(), 30, "the roster is restored"
         )
         assert home.invitation()
 

@@ -81,7 +81,7 @@ def placed_on(cluster, among=None, within=MOVE_TIMEOUT):
     found = wait_until(
         lambda: (at := host(cluster, among)) is not None and [at],
         within,
-        "the service runs on one node, and the others name it",
+        "the service runs on one node, and the others report that node",
     )
     return found[0]
 
@@ -108,7 +108,7 @@ def test_service_of_a_dead_node_moves_and_never_runs_twice(cluster):
         now = placed_on(cluster, left)
         print(f"on n{now} {time.monotonic() - died:.1f} s after n{at} was killed")
         cluster.restart(at)
-        wait_until(lambda: host(cluster) == now, MOVE_TIMEOUT, "the restarted node names the other one")
+        wait_until(lambda: host(cluster) == now, MOVE_TIMEOUT, "the restarted node reports the new host")
         time.sleep(12)  # Longer than a lease: the result must not change later.
         assert host(cluster) == now
     assert census.most == 1
@@ -121,8 +121,8 @@ def test_isolated_node_ends_its_service_in_time(cluster):
         for number in others:
             cluster[number].kill_tree()
         began = time.monotonic()
-        wait_until(lambda: processes() == 0, LEASE_TIMEOUT, "the service ends without a lease")
-        print(f"ended {time.monotonic() - began:.1f} s after the others were killed")
+        wait_until(lambda: processes() == 0, LEASE_TIMEOUT, "the service stops when its lease expires")
+        print(f"stopped {time.monotonic() - began:.1f} s after the others were killed")
         for number in others:
             cluster.restart(number)
         placed_on(cluster, within=2 * MOVE_TIMEOUT)
@@ -196,7 +196,7 @@ def begin(home):
 
 def test_rolling_restart_needs_a_majority_in_each_shard(cluster):
     cluster[2].kill_tree()
-    wait_until(lambda: not cluster[0].trousseau("shards").returncode, 30, "the others are asked")
+    wait_until(lambda: not cluster[0].trousseau("shards").returncode, 30, "`shards` responds")
     time.sleep(6)  # Until the leaders have noticed.
     refused = cluster[0].trousseau("restart", "--rolling")
     assert refused.returncode == 1

@@ -30,7 +30,7 @@ def refusal(home, *words):
 
 
 def wait_for_plan(home, *lost):
-    """The text of the plan, as soon as the lost nodes no longer count as responding."""
+    """The text of the plan, as soon as the lost nodes are considered down."""
     done = None
 
     def is_planned():
@@ -61,7 +61,7 @@ def test_survivor_continues_after_the_loss_of_two_zones_and_then_of_one_of_two_c
         assert "is this node" in refusal(survivor, "recover", "n2", "--confirm")
         assert "n0 still responds" in refusal(survivor, "recover", "n0", "n1", "--confirm")
         first.kill_tree()
-        wait_until(lambda: "alive" not in (states(survivor)["n0"], states(second)["n0"]), TIMEOUT, "n0 is missed")
+        wait_until(lambda: "alive" not in (states(survivor)["n0"], states(second)["n0"]), TIMEOUT, "n0 is reported as down")
         assert "node revoke n0`" in refusal(survivor, "recover", "n0", "--confirm")
         second.kill_tree()
         assert "n1 does not respond" in refusal(survivor, "recover", "n0", "--confirm")
@@ -132,7 +132,7 @@ def test_survivors_continue_without_shards_and_partitions_that_only_the_lost_nod
         def damaged():
             return {(one["bucket"], one["key"]) for one in survivors[0].ask("status")["cluster"]["damaged_objects"]}
 
-        wait_until(lambda: damaged() & {(kept, key) for key in scattered}, TIMEOUT, "unread objects are named")
+        wait_until(lambda: damaged() & {(kept, key) for key in scattered}, TIMEOUT, "lost objects are reported")
         survivors[0].s3.delete_objects(Bucket=kept, Delete={"Objects": [{"Key": key} for key in scattered]})
         # Some of these 16 blocks belong to the lost partitions.
         fill(survivors[0], buckets)

@@ -82,7 +82,7 @@ def test_backups_of_release_0_2_restore_completely(tmp_path):
 
 
 def test_data_of_the_current_program_survives_a_restart():
-    """These are the data that stored.py keeps for later releases."""
+    """This is the data that stored.py saves for later releases."""
     with Home.start() as home:
         want = fill(home)
         assert home.stop() == 0

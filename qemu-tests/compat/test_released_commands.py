@@ -1,6 +1,7 @@
 """Scripts, node.toml and manifests that were written for a released program work with this one.
 
-Both programs run the same commands, and each response must have every field of the released one.
+Both programs run the same commands, and each response must have every field that the released
+program returns.
 """
 
 import json

@@ -84,7 +84,7 @@ class Kept:
                     found = key in listed and home.get(key) == body
                 except home.s3.exceptions.NoSuchKey:
                     found = False
-                assert found or key not in self.bodies, f"{key} at {home.name}"  # It may have been deleted in between.
+                assert found or key not in self.bodies, f"{key} on {home.name}"  # It may have been deleted in between.
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_cluster_is_updated_node_by_node_during_use(former, pause, report):
                 assert not writers.failures
         cluster.wait_until_replicated(RECOVERY_TIMEOUT)
         kept.check()
-        report(f"{len(kept.bodies)} objects are there, {len(kept.gone)} were deleted")
+        report(f"{len(kept.bodies)} objects exist, {len(kept.gone)} were deleted")
         # The nodes that were updated earlier also have the data of the last one.
         cluster[2].kill_tree()
         for key, body in kept.bodies.items():

@@ -42,9 +42,9 @@ def kill(home, name):
             home.kill_tree()
         else:
             home.kill("init")
-            assert home.launcher.wait(30) != 0, "the node did not end by itself"
+            assert home.launcher.wait(30) != 0, "the node exited successfully after init was killed"
             home.launcher.stdout.close()
-        wait_until(lambda: not any(is_alive(pid) for pid in pids), 10, "everything has ended with it")
+        wait_until(lambda: not any(is_alive(pid) for pid in pids), 10, "all its processes have exited")
         begin = time.monotonic()
         home.run()
     else:
@@ -94,7 +94,7 @@ def crash(home, kills, seed, budget_s=None, say=print):
 
 @pytest.mark.timeout(900)
 def test_kills_lose_no_acknowledged_write(request, report):
-    """As an unprivileged user; the other tests here run as root."""
+    """Runs as an unprivileged user; the other tests here run as root."""
     with Home.start(user=USERS[-1], web_domains=[]) as home:
         crash(home, KILLS, request.config.getoption("seed"), BUDGET_S, report)
 
@@ -123,5 +123,5 @@ def test_node_recovers_from_the_kill_of_each_process(name):
             assert home.get("k") == b"x" * 100_000
             assert seconds < RECOVERY_TIMEOUT
         assert home.ask("status")["ready"] is True or wait_until(
-            lambda: home.ask("status")["ready"], 30, "all is ready again"
+            lambda: home.ask("status")["ready"], 30, "the node is ready again"
         )

@@ -55,10 +55,10 @@ def test_damaged_block_is_read_and_repaired_from_a_replica(cluster, report):
         make(path)
         begin = time.monotonic()
         assert home.get(key) == body, harm
-        report(f"{harm}: read right after {1000 * (time.monotonic() - begin):.0f} ms")
+        report(f"{harm}: read correctly after {1000 * (time.monotonic() - begin):.0f} ms")
         right = other.blocks()[name].read_bytes()
         wait_until(
-            lambda: path.is_file() and path.read_bytes() == right, REPAIR_TIMEOUT, f"{harm}: the file is right again"
+            lambda: path.is_file() and path.read_bytes() == right, REPAIR_TIMEOUT, f"{harm}: the file is repaired"
         )
     wait_until(lambda: no_damage_is_reported(home), REPAIR_TIMEOUT, "no node reports damage")
     assert {one.restarts()["block-store"] for one in cluster} == {0}
@@ -89,7 +89,7 @@ def test_damaged_packed_blocks_are_repaired(cluster):
     def piece(body):
         return body[9_000:9_100]
 
-    places = wait_until(lambda: all_found(home, map(piece, objects.values())), REPAIR_TIMEOUT, "all are there")
+    places = wait_until(lambda: all_found(home, map(piece, objects.values())), REPAIR_TIMEOUT, "all blocks are on disk")
     key, body = next(iter(objects.items()))
     assert home.get(key) == body
     path, at = places[0]
@@ -97,13 +97,13 @@ def test_damaged_packed_blocks_are_repaired(cluster):
         file.seek(at)
         file.write(b"other bytes")
     assert home.get(key) == body
-    wait_until(lambda: find(home, piece(body)), REPAIR_TIMEOUT, "it is there again")
+    wait_until(lambda: find(home, piece(body)), REPAIR_TIMEOUT, "the block is repaired")
     for path in {path for path, _ in places}:
         path.unlink()
     home.kill("block-store")
     home.wait_until_serving()
     assert all(home.get(key) == body for key, body in objects.items())
-    # Blocks that were not read may still be in transfer; those that were read are here.
+    # Blocks that were not read may still be in transfer; those that were read are local.
     assert {node["damaged"] for node in home.ask("status")["cluster"]["nodes"]} == {0}
     other.kill_tree()
     assert all(home.get(key) == body for key, body in objects.items())
@@ -121,7 +121,7 @@ def test_block_is_readable_if_a_directory_has_its_name(cluster):
     (path / "other").write_bytes(b"?")
     assert home.get("barred") == home.get("barred") == body
     shutil.rmtree(path)
-    wait_until(lambda: home.get("barred") == body and path.is_file(), REPAIR_TIMEOUT, "the file is there")
+    wait_until(lambda: home.get("barred") == body and path.is_file(), REPAIR_TIMEOUT, "the file is restored")
 
 
 def test_block_damaged_while_it_is_sent_arrives_intact(cluster):
@@ -194,4 +194,4 @@ def test_missing_directory_of_blocks_is_repaired(cluster):
             return False
 
     wait_until(is_read, REPAIR_TIMEOUT, "the object is read")
-    wait_until(path.is_file, REPAIR_TIMEOUT, "its file is there")
+    wait_until(path.is_file, REPAIR_TIMEOUT, "its file is restored")

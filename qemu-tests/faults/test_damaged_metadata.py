@@ -66,7 +66,7 @@ def test_damaged_metadata_page_loses_no_object_silently(report):
                 report(f"{name}: {len(stored(home))} of {OBJECTS} after --accept-loss")
             else:
                 assert stored(home) == set(range(OBJECTS)), name
-                report(f"{name}: all there")
+                report(f"{name}: nothing lost")
             home.put("999", bytes_of(2_000, 999))
             assert home.stop() == 0
 
@@ -81,6 +81,6 @@ def test_damaged_log_is_repaired_from_other_nodes():
             zero_page(path)
         back = cluster.restart(1)
         assert "copies its metadata from the other nodes" in back.log()
-        wait_until(lambda: back.ask("status")["cluster"]["done"], START_TIMEOUT * 2, "it has everything again")
+        wait_until(lambda: back.ask("status")["cluster"]["done"], START_TIMEOUT * 2, "it has caught up")
         cluster[2].kill_tree()
         assert stored(back) == set(range(OBJECTS))

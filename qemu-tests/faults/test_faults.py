@@ -24,11 +24,11 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
     """The clients have botocore's default retries; those of the lost zone use other nodes from the
     start."""
     with Homes.of(4, zones=3, at_most=4) as homes:
-        # Each bucket is in another shard, and the zone that leads most of the shards is lost.
+        # Each bucket is in a different shard, and the zone that leads most of the shards is lost.
         buckets = [f"{BUCKET}-{number}" for number in range(SHARDS - 1)]
         for bucket in buckets:
             homes[0].s3.create_bucket(Bucket=bucket)
-        # Until a store knows that the move is over, it requires copies on the first node, too.
+        # Until a store knows that the move has finished, it requires copies on the first node, too.
         time.sleep(3)
         leads = {node["node"]: len(node["leads"]) for node in homes[0].ask("status")["cluster"]["nodes"]}
         led, lost = max((sum(leads[homes[number].name] for number in zone), zone) for zone in ([0, 3], [1], [2]))
@@ -44,11 +44,11 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
                     lambda: s3.put_object(Bucket=bucket, Key=key, Body=body),
                     lambda: (
                         s3.get_object(Bucket=bucket, Key=key)["Body"].read() == body
-                        or failures.append(f"{key}: other bytes")
+                        or failures.append(f"{key}: wrong content")
                     ),
                     lambda: (
                         s3.list_objects_v2(Bucket=bucket, Prefix=f"{number}/", MaxKeys=5)["KeyCount"]
-                        or failures.append("none is listed")
+                        or failures.append("the listing is empty")
                     ),
                 ):
                     begin = time.monotonic()
@@ -76,7 +76,7 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
         longest = max(end - begin for begin, end in answers)
         report(
             f"a zone that led {led} of {SHARDS} shards is {how}: "
-            f"{len(answers)} answers, the longest took {longest:.1f} s"
+            f"{len(answers)} responses, the slowest took {longest:.1f} s"
         )
         assert not failures
         for s3, bucket, objects in kept:

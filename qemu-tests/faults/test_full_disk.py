@@ -16,7 +16,7 @@ from variants import UNPRIVILEGED_THEN_ROOT
 
 @pytest.fixture(params=UNPRIVILEGED_THEN_ROOT)
 def home_on_a_small_disk(request):
-    """A node whose data are on a separate file system."""
+    """A node whose data is on a separate file system."""
     with small_disk() as disk:
         if request.param == "nobody":
             os.chown(disk, NOBODY, NOBODY)
@@ -53,7 +53,7 @@ def delete_in_time(home, keys, within):
 
 
 def test_disk_without_free_inodes_is_a_full_disk():
-    """The file system has few inodes: they run out when at most a fifth of its bytes is used."""
+    """The file system has few inodes: they run out before a fifth of its space is used."""
     with small_disk(inodes=1_024) as disk, Home.start(data=disk / "data") as home:
         home.put("before", b"was here first")
         facts = home.ask("status")["disk"]
@@ -86,7 +86,7 @@ def test_disk_without_free_inodes_is_a_full_disk():
 
         wait_until(fits_again, 120, "the inodes of deleted objects can be used again")
         assert home.get("before") == b"was here first"
-        assert home.restarts() == restarts, "no process ended because there were no inodes"
+        assert home.restarts() == restarts, "no process crashed for lack of inodes"
 
 
 def test_small_objects_of_a_cluster_need_few_inodes():
@@ -173,4 +173,4 @@ def test_full_disk_refuses_writes_and_recovers(home_on_a_small_disk):
 
     wait_until(fits_again, 120, "the space of deleted objects can be used again")
     assert home.get("after/large") == bytes_of(20 * MIB)
-    assert home.restarts() == before, "no process ended because the disk was full"
+    assert home.restarts() == before, "no process crashed because the disk was full"

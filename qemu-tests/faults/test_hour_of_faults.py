@@ -38,15 +38,14 @@ FAULTS = os.environ.get("FAULTS", ",".join(KINDS + harm.KINDS)).split(",")
 ROUND_S = 45
 CLIENTS = 6
 RECOVERY_TIMEOUT = 300
-"""After a node was offline, an extra block there can be one that was deleted meanwhile. `status`
-decides that after three minutes, and compares the nodes every half minute."""
+"""After a node was offline, an extra block on it may be one that was deleted in the meantime.
+`status` needs three minutes to decide that, and compares the nodes every 30 seconds."""
 DETECTION_TIMEOUT = 45
 """`status` has to report a node that is down within this time."""
 
 
 class Watch(threading.Thread):
-    """Polls the nodes for whether the cluster is safe, and compares their responses with the
-    injected faults."""
+    """Polls the nodes' safety status, and compares it with the injected faults."""
 
     def __init__(self, homes, faults, seed):
         super().__init__(daemon=True)
@@ -167,7 +166,7 @@ class Hour:
         clients[0].read_all(clients[0].s3s[lost], RECOVERY_TIMEOUT)
         registers.check()
         self.report(
-            f"{registers.answered} answers, {registers.unanswered} writes without one, {len(registers.keys)} keys; "
+            f"{registers.answered} responses, {registers.unanswered} writes without one, {len(registers.keys)} keys; "
             f"all serve after {serving:.0f} s, report safe after {safe:.0f} s, and have everything without n{lost}"
         )
         assert registers.answered > 100

@@ -120,11 +120,11 @@ def test_damaged_blocks_are_repaired_from_other_nodes(cluster, rng, report):
         except (KeyError, FileNotFoundError):
             return False
 
-    wait_until(lambda: all(map(is_right, harm)), RECOVERY_TIMEOUT, "the blocks on the disk are right again")
+    wait_until(lambda: all(map(is_right, harm)), RECOVERY_TIMEOUT, "the blocks on disk are repaired")
 
 
 def test_node_with_a_destroyed_database_serves_nothing(rng):
-    """The node cannot even know whether other nodes have the same data; otherwise they would repair
+    """The node cannot even tell whether other nodes have the same data, so they cannot repair
     it."""
     with Cluster.of(3) as cluster:
         kept = {f"kept/{number}": bytes_of(3_000, number) for number in range(200)}
@@ -209,9 +209,9 @@ def test_older_copy_of_a_disk_is_completed_without_loss(report):
             wait_until(
                 lambda: "disk is older than what the cluster has seen" in old.log()[before:],
                 START_TIMEOUT,
-                "it is noticed",
+                "the rollback is detected",
             )
-            report(f"{case}: noticed after {time.monotonic() - begin:.1f} s")
+            report(f"{case}: detected after {time.monotonic() - begin:.1f} s")
             # Stops the node that has the missing writes, and starts the node that never had them.
             # The two remaining nodes must not form a quorum.
             first.kill_tree()
@@ -223,15 +223,15 @@ def test_older_copy_of_a_disk_is_completed_without_loss(report):
             begin = time.monotonic()
             cluster.restart(0).wait_until_serving()
             wait_until(is_whole, RECOVERY_TIMEOUT, "it has its votes and its blocks again")
-            report(f"{case}: whole again after {time.monotonic() - begin:.1f} s")
+            report(f"{case}: healthy again after {time.monotonic() - begin:.1f} s")
             first.kill_tree()
             assert all(old.get(key) == body for key, body in kept.items())
             cluster.restart(0).wait_until_serving()
 
 
 def test_full_disk_of_a_node_does_not_block_the_others(report):
-    """The full node also serves reads of blocks that it could not store. One part of its reserve is
-    for these, another part for metadata."""
+    """The full node also serves reads of blocks that it could not store. One part of its reserve
+    buffers these reads, and the rest is for metadata."""
     with small_disk() as disk, Cluster.of(2) as cluster:
         full = cluster.add(zone="z2", data=disk / "data")
         cluster.apply_layout(3)
@@ -264,15 +264,15 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
                 full.put("refused", bytes_of(size, 0))
         put(full, "during/small", 2_000)
         free_before = free()
-        report(f"{free_before >> 10} KiB are free on the full disk, {reserve >> 11} KiB are metadata's")
+        report(f"{free_before >> 10} KiB are free on the full disk, {reserve >> 11} KiB are reserved for metadata")
         for home in cluster:
             assert all(home.get(key) == body for key, body in kept.items()), home.name
         # Several readers at a time, which wait for space that others use.
         large = [key for key, body in kept.items() if len(body) == 5 * MIB]
         with ThreadPoolExecutor(4) as threads:
             assert all(threads.map(lambda key: full.get(key) == kept[key], large))
-        assert full.blocks().keys() == blocks_before, "nothing of that is kept there"
-        assert free() > reserve // 2, "that is not for blocks"
+        assert full.blocks().keys() == blocks_before, "the full node stores none of these blocks"
+        assert free() > reserve // 2, "blocks do not use the metadata reserve"
         # A block that is read twice in a short time is kept for a third read.
         wait_until(lambda: free() > free_before - 4 * MIB, RECOVERY_TIMEOUT, "its space is free again")
         # If that part of the reserve is used up, too, the other nodes serve the reads.

@@ -52,7 +52,7 @@ services:
 
 @pytest.fixture(scope="module")
 def node():
-    """It ignores signals as under nohup(1), which its containers must not inherit."""
+    """The node ignores signals, as under nohup(1); its containers must not inherit that."""
     with Home.start(inside=["env", "--ignore-signal=HUP,INT,QUIT"]) as home:
         yield home
 

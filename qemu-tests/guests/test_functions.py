@@ -207,7 +207,7 @@ def test_any_node_answers_and_one_calls_for_events_and_the_clock(probe):
             one.kill("functions")
         deploy(home, "jobs", probe, *options)
         waiting = {"Bucket": "functions-jobs", "Prefix": "events/"}
-        wait_until(lambda: not home.s3.list_objects_v2(**waiting)["KeyCount"], 150, "the failed event is repeated")
+        wait_until(lambda: not home.s3.list_objects_v2(**waiting)["KeyCount"], 150, "the failed event is retried")
         wait_for_line(home, "jobs", "called: clock", 90)
         lines = logs(home, "jobs")
         minutes = re.findall(r"(T\d+:\d+).*called: clock", lines)

@@ -17,8 +17,8 @@ OF_CONTAINER = f"""{OF_SCRIPT} openat-environment-of-init openat2 creat hard-lin
     move-to-cpu become-root become-root-entirely join-groups session outlive-supervisor reaper alarm memory-file
     shared-memory semaphore message-queue lock-memory"""
 ALL_ATTEMPTS = "for name in $(/hostile list); do case $name in *fork|clone-process) ;; *) /hostile $name; esac; done"
-"""Both guests may create processes. Those attempts are left out, because the child would
-continue."""
+"""Both guests may create processes. The fork attempts are omitted, because the child would keep
+running."""
 SCRIPT = f"""import subprocess
 
 def app(environ, start_response):

@@ -72,7 +72,7 @@ def eventually(fetch):
             failures.append(failure)
             return None
 
-    return wait_until(attempt, 120, lambda: f"an answer; the last failure: {failures[-1:]}")
+    return wait_until(attempt, 120, lambda: f"a response; the last failure: {failures[-1:]}")
 
 
 def restart(node):

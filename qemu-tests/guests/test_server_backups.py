@@ -17,7 +17,7 @@ def nodes(tmp_path_factory):
 
 
 def status_with(node, text):
-    """The state of the cluster as soon as it has a finding with this text, and that finding."""
+    """The state of the cluster and the finding with this text, as soon as there is one."""
 
     def found():
         cluster = node.ask("status")["cluster"]

@@ -96,7 +96,7 @@ def test_unreadable_orders_end_all_connections(node):
     rights = orders.read_text()
     seen(FAR, 8001)
     with socket.create_connection((FAR, 8001), 10) as idle:
-        wait_until(lambda: Path(f"/proc/{node.pid('peer')}/net/tcp").read_text().count(" 01 "), 30, "it is joined")
+        wait_until(lambda: Path(f"/proc/{node.pid('peer')}/net/tcp").read_text().count(" 01 "), 30, "the connection is forwarded")
         orders.write_text("damaged")
         try:
             assert idle.recv(1) == b""

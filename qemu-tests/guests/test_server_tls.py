@@ -1,4 +1,4 @@
-"""`--listen …/tls`: the node's certificates for any protocol."""
+"""`--listen …/tls`: TLS termination with the node's certificates, for any protocol."""
 
 import socket
 import ssl

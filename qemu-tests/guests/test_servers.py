@@ -97,7 +97,7 @@ def test_update_that_does_not_answer_or_fit_changes_nothing(tmp_path, report):
         begin = time.monotonic()
         assert "--wait" in install(home, "box", image(file, "rm /srv/kept; exec sleep 600"), fails=True)
         assert len(get(address, "kept")) == 4 * MIB
-        report(f"the former version answers {time.monotonic() - begin:.1f} s after the command")
+        report(f"the previous version responds {time.monotonic() - begin:.1f} s after the command")
         image(file, f"cp /srv/kept /srv/second && {HTTPD}")
         for free_mib, step in [(1, "image.tar"), (5, "cannot copy its data"), (9, "failed to start")]:
             with (disk / "filler").open("wb") as filler:
@@ -279,7 +279,7 @@ def test_internet_excludes_the_home_and_this_host(app):
 
 DELETE_LOOPBACK = """(lambda s, struct: s.send(struct.pack("IHHII4xi8x", 32, 17, 5, 0, 0, 1))
 and struct.unpack_from("i", s.recv(99), 16))(socket.socket(socket.AF_NETLINK, socket.SOCK_RAW), __import__("struct"))"""
-"""The error number of RTM_DELLINK."""
+"""An expression that returns the error number of RTM_DELLINK."""
 
 
 def test_server_executes_what_it_writes_and_lists_interfaces(app):

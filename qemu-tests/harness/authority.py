@@ -25,9 +25,9 @@ class Authority:
     HOST = f"ca.{DOMAIN}"
 
     def __init__(self, outside, http, https, address="127.0.0.1", valid_s=90 * 86_400, mac_keys=None):
-        """`http`, `https`: the ports on which it validates the hosts of an order. `valid_s`: the
-        lifetime of its certificates. `mac_keys`: it requires external account binding with one of
-        these keys, by identifier."""
+        """`http` and `https` are the ports on which it validates an order's hosts. `valid_s` is the
+        lifetime of its certificates. `mac_keys` maps key IDs to keys; if it is given, the CA
+        requires external account binding."""
         need("pebble")
         self._outside = outside
         self._directory = tempfile.TemporaryDirectory()
@@ -59,11 +59,11 @@ class Authority:
         self.contacts = []
         """The contacts in all requests that create or change an account."""
         self.refuse = lambda order: None
-        """Returns the status, the type and the headers of an error response."""
+        """A hook that returns the status, type and headers of an error response, or None."""
         self.renew_now = 0
-        """The number of times that the CA suggests an immediate renewal."""
+        """How many more times the CA will suggest an immediate renewal."""
         self.root = own / "root.pem"
-        """The root certificate of the issued certificates."""
+        """The root of the chain of every issued certificate."""
 
     def __enter__(self):
         with self._log.open("wb") as log:

@@ -1,5 +1,5 @@
-"""A DHCP server and a network link for test machines. The server leases an address for one minute
-and can refuse a renewal. `Lan` connects several machines.
+"""A DHCP server and an emulated cable for test machines. The server leases an address for one
+minute and can refuse a renewal. `Lan` connects several machines.
 
 QEMU sends each frame of the network card as a datagram to a Unix socket, and reads the replies
 there. The packets follow RFC 826 (ARP), RFC 791, RFC 768 and RFC 2131.
@@ -21,8 +21,8 @@ ARP, IPV4, UDP = 0x0806, 0x0800, 17
 
 class DhcpCable:
     """A link to one machine. `devices` are the QEMU arguments for its network card. `client` is the
-    address that the server leases; a request for another address gets a NAK. `renewals` counts the
-    renewed leases."""
+    address that the server leases; a request for any other address gets a NAK. `renewals` counts
+    the renewed leases."""
 
     def __init__(self, directory, client=CLIENT):
         ours, theirs = Path(directory) / "cable", Path(directory) / "card"
@@ -52,7 +52,7 @@ class DhcpCable:
             self.socket.sendto(frame, self.theirs)
 
     def _forward(self, frame):
-        """Ignores a frame for another machine: there is none on this link."""
+        """Drops a frame for another machine, because this link has only one."""
 
     def _answer(self, frame):
         mac, kind, packet = frame[6:12], struct.unpack("!H", frame[12:14])[0], frame[14:]
@@ -82,7 +82,7 @@ class DhcpCable:
 
 class Lan:
     """A network of several machines, each with its own address. Every frame goes to all other
-    machines, and `captured` keeps it."""
+    machines, and `captured` records it."""
 
     def __init__(self, directory, machines):
         self.captured = []

@@ -43,7 +43,7 @@ def environment(home, tmp_path):
 
 @pytest.fixture
 def run(home, tmp_path):
-    """Runs a client with the credentials and the variables `more`; returns its output."""
+    """Runs a client with the credentials and extra environment variables; returns its output."""
     def run(program, *words, fails=False, **more):
         words = [str(word) for word in words]
         done = subprocess.run(

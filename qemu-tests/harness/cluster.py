@@ -67,8 +67,8 @@ class Cluster:
         return f"127.0.0.1:{free_port()}"
 
     def set_client(self, home):
-        """All nodes share their access keys. The client retries requests that a node refuses for a
-        short time, as clients do by default."""
+        """Gives the node a client with the first node's key, which all nodes share. It retries
+        requests that are refused temporarily, as clients do by default."""
         home._s3 = home.client(self.homes[0].ready, retries={"total_max_attempts": 8, "mode": "standard"})
 
     def restart(self, number):
@@ -177,4 +177,4 @@ class Writers:
             thread.join()
         if self.failures:
             # An exception from the `with` block takes precedence over this one.
-            raise BaseExceptionGroup("writers have failed", self.failures)
+            raise BaseExceptionGroup("writers failed", self.failures)

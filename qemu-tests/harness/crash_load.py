@@ -1,8 +1,8 @@
 """Mixed load for the crash tests, with an exact record of all acknowledged operations.
 
 Each thread writes only its own keys. So it knows every content that a read of a key may return: the
-last acknowledged one, and those of later operations that got no response, each of which took effect
-completely or not at all.
+last acknowledged content, or the content of a later operation that got no response. Such an
+operation took effect completely or not at all.
 """
 
 import random
@@ -101,8 +101,8 @@ class Worker(threading.Thread):
     # Writes.
 
     def attempt(self, key, content, call):
-        """Changes a key and records its new content, or a further possible content if there was no
-        response."""
+        """Changes a key and records its new content. Without a response, both the old and the new
+        content remain possible."""
         name = content.name if content else ABSENT
         try:
             call()
@@ -143,7 +143,7 @@ class Worker(threading.Thread):
                 parts.append({"PartNumber": number, "ETag": part["ETag"]})
         except (ClientError, BotoCoreError, HTTPClientError) as error:
             if status_of(error) in REJECTED:
-                self.violations.append(f"{key}: an acknowledged upload is missing: {error}")
+                self.violations.append(f"{key}: an acknowledged upload was lost: {error}")
             return  # Parts of an upload that was not completed are not visible.
         self.attempt(key, content, lambda: self.client.complete_multipart_upload(
             **where, UploadId=upload, MultipartUpload={"Parts": parts},
@@ -176,7 +176,7 @@ class Worker(threading.Thread):
             shorter = min(len(body), len(expected))
             at = next((at for at in range(shorter) if body[at] != expected[at]), shorter)
             self.violations.append(
-                f"{key}: {name} has {len(body)} of {len(expected)} bytes, other ones from byte {at} on"
+                f"{key}: {name} has {len(body)} of {len(expected)} bytes, and differs from byte {at} on"
             )
         elif settle or name in list(possible)[1:]:
             # A value that was read once is committed: older values must not reappear.
@@ -198,7 +198,7 @@ class Worker(threading.Thread):
                 self.violations.append(f"{key} is listed with {listed.get(key)} bytes, expected one of {sizes}")
 
     def read_all(self):
-        """Reads every key once, with retries. For use after the last kill."""
+        """Reads every key once, with retries. Call it after the last kill."""
         for key in self.possible:
             deadline = time.monotonic() + 30
             while not self.read(key, settle=True):

@@ -74,7 +74,7 @@ class Debugger:
 
 @contextmanager
 def stopped(machine):
-    """Stops all CPUs while each of them runs kernel code, as an idle one does."""
+    """Stops all CPUs at a moment when each is in kernel mode, as an idle CPU is."""
     while True:
         debugger = Debugger(machine.own / "debugger")
         try:

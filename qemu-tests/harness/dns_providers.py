@@ -20,7 +20,7 @@ class Provider:
     def __init__(self):
         self.secret = SECRET
         self.records = {}
-        """Full name, type and value, by id."""
+        """The full name, type and value of each record, by ID."""
         self._ids = count(1)
 
     def add(self, name, kind, value):
@@ -38,7 +38,7 @@ class Provider:
         return sorted(value.strip('"') for value in self.find(name, kind).values())
 
     def answer(self, request, body):
-        """The callback of a WebServer."""
+        """Handles a request; this is the callback for `WebServer`."""
         url = urlsplit(request.path)
         assert url.path.startswith(self.PATH) and (not body or request.headers["Content-Type"] == "application/json")
         path = unquote(url.path.removeprefix(self.PATH))

@@ -1,6 +1,6 @@
 """Temporary faults of nodes, chosen at random from a seed. Processes, nodes and zones are killed or
 stopped, and return in any order; links between nodes are cut, slow or lossy. None of these faults
-damages a disk, so they can all be combined (harm.py has those that do)."""
+damages a disk, so they can all be combined (see disk_faults.py for those)."""
 
 import os
 import signal
@@ -54,7 +54,7 @@ class Faults:
         """The numbers of the running nodes. Fails if a node has exited unexpectedly."""
         for number, home in enumerate(self.homes):
             assert number in self.down or home.launcher.poll() is None, (
-                f"n{number} has ended by itself:\n{home.log()[-3000:]}"
+                f"n{number} exited unexpectedly:\n{home.log()[-3000:]}"
             )
         return [number for number in range(len(self.homes)) if number not in self.down]
 
@@ -73,7 +73,7 @@ class Faults:
             return
         number, name = self.rng.choice(self.up()), self.rng.choice(PROCESSES)
         home = self.homes[number]
-        # The node may refuse the request or time out now; then nothing is killed this time.
+        # The node may refuse the request or time out now; in that case nothing is killed.
         with suppress(subprocess.TimeoutExpired, ProcessLookupError):
             pid = home.processes(within=3).get(name)
             if pid:
@@ -176,7 +176,7 @@ class Faults:
         self.homes.heal()
 
     def end(self):
-        """Repairs all links, resumes all processes and restarts all nodes, in any order."""
+        """Repairs all links, resumes all processes and restarts all nodes, in random order."""
         self.heal()
         self.resume_processes(all_of_them=True)
         self.up()

@@ -23,7 +23,7 @@ POSTGRES = (
 )
 EXAMPLES = REPOSITORY / "services/platform/libraries/runtime/examples"
 HTTPD = "exec httpd -f -p 8080 -h /srv"
-DEBIANS_PYTHON = "/usr/bin/python3"  # the tests may run in another build
+DEBIANS_PYTHON = "/usr/bin/python3"  # the tests may use a different Python
 CACHE = TARGET / "qemu-tests/servers"
 UNUSED = re.compile(r"(libllvm\d+|libz3-4|libperl.*|perl.*|locales|libc-l10n|dpkg|tar|passwd)_")
 """Large packages that only package maintainer scripts and PostgreSQL's JIT compiler need."""
@@ -31,7 +31,7 @@ UNUSED = re.compile(r"(libllvm\d+|libz3-4|libperl.*|perl.*|locales|libc-l10n|dpk
 
 @contextmanager
 def locked(name):
-    """A lock that lets only one worker at a time run the `with` block with this name."""
+    """Holds a named lock, so that only one worker at a time runs the `with` block."""
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / f"{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -86,7 +86,7 @@ def python():
 
 
 def needed(*names):
-    """As `packages`, but quicker to install: without UNUSED, and with `python()` for Python."""
+    """Like `packages`, but quicker to install: omits UNUSED, and uses `python()` for Python."""
     files = [package for package in packages(*names) if not UNUSED.match(package.name)]
     if not any(package.name.startswith("python3_") for package in files):
         return files
@@ -171,7 +171,7 @@ def compiled(source, directory):
 
 
 def probe_in(directory):
-    """A function that performs the action named in the query string."""
+    """Builds a function that performs the action named in the query string."""
     return compiled(REPOSITORY / "benches/src/probe.c", directory)
 
 

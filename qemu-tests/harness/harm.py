@@ -18,13 +18,13 @@ ALONE_S = 8
 """How long only two of the three nodes run: long enough to elect a new leader."""
 START_TIMEOUT = 180
 PROGRESS_DELAY = 3
-"""The time after which the nodes have exchanged their progress and stored it on disk."""
+"""Seconds until the nodes have exchanged their progress and written it to disk."""
 LEFT_BYTES = [0, 64 * KIB, 8 * MIB]
 
 
 class Harm:
-    """Damage of one kind to the node `number`, whose data are on `disk`. `faults` kills and starts
-    nodes."""
+    """One kind of fault on `disk`, which holds the data of node `number`. `faults` kills and starts
+    the nodes."""
 
     def __init__(self, kind, faults, number, disk, rng):
         self.kind, self.faults, self.number, self.disk, self.rng = kind, faults, number, disk, rng
@@ -120,8 +120,8 @@ class Harm:
 
     def harm_copies(self):
         """Restores an old copy of the disk in the worst case: the last acknowledged writes are only
-        on this disk and on one other, and that node is down when the old copy returns. The third
-        node has heard from this one since the copy was made: otherwise the rollback cannot be
+        on this node and one other, which is down when the old copy returns. The third node has been
+        in contact with this one since the copy was made; otherwise the rollback could not be
         detected."""
         behind, knows = self.rng.sample(sorted({0, 1, 2} - {self.number}), 2)
         self.faults.heal()
@@ -131,9 +131,9 @@ class Harm:
             home.wait_until_serving(START_TIMEOUT)
         time.sleep(PROGRESS_DELAY)
         self.faults.kill({behind})
-        self.log(f"only it and n{knows} run")
+        self.log(f"only this node and n{knows} are running")
         time.sleep(ALONE_S)
-        self.with_the_node_down("an old copy of its disk is put back", lambda: self.disk.put_back(self.copy))
+        self.with_the_node_down("an old copy of its disk is restored", lambda: self.disk.put_back(self.copy))
         self.faults.kill({knows} - self.faults.down)
         self.faults.restart([self.number, behind])
         time.sleep(ALONE_S)

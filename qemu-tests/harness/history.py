@@ -25,12 +25,12 @@ BUCKET = "registers"
 KEYS = 12
 """The number of keys in use at a time."""
 OPERATIONS_OF_KEY = 60
-"""After this many operations, another key replaces this one, which is read again at the end: short
-histories are checked faster."""
+"""After this many operations a key is retired, because short histories are faster to check. It is
+read again at the end."""
 SIZES = [(40, INLINE_MAX), (INLINE_MAX + 1, PACKED_MAX), (PACKED_MAX + 1, 500 * KIB), (4 * MIB, 9 * MIB)]
 WEIGHTS = [12, 6, 3, 1]
 PAUSE_S = 0.03
-"""Between two operations of a client: the nodes and the checker share a small machine."""
+"""The pause between a client's operations; the nodes and the checker share a small machine."""
 RESPONSE_TIMEOUT = 8
 CONDITION_FAILED, CONFLICT, NOT_FOUND = 412, 409, 404
 NOT_SENT = (EndpointConnectionError, ConnectTimeoutError)
@@ -192,7 +192,7 @@ class Client(threading.Thread):
             return False
         name = self.registers.value_of(body)
         if name is None:
-            self.registers.add_violation(f"{key}: {len(body)} bytes that no client wrote: {body[:40]!r}")
+            self.registers.add_violation(f"{key}: read {len(body)} bytes that no client wrote: {body[:40]!r}")
             return True
         self.last_read[key] = name
         self.registers.record(key, read(name, begin, time.monotonic()))
@@ -212,11 +212,11 @@ class Client(threading.Thread):
             return False
         end = time.monotonic()
         if answer["IsTruncated"]:
-            self.registers.add_violation("more keys than a page has: shorten the run")
+            self.registers.add_violation("the keys do not fit on one page: shorten the run")
         listed = {one["Key"]: one["ETag"].strip('"') for one in answer.get("Contents", [])}
         for key, etag in listed.items():
             if key not in self.registers.keys:
-                self.registers.add_violation(f"{key} is listed and was never written")
+                self.registers.add_violation(f"{key} is listed but was never written")
             elif etag not in self.registers.names:
                 self.registers.add_violation(f"{key} is listed with bytes that no client wrote")
         for key in keys:
@@ -225,7 +225,7 @@ class Client(threading.Thread):
         return True
 
     def read_all(self, s3, within):
-        """Reads and lists everything through one node, with retries. For use after all faults are
+        """Reads and lists everything through one node, with retries. Call it after all faults are
         repaired."""
         deadline = time.monotonic() + within
         todo = [lambda: self.list(None, s3)] + [

@@ -51,18 +51,18 @@ printed instead."""
 POLL_INTERVAL_MIN, POLL_INTERVAL_MAX = 0.02, 1
 
 PORTS = range(20_000, 32_000)
-"""Below the range of outgoing connections (ip_local_port_range): a restarted node finds its own
+"""These are below the ephemeral port range (ip_local_port_range), so a restarted node finds its
 port still free."""
 
 
 def program(name="trousseau"):
-    """The built program, or the one in the variable TROUSSEAU (or HOSTILE)."""
+    """The path of a built program. TROUSSEAU or HOSTILE in the environment overrides it."""
     given = os.environ.get(name.upper())
     return Path(given) if given else TARGET / TRIPLE / "release" / name
 
 
 def free_port(*behind):
-    """A free port on 127.0.0.1. The ports at the offsets `behind` from it are free, too."""
+    """A free port on 127.0.0.1. The ports at the given `offsets` from it are also free."""
     for _ in PORTS:
         port = random.choice(PORTS)
         with ExitStack() as probes, suppress(OSError):
@@ -98,7 +98,7 @@ def is_alive(pid):
 
 
 class DidNotStart(Exception):
-    """The program exited, or printed nothing, instead of becoming ready."""
+    """The program exited, or printed nothing, before it became ready."""
 
     def __init__(self, status, log):
         super().__init__(f"exit status {status}\n{log[-4000:]}")
@@ -107,7 +107,7 @@ class DidNotStart(Exception):
 
 
 def s3_client(url, access_key, secret_key, region, verify=None, **config):
-    """A boto3 client that reports every failure at once, without retries. `verify`: the CA
+    """A boto3 client that reports every failure at once, without retries. `verify` is the CA
     certificate file to trust."""
     settings = {
         "signature_version": "s3v4", "s3": {"addressing_style": "path"}, "retries": {"total_max_attempts": 1},
@@ -120,8 +120,8 @@ def s3_client(url, access_key, secret_key, region, verify=None, **config):
 
 
 def guest_manifest(path, name, rank, profile, tables, about, top="", **settings):
-    """Writes the manifest of a service whose program is qemu-tests/hostile. `top` is one more line
-    before its tables, `tables` adds tables."""
+    """Writes the manifest of a service whose program is qemu-tests/hostile. `top` is an extra
+    top-level line, and `tables` holds extra tables."""
     path.write_text(f"""\
 name = "{name}"
 about = "{about}"
@@ -178,7 +178,7 @@ class Home(Store):
 
     @classmethod
     def start(cls, user=USERS[0], **options):
-        """Starts a node with new data. Options: see `__init__`. Raises DidNotStart."""
+        """Starts a node with new data. See `__init__` for the options. Raises DidNotStart."""
         home = cls(user, **options)
         try:
             home.run()
@@ -202,11 +202,12 @@ class Home(Store):
         inside=(),
         options=(),
     ):
-        """`user`: one of USERS. `data`: a directory instead of a new one. `services`: manifests for
-        --service. `built`: another build. `web_domains`: a list, even an empty one, enables web
-        sites. `webhooks`: each `NAME=URL`. `mesh`: listen for other nodes. `open_files`: the host's
-        limit for each process. `host`: the address for clients. `inside`: a prefix for every
-        command that runs it in another network. `options`: further arguments for `up`."""
+        """`user` is one of USERS. `data` is an existing data directory. `services` lists manifests
+        for --service. `built` is the path of a different build. `web_domains` enables website
+        hosting, even if the list is empty. Each of the `webhooks` is `NAME=URL`. `mesh` listens for
+        other nodes. `open_files` is the open file limit per process. `host` is the address for
+        clients. `inside` is a command prefix that enters a network namespace. `options` are extra
+        arguments for `up`."""
         self.user = user
         self.open_files = open_files
         self.host, self.inside = host, list(inside)
@@ -375,13 +376,13 @@ class Home(Store):
         return json.loads(done.stdout)
 
     def services(self):
-        """Name → its entry in `services --json`. It retries, because a process may be
+        """Maps each service to its entry in `services --json`. It retries, because a process may be
         restarting."""
         def answered():
             done = self.trousseau("services", "--json")
             return done.returncode == 0 and json.loads(done.stdout)
 
-        return {service["name"]: service for service in wait_until(answered, START_TIMEOUT, "`services` is answered")}
+        return {service["name"]: service for service in wait_until(answered, START_TIMEOUT, "`services` responds")}
 
     def processes(self, within):
         """Name → pid of the running processes, without retries; empty if there is no response.
@@ -411,11 +412,11 @@ class Home(Store):
             assert done.returncode == 0 or "not made yet" in done.stderr or "not initialised" in done.stderr, done
             return done.returncode == 0 and done.stdout.split("\n")[0]
 
-        return wait_until(token, within, "the node invites")
+        return wait_until(token, within, "the node issues a token")
 
     def wait_until_moved(self, within=MOVE_TIMEOUT):
         """Waits until all blocks are where the changed layout puts them."""
-        wait_until(lambda: "moving" not in self.ask("layout"), within, "the move is over")
+        wait_until(lambda: "moving" not in self.ask("layout"), within, "the move has finished")
 
     def blocks(self):
         """Name → file of each block on this node's disk."""
@@ -506,7 +507,7 @@ class Home(Store):
                     body = os.urandom(size)
                     self.put(f"until-serving/{size}", body)
                     if self.get(f"until-serving/{size}") != body:
-                        raise AssertionError(f"other bytes than were put ({size})")
+                        raise AssertionError(f"the object of {size} bytes was read back changed")
                 return self.web_port is None or self.visit("nobody.example")[0] == 404
             except AssertionError:
                 raise

@@ -105,7 +105,7 @@ def base() -> Path:
 
 
 def debian(*names: str) -> Path:
-    """A layer with these packages, and with their dependencies that `base` lacks."""
+    """A layer with these packages, and with their dependencies that are not in `base`."""
 
     def fill(tar: tarfile.TarFile) -> None:
         present = {package.name for package in packages(*BASE)}
@@ -180,8 +180,8 @@ def build(
     health: str | None = None,
     **more: str,
 ) -> Path:
-    """The archive of an image. `volumes`: path → its owner in the image. `more`: further keys of
-    the configuration, such as `User`. The file entrypoint.sh, if any, is the entry point."""
+    """Builds the archive of an image. `volumes` maps each path to its owner in the image. `more`
+    adds configuration keys, such as `User`. The file entrypoint.sh, if any, is the entry point."""
     name, volumes = tag.rpartition("/")[2].partition(":")[0], volumes or {}
     layers = (base(), *layers, own_files(name, users or {}, volumes))
     start = {

@@ -73,7 +73,7 @@ class Network(ExitStack):
         return process
 
     def run(self, *words, text=None, check=True):
-        """The output of a command; None if it fails and that is allowed."""
+        """Runs a command and returns its output, or None if it fails and `check` is false."""
         done = subprocess.run([*self.inside, *map(str, words)], input=text, capture_output=True, text=True)
         assert done.returncode == 0 or not check, (words, done.stdout, done.stderr)
         return None if done.returncode else done.stdout

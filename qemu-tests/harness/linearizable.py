@@ -1,5 +1,5 @@
-"""Checks whether the results of several clients on one register (the key of an object) are
-linearizable: one order explains all of them, in which each operation takes effect at one instant.
+"""Checks whether the results of several clients on one register (an object key) are linearizable:
+one order, in which each operation takes effect at a single instant, explains all of them.
 
 The search is Wing and Gong's with Lowe's cache of visited states ("Testing for linearizability",
 2017), as in porcupine for Go; PyPI has no maintained package for it. Linearizability is a property
@@ -11,11 +11,11 @@ from dataclasses import dataclass, replace
 ABSENT = "absent"
 ANY = "any"
 KEEP = "keep"
-UNSEEN = "a value that nobody saw"
+UNSEEN = "an unread value"
 NEVER = float("inf")
 TRIES_MAX = 3_000_000
-"""The search gives up after this many states, which also fails the test: then use shorter
-histories."""
+"""The search gives up after this many states, which fails the test. Use shorter histories in that
+case."""
 
 
 @dataclass(frozen=True)
@@ -34,8 +34,8 @@ class Operation:
     becomes: str
 
     def happens(self, value):
-        """The register's value afterwards, or None if the operation cannot have had its result
-        here."""
+        """Returns the register's next value, or None if the operation could not have had its result
+        at this point."""
         if self.needs != ANY:
             relation, other = self.needs
             if (value == other) != (relation == "is"):
@@ -48,14 +48,14 @@ class Undecided(Exception):
 
 
 def explain(history, initial=ABSENT):
-    """None if the operations are linearizable; otherwise a text that shows where the longest valid
-    order ends."""
+    """Returns None if the operations are linearizable, or else a description of where the longest
+    valid order ends."""
     operations = sorted(merge_unread_values(history), key=lambda operation: operation.begin)
     count = len(operations)
     answered = sum(1 << number for number, operation in enumerate(operations) if operation.end != NEVER)
     tried, deepest = set(), (-1, 0, initial)
     tries = 0
-    ahead = [(0, 0, initial)]  # The operations that have happened (bits), the first that has not, the register's value.
+    ahead = [(0, 0, initial)]  # Bit set of applied operations, first unapplied one, register value.
     while ahead:
         done, first, value = ahead.pop()
         if (done, value) in tried:
@@ -63,7 +63,7 @@ def explain(history, initial=ABSENT):
         tried.add((done, value))
         tries += 1
         if tries > TRIES_MAX:
-            raise Undecided(f"{count} operations, {count - answered.bit_count()} without an answer")
+            raise Undecided(f"{count} operations, {count - answered.bit_count()} without a response")
         if done & answered == answered:
             return None
         deepest = max(deepest, ((done & answered).bit_count(), done, value))
@@ -124,9 +124,9 @@ def describe_failure(operations, done, value):
     later = [operation for operation in left if operation.begin > until]
     return "\n".join(
         [
-            "  explained last:",
+            "  last linearized operations:",
             *lines(before[-12:]),
-            f"  then it is {value}, and none of these can be next:",
+            f"  the value is now {value}, and none of these can be next:",
             *lines(now),
             "  later:",
             *lines(later[:8]),
@@ -144,7 +144,7 @@ class History:
         self.of_key.setdefault(key, []).append(operation)
 
     def violations(self):
-        """A text for each register whose history is not linearizable."""
+        """A description of each register whose history is not linearizable."""
         found = []
         for key, history in sorted(self.of_key.items()):
             try:
@@ -173,7 +173,7 @@ def created(value, begin, end):
 
 def not_created(begin, end):
     """The same put with status 412."""
-    return Operation("create: there is one", begin, end, ("is not", ABSENT), KEEP)
+    return Operation("create: already exists", begin, end, ("is not", ABSENT), KEEP)
 
 
 def replaced(old, value, begin, end):
@@ -183,7 +183,7 @@ def replaced(old, value, begin, end):
 
 def not_replaced(old, begin, end):
     """The same put with status 412 or 404."""
-    return Operation(f"replace {old}: it is another", begin, end, ("is not", old), KEEP)
+    return Operation(f"replace {old}: the value differs", begin, end, ("is not", old), KEEP)
 
 
 def read(value, begin, end, how="get"):

@@ -54,13 +54,13 @@ DISKS = {
     "sata": ["-device", "ide-hd,drive=disk"],
     "usb": ["-device", "qemu-xhci", "-device", "usb-storage,drive=disk,bootindex=0"],
 }
-"""The bus of the disk. q35 has its own AHCI controller."""
+"""The QEMU devices for each disk bus. q35 has a built-in AHCI controller."""
 KEYBOARD = ["-device", "qemu-xhci,id=usb", "-device", "usb-kbd,bus=usb.0"]
 
 
 def node_toml(name="attic", more="", admin=(), s3="", clock=()):
-    """The text of a node.toml with the keys that these tests use. `clock`: time servers; tests do
-    not use the public ones."""
+    """The text of a node.toml with the keys that these tests use. `clock` lists time servers,
+    because tests must not use the public ones."""
     return f"""\
 name = "{name}"
 {more}
@@ -79,8 +79,8 @@ class Image:
     """A disk image as a user gets it: made once, and written to a new disk for every machine."""
 
     def __init__(self, text, size="1G", services=(), directory=None, built=None):
-        """`text`: the content of node.toml. `services`: manifests for --service. `built`: another
-        build."""
+        """`text` is the content of node.toml. `services` lists manifests for --service. `built` is
+        the path of a different build."""
         self.directory = Path(directory or tempfile.mkdtemp(prefix="trousseau-image-"))
         self.path = self.directory / "node.img"
         configuration = self.directory / "node.toml"
@@ -96,7 +96,7 @@ class Image:
 
     def copy_with(self, text):
         """A new disk with this image, on which the owner has replaced node.toml. This is much
-        faster than another image."""
+        faster than building a new image."""
         disk = self.copy()
         changed = self.directory / "changed.toml"
         changed.write_text(text)
@@ -129,7 +129,7 @@ class Machine(Store):
 
     @classmethod
     def start(cls, disk, **options):
-        """Options: see `__init__`."""
+        """See `__init__` for the options."""
         machine = cls(disk, **options)
         try:
             machine.switch_on()
@@ -143,8 +143,8 @@ class Machine(Store):
         self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=2, devices=(),
         model="max",
     ):  # fmt: skip
-        """`bus`: one of DISKS. `card`, `model`: QEMU's names of a network card and of a CPU.
-        `write_log`: a file that records every write and flush."""
+        """`bus` is a key of DISKS. `card` and `model` are QEMU's names for the network card and the
+        CPU. `write_log` is a file that records every write and flush."""
         self.own = Path(tempfile.mkdtemp(prefix="trousseau-machine-"))
         self.disk = Path(disk)
         self.bus, self.card, self.model, self.write_log = bus, card, model, write_log
@@ -160,7 +160,7 @@ class Machine(Store):
 
     def switch_on(self):
         """Starts the machine without waiting for it."""
-        drive = f"file,filename={self.disk},cache.no-flush=on"  # the data must survive the end of QEMU, not of the host
+        drive = f"file,filename={self.disk},cache.no-flush=on"  # the data must survive a kill of QEMU, not a host crash
         if self.write_log:
             Path(self.write_log).touch()
             block = f"driver=blklogwrites,node-name=disk,file.driver={drive.replace(',', ',file.')}"
@@ -210,7 +210,7 @@ class Machine(Store):
             match = re.compile(pattern).search(self.console(), self.seen)
             if not match and self.process.poll() is not None:
                 raise AssertionError(
-                    f"QEMU ended ({self.process.returncode}): {(self.own / 'qemu').read_text()}\n"
+                    f"QEMU exited ({self.process.returncode}): {(self.own / 'qemu').read_text()}\n"
                     f"{self.console()[-3000:]}"
                 )
             return match
@@ -236,7 +236,7 @@ class Machine(Store):
     def wait_until_serving(self, within=BOOT_TIMEOUT):
         """Waits until an object can be written and read, whatever the serial console shows."""
         def serves():
-            assert self.is_on(), f"QEMU ended: {(self.own / 'qemu').read_text()}"
+            assert self.is_on(), f"QEMU exited: {(self.own / 'qemu').read_text()}"
             try:
                 self.put("until-serving", b"x" * 40_000)
                 return self.get("until-serving") == b"x" * 40_000
@@ -260,11 +260,11 @@ class Machine(Store):
                     assert "event" in answer, answer
 
     def press_power_button(self):
-        """Sends the event of the power button; the machine decides what follows."""
+        """Sends an ACPI power button event; the machine decides how to react."""
         self._monitor("system_powerdown")
 
     def press_keys(self, *keys):
-        """Presses these keys together; they have QEMU's names."""
+        """Presses these keys together; they are given by QEMU's key names."""
         self._monitor("send-key", keys=[{"type": "qcode", "data": key} for key in keys])
 
     def wait_until_ready_again(self):
@@ -281,7 +281,7 @@ class Machine(Store):
             status = self.process.wait(within)
         except subprocess.TimeoutExpired:
             raise AssertionError(f"still on after {within} s:\n{self.console()[-3000:]}") from None
-        assert status == 0, f"QEMU ended with {status}"
+        assert status == 0, f"QEMU exited with {status}"
         self._forget()
 
     def cut_power(self):

@@ -37,7 +37,7 @@ class Mixture(Cluster):
             wait_until(
                 lambda: shown(home) == [wanted] * len(self),
                 RECOVERY_TIMEOUT,
-                lambda: f"{home.name} reports {wanted} of all nodes, and not {shown(home)}",
+                lambda: f"{home.name} reports {wanted} for all nodes, instead of {shown(home)}",
             )
 
     def wait_until_caught_up(self):

@@ -26,7 +26,7 @@ class Response:
 
 
 class Client:
-    """The part that does not depend on the version of HTTP."""
+    """The base class, which is independent of the HTTP version."""
 
     def __init__(self, port, host):
         self.port, self.host = port, host

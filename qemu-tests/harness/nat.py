@@ -31,9 +31,9 @@ class NatHome(Network):
     """A router with its LAN. It belongs to `internet`, and is removed with it."""
 
     def __init__(self, internet, number, forwarded=False, carrier_grade=False, ipv4=True, ipv6=False, udp=True):
-        """`forwarded`: the mesh port (TCP) of the first computer is open, over IPv4 and IPv6.
-        `carrier_grade`: behind a second router, which gives each connection a random port
-        (symmetric NAT). `udp`: whether the router passes UDP."""
+        """`forwarded` opens the mesh port (TCP) of the first computer, over IPv4 and IPv6.
+        `carrier_grade` adds a second router, which gives each connection a random port (symmetric
+        NAT). `udp` lets UDP through the router."""
         super().__init__()
         internet.enter_context(self)
         self.number, self.computers = number, []
@@ -67,7 +67,7 @@ class NatHome(Network):
             self.edge.run("nft", "-f", "-", text=rules(self.public, is_symmetric=True))
 
     def change_address(self, public):
-        """Reconnects with another IPv4 address. The router forgets all connections."""
+        """Reconnects with a new IPv4 address. The router forgets all connections."""
         self.public = public
         self.edge.run("ip", "-4", "address", "flush", "dev", "wan")
         self.edge.ip(f"address add {public}/24 dev wan", f"route replace default via {SERVERS} dev wan")
@@ -78,7 +78,7 @@ class NatHome(Network):
         self.edge.run("sysctl", "-qw", "net.netfilter.nf_conntrack_tcp_loose=0")
 
     def limit_uplink(self, rate):
-        """`rate`: as for tc(8). The router's queue holds 200 ms."""
+        """`rate` has the syntax of tc(8). The router's queue holds 200 ms."""
         self.run(*f"tc qdisc replace dev wan root tbf rate {rate} burst 32k latency 200ms".split())
 
     def add_computer(self):

@@ -131,10 +131,10 @@ class MailRelay:
     USER, PASSWORD = f"node@{DOMAIN}", "open sesame"
 
     def __init__(self, outside, host=f"mail.{DOMAIN}", tls="implicit"):
-        """`tls`: "implicit", "starttls" or None."""
+        """`tls` is "implicit", "starttls" or None."""
         self.logins = 0
         self.mails = []
-        """Sender, recipients and message."""
+        """The sender, recipients and message of each mail."""
         self._controller = Controller(
             self,
             hostname="127.0.0.1",

@@ -51,7 +51,7 @@ class WriteLog:
                 log.seek(at)
                 sector, sectors, flags, _ = struct.unpack("<QQQQ", log.read(32))
                 if not sectors and not flags:
-                    break  # The cut came before this entry was written.
+                    break  # The power was cut before this entry was written.
                 data = 0 if flags & DISCARD else sectors * SECTOR
                 end = at + SECTOR + data
                 if end > size:
@@ -77,15 +77,15 @@ class CutDisk:
         return [number for number, entry in enumerate(self.entries) if entry.flags & FLUSH]
 
     def position(self, cut):
-        """The log position after this many entries: what was acknowledged before it must survive
-        this cut."""
+        """The log position after this many entries. Everything acknowledged before that position
+        must survive the cut."""
         return self.entries[cut - 1].end if cut else 0
 
     def after(self, cut, rng, target):
         """Writes to `target` one disk that a cut after the first `cut` entries may leave. Cuts must
         be requested in ascending order.
 
-        All writes before the last flush are there. Each later write, which the disk held in its
+        All writes before the last flush are present. Each later write, which the disk held in its
         cache, is complete, missing, or torn at a sector boundary. Writes can therefore appear
         reordered.
         """

@@ -28,7 +28,7 @@ class PublicHomes(Cluster):
         self.roots.write_text(self.outside.authorities.read_text() + self.authority.root.read_text())
 
     def add_home(self, domain=None, config="", listen="0.0.0.0", **router):
-        """`domain`: its label below DOMAIN. `config`: its node.toml."""
+        """`domain` is the home's label below DOMAIN, and `config` is the text of its node.toml."""
         self.router = self.stack.enter_context(Router(self.internet, len(self) + 2, **router))
         (self.router.own / "node.toml").write_text(config)
         home = self.add(
@@ -67,7 +67,7 @@ def public_homes(built=None):
 
 
 def home_behind_carrier_nat(homes, **other):
-    """Returns the home, and the address of its site. `other`: the options of the second home."""
+    """Returns the home and the URL of its site. `other` holds the options of the second home."""
     home = homes.add_home("a", RFC_2136, public="100.64.3.4")
     homes.add_home(**other)
     wait_until(lambda: homes.internet.records("photos.a") == ["9.9.0.3"], 90, home.log)

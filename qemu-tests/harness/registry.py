@@ -23,7 +23,7 @@ class Registry:
     def __init__(
         self, directory: Path, login: tuple[str, str] | None = None, certificate: trustme.LeafCert | None = None
     ) -> None:
-        """`directory` holds the images and the log. `login`: the user and the password that every
+        """`directory` holds the images and the log. `login` is the user and password that every
         request needs. With a `certificate`, it uses TLS."""
         self._directory = Path(directory).absolute()
         self._login, self._certificate = login, certificate

@@ -54,7 +54,8 @@ def state_of(home, name):
 
 
 def owner(cluster, name, standbys=2):
-    """The number of the node that runs an application, once that many others could take over."""
+    """The number of the node that runs an application, once `standbys` other nodes could take
+    over."""
 
     def settled():
         state = state_of(next(home for home in cluster if home.launcher.poll() is None), name)

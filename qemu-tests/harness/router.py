@@ -13,7 +13,7 @@ from internet import SERVERS, SERVERS_V6, Network
 
 DAEMON = TARGET / "qemu-tests" / "miniupnpd" / "usr" / "sbin" / "miniupnpd"
 DEFAULT_RULES = "allow 1024-65535 0.0.0.0/0 1024-65535\ndeny 0-65535 0.0.0.0/0 0-65535\n"
-"""As in OpenWrt, and in the sample configuration of MiniUPnPd."""
+"""The default rules of OpenWrt and of MiniUPnPd's sample configuration."""
 IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "sh", "-c", '"$@" && exec sleep infinity', "sh"]
 TABLES = """flush ruleset
 table inet filter {
@@ -32,8 +32,9 @@ table inet filter {
 
 class Router(Network):
     def __init__(self, internet, number=7, public=None, port_control=True, upnp=True, low_ports=True):
-        """`number`: part of all its addresses. `public`: overrides its WAN address. `port_control`:
-        enables PCP and NAT-PMP. `low_ports`: allows forwarding of ports below 1024."""
+        """`number` appears in all the router's addresses. `public` overrides its WAN address.
+        `port_control` enables PCP and NAT-PMP. `low_ports` allows forwarding of ports below
+        1024."""
         super().__init__()
         self.internet, self.number, self.port_control, self.upnp = internet, number, port_control, upnp
         self.rules = "" if low_ports else DEFAULT_RULES
@@ -54,7 +55,7 @@ class Router(Network):
         self.restart(public or f"9.9.0.{number}")
 
     def restart(self, public=None):
-        """Starts without any port forwarding, optionally with another address."""
+        """Starts without any port forwarding, optionally with a new address."""
         if self.daemon:
             self.daemon.kill()
             self.daemon.wait()
@@ -91,6 +92,6 @@ class Router(Network):
         return {("tcp" if protocol in ("0x6", "tcp") else "udp", int(port)) for protocol, port in found}
 
     def block(self, *ports):
-        """The provider drops connections to these ports, and to no others."""
+        """Makes the ISP drop connections to exactly these ports."""
         rules = "".join(f"add rule inet filter provider iif wan tcp dport {port} drop\n" for port in ports)
         self.run("nft", "-f", "-", text=f"flush chain inet filter provider\n{rules}")

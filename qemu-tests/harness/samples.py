@@ -38,7 +38,7 @@ CONTROL_KEYS = ["\x01", "a\x00b", "a\x00", "\x1f", "\x0b\x0c", "\ufffe", "\uffff
 
 
 def bytes_of(size, seed=0):
-    """`size` reproducible bytes; another seed gives other bytes."""
+    """`size` reproducible bytes; a different seed gives different bytes."""
     return random.Random(f"{size} {seed}").randbytes(size)
 
 

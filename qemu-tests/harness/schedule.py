@@ -63,8 +63,8 @@ def pytest_xdist_make_scheduler(config, log):
 
 
 def cpu_time():
-    """Seconds of this process and of the children that it has waited for. This includes clients
-    and QEMU, but not the services of a node that was killed."""
+    """The CPU seconds of this process and of the children that it has waited for. This includes
+    clients and QEMU, but not the services of a node that was killed."""
     return sum(os.times()[:4])
 
 

@@ -37,7 +37,7 @@ class Disk:
             if done.returncode:
                 shutil.rmtree(self.place)
                 pytest.skip(
-                    f"SMALL DISKS ARE NOT TESTED: this machine cannot mount a small file system: {done.stderr.strip()}"
+                    f"SMALL DISKS ARE NOT TESTED: this host cannot mount a small file system: {done.stderr.strip()}"
                 )
 
     def _mount(self):
@@ -81,6 +81,6 @@ class Disk:
 
 @contextmanager
 def small_disk(inodes=None):
-    """The directory of a small disk with this number of `inodes`; None: the default number."""
+    """Yields the mount point of a small disk. `inodes` overrides the number of inodes."""
     with closing(Disk(DISK_MIB, *(["-N", str(inodes)] if inodes else []))) as disk:
         yield disk.path

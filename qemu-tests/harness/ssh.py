@@ -40,7 +40,7 @@ class Keys:
         return shown.split()[1]
 
     def authorized(self):
-        lines = ["# who may come in", ""] + [f"{role} {self.public(name)}".strip() for name, role in ROLES.items()]
+        lines = ["# authorised keys", ""] + [f"{role} {self.public(name)}".strip() for name, role in ROLES.items()]
         return "\n".join([*lines, "admin not-a-key AAAA"]) + "\n"
 
 
@@ -64,8 +64,8 @@ class SshHome(Home):
                 os.chown(path, NOBODY, NOBODY)
 
     def ssh_command(self, *options, key="admin", program="ssh", source=None):
-        """The client's command line: `options` are OpenSSH's. `source`: another loopback address,
-        because the node counts failures per address."""
+        """The client's command line, with OpenSSH's `options`. `source` selects a different
+        loopback address, because the node counts failures per address."""
         known = self.keys.directory / f"known-{self.ssh_port}"
         bind = ["-o", f"BindAddress={source}"] if source else []
         identity = ["-o", "IdentitiesOnly=yes", "-i", str(self.keys.path(key))]
@@ -81,8 +81,8 @@ class SshHome(Home):
 
 
 def server_command(ssh, command, file=None, fails=False):
-    """Uploads `file`, runs `server COMMAND` to completion, and returns its output. `ssh`: runs a
-    command as an administrator."""
+    """Uploads `file`, runs `server COMMAND` to completion, and returns its output. `ssh` is a
+    function that runs a command as an administrator."""
     if file:
         with file.open("rb") as content:
             assert ssh("server upload", stdin=content).returncode == 0

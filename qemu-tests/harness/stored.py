@@ -1,5 +1,5 @@
 """One example of each kind of data that a store keeps: `fill` stores them, and `check` verifies
-them, also with another release.
+them, possibly with a different release.
 
     python3 qemu-tests/harness/stored.py NAME
 
@@ -44,7 +44,7 @@ def sha256(body):
 
 
 def fill(home):
-    """Stores everything; returns what `check` needs, in a form that JSON can hold."""
+    """Stores everything; returns what `check` needs, as JSON-serialisable data."""
     s3 = home.s3
     want = {"objects": [], "versions": []}
 
@@ -210,8 +210,7 @@ def check_new(s3):
 
 @contextmanager
 def released(name):
-    """A node, not started yet, with the data of an earlier release, and the description of these
-    data."""
+    """Yields a stopped node with the data of an earlier release, and a description of that data."""
     with home_of(name) as home:
         unpack(name, home.data)
         yield home, description(name)
@@ -225,7 +224,7 @@ def released_program(commit):
 
 
 def commit_of(former):
-    """The commit of a released program, from its path."""
+    """The commit of a released program, taken from its path."""
     return former.rpartition("-")[2]
 
 
@@ -247,7 +246,7 @@ def is_free(port):
 
 
 def home_of(name):
-    """The node for these data; a name that ends with `-cluster` means three nodes."""
+    """Creates the node for this data set; a name that ends with `-cluster` means three nodes."""
     if not name.endswith("-cluster"):
         return Home()
     # Another run of the tests on this machine may be using the port.
@@ -258,7 +257,7 @@ def home_of(name):
 
 
 def run_command(home, *words):
-    """Runs a command on the only or first node; returns the parsed answer."""
+    """Runs a command on the only or first node; returns the parsed output."""
     first = home.data / "n1"
     data = first if first.exists() else home.data
     done = subprocess.run(

@@ -6,8 +6,9 @@ type them.
         terminal.type("trousseau status")
         terminal.type("^C")
 
-The shell has its own home directory, network and processes, and all of them end with it. The root
-file system is read-only, and /run is empty, so a command cannot reach the host's systemd or Docker.
+The shell has its own home directory, network and processes, and all of them are removed when it
+exits. The root file system is read-only, and /run is empty, so a command cannot reach the host's
+systemd or Docker.
 """
 
 import re

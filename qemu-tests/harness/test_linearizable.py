@@ -110,7 +110,7 @@ def test_one_wrong_read_makes_a_valid_history_invalid(rng):
             operation.becomes for operation in history if operation.what.startswith("put") and operation.end != NEVER
         ]
         wrong = [*history, wrote("z", last + 1, last + 2), read(rng.choice(values), last + 3, last + 4)]
-        assert explain(wrong), "an old value is back"
+        assert explain(wrong), "an old value has reappeared"
 
 
 def test_keys_are_checked_separately_and_named():

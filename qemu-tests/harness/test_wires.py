@@ -88,7 +88,7 @@ def test_packets_are_delayed_lost_and_duplicated(ends):
     begin = time.monotonic()
     send(ends, 0, 1, 20)
     for number in range(20):
-        assert ends[1].recv(100) == b"0 %d" % number, "they do not overtake each other"
+        assert ends[1].recv(100) == b"0 %d" % number, "packets are not reordered"
     assert time.monotonic() - begin >= 0.2
     homes.fault(0, 1, loss=0.5)
     send(ends, 0, 1, 150)

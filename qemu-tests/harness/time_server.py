@@ -11,7 +11,7 @@ TO_UNIX = 2_208_988_800
 
 
 class TimeServer:
-    """`address` is the value for the machine's node.toml. `refusal`: a kiss-o'-death code (RFC
+    """`address` is the value for the machine's node.toml. `refusal` is a kiss-o'-death code (RFC
     5905, 7.4) to send instead of the time."""
 
     def __init__(self, ahead_s=0, refusal=None):

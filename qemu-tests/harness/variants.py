@@ -12,10 +12,10 @@ def long(*values, **options):
 
 
 UNPRIVILEGED_THEN_ROOT = [USERS[-1], *map(long, USERS[:-1])]
-"""Instead of USERS, for a costly test whose subject other tests cover as root."""
+"""Replaces USERS in a costly test whose subject other tests already cover as root."""
 
 PAUSES = [pytest.param(0.25, id="light-load"), long(0, id="full-load")]
 """Seconds between the requests of each background client."""
 
 LONGER_PAUSES = [pytest.param(1, id="light-load"), long(0, id="full-load")]
-"""Instead of PAUSES, for clients that write large objects or that run for minutes."""
+"""Replaces PAUSES for clients that write large objects or run for minutes."""

@@ -18,7 +18,7 @@ from urllib.parse import unquote_plus
 from home import free_port
 
 HANG = "hang"
-"""Instead of a status: no response until `release()` or `stop()`."""
+"""A pseudo-status: the server sends no response until `release()` or `stop()`."""
 
 
 def notification_to(webhook, *events, prefix=None, suffix=None, id="rule"):
@@ -53,7 +53,7 @@ class Receiver:
     """Listens from `start()` (or `with`) until `stop()`, always on the same port."""
 
     def __init__(self, path="/events", user=None, tls=None, host="127.0.0.1"):
-        """`user`: `USER:PASSWORD` as in a URL. `tls`: the context of an https server."""
+        """`user` is `USER:PASSWORD`, as in a URL. `tls` is the SSL context for HTTPS."""
         self.port = free_port()
         self.path = path
         self.tls = tls

@@ -3,10 +3,10 @@ two that can be cut, slow or lossy.
 
 homes.py runs this as a separate process. Only this process refers to the namespaces, so they
 disappear with it, whatever happens to the tests. The network of the host does not change. Each node
-has a TUN device whose other end is here: every packet between two nodes passes `Wires.forward`.
-(tc-netem(8) is no alternative: most kernels of test machines lack it, and it applies to a device,
-not to one direction between two nodes.) Each node also has a device that connects only to the
-clients, for S3.
+has a TUN device whose other end is here: every packet between two nodes passes through
+`Wires.forward`. (tc-netem(8) is not an option: most test hosts' kernels do not have it, and it
+applies to a device, not to one direction between two nodes.) Each node also has a device that
+connects only to the clients, for S3.
 
 The process reads commands as lines of JSON from standard input, and writes one line for each to
 standard output.
@@ -32,7 +32,7 @@ MTU = 9000
 HELD_MAX = 20_000
 """The maximum number of packets in transit; further ones are dropped, as in a router."""
 ECHO_S = 0.05
-"""A duplicated packet arrives for the second time within this time."""
+"""The maximum delay between a packet and its duplicate."""
 QUEUE_S = 0.25
 """The longest queue of a rate-limited uplink, as in a home router; packets beyond it are
 dropped."""
@@ -68,7 +68,7 @@ def ip(*words):
 
 
 def mesh_address(number, line=0):
-    """The address at which other nodes reach a node; another `line` gives another address. The
+    """The address at which other nodes reach a node; each `line` gives a different address. The
     range is reserved for network tests (RFC 2544)."""
     return f"198.18.{line}.{number + 1}"
 
@@ -137,7 +137,7 @@ class Wires:
         self.lines[bytes(map(int, mesh_address(number, line).split(".")))] = number
 
     def execute(self, order):
-        """Executes a command: `faults` replaces all faults, `line` gives a node another address,
+        """Executes a command: `faults` replaces all faults, `line` gives a node a new address,
         `capture` writes every packet to a file, `uplink` limits the rate of a node, `traffic`
         returns the bytes that each node has sent and the packets that an uplink's queue has
         dropped."""
@@ -149,7 +149,7 @@ class Wires:
         if "capture" in order:
             if self.capture:
                 self.capture.close()
-            self.capture = open(order["capture"], "wb") if order["capture"] else None  # noqa: SIM115 - open until the next
+            self.capture = open(order["capture"], "wb") if order["capture"] else None  # noqa: SIM115 - stays open
         if "uplink" in order:
             number, rate = order["uplink"]
             self.rates[number] = rate
@@ -183,7 +183,7 @@ class Wires:
                 return
             sent = self.busy_until[way] = begin + 8 * len(packet) / fault["rate"]
         self.sent[one] += len(packet)
-        # Packets of one direction do not overtake each other, except duplicates.
+        # Packets in one direction stay in order, except for duplicates.
         due = sent + fault.get("delay", 0) + self.rng.random() * fault.get("jitter", 0)
         due = self.last_due[way] = max(due, self.last_due.get(way, 0))
         self.hold(due, other, packet)

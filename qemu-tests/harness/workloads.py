@@ -1,5 +1,5 @@
 """Clients that write to one replicated application through every node, and check afterwards that
-everything acknowledged is there: PostgreSQL, SQLite and a maildir."""
+no acknowledged write is missing: PostgreSQL, SQLite and a maildir."""
 
 import hashlib
 import itertools
@@ -81,7 +81,8 @@ class Bank:
                 time.sleep(0.1)
 
     def wait_for_commits(self, clients):
-        """Waits for a new commit through each of these nodes. Returns the seconds to the first."""
+        """Waits for a new commit through each of these nodes. Returns the seconds until the
+        first."""
         since = time.monotonic()
 
         def served():
@@ -121,7 +122,7 @@ class Files:
             self.messages.append(name)
 
     def check(self):
-        """Two writers would acknowledge one row number twice, for different names."""
+        """Two concurrent writers would acknowledge the same row number for different names."""
         address = shell_of(self.homes[0])
         assert self.rows and set(self.rows) <= set(output(address, f"{SQLITE} 'select rowid, name from notes'").split())
         assert output(address, f"{SQLITE} 'pragma integrity_check'") == "ok"

@@ -1,4 +1,4 @@
-"""The randomised tests of the folder `faults`, for long enough to reach rare interleavings."""
+"""The randomised tests in `faults`, run for long enough to reach rare interleavings."""
 
 import pytest
 

@@ -127,11 +127,11 @@ def test_firmware_boots_the_image_and_s3_serves(first_boot, image, report):
     assert_nothing_is_lost(first_boot)
     facts = image.facts
     report(
-        f"{first_boot.kernel_ms} ms from the kernel's entry to S3, "
-        f"{first_boot.init_ms} ms of them init's (emulated processor), after "
+        f"{first_boot.kernel_ms} ms from kernel entry to S3, "
+        f"{first_boot.init_ms} ms of that in init (emulated CPU), after "
         f"{first_boot.firmware_s:.1f} s of firmware; EFI file {facts['efi_bytes'] / 1e6:.1f} MB: "
         f"kernel {facts['kernel_bytes'] / 1e6:.1f}, "
-        f"initramfs {facts['initramfs_bytes'] / 1e6:.1f}, of a program of {facts['program_bytes'] / 1e6:.1f}"
+        f"initramfs {facts['initramfs_bytes'] / 1e6:.1f}, uncompressed program {facts['program_bytes'] / 1e6:.1f}"
     )
     assert facts["efi_bytes"] <= IMAGE_BYTES_MAX
 
@@ -152,7 +152,7 @@ def test_ipv6_address_comes_from_the_router_advertisement(machine):
     def configured():
         return [ip for ip in ask(machine, "status")["addresses"] if ip.startswith("fec0::")]
 
-    wait_until(configured, 60, "an address of the announced prefix")
+    wait_until(configured, 60, "an address in the advertised prefix")
 
 
 def test_new_lease_replaces_an_address_that_is_not_renewed(machine, cable):
@@ -209,7 +209,7 @@ def test_abuse_is_blocked_and_the_operator_never_is(machine):
             return client.recv(100)
 
     for port, other, reason in ((443, 22, "probes"), (22, 443, "failed-logins")):
-        wait_until(lambda: is_answered(other), 60, "the stranger is served")
+        wait_until(lambda: is_answered(other), 60, "the attacker is served")
         # Each poll counts as abuse, and the counts are reset every minute.
         [ban] = wait_until(
             lambda: not is_answered(port) and ask(machine, "ban list"), 120, "it is blocked", interval_max=0.02
@@ -326,13 +326,13 @@ def install(machine, content):
 
 
 def with_correct_digest(system):
-    """The bytes of a changed system with a trailer that matches them."""
+    """Recomputes the trailer of a modified system image."""
     image, mark, last = system[:-96], system[-96:-80], system[-48:]
     return image + mark + hashlib.sha256(image + last).digest() + last
 
 
 def in_format_of_0_2(system):
-    """The bytes of a system without its digest, and without the end marker of its initramfs."""
+    """Removes the digest and the initramfs end marker from a system image."""
     old = bytearray(system[:-96] + system[-48:])
     length_at = old.index(b".initrd\0", 0, 1024) + 8  # in the section table
     struct.pack_into("<I", old, length_at, struct.unpack_from("<I", old, length_at)[0] - 4)
@@ -346,7 +346,7 @@ def with_damaged_kernel(system):
 
 
 def without_sections(system, *names):
-    """The bytes of a system with a correct digest, in which a page of zeros replaces the last
+    """A system image with a correct digest, in which a page of zeros replaces the last
     sections. An emulated machine needs seconds to receive each megabyte."""
     headers = [system.index(name.ljust(8, b"\0"), 0, 1024) for name in names]  # in the section table
     (offset,) = struct.unpack_from("<I", system, headers[0] + 20)

@@ -50,7 +50,7 @@ def test_function_is_deployed_by_s3_and_limited(machine, tmp_path):
     responses = subprocess.check_output(["curl", "-sS", "--noproxy", "*", url, f"{url}?eat"])
     assert responses.startswith(b"helloThe application")
     logs = [program(), "function", "logs", "hello", *endpoint]
-    wait_until(lambda: b"memory limit" in subprocess.check_output(logs, env=keys), 60, "the kernel has ended it")
+    wait_until(lambda: b"memory limit" in subprocess.check_output(logs, env=keys), 60, "the kernel has killed it")
 
 
 def test_power_cut_at_each_step_of_an_update_leaves_a_whole_version(machine, tmp_path, rng, report):

@@ -44,7 +44,7 @@ def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
         assert "node.toml:2: unknown field `zones`" in machine.console()
         done = machine.ssh(ssh_key(), "logs", "init")
         assert done.returncode == 0, done
-        wait_until(lambda: "root" in machine.ssh(ssh_key(), "key", "list").stdout, 120, "the machine makes a key")
+        wait_until(lambda: "root" in machine.ssh(ssh_key(), "key", "list").stdout, 120, "the machine creates a key")
         key = json.loads(machine.ssh(ssh_key(), "first-key", "--json").stdout)
         assert "first-key` shows" in machine.console() and key["secret_key"] not in machine.console()
         machine._s3 = s3_client(f"http://127.0.0.1:{machine.port}", **key)
@@ -56,7 +56,7 @@ def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
 
 
 def test_stick_with_static_addresses_and_a_refusing_clock(plain_image):
-    """The node uses the addresses in the node.toml of the stick, and queries the time server only
+    """The node uses the addresses in the USB drive's node.toml, and queries the time server only
     once. The internal disk is from the same image, and has a system that has never become ready."""
     internal = plain_image.copy_with(node_toml(name="internal"))
     entries = ["-i", f"{internal}@@1M", "::/loader/entries"]

@@ -38,7 +38,7 @@ def test_greedy_services_are_contained_and_others_serve(tmp_path, report):
             machine.seen = 0
             machine.wait_until_console(rf"{name}\b.*{reason}")
         report(
-            f"put and get beside an eater, a forker and a spinner: "
+            f"put and get next to memory, fork and CPU hogs: "
             f"median {sorted(took)[10] * 1000:.0f} ms, slowest {max(took) * 1000:.0f} ms"
         )
     image.remove()

@@ -133,7 +133,7 @@ def cuts(entries, first, last, count, rng):
     """Entry numbers between two log positions: one at random from each of several equal
     intervals."""
     inside = [number for number in range(1, len(entries) + 1) if first < entries[number - 1].end <= last]
-    assert len(inside) >= count, "the machine has hardly written"
+    assert len(inside) >= count, "the machine wrote too little"
     part = len(inside) / count
     return [inside[int(part * (number + rng.random()))] for number in range(count)]
 
@@ -153,11 +153,11 @@ def test_power_cut_loses_no_acknowledged_write(operations, booted, checked, requ
         try:
             objects += verify(left, writers, disk.position(cut))
         except BaseException:
-            report(f"cut behind entry {cut} of {len(disk.entries)} (flushes: {len(disk.flushes())})")
+            report(f"cut after entry {cut} of {len(disk.entries)} (flushes: {len(disk.flushes())})")
             raise
     report(
         f"{len(plan)} cuts of {len(disk.entries)} writes and flushes ({len(disk.flushes())} flushes): "
-        f"{acknowledged} operations acknowledged, {objects} objects found again",
+        f"{acknowledged} operations acknowledged, {objects} objects verified",
     )
 
 
@@ -167,7 +167,7 @@ def test_power_cut_before_each_flush_of_the_first_boot(request, rng, report, tmp
     disk, ready, _ = record(0, request.config.getoption("seed"), tmp_path)
     flushes = [flush for flush in disk.flushes() if disk.position(flush) <= ready]
     for cut in flushes:
-        print(f"cut behind entry {cut}")
+        print(f"cut after entry {cut}")
         left = disk.after(cut, rng, tmp_path / "left")
         listing = subprocess.run(["/sbin/debugfs", "-R", "ls", f"{left}?offset={DATA_AT}"], capture_output=True)
         (check_files if b"lost+found" in listing.stdout else boot_first)(left, [], 0)
@@ -192,7 +192,7 @@ def boot_again(disk, writers, position):
 
 def check_files(disk, writers, position):
     """Replays the journal. After that, the file system and its files must be correct."""
-    # On a separate partition file, since e2fsck forgets where a partition begins after it has
+    # This uses a separate partition file, because e2fsck loses the partition offset after it has
     # replayed the journal.
     partition, data = disk.with_name("partition"), disk.with_name("data")
     subprocess.run(

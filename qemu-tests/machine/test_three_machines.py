@@ -181,4 +181,4 @@ def assert_readable_everywhere(machines, bodies):
     for number, machine in enumerate(machines):
         machine.wait_until_serving()
         for key, body in bodies.items():
-            assert machine.get(key) == body, f"{key} at the machine {number}"
+            assert machine.get(key) == body, f"{key} on machine {number}"

@@ -16,13 +16,13 @@ from samples import bytes_of
 
 PART = 5 << 20
 VERSIONS = 16
-"""Those that `fill` writes, with a delete marker."""
+"""The number of versions that `fill` writes, including a delete marker."""
 OF_EACH_ANSWER = {"date", "x-amz-request-id", "x-amz-id-2"}
 CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
 
 def fill(home):
-    """Writes objects of each kind, in a bucket with versions and one without."""
+    """Writes objects of each kind, to a versioned and an unversioned bucket."""
     s3 = home.s3
     s3.create_bucket(Bucket="plain")
     s3.create_bucket(Bucket="versioned", ObjectLockEnabledForBucket=True)
@@ -110,7 +110,7 @@ def test_restored_node_is_the_same_for_its_clients(user, tmp_path):
         assert other.ask("restore", backup)["kept"] == VERSIONS, "it can be repeated"
         assert contents(s3) == before
 
-        # One bucket as it was, beside the present one.
+        # Restores one bucket under a new name, next to the current one.
         home.ask("restore", backup, "--bucket", "plain", "--as", "plain-before")
         assert home.get("100", bucket="plain-before") == bytes_of(100)
         assert home.get("100", bucket="plain") == b"changed after the backup"
@@ -157,8 +157,8 @@ def test_backup_to_another_store_is_encrypted_checked_and_tidied(home, bucket, t
 
 def test_backup_of_a_cluster_is_of_one_moment_while_clients_write(tmp_path):
     with Cluster.of(3) as cluster:
-        # It has neither rows nor blocks, like the workstation of an operator whose nodes are
-        # appliances.
+        # The gateway stores neither metadata nor blocks, like the workstation of an operator whose
+        # nodes are appliances.
         gateway = cluster.add("office", capacity="0")
         s3 = cluster[0].s3
         s3.create_bucket(Bucket="pairs")

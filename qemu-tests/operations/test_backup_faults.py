@@ -26,7 +26,7 @@ def node():
 
 
 def run(node, *words):
-    """The exit status and the JSON answer of a command that may report a failure."""
+    """The exit status and the JSON output of a command that may report a failure."""
     done = node.trousseau(*words, "--json")
     answer = (done.stderr if done.returncode else done.stdout).splitlines()[-1]
     assert answer.startswith("{"), answer
@@ -78,7 +78,8 @@ def test_fault_in_any_file_costs_only_named_objects(node, tmp_path):
             assert objects(node, bucket) == {key: wanted[key] for key in wanted.keys() - lost}, (name, fault)
             has_blocks = size > 80_000
             assert len(lost) <= (0 if not has_blocks else 1 if fault == "flip" else 4), (name, fault)
-            # A restore does not read all of a pack: not its own list, nor a second copy.
+            # A restore does not read a whole pack: it skips the pack's own index and any second
+            # copy.
             if lost or name.parts[0] != "packs" or fault != "flip":
                 assert status == 1 and answer["damage"][0].startswith(str(name)), (name, fault, answer)
             if lost and fault == "flip":
@@ -280,8 +281,8 @@ def test_endless_passphrase_file_is_refused(node, tmp_path):
 
 
 class Store(ThreadingHTTPServer):
-    """The S3 of a node without conditional writes, as Backblaze B2. It can stall requests for
-    packs."""
+    """A proxy to a node's S3 that rejects conditional writes, as Backblaze B2 does. It can stall
+    requests for packs."""
 
     def __init__(self, node):
         super().__init__(("127.0.0.1", 0), Forwarder)

@@ -1,5 +1,5 @@
-"""debug-ssh: the operator's commands over SSH with OpenSSH's own client, what the service refuses,
-and its sandbox."""
+"""debug-ssh with the OpenSSH client: the operator's commands, what the service refuses, and its
+sandbox."""
 
 import ctypes
 import json
@@ -22,7 +22,7 @@ INSPECT = [
     "fds debug-ssh", "logs", "logs debug-ssh --lines 3", "metrics", "trace s3-frontend --seconds 1",
     "layout show", "shards", "bucket list",
 ]
-"""The commands of both roles."""
+"""The commands that both roles may run."""
 ADMIN = ["key list", "sweep", "restart metadata"]
 """The admin-only commands (besides `reboot` and `poweroff`)."""
 
@@ -119,7 +119,7 @@ def test_verbs_and_logins_are_logged(home):
         10,
         "the login is logged",
     )
-    wait_until(lambda: re.search(rf"{who} inspect ran \"shards\": status 0", home.log()), 10, "the verb is logged")
+    wait_until(lambda: re.search(rf"{who} inspect ran \"shards\": status 0", home.log()), 10, "the command is logged")
     assert "ran" in home.ssh("logs", "debug-ssh").stdout
 
 
@@ -209,7 +209,7 @@ def test_session_has_the_verbs_with_help_and_history(home):
     status, shown = talk(home, "help\rmembers\r\x1b[A\r\x04", key="inspect")
     assert status == 0
     assert "role inspect" in shown and "trace SERVICE" in shown
-    assert shown.count("ADDRESS") == 2, f"the second time by the arrow: {shown!r}"
+    assert shown.count("ADDRESS") == 2, f"the up arrow repeats the command: {shown!r}"
 
 
 def test_session_supports_line_editing(home):
@@ -474,13 +474,13 @@ def test_caps_shows_who_can_reach_debug_ssh(home, one, other, possible):
     assert home.ask("caps", "--can", one, other)["can"] is possible
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root may make a confined process call something")
+@pytest.mark.skipif(os.geteuid() != 0, reason="injecting a system call needs root")
 def test_forbidden_system_call_ends_debug_ssh(keys):
     with SshHome.start(keys=keys) as home:
         assert home.ssh("members").returncode == 0
         pid = home.pid("debug-ssh")
         inject_system_call(pid, 41, 2, 1, 0)  # socket(AF_INET, SOCK_STREAM, 0)
-        wait_until(lambda: not is_alive(pid), 20, "the process has ended")
+        wait_until(lambda: not is_alive(pid), 20, "the process has exited")
         reported = wait_until(
             lambda: (one := home.services()["debug-ssh"])["state"] == "ready" and one, 30, "it is back"
         )
@@ -500,7 +500,7 @@ class Registers(ctypes.Structure):
 
 
 def inject_system_call(pid, number, *arguments):
-    """Makes a process that sleeps in a system call execute another one instead (ptrace(2))."""
+    """Makes a process that sleeps in a system call execute a different one instead (ptrace(2))."""
     libc = ctypes.CDLL(None, use_errno=True)
     libc.ptrace.argtypes = [ctypes.c_long, ctypes.c_long, ctypes.c_void_p, ctypes.c_void_p]
     attach, get, put, detach = 16, 12, 13, 17
@@ -523,11 +523,11 @@ def test_host_key_survives_the_kill_of_debug_ssh(keys):
             home.kill("debug-ssh")
             # The client waits in the queue of the listener, which the bus holds, and checks the
             # host key that it knows.
-            done = wait_until(lambda: (done := home.ssh("members")).returncode == 0 and done, 30, "ssh answers again")
+            done = wait_until(lambda: (done := home.ssh("members")).returncode == 0 and done, 30, "ssh responds again")
             assert "changed" not in done.stderr
         for name in ["bus", "orchestrator", "console", "membership"]:
             home.kill(name)
-            wait_until(lambda: home.ssh("status").returncode == 0, 60, f"ssh answers after the end of {name}")
+            wait_until(lambda: home.ssh("status").returncode == 0, 60, f"ssh responds after {name} was killed")
         home.wait_until_serving()
         assert home.stop() == 0
         home.run()

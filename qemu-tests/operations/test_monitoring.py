@@ -1,4 +1,4 @@
-"""Metrics for a real Prometheus, the log of requests, and the audit log."""
+"""Metrics for a real Prometheus, the request log, and the audit log."""
 
 import json
 import re

@@ -19,7 +19,7 @@ CONFIGURATION = "etc/trousseau/node.toml"
 
 
 def build(directory, given):
-    """Packages the program `given`."""
+    """Packages this executable."""
     variables = os.environ | {"TROUSSEAU": str(given)}
     return subprocess.run([REPOSITORY / "packaging/build", directory], env=variables, capture_output=True, text=True)
 
@@ -34,7 +34,7 @@ def packages(tmp_path_factory):
 
 
 def install_archive(packages, root):
-    """Runs install.sh of the tar archive; gives its output."""
+    """Runs the tar archive's install.sh and returns its output."""
     (archive,) = packages.glob("*.tar.gz")
     subprocess.run(["tar", "-xf", archive, "-C", packages], check=True)
     script = packages / archive.name.removesuffix(".tar.gz") / "install.sh"
@@ -80,7 +80,7 @@ def test_unit_starts_the_installed_program(installed, tmp_path):
     timer = shutil.copy(installed.unit.parent / "trousseau-backup.timer", tmp_path)
     units = [unit, backup, timer]
     checked = subprocess.run(["systemd-analyze", "verify", "--man=no", *units], capture_output=True, text=True)
-    assert "trousseau" not in checked.stderr, "a complaint about this unit"
+    assert "trousseau" not in checked.stderr, "systemd reports a problem with the unit"
 
 
 def test_archive_keeps_an_existing_configuration(packages, tmp_path):

@@ -97,7 +97,7 @@ def test_kill_of_the_launcher_ends_all_processes(own_home):
     own_home.put("k", BODIES["file"])
     own_home.kill_tree()
     wait_until(
-        lambda: not [pid for pid in family if is_alive(pid)], 10, "everything that the launcher started has ended"
+        lambda: not [pid for pid in family if is_alive(pid)], 10, "all the launcher's descendants have exited"
     )
     own_home.run()
     assert own_home.get("k") == BODIES["file"]
@@ -163,7 +163,7 @@ def processes_left(home):
     return found
 
 
-@pytest.mark.parametrize("obstacle", ["a file", "another's directory"])
+@pytest.mark.parametrize("obstacle", ["a file", "foreign directory"])
 def test_unusable_data_directory_is_refused(obstacle):
     user = USERS[-1]
     with Home(user=user) as home:
@@ -172,7 +172,7 @@ def test_unusable_data_directory_is_refused(obstacle):
         elif user == "nobody":
             home.data.mkdir(mode=0o700)
         else:
-            pytest.skip("needs root to make a directory that belongs to another")
+            pytest.skip("needs root to make a directory that another user owns")
         with pytest.raises(DidNotStart) as caught:
             home.run()
         assert caught.value.status == 1
@@ -219,7 +219,7 @@ def test_program_without_arguments_starts_a_node():
                 [home.program], cwd=home.own, stdin=subprocess.DEVNULL, stdout=out, stderr=log
             )
         home.launcher.stdout = io.BytesIO()
-        text = wait_until(lambda: "Ctrl-C" in output.read_text() and output.read_text(), 60, "its text is printed")
+        text = wait_until(lambda: "Ctrl-C" in output.read_text() and output.read_text(), 60, "the startup message is printed")
         assert "http://127.0.0.1:3900" in text
         assert b"<title>Trousseau" in urllib.request.urlopen(re.search(r"console +(\S+:3909)", text)[1]).read()
         assert (home.own / "trousseau-data").is_dir()
@@ -268,7 +268,7 @@ def test_missing_limits_of_the_host_are_reported(own_home):
     `status`."""
     missing = own_home.ask("status")["limits_missing"]
     for sentence in missing:
-        assert sentence in own_home.log(), "the log of the start has it, too"
+        assert sentence in own_home.log(), "the startup log also reports it"
     for name, service in own_home.services().items():
         if name == "init":
             continue  # It creates the cgroups of the others.
@@ -278,7 +278,7 @@ def test_missing_limits_of_the_host_are_reported(own_home):
 
 
 def test_two_nodes_with_one_name_share_no_cgroup():
-    """For example, these are nodes of two clusters: neither may use up the other's limits."""
+    """They may belong to different clusters, and neither may use up the other's limits."""
     def groups(home):
         lines = [
             line

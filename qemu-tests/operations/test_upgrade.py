@@ -1,4 +1,4 @@
-"""`trousseau upgrade` starts the installed program on one node. test_year.py has a cluster."""
+"""`trousseau upgrade` starts the installed program on one node. test_year.py covers a cluster."""
 
 import shutil
 
@@ -19,7 +19,7 @@ def with_own_program(home):
 
 
 def install(home, source):
-    """Replaces the program as a package manager does: by another file with the same name."""
+    """Replaces the program as a package manager does: with a new file of the same name."""
     new = home.own / "trousseau.new"
     shutil.copy(source, new)
     new.rename(home.program)
@@ -34,7 +34,7 @@ def default_client(home):
 
 
 def upgrade(home):
-    """Upgrades a node alone; returns when its next processes serve."""
+    """Upgrades a single node; returns when its new processes serve requests."""
     former = home.pid("init")
     done = home.trousseau("upgrade")
     assert done.returncode == 0, done.stderr
@@ -55,10 +55,10 @@ def test_node_starts_the_installed_program_and_returns_from_one_that_does_not_se
             client.put_object(Bucket="home", Key=f"{turn}", Body=b"meanwhile")
             assert client.get_object(Bucket="home", Key=f"{turn}")["Body"].read() == b"meanwhile"
 
-        for _ in range(2):  # The first time, the started process becomes the keeper of the next one.
+        for _ in range(2):  # In the first upgrade, the original process becomes the supervisor of the new one.
             install(home, program())
             assert "`trousseau upgrade` starts it" in home.ask("status")["upgrade"]
-            with Writers(1, write):  # A call that fails in a writer is an error for a client.
+            with Writers(1, write):  # No client request may fail.
                 upgrade(home)
             assert "upgrade" not in home.ask("status")
             assert home.get("kept") == b"bytes"
@@ -75,6 +75,6 @@ def test_node_starts_the_installed_program_and_returns_from_one_that_does_not_se
         install(home, program())
         upgrade(home)
         assert "upgrade" not in home.ask("status")
-        assert home.launcher.poll() is None, "the process that was started first has ended"
+        assert home.launcher.poll() is None, "the original process has exited"
         assert home.stop() == 0
         assert home.log().count("the node has stopped") == 5

@@ -77,11 +77,11 @@ class Year(Cluster):
         wait_until(begins, TIMEOUT, "the upgrade begins")
         wait_until(lambda: all(map(is_over, homes)), TIMEOUT, self.status)
         for home, pid in zip(homes, former, strict=True):
-            assert home.pid("init") != pid, f"{home.name} was not started anew"
+            assert home.pid("init") != pid, f"{home.name} was not restarted"
             assert not any(home.restarts().values()), f"services of {home.name} were restarted once more"
 
     def fill_and_free(self, disk):
-        """Another program takes most of the disk, and a film the rest."""
+        """Another program fills most of the disk, and a large upload fills the rest."""
         room = shutil.disk_usage(disk)
         subprocess.run(["fallocate", "-l", str(room.free - room.total // 8 - 150 * MIB), disk / "other"], check=True)
         self[0].put("film", bytes_of(160 * MIB))
@@ -138,7 +138,7 @@ def test_operators_year(pause, tmp_path, report):
 
 
 def check_thief(stolen):
-    """The node runs again, and gets nothing from the others."""
+    """The stolen node is started again, and gets nothing from the others."""
     stolen.run(await_ready=False)
 
     def status():
@@ -151,7 +151,7 @@ def check_thief(stolen):
 
 
 def replace_root_key(homes):
-    """The stolen disk has its secret."""
+    """The stolen disk holds the secret of the old root key."""
     thief = default_client(homes[1])
     key = homes[0].ask("key", "create", "next-root", "--root")
     homes[0].ask("key", "delete", "root")

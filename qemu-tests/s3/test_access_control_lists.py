@@ -1,4 +1,4 @@
-"""Access control lists, in buckets that have them."""
+"""Access control lists (ACLs), in buckets that enable them."""
 
 import json
 import uuid
@@ -38,7 +38,7 @@ def other(home, app):
 
 
 def shown(acl):
-    """The grants of a list as pairs."""
+    """The grants of an ACL as pairs of grantee and permission."""
     grants = acl["Grants"]
     return {(grant["Grantee"].get("ID") or grant["Grantee"]["URI"], grant["Permission"]) for grant in grants}
 
@@ -57,7 +57,7 @@ def test_public_object_is_readable_without_a_key(home, s3, bucket, nobody, other
         nobody.list_objects_v2(Bucket=bucket)
     assert shown(s3.get_object_acl(Bucket=bucket, Key="public")) == {(root, "FULL_CONTROL"), (EVERYBODY["URI"], "READ")}
     assert shown(s3.get_object_acl(Bucket=bucket, Key="private")) == {(root, "FULL_CONTROL")}
-    # Nobody sees the list among the headers.
+    # The ACL does not appear in the response headers.
     headers = s3.head_object(Bucket=bucket, Key="public")["ResponseMetadata"]["HTTPHeaders"]
     assert not [name for name in headers if "trousseau" in name]
 
@@ -197,7 +197,7 @@ def test_lists_can_be_the_default_for_new_buckets():
         nobody = home.client(signature_version=UNSIGNED)
         assert nobody.list_objects_v2(Bucket="public")["KeyCount"] == 1
         assert nobody.get_object(Bucket="public", Key="k")["Body"].read() == b"x"
-        # Lists survive a restart.
+        # ACLs survive a restart.
         assert home.stop() == 0
         home.run()
         assert home.client(signature_version=UNSIGNED).get_object(Bucket="public", Key="k")["Body"].read() == b"x"

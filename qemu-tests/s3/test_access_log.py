@@ -15,7 +15,7 @@ FIELDS = [
     "status", "error", "sent", "size", "total_ms", "turn_around_ms", "referer", "user_agent", "version",
     "host_id", "signature", "cipher", "authentication", "host", "tls", "access_point", "acl", "region",
 ]  # fmt: skip
-"""As https://docs.aws.amazon.com/AmazonS3/latest/userguide/LogFormat.html lists them."""
+"""The fields in https://docs.aws.amazon.com/AmazonS3/latest/userguide/LogFormat.html."""
 
 
 @pytest.fixture(scope="module")
@@ -45,13 +45,13 @@ def parsed(line):
 
 
 def written(home, s3, logs):
-    """The keys and the lines of the log, after a restart of the service that holds them."""
+    """The keys and the lines of the log, after a restart of the service that buffers them."""
     home.ask("restart", "s3-frontend")
 
     def found():
         return s3.list_objects_v2(Bucket=logs).get("Contents")
 
-    keys = [one["Key"] for one in wait_until(found, 30, "the log was not written")]
+    keys = [one["Key"] for one in wait_until(found, 30, "the log is written")]
     text = "".join(s3.get_object(Bucket=logs, Key=key)["Body"].read().decode() for key in keys)
     return keys, [parsed(line) for line in text.splitlines()]
 

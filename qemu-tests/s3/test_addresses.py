@@ -215,7 +215,7 @@ def test_expect_100_continue(home, bucket, key):
 
 
 def test_final_answer_without_100_continue_closes_connection(home, bucket, key):
-    """A client that waits for `100 Continue` and gets another response cannot know whether the
+    """A client that waits for `100 Continue` and gets a different response cannot know whether the
     server still expects its body.
 
     botocore mistakes the next response on such a connection for a continuation and waits forever,

@@ -46,7 +46,7 @@ def answer_or_hangup(home, data, timeout=60):
             if isinstance(error, TimeoutError):
                 raise
             return None
-        except Exception as error:  # http.client has its own exceptions for an empty answer
+        except Exception as error:  # http.client has its own exceptions for an empty response
             assert type(error).__name__ in ("RemoteDisconnected", "BadStatusLine"), error
             return None
 
@@ -58,9 +58,9 @@ NOT_HTTP = {
     "a TLS hello": bytes.fromhex("16030100c8010000c40303") + bytes_of(200),
     "the HTTP/2 preface": b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(100),
     "zeros": bytes(10_000),
-    "ends of lines only": b"\r\n" * 10_000,
+    "only line breaks": b"\r\n" * 10_000,
     "no version": b"GET /\r\n\r\n",
-    "another version": b"GET / HTTP/9.9\r\nHost: h\r\n\r\n",
+    "an unknown version": b"GET / HTTP/9.9\r\nHost: h\r\n\r\n",
     "a header without a colon": b"GET / HTTP/1.1\r\nHost: h\r\nnonsense\r\n\r\n",
     "a space in a header's name": b"GET / HTTP/1.1\r\nHost: h\r\nbad name: x\r\n\r\n",
     "a folded header": b"GET / HTTP/1.1\r\nHost: h\r\nx: a\r\n b\r\n\r\n",
@@ -70,26 +70,26 @@ NOT_HTTP = {
     "raw bytes above 127 in a header": b"GET / HTTP/1.1\r\nHost: h\r\nx-amz-meta-a: \xff\xfe\r\n\r\n",
     "two lengths": b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nxx",
     "a negative length": b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: -1\r\n\r\n",
-    "a length that is no number": b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1x\r\n\r\n",
+    "a non-numeric length": b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1x\r\n\r\n",
     "a length beyond 64 bits": b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 99999999999999999999999\r\n\r\n",
     "a length and chunks": b"PUT /b/k HTTP/1.1\r\nHost: h\r\n"
     b"Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
     "an unknown transfer coding": b"PUT /b/k HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: gzip\r\n\r\n",
-    "a target of nothing": b"GET  HTTP/1.1\r\nHost: h\r\n\r\n",
+    "an empty target": b"GET  HTTP/1.1\r\nHost: h\r\n\r\n",
     "a star": b"OPTIONS * HTTP/1.1\r\nHost: h\r\n\r\n",
     "a target without a slash": b"GET b/k HTTP/1.1\r\nHost: h\r\n\r\n",
     "no host": b"GET / HTTP/1.1\r\n\r\n",
     "two hosts": b"GET / HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n",
     "an absurd host": b"GET / HTTP/1.1\r\nHost: " + b"a." * 5000 + b"\r\n\r\n",
     "a broken escape in the target": b"GET /b/%zz HTTP/1.1\r\nHost: h\r\n\r\n",
-    "an escape of no UTF-8": b"GET /b/%ff%fe HTTP/1.1\r\nHost: h\r\n\r\n",
+    "an escape that is not UTF-8": b"GET /b/%ff%fe HTTP/1.1\r\nHost: h\r\n\r\n",
     "a broken escape in the query": b"GET /b?prefix=%zz HTTP/1.1\r\nHost: h\r\n\r\n",
     "a method of 10,000 letters": b"G" * 10_000 + b" / HTTP/1.1\r\nHost: h\r\n\r\n",
     "a target of 1 MiB": b"GET /" + b"a" * MIB + b" HTTP/1.1\r\nHost: h\r\n\r\n",
     "a header of 1 MiB": b"GET / HTTP/1.1\r\nHost: h\r\nx: " + b"a" * MIB + b"\r\n\r\n",
     "10,000 headers": b"GET / HTTP/1.1\r\nHost: h\r\n" + b"".join(b"x%d: y\r\n" % n for n in range(10_000)) + b"\r\n",
     "10,000 parameters": b"GET /b?" + b"&".join(b"a%d=b" % n for n in range(10_000)) + b" HTTP/1.1\r\nHost: h\r\n\r\n",
-    "a head that never ends": b"GET / HTTP/1.1\r\nHost: h\r\n" + b"x: y\r\n" * 500_000,
+    "endless headers": b"GET / HTTP/1.1\r\nHost: h\r\n" + b"x: y\r\n" * 500_000,
 }
 
 
@@ -168,7 +168,7 @@ def test_wrong_signatures_are_refused(home, bucket, key):
             "MaxMessageLengthExceeded",
             None,
         }, (old, new[:50])
-    assert ask(header("Authorization", "AWS AKID:signature")) in malformed, "the signature version 2"
+    assert ask(header("Authorization", "AWS AKID:signature")) in malformed, "signature version 2"
     assert ask(header("Authorization", "Basic dXNlcjpwYXNz")) in malformed
     assert ask(header("Authorization", "")) in malformed
     assert ask(header("x-amz-content-sha256", "nonsense")) in {
@@ -217,20 +217,20 @@ BOMB = b'<?xml version="1.0"?><!DOCTYPE a [<!ENTITY a "aaaaaaaaaa">' + b"".join(
 
 BROKEN_XML = {
     "nothing": b"",
-    "no XML": b"this is not XML",
+    "not XML": b"this is not XML",
     "JSON": b'{"Delete": []}',
-    "another document": b"<Other/>",
+    "the wrong root element": b"<Other/>",
     "cut off": b"<Delete><Object><Key>there bef",
-    "crossed ends": b"<Delete><Object><Key>x</Object></Key></Delete>",
+    "mismatched end tags": b"<Delete><Object><Key>x</Object></Key></Delete>",
     "two roots": b"<Delete></Delete><Delete></Delete>",
     "no entries": b"<Delete></Delete>",
-    "an entry of nothing": b"<Delete><Object></Object></Delete>",
-    "bytes that are no UTF-8": b"<Delete><Object><Key>\xff\xfe</Key></Object></Delete>",
+    "an empty entry": b"<Delete><Object></Object></Delete>",
+    "bytes that are not UTF-8": b"<Delete><Object><Key>\xff\xfe</Key></Object></Delete>",
     "UTF-16": "<Delete><Object><Key>there before</Key></Object></Delete>".encode("utf-16"),
     "an entity bomb": BOMB,
-    "an outside entity": b'<!DOCTYPE a [<!ENTITY x SYSTEM "file:///etc/passwd">]><Delete><Object><Key>&x;</Key></Object></Delete>',
+    "an external entity": b'<!DOCTYPE a [<!ENTITY x SYSTEM "file:///etc/passwd">]><Delete><Object><Key>&x;</Key></Object></Delete>',
     "an unknown entity": b"<Delete><Object><Key>&nothing;</Key></Object></Delete>",
-    "a reference to no character": b"<Delete><Object><Key>&#x110000;</Key></Object></Delete>",
+    "an invalid character reference": b"<Delete><Object><Key>&#x110000;</Key></Object></Delete>",
     "100,000 levels": b"<Delete>" * 100_000,
     "100,000 attributes": b"<Delete " + b"".join(b'a%d="b" ' % n for n in range(100_000)) + b"></Delete>",
     "an endless name": b"<" + b"D" * 500_000,
@@ -370,7 +370,7 @@ def test_slow_headers_time_out_while_others_are_served(home, s3, bucket):
             try:
                 connection.send(b"a")
                 if select.select([connection], [], [], 0)[0]:
-                    open_still.remove(connection)  # An answer or the end: in both cases the server has stopped waiting.
+                    open_still.remove(connection)  # A response or EOF: the server has stopped waiting.
             except OSError:
                 open_still.remove(connection)
         assert time.monotonic() - begin < 90, f"{len(open_still)} slow connections are still served"
@@ -471,7 +471,7 @@ def test_clients_that_do_not_read_use_bounded_memory(home, s3, bucket, key, uplo
     )
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root may look into the descriptors of confined processes")
+@pytest.mark.skipif(os.geteuid() != 0, reason="listing the descriptors of confined processes needs root")
 def test_aborted_connections_leak_no_descriptors(home, s3, bucket, key):
     def descriptors():
         return {

@@ -1,5 +1,5 @@
-"""Settings of buckets with boto3: a stored setting is returned, a missing one is answered as AWS
-does, and all of them survive a restart."""
+"""Bucket settings with boto3: a stored setting is returned, a missing one gets the same error as on
+AWS, and all of them survive a restart."""
 
 import pytest
 

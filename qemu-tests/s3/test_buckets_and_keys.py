@@ -17,7 +17,7 @@ def name():
 
 @pytest.fixture
 def stranger(home):
-    """A key without any right."""
+    """A key without permissions."""
     return home.ask("key", "create", f"stranger-{uuid.uuid4().hex[:8]}")
 
 
@@ -65,7 +65,7 @@ def test_existing_bucket_is_not_created_again(home, s3, name, stranger):
     s3.create_bucket(Bucket=name)
     s3.put_object(Bucket=name, Key="k", Body=b"x")
     try:
-        s3.create_bucket(Bucket=name)  # us-east-1 answers 200 to the owner, other regions 409.
+        s3.create_bucket(Bucket=name)  # us-east-1 returns 200 to the owner, other regions 409.
     except ClientError as error:
         assert error.response["Error"]["Code"] == "BucketAlreadyOwnedByYou"
     assert s3.get_object(Bucket=name, Key="k")["Body"].read() == b"x"

@@ -12,12 +12,13 @@ from wire import Request, md5_base64, send
 WRITERS = 32
 NO_ETAG = '"00000000000000000000000000000000"'
 LOST = {"PreconditionFailed", "ConditionalRequestConflict"}
-"""AWS's answers to the other writers: 412, or 409 while the first write is still in progress."""
+"""The errors that AWS sends to the losing writers: 412, or 409 while the first write is still in
+progress."""
 
 
 def race(write):
     """Calls `write(number)` in 32 threads at once; returns the numbers of those that succeeded. All
-    others must have lost."""
+    others must fail with one of CONFLICT_CODES."""
     start = threading.Barrier(WRITERS)
     won, codes, failures = [], [], []
 

@@ -1,5 +1,5 @@
-"""More clients than the host allows open files: the node reports the missing limit, and closes idle
-connections for new ones."""
+"""With more clients than the host's open file limit allows, the node reports the lower limit, and
+closes idle connections to accept new ones."""
 
 import selectors
 import socket
@@ -15,7 +15,7 @@ REQUEST = b"GET /nothing HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
 def connect(home):
-    """An idle connection that has had one answer."""
+    """An idle connection that has received one response."""
     one = socket.create_connection(("127.0.0.1", home.port), timeout=60)
     one.sendall(REQUEST)
     assert one.recv(4096).startswith(b"HTTP/1.1 ")

@@ -1,5 +1,5 @@
-"""docs/reference/s3.md is correct: the operations that it calls missing are answered with
-NotImplemented, and no others are."""
+"""docs/reference/s3.md is correct: exactly the operations that it lists as missing return
+NotImplemented."""
 
 import re
 

@@ -1,5 +1,4 @@
-"""Encryption at rest: by the default of the bucket, by header, and with a key that the client
-keeps."""
+"""Encryption at rest: by bucket default, by request header, and with a customer-provided key."""
 
 import base64
 import hashlib
@@ -38,7 +37,7 @@ KINDS = {"managed": (MANAGED, {}), "kms": (KMS, {}), "customer": (CUSTOMER, CUST
 
 
 def upload(s3, bucket, key, parts, part_parameters, **parameters):
-    """Creates a multipart object; returns the answers to its creation and its completion."""
+    """Creates a multipart object; returns the responses to its creation and its completion."""
     started = s3.create_multipart_upload(Bucket=bucket, Key=key, **parameters)
     where = {"Bucket": bucket, "Key": key, "UploadId": started["UploadId"]}
     done = [

@@ -200,7 +200,7 @@ def test_webhook_gets_missed_events_in_order(home, hooks, s3, bucket, notify):
     wait_until(lambda: len(hook.events(bucket)) > len(keys), DELIVERY_TIMEOUT, "all events are delivered")
     assert [event.key for event in hook.events(bucket)] == ["before", *keys]
     wait_until(
-        lambda: "webhook one: accepts events again" in home.log()[log:], 10, "the log reports the end of the failure"
+        lambda: "webhook one: accepts events again" in home.log()[log:], 10, "the log reports the recovery"
     )
 
 
@@ -224,8 +224,8 @@ def test_failing_webhook_blocks_neither_s3_nor_others(home, hooks, s3, bucket, n
         assert bad.events(bucket) == []
     assert [event.key for event in good.events(other)] == expected
     bad.release(200)
-    wait_until(lambda: len(bad.events(bucket)) >= len(expected), DELIVERY_TIMEOUT, "it gets its events in the end")
-    # The hanging request succeeds in the end, but perhaps after its timeout: then the event comes
+    wait_until(lambda: len(bad.events(bucket)) >= len(expected), DELIVERY_TIMEOUT, "it eventually gets its events")
+    # The hanging request eventually succeeds, but perhaps after its timeout: then the event comes
     # twice.
     assert list(dict.fromkeys(event.key for event in bad.events(bucket))) == expected
 
@@ -266,7 +266,7 @@ def test_kills_lose_no_event():
         try:
             for name in ("notifier", "metadata", "notifier", "bus", "metadata", "orchestrator"):
                 seen = len(keys)
-                wait_until(lambda: len(keys) > seen + 50, 120, f"objects are put before the end of {name}")
+                wait_until(lambda: len(keys) > seen + 50, 120, f"objects are put before {name} is killed")
                 home.kill(name)
             seen = len(keys)
             wait_until(lambda: len(keys) > seen + 50, 120, "objects are put afterwards")
@@ -278,7 +278,7 @@ def test_kills_lose_no_event():
             return {event.key for event in hook.events("events")}
 
         wait_until(lambda: delivered() >= set(keys), DELIVERY_TIMEOUT, "every acknowledged object has its event")
-        # A put without an answer may have happened, and then its event is delivered. There are no
+        # A put without a response may have happened, and then its event is delivered. There are no
         # other events.
         assert delivered() - set(keys) <= {f"{len(keys):05}"}
         first = {}

@@ -102,7 +102,7 @@ def test_garage_moves_in_with_buckets_and_rights(home, garage, tmp_path):
         with refused(code):
             call()
 
-    # A later export also takes rights away.
+    # A later export also revokes rights.
     rights("DenyBucketKey", blog, writer, "write")
     assert len(home.ask(*export(), "--merge")["changes"]) == 2
     assert writes.get_object(Bucket="taken", Key="start.html")["Body"].read() == b"private"

@@ -98,7 +98,7 @@ def test_signature_for_another_service_is_refused(home, bucket, app):
 
 
 def test_key_of_an_application_cannot_make_keys(home, app):
-    """CVE-2026-72920: no request to the S3 port reaches the administration."""
+    """CVE-2026-72920: no request to the S3 port reaches an admin API."""
     before = home.ask("key", "list")
     for path in ("/", "/minio/admin/v3/add-user", "/rustfs/admin/v3/add-user", "/v1/key", "/iam/"):
         query = [("Action", "CreateUser"), ("UserName", "x"), ("accessKey", "x")]

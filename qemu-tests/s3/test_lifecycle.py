@@ -1,5 +1,5 @@
-"""Lifecycles with boto3: rules are returned as they were stored, and a pass removes what is due.
-(Tests of the state machine, whose clock can be set, cover days.)"""
+"""Lifecycle rules with boto3: they are returned as they were stored, and a pass removes expired
+objects. (Rules that count days are tested in the state machine, whose clock can be set.)"""
 
 from datetime import UTC, datetime
 

@@ -1,5 +1,5 @@
-"""Every limit that S3 documents can be reached, and one more is refused with a message that names
-the limit."""
+"""Every limit that S3 documents can be reached, and exceeding it is refused with a message that
+names the limit."""
 
 import json
 from datetime import UTC, datetime

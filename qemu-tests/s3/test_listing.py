@@ -31,7 +31,7 @@ def model(keys, prefix="", delimiter="", after=""):
 
 
 def lines_of(answer):
-    """Keys and common prefixes of one page, in order."""
+    """The keys and common prefixes of one page, in order."""
     prefixes = [entry["Prefix"] for entry in answer.get("CommonPrefixes", [])]
     return sorted(keys_of(answer) + prefixes, key=lambda line: line.encode())
 
@@ -51,7 +51,7 @@ PAGINGS = [
     for delimiter in DELIMITERS
     for page in (1, 2, 7, 1000)
 ]
-"""The smallest pages take most of the requests."""
+"""The smallest pages cause most of the requests."""
 
 
 @pytest.mark.parametrize("delimiter, page", PAGINGS, ids=ascii)

@@ -119,7 +119,7 @@ def test_list_of_10001_parts_is_refused(s3, bucket):
     etag = add(s3, bucket, upload, 1, b"x")["ETag"]
     with pytest.raises(s3.exceptions.ClientError) as caught:
         finish(s3, bucket, upload, [{"PartNumber": number, "ETag": etag} for number in range(1, 10_001)])
-    assert caught.value.response["Error"]["Code"] in {"InvalidPart", "EntityTooSmall"}, "both are wrong with it"
+    assert caught.value.response["Error"]["Code"] in {"InvalidPart", "EntityTooSmall"}, "both errors apply"
     with pytest.raises(s3.exceptions.ClientError) as caught:
         finish(s3, bucket, upload, [{"PartNumber": number, "ETag": etag} for number in range(1, 10_002)])
     assert caught.value.response["Error"]["Code"] in {"MalformedXML", "InvalidArgument", "TooManyParts"}

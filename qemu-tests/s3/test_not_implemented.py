@@ -1,5 +1,5 @@
-"""What this store does not support is answered with NotImplemented: a header that changes the
-meaning of a request is never ignored."""
+"""Unsupported features return NotImplemented. A header that changes the meaning of a request is
+never ignored."""
 
 import pytest
 
@@ -85,7 +85,7 @@ def test_bucket_settings_are_not_mistaken_for_other_calls(home, s3, bucket, key,
         answer = send(home.address, request.sign(key).bytes())
         fine = (501, "NotImplemented"), (405, "MethodNotAllowed")
         if method == "GET":
-            # AWS's answer for "was never set", or the value that every bucket has.
+            # AWS's response for "was never set", or the value that every bucket has.
             accepted = answer.status in (200, 404) or (answer.status, answer.code) in fine
         elif method == "DELETE" and setting in DELETED:
             accepted = answer.status == 204

@@ -66,8 +66,8 @@ def test_notification_configuration_is_returned_unchanged(s3, bucket):
 
 REFUSED = {
     "unknown event": [rule("Queue", "hook", "s3:Replication:*")],
-    "two of one name": [rule("Queue", "hook", CREATED, Id="x", **keys(Prefix=name)) for name in "ab"],
-    "two for one event": [
+    "duplicate ID": [rule("Queue", "hook", CREATED, Id="x", **keys(Prefix=name)) for name in "ab"],
+    "overlapping rules": [
         rule("Queue", "hook", CREATED),
         rule("Queue", "other.hook", "s3:ObjectCreated:Put", **keys(Prefix="a")),
     ],
@@ -75,7 +75,7 @@ REFUSED = {
         rule("Queue", "hook", CREATED, Filter={"Key": {"FilterRules": [{"Name": "prefix", "Value": "a"}] * 2}})
     ],
     "not registered": [rule("Queue", "unknown", CREATED)],
-    "another's ARN": [{"QueueArn": "arn:aws:sqs:us-east-1:1:queue", "Events": [CREATED]}],
+    "foreign ARN": [{"QueueArn": "arn:aws:sqs:us-east-1:1:queue", "Events": [CREATED]}],
 }
 
 
@@ -95,7 +95,7 @@ def test_validation_of_destinations_can_be_skipped(s3, bucket):
     put(s3, bucket, skip=True, QueueConfigurations=later)
     assert shown(s3, bucket) == {"QueueConfigurations": later}
     with refused("InvalidArgument", 400):
-        put(s3, bucket, skip=True, QueueConfigurations=REFUSED["another's ARN"])
+        put(s3, bucket, skip=True, QueueConfigurations=REFUSED["foreign ARN"])
 
 
 def test_event_bridge_is_not_implemented(s3, bucket):

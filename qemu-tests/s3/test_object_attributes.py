@@ -8,7 +8,7 @@ ALL = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
 
 
 def upload_parts(s3, bucket, key, bodies, **more):
-    """Creates a multipart object from `bodies`; returns the answers to its completion and to its
+    """Creates a multipart object from `bodies`; returns the responses to its completion and to its
     parts."""
     upload = s3.create_multipart_upload(Bucket=bucket, Key=key, **more)["UploadId"]
     algorithm = {"ChecksumAlgorithm": more["ChecksumAlgorithm"]} if "ChecksumAlgorithm" in more else {}

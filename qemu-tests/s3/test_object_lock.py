@@ -11,7 +11,7 @@ from wire import Request, send
 
 
 def from_now(**more):
-    """The time at this distance from now, in whole seconds."""
+    """The current time plus this offset, in whole seconds."""
     return (datetime.now(UTC) + timedelta(**more)).replace(microsecond=0)
 
 

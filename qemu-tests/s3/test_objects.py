@@ -1,5 +1,5 @@
-"""Objects with boto3: they are returned as they were stored, completely, in part, or not at all if
-a condition says so."""
+"""Objects with boto3: they are returned as they were stored, in full, by range, or
+conditionally."""
 
 import hashlib
 from datetime import UTC, datetime, timedelta
@@ -224,8 +224,8 @@ def test_delete_objects_takes_at_most_1000(s3, bucket):
 
 
 def test_upload_of_unknown_length_is_refused(home, s3, bucket):
-    """HTTP's own chunks (curl -T -): AWS requires a length, so the store has to refuse the request
-    instead of storing nothing."""
+    """AWS requires a length, so with HTTP chunked encoding (curl -T -) the store must refuse the
+    request instead of storing nothing."""
     key = Key(home.ready["access_key"], home.ready["secret_key"])
     request = Request("PUT", f"/{bucket}/k", headers={"Host": "h", "Transfer-Encoding": "chunked"}).sign(key, UNSIGNED)
     answer = send(home.address, request.head() + b"5\r\nhello\r\n0\r\n\r\n")

@@ -32,7 +32,7 @@ def put(s3, bucket):
 
 @pytest.fixture
 def app(home, bucket):
-    """A key without any right."""
+    """A key without permissions."""
     return home.ask("key", "create", f"app-{bucket}")
 
 

@@ -1,6 +1,6 @@
 """Rules that must not fail silently: quotas with unfinished uploads, policies with mistakes,
-options with two values, and expiry after a jump of the clock. (The simulations of the crate
-metadata move the clock itself.)"""
+options given twice, and expiry after a clock jump. (The simulations in the metadata crate change
+the clock itself.)"""
 
 import json
 from datetime import UTC, datetime, timedelta
@@ -146,7 +146,7 @@ def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_pat
                 assert "arn:aws:s3::home/*" in of_key["what"] and f"key policy {key['access_key']}" in of_key["do"]
         home.ask("key", "policy", key["access_key"], "--file", key_policy(file, "arn:aws:s3:::home/*"))
         home.s3.delete_bucket_policy(Bucket="home")
-        wait_until(lambda: not findings(home, "policy"), 30, "the findings end")
+        wait_until(lambda: not findings(home, "policy"), 30, "the findings are cleared")
 
 
 @pytest.mark.parametrize("words", [

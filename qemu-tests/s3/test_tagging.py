@@ -45,7 +45,7 @@ def test_header_sets_tags(s3, bucket):
     )
     assert tags_of(s3, bucket, "parts") == TAGS[:1]
     s3.put_object(Bucket=bucket, Key="put", Body=b"y")
-    assert tags_of(s3, bucket, "put") == [], "another object has its own tags"
+    assert tags_of(s3, bucket, "put") == [], "an overwrite does not inherit tags"
 
 
 def test_copy_keeps_or_replaces_tags(s3, bucket):

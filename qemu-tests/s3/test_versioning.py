@@ -130,7 +130,7 @@ def test_previous_version_is_current_after_a_deletion(s3, versioned):
 def test_suspended_versioning_replaces_only_version_null(s3, versioned):
     first = put(s3, versioned, "k", b"1")
     s3.put_bucket_versioning(Bucket=versioned, VersioningConfiguration={"Status": "Suspended"})
-    # A write to a suspended bucket names no version, as in S3; a read does.
+    # A write to a suspended bucket returns no version, as in S3; a read does.
     assert put(s3, versioned, "k", b"2") is None
     assert put(s3, versioned, "k", b"3") is None
     assert s3.head_object(Bucket=versioned, Key="k")["VersionId"] == "null"
