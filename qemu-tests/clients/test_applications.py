@@ -33,5 +33,5 @@ def test_application_uses_the_store(home, bucket, program, tmp_path):
         "AWS_DEFAULT_REGION": home.ready["region"],
     }
     command = [{".js": "node", ".py": APPLICATIONS / "bin/python", ".rb": "ruby"}[program.suffix], program]
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300)
-    assert done.returncode == 0, done.stderr[-3000:]
+    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300)
+    assert result.returncode == 0, result.stderr[-3000:]

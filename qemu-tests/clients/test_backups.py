@@ -10,14 +10,14 @@ from clients import assert_same, need
 def restic(run, home, bucket, tmp_path):
     need("restic")
 
-    def restic(*words, **more):
+    def restic(*args, **kwargs):
         return run(
             "restic",
             "--no-cache",
-            *words,
+            *args,
             RESTIC_REPOSITORY=f"s3:{home.url}/{bucket}/backups",
             RESTIC_PASSWORD="for a test",
-            **more,
+            **kwargs,
         )
     return restic
 

@@ -14,19 +14,19 @@ from samples import refused
 # aws-cli.
 
 def test_aws_copies_lists_and_removes(run, s3, bucket, big, tmp_path):
-    where = f"s3://{bucket}"
-    run("aws", "s3", "cp", big, f"{where}/big file.bin")
+    target = f"s3://{bucket}"
+    run("aws", "s3", "cp", big, f"{target}/big file.bin")
     assert "-" in s3.head_object(Bucket=bucket, Key="big file.bin")["ETag"], "it was uploaded in parts"
-    run("aws", "s3", "cp", f"{where}/big file.bin", "back")
+    run("aws", "s3", "cp", f"{target}/big file.bin", "back")
     assert filecmp.cmp(tmp_path / "back", big, shallow=False)
-    run("aws", "s3", "cp", f"{where}/big file.bin", f"{where}/copy")  # UploadPartCopy
+    run("aws", "s3", "cp", f"{target}/big file.bin", f"{target}/copy")  # UploadPartCopy
     assert s3.get_object(Bucket=bucket, Key="copy")["Body"].read() == big.read_bytes()
-    run("aws", "s3", "mv", f"{where}/copy", f"{where}/dir/moved")
-    listing = run("aws", "s3", "ls", where).decode()
+    run("aws", "s3", "mv", f"{target}/copy", f"{target}/dir/moved")
+    listing = run("aws", "s3", "ls", target).decode()
     assert "PRE dir/" in listing and f"{big.stat().st_size} big file.bin" in listing
-    assert "dir/moved" in run("aws", "s3", "ls", "--recursive", where).decode()
-    run("aws", "s3", "rm", "--recursive", where)
-    assert run("aws", "s3", "ls", where) == b""
+    assert "dir/moved" in run("aws", "s3", "ls", "--recursive", target).decode()
+    run("aws", "s3", "rm", "--recursive", target)
+    assert run("aws", "s3", "ls", target) == b""
 
 
 def test_aws_syncs_both_ways(run, s3, bucket, tree, tmp_path):
@@ -60,8 +60,8 @@ def test_aws_presigns(run, s3, bucket, tmp_path, version):
     s3.put_object(Bucket=bucket, Key="a b/ü", Body=b"presigned")
     url = run("aws", "s3", "presign", f"s3://{bucket}/a b/ü").decode().strip()
     assert ("X-Amz-Signature" in url) == (version == "s3v4")
-    with urllib.request.urlopen(url, timeout=60) as answer:
-        assert answer.read() == b"presigned"
+    with urllib.request.urlopen(url, timeout=60) as response:
+        assert response.read() == b"presigned"
 
 
 def test_aws_streams(run, home, s3, bucket, big, tmp_path):
@@ -76,12 +76,12 @@ def test_aws_streams(run, home, s3, bucket, big, tmp_path):
 def rclone(run, home):
     need("rclone")
 
-    def rclone(*words, **more):
+    def rclone(*args, **kwargs):
         remote = [
             "--s3-provider=Other", "--s3-env-auth", f"--s3-endpoint={home.url}", f"--s3-region={home.ready['region']}",
             "--config=", "--retries=1", "--low-level-retries=1",
         ]
-        return run("rclone", *remote, *words, **more)
+        return run("rclone", *remote, *args, **kwargs)
     return rclone
 
 
@@ -127,7 +127,7 @@ def test_rclone_uploads_in_parts(rclone, s3, bucket, big, tmp_path):
 
 @pytest.fixture
 def s3cmd(run, home):
-    def s3cmd(*words, **more):
+    def s3cmd(*args, **kwargs):
         host = f"127.0.0.1:{home.port}"
         remote = [
             f"--host={host}",
@@ -140,7 +140,7 @@ def s3cmd(run, home):
             "--no-progress",
             "--config=/dev/null",
         ]
-        return run("s3cmd", *remote, *words, **more)
+        return run("s3cmd", *remote, *args, **kwargs)
     return s3cmd
 
 
@@ -173,8 +173,8 @@ def test_s3cmd_presigns(s3cmd, s3, bucket):
     """s3cmd supports only Signature Version 2 for URLs."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"signed")
     url = s3cmd("signurl", f"s3://{bucket}/k", "+60").decode().strip()
-    with urllib.request.urlopen(url, timeout=60) as answer:
-        assert answer.read() == b"signed"
+    with urllib.request.urlopen(url, timeout=60) as response:
+        assert response.read() == b"signed"
     for wrong in (url.replace("/k?", "/other?"), url + "&response-content-type=text/html", url + "&attributes"):
         with pytest.raises(urllib.error.HTTPError) as caught:
             urllib.request.urlopen(wrong, timeout=60)

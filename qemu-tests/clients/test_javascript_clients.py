@@ -98,7 +98,7 @@ def test_browser_page_signs_requests_and_follows_cors(home, s3, bucket, script, 
             "ExposeHeaders": ["ETag"],
         }
         s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
-        asked = {
+        parameters = {
             "endpoint": home.url, "bucket": bucket, "region": home.ready["region"],
             "accessKeyId": home.ready["access_key"], "secretAccessKey": home.ready["secret_key"],
         }
@@ -111,15 +111,15 @@ def test_browser_page_signs_requests_and_follows_cors(home, s3, bucket, script, 
             f"--user-data-dir={tmp_path}/profile",
         ]
         with (tmp_path / "browser.log").open("wb") as log:
-            started = subprocess.Popen(
-                [*browser, "--remote-debugging-port=0", f"{origin.url}/?{urllib.parse.urlencode(asked)}"],
+            process = subprocess.Popen(
+                [*browser, "--remote-debugging-port=0", f"{origin.url}/?{urllib.parse.urlencode(parameters)}"],
                 env=environment(home, tmp_path), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
             )
         try:
             assert origin.reported.wait(180), (tmp_path / "browser.log").read_text(errors="replace")[-4000:]
         finally:
-            started.terminate()
-            started.wait(60)
+            process.terminate()
+            process.wait(60)
     result = origin.result
     assert "failed" not in result, result
     stored = s3.get_object(Bucket=bucket, Key="from a page")

@@ -20,12 +20,12 @@ def mounted(request, home, bucket, tmp_path):
     """The bucket, mounted by one of the two programs."""
     need(request.param)
     need("fusermount3")
-    where = tmp_path / "mounted"
-    where.mkdir()
+    mount_point = tmp_path / "mounted"
+    mount_point.mkdir()
     s3fs = [
         "s3fs",
         bucket,
-        where,
+        mount_point,
         "-f",
         "-o",
         f"url={home.url},use_path_request_style,endpoint={home.ready['region']},retries=1",
@@ -45,25 +45,25 @@ def mounted(request, home, bucket, tmp_path):
         "--vfs-write-back=0s",
         "--dir-cache-time=0s",
         f":s3:{bucket}",
-        where,
+        mount_point,
     ]
     with (tmp_path / "mount.log").open("wb") as log:
-        started = subprocess.Popen(
+        process = subprocess.Popen(
             {"s3fs": s3fs, "rclone": rclone}[request.param], env=environment(home, tmp_path),
             stdin=subprocess.DEVNULL, stdout=log, stderr=log,
         )
     try:
-        wait_until(lambda: os.path.ismount(where) or started.poll() is not None, 60, f"{request.param} mounts")
-        assert os.path.ismount(where), (tmp_path / "mount.log").read_text(errors="replace")[-4000:]
-        yield where
+        wait_until(lambda: os.path.ismount(mount_point) or process.poll() is not None, 60, f"{request.param} mounts")
+        assert os.path.ismount(mount_point), (tmp_path / "mount.log").read_text(errors="replace")[-4000:]
+        yield mount_point
     finally:
-        subprocess.run(["fusermount3", "-u", "-z", where], check=False, capture_output=True)
-        started.terminate()
-        started.wait(60)
+        subprocess.run(["fusermount3", "-u", "-z", mount_point], check=False, capture_output=True)
+        process.terminate()
+        process.wait(60)
 
 
 def test_files_are_written_read_renamed_and_removed(mounted, s3, bucket, tree, big):
-    def there(key):
+    def read_object(key):
         """The object's bytes, or None: a mount may write in the background."""
         try:
             return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
@@ -73,18 +73,20 @@ def test_files_are_written_read_renamed_and_removed(mounted, s3, bucket, tree, b
     shutil.copytree(tree, mounted / "tree")
     assert_same(tree, mounted / "tree")
     shutil.copy(big, mounted / "big")
-    wait_until(lambda: there("big") == big.read_bytes(), 60, "the large file is an object")
-    wait_until(lambda: there("tree/names/a b") == (tree / "names/a b").read_bytes(), 60, "the small file is an object")
+    wait_until(lambda: read_object("big") == big.read_bytes(), 60, "the large file is an object")
+    wait_until(
+        lambda: read_object("tree/names/a b") == (tree / "names/a b").read_bytes(), 60, "the small file is an object"
+    )
     s3.put_object(Bucket=bucket, Key="from outside", Body=b"seen")
     wait_until(lambda: "from outside" in os.listdir(mounted), 60, "an object is a file")
     assert (mounted / "from outside").read_bytes() == b"seen"
     (mounted / "from outside").rename(mounted / "renamed")
-    wait_until(lambda: there("renamed") == b"seen" and there("from outside") is None, 60, "it was renamed")
+    wait_until(lambda: read_object("renamed") == b"seen" and read_object("from outside") is None, 60, "it was renamed")
     with (mounted / "renamed").open("ab") as file:
         file.write(b" and extended")
-    wait_until(lambda: there("renamed") == b"seen and extended", 60, "it was extended")
+    wait_until(lambda: read_object("renamed") == b"seen and extended", 60, "it was extended")
     (mounted / "renamed").unlink()
-    wait_until(lambda: there("renamed") is None, 60, "it was removed")
+    wait_until(lambda: read_object("renamed") is None, 60, "it was removed")
     # rclone has no empty directories: this one may disappear before rmtree reaches it.
     shutil.rmtree(mounted / "tree", ignore_errors=True)
     wait_until(

@@ -104,10 +104,10 @@ provider "aws" {{
         "AWS_ENDPOINT_URL": home.url, "AWS_EC2_METADATA_DISABLED": "true",
     }
 
-    def tofu(*words):
-        command = [CONDA / "bin/tofu", *words, "-no-color", "-input=false"]
-        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=600)
-        assert done.returncode == 0, done.stdout + done.stderr
+    def tofu(*args):
+        command = [CONDA / "bin/tofu", *args, "-no-color", "-input=false"]
+        result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=600)
+        assert result.returncode == 0, result.stdout + result.stderr
 
     tofu("init")
     tofu("apply", "-auto-approve")

@@ -25,7 +25,7 @@ def test_minio_uses_the_store(client, bucket, big, tmp_path):
     other = f"{bucket}-minio"
     client.make_bucket(bucket_name=other)
     assert client.bucket_exists(bucket_name=other)
-    assert other in [one.name for one in client.list_buckets()]
+    assert other in [item.name for item in client.list_buckets()]
     client.put_object(
         bucket_name=other,
         object_name="a b/ü",
@@ -34,12 +34,12 @@ def test_minio_uses_the_store(client, bucket, big, tmp_path):
         content_type="text/plain",
         metadata={"who": "me"},
     )
-    answer = client.get_object(bucket_name=other, object_name="a b/ü")
-    assert answer.read() == b"hello"
-    answer.close()
-    answer.release_conn()
-    about = client.stat_object(bucket_name=other, object_name="a b/ü")
-    assert (about.size, about.content_type, about.metadata["x-amz-meta-who"]) == (5, "text/plain", "me")
+    response = client.get_object(bucket_name=other, object_name="a b/ü")
+    assert response.read() == b"hello"
+    response.close()
+    response.release_conn()
+    info = client.stat_object(bucket_name=other, object_name="a b/ü")
+    assert (info.size, info.content_type, info.metadata["x-amz-meta-who"]) == (5, "text/plain", "me")
 
     client.fput_object(bucket_name=other, object_name="large", file_path=str(big), part_size=7 << 20)
     client.fget_object(bucket_name=other, object_name="large", file_path=str(tmp_path / "back"))
@@ -53,11 +53,11 @@ def test_minio_uses_the_store(client, bucket, big, tmp_path):
     client.set_object_tags(bucket_name=other, object_name="copy", tags=tags)
     assert client.get_object_tags(bucket_name=other, object_name="copy") == {"k": "v"}
 
-    listed = [one.object_name for one in client.list_objects(bucket_name=other, recursive=True)]
+    listed = [item.object_name for item in client.list_objects(bucket_name=other, recursive=True)]
     assert listed == ["a b/ü", "copy", "large", "stream"]
     url = client.presigned_get_object(bucket_name=other, object_name="a b/ü", expires=timedelta(minutes=1))
-    with urllib.request.urlopen(url, timeout=60) as answer:
-        assert answer.read() == b"hello"
+    with urllib.request.urlopen(url, timeout=60) as response:
+        assert response.read() == b"hello"
     with pytest.raises(minio.error.S3Error, match="NoSuchKey"):
         client.stat_object(bucket_name=other, object_name="absent")
 

@@ -71,12 +71,12 @@ def cluster(outside, hooks, mail, relays, discord):
         yield cluster
 
 
-def test_webhook_of_one_node_receives_the_events_of_all(cluster, hooks):
+def test_one_nodes_webhook_receives_events_from_all_nodes(cluster, hooks):
     _, orders = hooks
     buckets = [f"events-{number}" for number in range(4)]  # in different shards
-    wait_until(lambda: knows_webhook(cluster[0], "events-0"), 60, "the first node knows the webhook of the last one")
+    wait_until(lambda: accepts_webhook(cluster[0], "events-0"), 60, "the first node knows the webhook of the last one")
     for bucket in buckets[1:]:
-        assert knows_webhook(cluster[0], bucket)
+        assert accepts_webhook(cluster[0], bucket)
     for number, bucket in enumerate(buckets):
         cluster[number % 3].put("new", b"x", bucket=bucket)
     wait_until(lambda: all(orders.events(bucket) for bucket in buckets), 60, "all events are delivered")
@@ -84,7 +84,7 @@ def test_webhook_of_one_node_receives_the_events_of_all(cluster, hooks):
     assert [len(orders.events(bucket)) for bucket in buckets] == [1] * len(buckets)
 
 
-def knows_webhook(home, bucket):
+def accepts_webhook(home, bucket):
     """Configures a bucket to send its events to the webhook; False if the node refuses."""
     home.s3.create_bucket(Bucket=bucket)
     rules = notification_to("orders", "s3:ObjectCreated:*")
@@ -99,20 +99,20 @@ def knows_webhook(home, bucket):
 def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, report):
     phone, _ = hooks
     assert phone.alerts == [], "nothing is wrong yet"
-    begin = time.monotonic()
+    start = time.monotonic()
     cluster[1].kill_tree()
     wait_until(lambda: phone.alerts, ALERT_TIMEOUT, "the loss is reported")
-    report(f"reported {time.monotonic() - begin:.0f} s after the loss")
+    report(f"reported {time.monotonic() - start:.0f} s after the loss")
     (alert,) = phone.alerts
-    (silent,) = [one for one in alert["new"] if "n1 in zone z1 does not answer" in one["what"]]
-    assert silent["do"].startswith("Start it again") and silent["do"] in alert["text"]
+    (finding,) = [item for item in alert["new"] if "n1 in zone z1 does not answer" in item["what"]]
+    assert finding["do"].startswith("Start it again") and finding["do"] in alert["text"]
     assert alert["new"][0]["what"] in alert["text"].splitlines()[0]
     assert not alert["safe"] and alert["over"] == []
 
-    begin = time.monotonic()
+    start = time.monotonic()
     cluster.restart(1)
     wait_until(lambda: len(phone.alerts) > 1, ALERT_TIMEOUT, "the return is reported")
-    report(f"reported {time.monotonic() - begin:.0f} s after the return")
+    report(f"reported {time.monotonic() - start:.0f} s after the return")
     _, alert = phone.alerts
     assert alert["safe"] and alert["new"] == []
     assert any(re.search("n1 .* does not answer", what) for what in alert["over"])
@@ -127,9 +127,9 @@ def test_alerts_are_sent_by_mail(mail):
         headline = message.get_content().splitlines()[0].partition(" sees it: ")[2]
         assert re.match(rf"Trousseau, n\d: {re.escape(headline[:100])}", message["Subject"])
     assert ": All clear. Resolved: " in mail.mails[1][2]["Subject"]
-    loss, back = (message.get_content() for _, _, message in mail.mails)
+    loss, recovery = (message.get_content() for _, _, message in mail.mails)
     assert "n1 in zone z1 does not answer" in loss and "-> Start it again" in loss
-    assert re.search("Resolved: n1 .* does not answer", back)
+    assert re.search("Resolved: n1 .* does not answer", recovery)
 
 
 def test_mail_uses_starttls_and_never_clear_text(cluster, relays):
@@ -150,9 +150,9 @@ def test_discord_gets_its_own_format(discord):
 def test_unknown_host_and_invalid_certificate_are_logged(outside):
     """The events stay queued."""
     with (
-        Receiver(tls=outside.tls("other.example.test"), host="hook.example.test") as imposter,
+        Receiver(tls=outside.tls("other.example.test"), host="hook.example.test") as impostor,
         Home.start(
-            webhooks=[f"imposter={imposter.url}", "missing=https://hook.example.invalid/"], options=outside.options
+            webhooks=[f"imposter={impostor.url}", "missing=https://hook.example.invalid/"], options=outside.options
         ) as home,
     ):
         for hook, reason in (("imposter", "its certificate is invalid: .*name"), ("missing", "has no address")):
@@ -162,5 +162,5 @@ def test_unknown_host_and_invalid_certificate_are_logged(outside):
             home.put("new", b"x", bucket=hook)
             expected = re.compile(f"webhook {hook}: .*{reason}")
             wait_until(lambda: expected.search(home.log()), 60, f"the log says: {reason}")
-        assert imposter.asked == 0
-        assert [one["name"] for one in home.ask("caps") if one["alarm"]] == []
+        assert impostor.request_count == 0
+        assert [item["name"] for item in home.ask("caps") if item["alarm"]] == []

@@ -18,7 +18,7 @@ from samples import MIB, bytes_of
 from variants import PAUSES
 
 SIZES = [0, 100, 20_000, MIB, 9 * MIB]
-MESH_FROM_S3 = 100
+MESH_PORT_OFFSET = 100
 """The distance from a node's S3 port to its mesh port (init/trousseau/src/nodes.rs)."""
 
 
@@ -33,7 +33,7 @@ def test_every_node_serves_the_objects_of_all_nodes(cluster):
         for key, body in objects.items():
             assert home.get(key) == body, (home.name, key)
         listed = home.s3.list_objects_v2(Bucket="home")["Contents"]
-        assert {one["Key"] for one in listed} >= set(objects)
+        assert {item["Key"] for item in listed} >= set(objects)
     cluster[1].s3.delete_object(Bucket="home", Key="0/100")
     for home in cluster:
         with pytest.raises(ClientError):
@@ -54,32 +54,32 @@ def test_one_of_32_concurrent_creations_succeeds(cluster):
                 assert error.response["ResponseMetadata"]["HTTPStatusCode"] in (409, 412), error
                 return None
 
-        with ThreadPoolExecutor(32) as crowd:
-            winners = [number for number in crowd.map(create, range(32)) if number is not None]
+        with ThreadPoolExecutor(32) as pool:
+            winners = [number for number in pool.map(create, range(32)) if number is not None]
         assert len(winners) == 1
         assert all(home.get(f"race-{round}") == str(winners[0]).encode() for home in cluster)
 
 
 def test_any_one_node_can_fail_and_return(cluster):
-    kept = {}
+    expected = {}
     for lost in range(3):
         cluster[lost].kill_tree()
-        began, worst = time.monotonic(), 0
-        left = [home for home in cluster if home is not cluster[lost]]
+        start, slowest = time.monotonic(), 0
+        survivors = [home for home in cluster if home is not cluster[lost]]
         for number in range(60):
             key, body = f"without-{lost}/{number}", bytes_of(30_000, number)
             step = time.monotonic()
-            left[number % 2].put(key, body)
-            assert left[1 - number % 2].get(key) == body
-            worst = max(worst, time.monotonic() - step)
-            kept[key] = body
-        print(f"without n{lost}: 60 puts and gets in {time.monotonic() - began:.1f} s, the slowest {worst:.1f} s")
-        back = cluster.restart(lost)
-        assert all(back.get(key) == body for key, body in kept.items())
+            survivors[number % 2].put(key, body)
+            assert survivors[1 - number % 2].get(key) == body
+            slowest = max(slowest, time.monotonic() - step)
+            expected[key] = body
+        print(f"without n{lost}: 60 puts and gets in {time.monotonic() - start:.1f} s, the slowest {slowest:.1f} s")
+        restarted = cluster.restart(lost)
+        assert all(restarted.get(key) == body for key, body in expected.items())
         cluster.wait_until_replicas_match()
 
 
-def test_revoked_right_is_lost_at_all_nodes(cluster):
+def test_revoked_permission_takes_effect_on_all_nodes(cluster):
     cluster[0].put("secret", b"x")
     key = cluster[0].ask("key", "create", f"guest-{time.time_ns()}")
     cluster[0].trousseau("key", "allow", key["access_key"], "--bucket", "home", "--read")
@@ -96,12 +96,12 @@ def test_revoked_right_is_lost_at_all_nodes(cluster):
 @pytest.mark.parametrize("pause", PAUSES)
 def test_joining_node_gets_its_share_during_writes(pause):
     with Cluster.of(3) as cluster:
-        kept = {}
+        expected = {}
 
-        def write(_, turn):
-            key, body = f"steady/{turn}", bytes_of(70_000, turn)
-            cluster[turn % 3].put(key, body)
-            kept[key] = body
+        def write(_, iteration):
+            key, body = f"steady/{iteration}", bytes_of(70_000, iteration)
+            cluster[iteration % 3].put(key, body)
+            expected[key] = body
 
         first = cluster[0]
         first.put("begin")
@@ -109,18 +109,18 @@ def test_joining_node_gets_its_share_during_writes(pause):
             newcomer = cluster.add(zone="z3")
             cluster.assign(newcomer, 30)
             preview = first.ask("layout", "preview")
-            assert [one["node"] for one in preview["moves"]] == [newcomer.name]
+            assert [item["node"] for item in preview["moves"]] == [newcomer.name]
             assert preview["moves"][0]["partitions"] == 192
             version = first.ask("layout")["version"]
             assert first.trousseau("layout", "apply", "--version", str(version)).returncode == 0
             late = first.trousseau("layout", "apply", "--version", str(version))
             assert late.returncode == 1 and "has changed" in late.stderr
             first.wait_until_moved()
-        shares = {one["node"]: one["partitions"] for one in first.ask("layout")["present"]["nodes"]}
+        shares = {item["node"]: item["partitions"] for item in first.ask("layout")["present"]["nodes"]}
         assert shares == {home.name: 192 for home in cluster}
-        assert kept
+        assert expected
         for home in cluster:
-            assert all(home.get(key) == body for key, body in kept.items())
+            assert all(home.get(key) == body for key, body in expected.items())
 
 
 def test_gateway_serves_and_stores_nothing():
@@ -131,7 +131,7 @@ def test_gateway_serves_and_stores_nothing():
         cluster.wait_until_replicated()
 
 
-def test_node_that_is_not_the_leader_invites():
+def test_follower_can_issue_invitations():
     with Cluster.of(1) as cluster:
         follower = cluster.add(zone="z1")
         invitation = follower.ask("invite")
@@ -140,27 +140,27 @@ def test_node_that_is_not_the_leader_invites():
 
 
 def test_node_without_a_valid_token_cannot_join():
-    with Cluster.of(1) as cluster, Cluster.of(1) as elsewhere:
+    with Cluster.of(1) as cluster, Cluster.of(1) as other_cluster:
         token = cluster.invitation()
         cluster.add(zone="z1")
         used = cluster[1].arguments[cluster[1].arguments.index("--join") + 1]
-        wrong = [
+        cases = [
             (used, 1, "has used this token; create a new one with `trousseau invite`"),
             (token[:40] + "A" * 10 + token[50:], 2, "invalid token"),
         ]
-        for join, status, reason in wrong:
-            with Home() as stranger:
-                stranger.arguments += ["--join", join, "--mesh", f"127.0.0.1:{free_port()}", "--name", "stranger"]
-                stranger.run(await_ready=False)
-                assert stranger.launcher.wait(40) == status
-                last = stranger.log().splitlines()[-1] if status == 1 else stranger.log()
+        for join, status, reason in cases:
+            with Home() as outsider:
+                outsider.arguments += ["--join", join, "--mesh", f"127.0.0.1:{free_port()}", "--name", "stranger"]
+                outsider.run(await_ready=False)
+                assert outsider.launcher.wait(40) == status
+                last = outsider.log().splitlines()[-1] if status == 1 else outsider.log()
                 assert reason in last
         assert any("not admitted" in home.log() for home in cluster)
-        assert elsewhere[0].ask("members") and len(cluster[0].ask("members")) == 2
+        assert other_cluster[0].ask("members") and len(cluster[0].ask("members")) == 2
 
 
 def test_one_command_runs_a_cluster_on_one_machine(tmp_path):
-    with Home(data=tmp_path / "all", port=free_port(1, 2, *range(MESH_FROM_S3, MESH_FROM_S3 + 3))) as home:
+    with Home(data=tmp_path / "all", port=free_port(1, 2, *range(MESH_PORT_OFFSET, MESH_PORT_OFFSET + 3))) as home:
         home.arguments += ["--nodes", "3", "--zones", "3", "--web", f"127.0.0.1:{free_port(1, 2)}"]
         home.run()
         nodes = home.ready["nodes"]

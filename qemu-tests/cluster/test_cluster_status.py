@@ -12,24 +12,24 @@ from variants import LONGER_PAUSES, long
 
 RECOVERY_TIMEOUT = 90
 """Seconds until a cluster is healthy again after a fault."""
-WRITING = 40
+WRITE_DURATION_S = 40
 """Seconds: longer than the interval between two sweeps."""
 LEADER_MOVE_TIMEOUT = 300
 """Seconds: a new leader stays for half a minute, and the weight of earlier requests decays slowly
 (services/store/metadata/src/cluster/voter_changes.rs)."""
 
 
-def cluster_of(home):
+def cluster_status(home):
     """The node's view of its cluster, which it must return within seconds even if other nodes are
     down."""
-    began = time.monotonic()
+    start = time.monotonic()
     status = home.ask("status")
-    assert time.monotonic() - began < 10, "status does not wait for nodes that are down"
+    assert time.monotonic() - start < 10, "status does not wait for nodes that are down"
     return status["cluster"]
 
 
 def is_healthy(home):
-    status = cluster_of(home)
+    status = cluster_status(home)
     return status["safe"] and status["done"]
 
 
@@ -37,19 +37,19 @@ def has_stable_leaders(home):
     """The first node of a new cluster hands over the leadership of shards, and each is briefly
     without a leader."""
     def leaders():
-        return {node["node"]: sorted(node["leads"]) for node in cluster_of(home)["nodes"]}
+        return {node["node"]: sorted(node["leads"]) for node in cluster_status(home)["nodes"]}
 
     before = leaders()
     time.sleep(5)
     return leaders() == before
 
 
-def has_finding(cluster, words):
-    return any(words in finding["what"] for finding in cluster["findings"])
+def has_finding(cluster, text):
+    return any(text in finding["what"] for finding in cluster["findings"])
 
 
-def advice(cluster, words):
-    return [finding["do"] for finding in cluster["findings"] if words in finding["what"]]
+def advice(cluster, text):
+    return [finding["do"] for finding in cluster["findings"] if text in finding["what"]]
 
 
 def states(cluster):
@@ -62,83 +62,83 @@ def test_status_shows_the_effect_of_a_lost_node():
             cluster[number % 3].put(f"before/{number}", bytes_of(100_000, number))
         wait_until(lambda: is_healthy(cluster[0]), RECOVERY_TIMEOUT, "three nodes are safe")
         for home in cluster:
-            whole = cluster_of(home)
-            assert states(whole) == {"n0": "alive", "n1": "alive", "n2": "alive"}
-            assert whole["copies"] == 3 and len(whole["shards"]) == SHARDS
-            assert all(sorted(shard["voters"]) == ["n0", "n1", "n2"] for shard in whole["shards"])
-            assert all(node["behind"] == 0 and node["links"] in ("kernel TLS", "relay") for node in whole["nodes"])
-            assert "Any one zone may be lost" in whole["summary"]
-            assert sum(len(node["leads"]) for node in whole["nodes"]) == SHARDS
+            status = cluster_status(home)
+            assert states(status) == {"n0": "alive", "n1": "alive", "n2": "alive"}
+            assert status["copies"] == 3 and len(status["shards"]) == SHARDS
+            assert all(sorted(shard["voters"]) == ["n0", "n1", "n2"] for shard in status["shards"])
+            assert all(node["behind"] == 0 and node["links"] in ("kernel TLS", "relay") for node in status["nodes"])
+            assert "Any one zone may be lost" in status["summary"]
+            assert sum(len(node["leads"]) for node in status["nodes"]) == SHARDS
         cluster[1].kill_tree()
         first = cluster[0]
         wait_until(
-            lambda: has_finding(cluster_of(first), "n1 in zone z1 does not answer"), 30, "n1 is reported as down"
+            lambda: has_finding(cluster_status(first), "n1 in zone z1 does not answer"), 30, "n1 is reported as down"
         )
         for number in range(6):
             first.put(f"during/{number}", bytes_of(100_000, 100 + number))
         verdict = "No single failure would lose data"
-        wait_until(lambda: verdict in cluster_of(cluster[2])["summary"], 30, "two copies are left")
+        wait_until(lambda: verdict in cluster_status(cluster[2])["summary"], 30, "two copies are left")
         for home in (first, cluster[2]):
-            whole = cluster_of(home)
-            assert (whole["state"], whole["safe"]) == ("degraded", False)
-            assert has_finding(whole, "n1 in zone z1 does not answer"), whole["findings"]
-            assert has_finding(whole, "is on 2 of 3 voters; missing: n1"), whole["findings"]
-            assert "Losing zone z0 or z2 would stop the store" in whole["summary"]
-            assert "layout remove n1" in advice(whole, "n1 in zone z1 does not answer")[0]
+            status = cluster_status(home)
+            assert (status["state"], status["safe"]) == ("degraded", False)
+            assert has_finding(status, "n1 in zone z1 does not answer"), status["findings"]
+            assert has_finding(status, "is on 2 of 3 voters; missing: n1"), status["findings"]
+            assert "Losing zone z0 or z2 would stop the store" in status["summary"]
+            assert "layout remove n1" in advice(status, "n1 in zone z1 does not answer")[0]
         text = first.trousseau("status").stdout
         assert text.startswith("The cluster is degraded."), text
         assert "-> Start it again" in text, text
         # The last known state of the node is shown.
-        lost = next(node for node in cluster_of(first)["nodes"] if node["node"] == "n1")
+        lost = next(node for node in cluster_status(first)["nodes"] if node["node"] == "n1")
         assert lost["state"] in ("no answer", "suspect", "gone") and lost["heard"] != "now", lost
         cluster.restart(1)
         wait_until(lambda: all(is_healthy(home) for home in cluster), RECOVERY_TIMEOUT, "safe again")
 
 
-def follow(home, advice):
+def follow_advice(home, advice):
     """Runs the suggested commands verbatim; each must succeed."""
     commands = advice.split("`")[1::2]
     assert commands, advice
     for command in commands:
-        program, *words = command.split()
-        done = home.trousseau(*words)
-        assert program == "trousseau" and done.returncode == 0, (command, done.stderr)
+        program, *args = command.split()
+        result = home.trousseau(*args)
+        assert program == "trousseau" and result.returncode == 0, (command, result.stderr)
 
 
 @pytest.mark.parametrize("pause", LONGER_PAUSES)
-def test_writes_raise_no_alarm_and_advice_for_a_loss_works(pause):
+def test_writes_raise_no_alarm_and_node_loss_advice_works(pause):
     with Cluster.of(3) as cluster:
         cluster[0].put("first", b"makes the bucket")
         wait_until(lambda: has_stable_leaders(cluster[0]), RECOVERY_TIMEOUT, "the leaders are stable")
         wait_until(lambda: is_healthy(cluster[0]), RECOVERY_TIMEOUT, "three nodes are safe")
 
-        def write(number, turn):
+        def write(number, iteration):
             """Writes new objects, and replaces older ones, whose blocks become garbage."""
             cluster[number].s3.put_object(
-                Bucket="home", Key=f"{number}/{turn % 20}", Body=bytes_of(MIB, 1_000 * number + turn)
+                Bucket="home", Key=f"{number}/{iteration % 20}", Body=bytes_of(MIB, 1_000 * number + iteration)
             )
 
         with Writers(3, write, pause) as writers:
-            ended, asked = time.monotonic() + WRITING, 0
-            while time.monotonic() < ended:
-                whole = cluster_of(cluster[asked % 3])
-                assert "Any one zone may be lost" in whole["summary"] and whole["safe"], (
-                    asked,
-                    whole["summary"],
-                    whole["findings"],
+            deadline, polls = time.monotonic() + WRITE_DURATION_S, 0
+            while time.monotonic() < deadline:
+                status = cluster_status(cluster[polls % 3])
+                assert "Any one zone may be lost" in status["summary"] and status["safe"], (
+                    polls,
+                    status["summary"],
+                    status["findings"],
                 )
-                asked += 1
+                polls += 1
                 time.sleep(pause / 4)
-        print(f"{asked} status polls during {sum(writers.done)} writes")
+        print(f"{polls} status polls during {sum(writers.done)} writes")
         cluster[2].kill_tree()
         first, missing = cluster[0], "n2 in zone z2 does not answer"
-        wait_until(lambda: has_finding(cluster_of(first), missing), 30, "n2 is reported as down")
-        revoke, *alternatives = advice(cluster_of(first), missing)[0].split("; then ")
-        follow(first, revoke)
+        wait_until(lambda: has_finding(cluster_status(first), missing), 30, "n2 is reported as down")
+        revoke, *alternatives = advice(cluster_status(first), missing)[0].split("; then ")
+        follow_advice(first, revoke)
         # No other node can take its place.
-        follow(first, alternatives[-1].split(" Or ")[1])
+        follow_advice(first, alternatives[-1].split(" Or ")[1])
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "two nodes have two copies")
-        assert cluster_of(first)["copies"] == 2
+        assert cluster_status(first)["copies"] == 2
 
 
 @pytest.mark.parametrize("writers", [pytest.param([2], id="once"), long([2, 1], id="twice")])
@@ -152,22 +152,24 @@ def test_shard_leaders_move_to_the_zone_that_writes(writers, report):
         for bucket in buckets:
             cluster[0].s3.create_bucket(Bucket=bucket)
 
-        def leads(home):
+        def led_shards(home):
             return {
                 shard
-                for node in cluster_of(cluster[0])["nodes"]
+                for node in cluster_status(cluster[0])["nodes"]
                 if node["node"] == home.name
                 for shard in node["leads"]
             }
 
         for home in (cluster[number] for number in writers):
-            def write(number, turn):
-                home.s3.put_object(Bucket=buckets[number], Key=f"{turn % 50}", Body=b"used")
+            def write(number, iteration):
+                home.s3.put_object(Bucket=buckets[number], Key=f"{iteration % 50}", Body=b"used")
 
             with Writers(len(buckets), write, pause=0.25):
-                began = time.monotonic()
-                wait_until(lambda: leads(home) >= shards, LEADER_MOVE_TIMEOUT, f"{home.name} leads the shards it uses")
-                report(f"{home.name} leads the shards it uses after {time.monotonic() - began:.0f} s")
+                start = time.monotonic()
+                wait_until(
+                    lambda: led_shards(home) >= shards, LEADER_MOVE_TIMEOUT, f"{home.name} leads the shards it uses"
+                )
+                report(f"{home.name} leads the shards it uses after {time.monotonic() - start:.0f} s")
 
 
 def test_with_two_copies_a_second_loss_loses_data():
@@ -184,21 +186,21 @@ def test_with_two_copies_a_second_loss_loses_data():
         assert preview["usable_bytes_before"] > 0
         assert first.trousseau("layout", "apply").returncode == 0
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "two copies in three nodes")
-        whole = cluster_of(first)
-        assert whole["copies"] == 2 and all(len(shard["voters"]) == 2 for shard in whole["shards"])
-        assert "No single failure would lose data" in whole["summary"] and "would stop the store" in whole["summary"]
+        status = cluster_status(first)
+        assert status["copies"] == 2 and all(len(shard["voters"]) == 2 for shard in status["shards"])
+        assert "No single failure would lose data" in status["summary"] and "would stop the store" in status["summary"]
         for number in range(20):
             first.put(f"k/{number}", bytes_of(70_000, number))
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "all copies are made")
         cluster[2].kill_tree()
         wait_until(
-            lambda: has_finding(cluster_of(first), "have only one reachable copy"), 60, "some blocks have one copy"
+            lambda: has_finding(cluster_status(first), "have only one reachable copy"), 60, "some blocks have one copy"
         )
-        whole = cluster_of(first)
-        assert has_finding(whole, "Losing zone z0 would lose data") and has_finding(
-            whole, "Losing zone z1 would lose data"
+        status = cluster_status(first)
+        assert has_finding(status, "Losing zone z0 would lose data") and has_finding(
+            status, "Losing zone z1 would lose data"
         )
-        assert whole["state"] in ("at risk", "out of reach")
+        assert status["state"] in ("at risk", "out of reach")
         cluster.restart(2)
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "safe again")
 
@@ -211,18 +213,18 @@ def test_remaining_nodes_replace_a_lost_node():
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "four nodes are safe")
         cluster[3].kill_tree()
         wait_until(
-            lambda: has_finding(cluster_of(first), "n3 in zone z3 does not answer"), 30, "n3 is reported as down"
+            lambda: has_finding(cluster_status(first), "n3 in zone z3 does not answer"), 30, "n3 is reported as down"
         )
         assert first.trousseau("node", "revoke", "n3").returncode == 0
-        whole = wait_until(
-            lambda: has_finding(cluster_of(first), "n3 was revoked") and cluster_of(first),
+        status = wait_until(
+            lambda: has_finding(cluster_status(first), "n3 was revoked") and cluster_status(first),
             30,
             "status reports the revoked node",
         )
-        assert "`trousseau layout remove n3`" in advice(whole, "n3 was revoked")[0]
-        for words in (("remove", "n3"), ("apply",)):
-            done = first.trousseau("layout", *words)
-            assert done.returncode == 0, done.stderr
+        assert "`trousseau layout remove n3`" in advice(status, "n3 was revoked")[0]
+        for args in (("remove", "n3"), ("apply",)):
+            result = first.trousseau("layout", *args)
+            assert result.returncode == 0, result.stderr
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "three nodes have three copies")
         for number in range(12):
             assert cluster[1].get(f"k/{number}") == bytes_of(200_000, number)
@@ -235,12 +237,12 @@ def test_node_can_leave_only_after_its_data_has_moved():
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "safe")
         early = first.trousseau("node", "leave", "n2")
         assert early.returncode == 1 and "stores copies of" in early.stderr and "layout remove n2" in early.stderr
-        for words in (("remove", "n2"), ("apply",)):
-            assert first.trousseau("layout", *words).returncode == 0
+        for args in (("remove", "n2"), ("apply",)):
+            assert first.trousseau("layout", *args).returncode == 0
         first.wait_until_moved(RECOVERY_TIMEOUT)
         wait_until(lambda: first.trousseau("node", "leave", "n2").returncode == 0, RECOVERY_TIMEOUT, "n2 leaves")
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "two nodes are safe")
-        assert states(cluster_of(first))["n1"] == "alive"
+        assert states(cluster_status(first))["n1"] == "alive"
         assert cluster[1].get("k") == bytes_of(MIB, 1)
 
 
@@ -253,36 +255,36 @@ def test_layout_shows_the_progress_of_a_move():
         newcomer = cluster.add(zone="z3")
         cluster.assign(newcomer, 60)
         assert first.trousseau("layout", "apply").returncode == 0
-        reports, ended = [], time.monotonic() + RECOVERY_TIMEOUT
-        while time.monotonic() < ended:
+        reports, deadline = [], time.monotonic() + RECOVERY_TIMEOUT
+        while time.monotonic() < deadline:
             layout = first.ask("layout")
             if "moving" not in layout:
                 break
-            progress = {one["node"]: one for one in layout["moving"].get("progress", [])}
+            progress = {item["node"]: item for item in layout["moving"].get("progress", [])}
             if newcomer.name in progress and progress[newcomer.name]["blocks"] is not None:
                 reports.append(progress[newcomer.name])
                 time.sleep(0.2)  # Only the first report must not be missed.
         assert "moving" not in first.ask("layout"), "the move has finished"
         assert reports and reports[0]["blocks"] > 0, "the remaining work is shown from the start"
         assert reports[0]["blocks"] >= reports[-1]["blocks"], "the remaining work decreases"
-        moving = [one for one in reports if one["bytes_per_second"] > 0 and one["blocks"] > 0]
-        assert all(one["bytes"] > 0 and one["seconds_left"] >= 0 for one in moving)
+        moving = [item for item in reports if item["bytes_per_second"] > 0 and item["blocks"] > 0]
+        assert all(item["bytes"] > 0 and item["seconds_left"] >= 0 for item in moving)
         wait_until(lambda: all(is_healthy(home) for home in cluster), RECOVERY_TIMEOUT, "four nodes are safe")
-        assert [node["behind"] for node in cluster_of(first)["nodes"]] == [0] * 4
+        assert [node["behind"] for node in cluster_status(first)["nodes"]] == [0] * 4
 
 
 @pytest.mark.parametrize(
-    "words, why", [(["--copies", "4"], "expected 1, 2, 3 or 5"), (["--copies", "three"], "expected 1, 2, 3 or 5")]
+    "args, message", [(["--copies", "4"], "expected 1, 2, 3 or 5"), (["--copies", "three"], "expected 1, 2, 3 or 5")]
 )
-def test_invalid_number_of_copies_is_refused(words, why):
+def test_invalid_number_of_copies_is_refused(args, message):
     with Home() as home:
-        done = home.trousseau("up", *words)
-    assert done.returncode == 2 and why in done.stderr, done.stderr
+        result = home.trousseau("up", *args)
+    assert result.returncode == 2 and message in result.stderr, result.stderr
 
 
 def test_joining_node_cannot_set_the_number_of_copies():
     with Cluster.of(1) as cluster:
         token = cluster.invitation()
         with Home() as joiner:
-            done = joiner.trousseau("up", "--mesh", f"127.0.0.1:{free_port()}", "--join", token, "--copies", "3")
-        assert done.returncode == 2 and "applies only to a new cluster" in done.stderr, done.stderr
+            result = joiner.trousseau("up", "--mesh", f"127.0.0.1:{free_port()}", "--join", token, "--copies", "3")
+        assert result.returncode == 2 and "applies only to a new cluster" in result.stderr, result.stderr

@@ -15,24 +15,24 @@ TIMEOUT = 120
 """Seconds. Copies, sweeps and comparisons take a few seconds each."""
 
 
-def cluster_of(home):
+def cluster_status(home):
     return home.ask("status")["cluster"]
 
 
 def wait_for_cluster(home, condition):
     """Returns the first state of the cluster that meets the condition."""
     def state():
-        found = cluster_of(home)
+        found = cluster_status(home)
         return condition(found) and found
 
     return wait_until(state, TIMEOUT, lambda: home.trousseau("status").stdout)
 
 
-def is_whole(cluster):
+def is_healthy(cluster):
     return cluster["safe"] and cluster["done"]
 
 
-def behind(cluster):
+def blocks_behind(cluster):
     return [node["behind"] for node in sorted(cluster["nodes"], key=lambda node: node["node"])]
 
 
@@ -43,34 +43,34 @@ def bytes_on_disk(directory):
 def damage(home, body):
     """Overwrites a part of this object on the disk, in a file or in a pack."""
     files = (path for path in (home.data / "blocks").rglob("*") if path.is_file())
-    [(path, at)] = [(path, at) for path in files if (at := path.read_bytes().find(body[-100:])) >= 0]
+    [(path, offset)] = [(path, offset) for path in files if (offset := path.read_bytes().find(body[-100:])) >= 0]
     with path.open("r+b") as file:
-        file.seek(at)
+        file.seek(offset)
         file.write(b"other bytes")
 
 
-def named(facts):
-    return sorted(f"{one['bucket']}/{one['key']}" for one in facts.get("damaged_objects", []))
+def damaged_objects(status):
+    return sorted(f"{item['bucket']}/{item['key']}" for item in status.get("damaged_objects", []))
 
 
-def assert_refuses_to_start(home, words):
+def assert_refuses_to_start(home, message):
     before = len(home.log())
     with pytest.raises(DidNotStart) as failure:
         home.run()
-    assert failure.value.status == 1 and words in home.log()[before:]
+    assert failure.value.status == 1 and message in home.log()[before:]
 
 
-def test_data_behind_a_slow_line_is_reported_without_an_alert():
+def test_replication_lag_is_reported_without_an_alert():
     with Homes.of(3, zones=2) as homes:
         writer, far, near = homes
         writer.put("first", b"makes the bucket")
-        wait_for_cluster(near, is_whole)
+        wait_for_cluster(near, is_healthy)
         homes.fault(0, 1, rate=4_000_000)
         for number in range(8):
             writer.put(f"large/{number}", bytes_of(4 * MIB, number))
         writer.put("small", bytes_of(20_000))
         for home in (writer, near):
-            cluster = cluster_of(home)
+            cluster = cluster_status(home)
             assert len(far.blocks()) < 8
             assert not cluster["safe"] and "No single failure" not in cluster["summary"], cluster["summary"]
         # The small block overtakes the large ones.
@@ -82,10 +82,10 @@ def test_data_behind_a_slow_line_is_reported_without_an_alert():
         assert "MiB written in the last" in cluster["summary"] and "in zone z0 only" in cluster["summary"]
         [lag] = cluster["in_one_zone"]
         assert lag["zone"] == "z0" and cluster["losses"]["data"] == ["z0"]
-        assert behind(cluster) == [0, lag["blocks"], 0] and lag["bytes"] == lag["blocks"] * 4 * MIB
-        assert {one["level"] for one in cluster["findings"]} == {"note"}
+        assert blocks_behind(cluster) == [0, lag["blocks"], 0] and lag["bytes"] == lag["blocks"] * 4 * MIB
+        assert {item["level"] for item in cluster["findings"]} == {"note"}
         homes.heal()
-        cluster = wait_for_cluster(near, is_whole)
+        cluster = wait_for_cluster(near, is_healthy)
         assert len(far.blocks()) == 8 and "No single failure would lose data" in cluster["summary"]
 
 
@@ -96,27 +96,27 @@ def cluster():
         yield cluster
 
 
-def test_full_replica_keeps_to_its_capacity_and_is_reported(cluster):
+def test_full_replica_respects_its_capacity_and_is_reported(cluster):
     first, full = cluster[0], cluster[2]
     assert full.stop() == 0
     full.arguments += ["--capacity", "12MiB"]
     cluster.restart(2)
-    wait_for_cluster(first, is_whole)
+    wait_for_cluster(first, is_healthy)
     for number in range(6):
         first.put(f"large/{number}", bytes_of(4 * MIB, number))
-    found = wait_for_cluster(first, lambda found: behind(found) == [0, 0, 4] and len(full.blocks()) == 3)
+    found = wait_for_cluster(first, lambda found: blocks_behind(found) == [0, 0, 4] and len(full.blocks()) == 3)
     assert bytes_on_disk(full.data / "blocks") <= 12 * MIB
     assert found["state"] == "degraded" and "Losing zone z0 or z1 would make uploads fail" in found["summary"]
-    assert any("free of its capacity of 12.0 MiB. It is full" in one["what"] for one in found["findings"])
+    assert any("free of its capacity of 12.0 MiB. It is full" in item["what"] for item in found["findings"])
     assert all(full.get(f"large/{number}") == bytes_of(4 * MIB, number) for number in range(6))
     assert full.stop() == 0
     full.arguments[-1] = "1GB"
     cluster.restart(2)
-    wait_for_cluster(first, is_whole)
+    wait_for_cluster(first, is_healthy)
     assert len(full.blocks()) == 7
 
 
-def test_object_that_is_damaged_on_all_nodes_is_named(cluster):
+def test_object_damaged_on_all_nodes_is_reported(cluster):
     body = bytes_of(200_000, 101)
     cluster[0].put("lost", body)
     cluster.wait_until_replicas_match()
@@ -124,10 +124,10 @@ def test_object_that_is_damaged_on_all_nodes_is_named(cluster):
         damage(home, body)
     with pytest.raises(ClientError):
         cluster[1].client(cluster[0].ready).get_object(Bucket="home", Key="lost")
-    found = wait_for_cluster(cluster[1], named)
-    assert named(found) == ["home/lost"] and found["state"] == "out of reach"
+    found = wait_for_cluster(cluster[1], damaged_objects)
+    assert damaged_objects(found) == ["home/lost"] and found["state"] == "out of reach"
     cluster[0].s3.delete_object(Bucket="home", Key="lost")
-    wait_for_cluster(cluster[1], lambda found: not named(found) and found["safe"])
+    wait_for_cluster(cluster[1], lambda found: not damaged_objects(found) and found["safe"])
 
 
 def test_replaced_disk_is_filled_after_a_confirmation(cluster):
@@ -142,7 +142,7 @@ def test_replaced_disk_is_filled_after_a_confirmation(cluster):
     wait_until(lambda: set(home.blocks()) == blocks, TIMEOUT, "the other nodes fill the disk")
 
 
-def test_single_node_keeps_to_its_capacity():
+def test_single_node_respects_its_capacity():
     with Home.start(options=["--capacity", "16896KiB"]) as home:
         for number in range(4):
             home.put(f"{number}", bytes_of(4 * MIB, number))
@@ -155,7 +155,7 @@ def test_single_node_keeps_to_its_capacity():
         assert home.get("4") == bytes_of(4 * MIB, 4)
 
 
-def test_single_node_names_damaged_and_missing_objects():
+def test_single_node_reports_damaged_and_missing_objects():
     with Home.start() as home:
         home.put("missing", bytes_of(300_000, 1))
         [path] = home.blocks().values()
@@ -169,17 +169,19 @@ def test_single_node_names_damaged_and_missing_objects():
             home.get("packed")
         # The other two are never read: the scrub and the reference check find them.
         expected = ["home/large\n", "home/missing", "home/packed"]
-        wait_until(lambda: named(home.ask("status")) == expected, TIMEOUT, lambda: home.trousseau("status").stdout)
+        wait_until(
+            lambda: damaged_objects(home.ask("status")) == expected, TIMEOUT, lambda: home.trousseau("status").stdout
+        )
         for text in (home.trousseau("status").stdout, home.log()):
             assert all(name in text for name in (r'"home/large\n"', '"home/missing"', '"home/packed"')), text
         home.put("packed", bytes_of(20_000, 5))
         home.s3.delete_object(Bucket="home", Key="missing")
-        assert named(home.ask("status")) == ["home/large\n"]
+        assert damaged_objects(home.ask("status")) == ["home/large\n"]
         home.s3.delete_object(Bucket="home", Key="large\n")
         assert "findings" not in home.ask("status")
 
 
-def test_node_refuses_a_disk_that_is_not_mounted_or_not_its_own():
+def test_node_refuses_an_unmounted_or_foreign_disk():
     with Home.start() as home, Home.start() as other:
         home.put("kept", bytes_of(MIB))
         assert home.stop() == other.stop() == 0

@@ -51,23 +51,23 @@ def volume_crash(homes, bank, number):
 
 
 def move(homes, bank, number):
-    began = time.monotonic()
+    start = time.monotonic()
     homes[number].ask("move", "db", f"n{min(others(number))}")
     bank.wait_for_commits(others(number))
-    return time.monotonic() - began
+    return time.monotonic() - start
 
 
 def failover_during_failover(homes, bank, number):
     homes[number].kill_tree()
     successor = wait_until(
-        lambda: [one for one in others(number) if "volume-3000" in homes[one].services()],
+        lambda: [item for item in others(number) if "volume-3000" in homes[item].services()],
         FAILOVER_TIMEOUT, "another node opens the volume", interval_max=0.1,
     )[0]
     homes.restart(number)
     return power_cut(homes, bank, successor)
 
 
-def loss_of_the_majority(homes, bank, number):
+def quorum_loss(homes, bank, number):
     homes.fault_everywhere(cut=True)
     wait_until(lambda: "volume-3000" not in homes[number].services(), 60, "the node releases the volume")
     homes.fault_everywhere(delay=DELAY)
@@ -75,7 +75,7 @@ def loss_of_the_majority(homes, bank, number):
 
 
 FAULTS = [power_cut, freeze, partition, volume_crash, move]
-RARE_FAULTS = [failover_during_failover, loss_of_the_majority]
+RARE_FAULTS = [failover_during_failover, quorum_loss]
 DELAY = 0.01
 """The network delay in each direction, in seconds."""
 
@@ -92,8 +92,8 @@ DELAY = 0.01
 def test_no_acknowledged_commit_is_lost(faults, duration_s, rng, report):
     with Homes.of(3) as homes:
         until = time.monotonic() + duration_s
-        more = (rng.choice(faults) for _ in iter(lambda: time.monotonic() < until, False))
-        survive(homes, itertools.chain(rng.sample(faults, len(faults)), more), report)
+        extra_faults = (rng.choice(faults) for _ in iter(lambda: time.monotonic() < until, False))
+        run_with_faults(homes, itertools.chain(rng.sample(faults, len(faults)), extra_faults), report)
 
 
 @pytest.mark.long
@@ -111,10 +111,10 @@ def test_full_disk_of_the_running_node_loses_nothing(report):
         for number in range(3):
             homes.add(zone=f"z{number}", data=None if number else disk / "data")
         homes.apply_layout(3)
-        survive(homes, [full_disk], report)
+        run_with_faults(homes, [full_disk], report)
 
 
-def survive(homes, faults, report):
+def run_with_faults(homes, faults, report):
     """Applies each fault to the node that runs the application, while clients write."""
     install_workloads(homes[0])
     homes.fault_everywhere(delay=DELAY)

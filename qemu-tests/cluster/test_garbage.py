@@ -29,8 +29,8 @@ def wait_until_swept(homes, is_free, what):
     """Waits until `is_free` is true. These nodes sweep repeatedly, instead of twice a minute."""
     def swept():
         for home in homes:
-            done = home.trousseau("sweep")
-            assert done.returncode == 0, done.stderr
+            result = home.trousseau("sweep")
+            assert result.returncode == 0, result.stderr
         time.sleep(5)
         return is_free()
 
@@ -42,8 +42,8 @@ def test_deleted_blocks_are_freed_on_all_disks_during_writes(pause):
     with Cluster.of(3) as cluster:
         cluster[0].put("stays", bytes_of(3 * MIB, 99))
         before = cluster.wait_until_replicas_match(REPLICATION_TIMEOUT)
-        doomed = [f"doomed/{number}" for number in range(12)]
-        for number, key in enumerate(doomed):
+        to_delete = [f"doomed/{number}" for number in range(12)]
+        for number, key in enumerate(to_delete):
             cluster[number % 3].put(key, bytes_of(MIB + number, 1_000 + number))
         upload = cluster[1].s3.create_multipart_upload(Bucket="home", Key="never")["UploadId"]
         cluster[1].s3.upload_part(
@@ -51,36 +51,36 @@ def test_deleted_blocks_are_freed_on_all_disks_during_writes(pause):
         )
         garbage = cluster.wait_until_replicas_match(REPLICATION_TIMEOUT) - before
         assert len(garbage) >= 14
-        kept = {}
+        expected = {}
 
-        def write(number, turn):
+        def write(number, iteration):
             """Writes the same few contents repeatedly, and deletes some of the objects."""
-            key, body = f"busy-{number}/{turn % 7}", BODIES[(turn + number) % len(BODIES)]
+            key, body = f"busy-{number}/{iteration % 7}", BODIES[(iteration + number) % len(BODIES)]
             cluster[number].s3.put_object(Bucket="home", Key=key, Body=body)
-            kept[key] = body
-            if turn % 3 == 0:
+            expected[key] = body
+            if iteration % 3 == 0:
                 cluster[number].s3.delete_object(Bucket="home", Key=key)
-                del kept[key]
+                del expected[key]
 
         with Writers(3, write, pause) as writers:
-            for key in doomed:
+            for key in to_delete:
                 cluster[2].s3.delete_object(Bucket="home", Key=key)
             cluster[0].s3.abort_multipart_upload(Bucket="home", Key="never", UploadId=upload)
-            began = time.monotonic()
+            start = time.monotonic()
             wait_until(
                 lambda: not any(blocks(home) & garbage for home in cluster),
                 SWEEP_TIMEOUT,
                 "the garbage is gone from every disk",
             )
-            print(f"freed on all disks after {time.monotonic() - began:.0f} s, {sum(writers.done)} writes meanwhile")
+            print(f"freed on all disks after {time.monotonic() - start:.0f} s, {sum(writers.done)} writes meanwhile")
             # The writers continue for one more sweep, which covers what they have replaced.
             time.sleep(SWEEP_INTERVAL)
-        assert kept
+        assert expected
         for home in cluster:
             assert home.get("stays") == bytes_of(3 * MIB, 99)
-            for key, body in kept.items():
+            for key, body in expected.items():
                 assert home.get(key) == body, (home.name, key)
-        for key in [*kept, "stays"]:
+        for key in [*expected, "stays"]:
             cluster[0].s3.delete_object(Bucket="home", Key=key)
         wait_until_swept(cluster, lambda: not any(blocks(home) for home in cluster), "nothing is left on any disk")
 
@@ -92,28 +92,30 @@ def test_returning_disk_drops_deleted_blocks():
         cluster[0].put("doomed", bytes_of(9 * MIB, 2))
         garbage = cluster.wait_until_replicas_match(REPLICATION_TIMEOUT) - before
         cluster[2].kill_tree()
-        left = [cluster[0], cluster[1]]
+        survivors = [cluster[0], cluster[1]]
         cluster[1].s3.delete_object(Bucket="home", Key="doomed")
         wait_until(
-            lambda: not any(home.trousseau("sweep").returncode for home in left),
+            lambda: not any(home.trousseau("sweep").returncode for home in survivors),
             MEMBERSHIP_TIMEOUT,
             "the survivors lead all shards",
         )
-        wait_until_swept(left, lambda: not any(blocks(home) & garbage for home in left), "the survivors free it")
-        back = cluster.restart(2)
-        assert blocks(back) >= garbage
+        wait_until_swept(
+            survivors, lambda: not any(blocks(home) & garbage for home in survivors), "the survivors free it"
+        )
+        restarted = cluster.restart(2)
+        assert blocks(restarted) >= garbage
 
         def is_clean():
             """The regular sweep has to do this. Meanwhile `status` must not report garbage as data
             at risk."""
             status = cluster[0].ask("status")["cluster"]
             assert status["state"] in ("safe", "degraded", "not known yet"), status
-            assert not any(blocks(home) & garbage for home in left), "no deleted block returns"
-            return not blocks(back) & garbage
+            assert not any(blocks(home) & garbage for home in survivors), "no deleted block returns"
+            return not blocks(restarted) & garbage
 
-        began = time.monotonic()
+        start = time.monotonic()
         wait_until(is_clean, CATCH_UP_TIMEOUT, "the returned node has dropped the garbage")
-        print(f"dropped {time.monotonic() - began:.0f} s after the node's return")
+        print(f"dropped {time.monotonic() - start:.0f} s after the node's return")
         wait_until(
             lambda: cluster[0].ask("status")["cluster"]["done"], CATCH_UP_TIMEOUT, "all three nodes are in sync"
         )

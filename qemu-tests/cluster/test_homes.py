@@ -18,13 +18,13 @@ def homes():
         yield homes
 
 
-def known_at(home):
+def members_of(home):
     """Name → the entry in `members` of this node."""
-    return {one["name"]: one for one in home.ask("members")}
+    return {item["name"]: item for item in home.ask("members")}
 
 
 def all_alive(homes):
-    states = [one["state"] for home in homes for one in known_at(home).values()]
+    states = [item["state"] for home in homes for item in members_of(home).values()]
     return len(states) == len(homes) ** 2 and set(states) == {"alive"}
 
 
@@ -35,13 +35,13 @@ def test_nodes_in_separate_networks_form_one_cluster(homes):
     for home in homes:
         for number in range(3):
             assert home.get(f"from-{number}") == bytes_of(2 * MIB, number)
-        addresses = {name: one["mesh"] for name, one in known_at(home).items()}
+        addresses = {name: item["mesh"] for name, item in members_of(home).items()}
         assert addresses == {f"n{number}": homes.mesh_of(number) for number in range(3)}
 
 
 def test_traffic_between_nodes_is_encrypted(homes, tmp_path, report):
-    wire = tmp_path / "wire"
-    homes.capture(wire)
+    capture = tmp_path / "wire"
+    homes.capture(capture)
     secret = b"Nobody but the two of us needs to know this."
     homes[0].s3.create_bucket(Bucket="diary-of-a-homeowner")
     homes[0].put("where-the-key-lies", secret, bucket="diary-of-a-homeowner")
@@ -51,7 +51,7 @@ def test_traffic_between_nodes_is_encrypted(homes, tmp_path, report):
     assert homes[1].get("where-the-key-lies", bucket="diary-of-a-homeowner") == secret
     token = homes[0].invitation()
     homes.capture(None)
-    captured = wire.read_bytes()
+    captured = capture.read_bytes()
     report(f"{len(captured) >> 10} KiB were captured")
     assert len(captured) > 2 * len(secret) * 60_000, "the capture contains the blocks"
     secrets = [
@@ -64,8 +64,8 @@ def test_traffic_between_nodes_is_encrypted(homes, tmp_path, report):
     ]
     secrets += [key["access_key"].encode(), key["secret_key"].encode(), token.encode()]
     secrets += [word for credential in ("access_key", "secret_key") for word in [homes[0].ready[credential].encode()]]
-    for words in secrets:
-        assert words not in captured, words
+    for value in secrets:
+        assert value not in captured, value
 
 
 def test_node_with_a_new_address_is_found_again(homes, report):
@@ -76,24 +76,24 @@ def test_node_with_a_new_address_is_found_again(homes, report):
     homes.change_address(2)
     homes.heal()
     homes[0].put("while-it-moved", bytes_of(300_000))
-    back = homes.restart(2)
+    restarted = homes.restart(2)
     new = homes.mesh_of(2)
     assert new != old
     for home in homes:
         wait_until(
-            lambda: known_at(home)["n2"]["mesh"] == new and known_at(home)["n2"]["state"] == "alive",
+            lambda: members_of(home)["n2"]["mesh"] == new and members_of(home)["n2"]["state"] == "alive",
             MEMBERSHIP_TIMEOUT,
             f"{home.name} knows the new address",
         )
-    assert back.get("while-it-moved") == bytes_of(300_000)
-    back.put("from-the-new-line", bytes_of(300_000, 1))
+    assert restarted.get("while-it-moved") == bytes_of(300_000)
+    restarted.put("from-the-new-line", bytes_of(300_000, 1))
     assert homes[0].get("from-the-new-line") == homes[1].get("from-the-new-line") == bytes_of(300_000, 1)
     # The write needs this node now, so no request may still wait for a response from its old
     # address.
     homes.cut_off([1])
-    begin = time.monotonic()
+    start = time.monotonic()
     homes[0].put("with-the-one-that-moved", b"1")
-    report(f"a put that needs it took {time.monotonic() - begin:.1f} s")
+    report(f"a put that needs it took {time.monotonic() - start:.1f} s")
     homes.heal()
     wait_until(lambda: all_alive(homes), MEMBERSHIP_TIMEOUT, "all nodes see all others alive")
 
@@ -101,35 +101,35 @@ def test_node_with_a_new_address_is_found_again(homes, report):
 def test_node_is_found_again_after_a_link_failure(homes, report):
     homes[1].put("before", b"1")
     homes.cut_off([1])
-    begin = time.monotonic()
-    wait_until(lambda: known_at(homes[0])["n1"]["state"] != "alive", MEMBERSHIP_TIMEOUT, "it is reported as down")
-    report(f"reported as down after {time.monotonic() - begin:.1f} s")
+    start = time.monotonic()
+    wait_until(lambda: members_of(homes[0])["n1"]["state"] != "alive", MEMBERSHIP_TIMEOUT, "it is reported as down")
+    report(f"reported as down after {time.monotonic() - start:.1f} s")
     step = time.monotonic()
     homes[0].put("while-it-was-away", b"2")
     report(f"a put at another node took {time.monotonic() - step:.1f} s")
     homes.heal()
-    begin = time.monotonic()
+    start = time.monotonic()
     wait_until(lambda: all_alive(homes), MEMBERSHIP_TIMEOUT, "all nodes see all others alive")
-    report(f"found again after {time.monotonic() - begin:.1f} s")
+    report(f"found again after {time.monotonic() - start:.1f} s")
     assert homes[1].get("while-it-was-away") == b"2"
 
 
 def test_token_of_another_cluster_is_refused(homes):
     """A node of this cluster now runs at the address in the token. Its key differs from the key in
     the token."""
-    with homes.node_in_network(3) as elsewhere:
-        elsewhere.arguments += ["--name", "elsewhere", "--mesh", homes.mesh_of(3)]
-        elsewhere.run()
-        token = elsewhere.invitation()
+    with homes.node_in_network(3) as other_cluster:
+        other_cluster.arguments += ["--name", "elsewhere", "--mesh", homes.mesh_of(3)]
+        other_cluster.run()
+        token = other_cluster.invitation()
     homes.add(zone="z0")
-    with homes.node_in_network(4) as stranger:
-        stranger.arguments += ["--name", "stranger", "--mesh", homes.mesh_of(4), "--join", token]
-        stranger.run(await_ready=False)
+    with homes.node_in_network(4) as outsider:
+        outsider.arguments += ["--name", "stranger", "--mesh", homes.mesh_of(4), "--join", token]
+        outsider.run(await_ready=False)
         wait_until(
-            lambda: "its key is not the expected one" in stranger.log(),
+            lambda: "its key is not the expected one" in outsider.log(),
             MEMBERSHIP_TIMEOUT,
             "the outsider's log gives the reason",
         )
         refused = f"connection from {mesh_address(4)}: TLS"
         wait_until(lambda: any(refused in home.log() for home in homes), MEMBERSHIP_TIMEOUT, "a member logs it, too")
-        assert "stranger" not in known_at(homes[0])
+        assert "stranger" not in members_of(homes[0])

@@ -28,7 +28,7 @@ IMAGE = "ghcr.io/docker-mailserver/docker-mailserver:15.1.0"
 DOMAIN = "club.internal"
 """The cluster's own CA issues certificates below `internal`."""
 HOST = f"mail.{DOMAIN}"
-ANNA, BEN, STRANGER = f"anna@{DOMAIN}", f"ben@{DOMAIN}", "guest@away.test"
+ANNA, BEN, OUTSIDER = f"anna@{DOMAIN}", f"ben@{DOMAIN}", "guest@away.test"
 PASSWORDS = {ANNA: "100%u of $HOME: a 'long' one", BEN: "correct-horse-battery"}
 RELAY, RELAY_USER, RELAY_PASSWORD = "relay.example.test", "club", "open $esame: 100%"
 
@@ -39,7 +39,7 @@ NOISE = os.urandom(32).translate(EIGHT_BIT)
 """Large bodies embed this among random bytes, where compression alone would leave it visible."""
 
 
-def stand_in():
+def substitute_image():
     """A substitute for the image in the Compose file, with the same name. It has the Debian
     packages and accounts of the real image that the file needs."""
     packages = ("dovecot-imapd", "dovecot-lmtpd", "postfix", "libsasl2-modules", "ca-certificates", "diffutils")
@@ -146,7 +146,7 @@ def submission(home):
 def submit(home, mail):
     with submission(home) as client:
         client.login(ANNA, PASSWORDS[ANNA])
-        client.sendmail(ANNA, STRANGER, mail)
+        client.sendmail(ANNA, OUTSIDER, mail)
 
 
 @contextmanager
@@ -166,17 +166,21 @@ def bodies(home, user, password=None):
         return [body_of(part[1]) for part in parts if isinstance(part, tuple)]
 
 
-def inside(home, *words, lines=(), fails=False):
+def exec_in_container(home, *args, lines=(), fails=False):
     """Runs a command in the container with these lines as its input. Returns all its output."""
-    command = [*home.inside, home.program, "--data", home.data, "exec", "mail", "--", *words]
+    command = [*home.inside, home.program, "--data", home.data, "exec", "mail", "--", *args]
     text = "".join(f"{line}\n" for line in lines)
-    done = subprocess.run(command, input=text, capture_output=True, text=True, errors="replace", timeout=120)
-    assert bool(done.returncode) == fails, done.stdout + done.stderr
-    return done.stdout + done.stderr
+    result = subprocess.run(command, input=text, capture_output=True, text=True, errors="replace", timeout=120)
+    assert bool(result.returncode) == fails, result.stdout + result.stderr
+    return result.stdout + result.stderr
 
 
 def wait_for_empty_queue(home):
-    wait_until(lambda: not inside(home, "postqueue", "-j"), FAILOVER_TIMEOUT, lambda: inside(home, "postqueue", "-p"))
+    wait_until(
+        lambda: not exec_in_container(home, "postqueue", "-j"),
+        FAILOVER_TIMEOUT,
+        lambda: exec_in_container(home, "postqueue", "-p"),
+    )
 
 
 class Senders:
@@ -185,15 +189,15 @@ class Senders:
     def __init__(self, homes):
         self.homes, self.accepted, self.numbers = homes, [], itertools.count()
 
-    def deliver(self, node, turn):
-        mail = message(f"m{next(self.numbers)}", large=turn % 5 == 0)
+    def deliver(self, node, iteration):
+        mail = message(f"m{next(self.numbers)}", large=iteration % 5 == 0)
         with suppress(OSError), smtp(self.homes[node], timeout=10) as client:
-            if turn % 2:
+            if iteration % 2:
                 client.starttls()
-            began = time.monotonic()
-            refused = client.sendmail(STRANGER, [ANNA, BEN], mail)
+            start = time.monotonic()
+            refused = client.sendmail(OUTSIDER, [ANNA, BEN], mail)
             assert not refused
-            self.accepted.append((body_of(mail), node, began))
+            self.accepted.append((body_of(mail), node, start))
 
     def wait_for_mail(self, nodes, each):
         """Waits for more messages through each of these nodes. Returns the seconds until the first
@@ -201,7 +205,7 @@ class Senders:
         since = time.monotonic()
 
         def new(node):
-            return [began - since for _, through, began in self.accepted if through == node and began > since]
+            return [began - since for _, via, began in self.accepted if via == node and began > since]
 
         wait_until(lambda: all(len(new(node)) >= each for node in nodes), FAILOVER_TIMEOUT, f"mail through {nodes}")
         return min(min(new(node)) for node in nodes)
@@ -211,7 +215,7 @@ def check_refusals(home):
     with smtp(home) as client:
         client.ehlo()
         assert not client.has_extn("auth")
-        for sender in (STRANGER, ANNA):
+        for sender in (OUTSIDER, ANNA):
             client.mail(sender)
             status, text = client.rcpt("other@away.test")
             assert status == 554 and b"Relay access denied" in text
@@ -220,10 +224,10 @@ def check_refusals(home):
             client.rset()
     with submission(home) as client:
         with pytest.raises(smtplib.SMTPRecipientsRefused, match=r"554.*Access denied"):
-            client.sendmail(ANNA, STRANGER, message("no login"))
+            client.sendmail(ANNA, OUTSIDER, message("no login"))
         client.login(BEN, PASSWORDS[BEN])
         with pytest.raises(smtplib.SMTPRecipientsRefused, match="not owned by user"):
-            client.sendmail(ANNA, STRANGER, message("another sender"))
+            client.sendmail(ANNA, OUTSIDER, message("another sender"))
     with submission(home) as client, pytest.raises(smtplib.SMTPAuthenticationError, match="535"):
         client.login(ANNA, PASSWORDS[BEN])
     with pytest.raises(imaplib.IMAP4.error, match="AUTHENTICATIONFAILED"), inbox(home, ANNA, PASSWORDS[BEN]):
@@ -231,24 +235,26 @@ def check_refusals(home):
 
 
 def clear_text_in_volume(home):
-    return inside(home, "sh", "-c", 'grep -rlF "$0" /srv; test $? -le 1', TEXT.decode()).split()
+    return exec_in_container(home, "sh", "-c", 'grep -rlF "$0" /srv; test $? -le 1', TEXT.decode()).split()
 
 
 def check_mailbox_encryption(home, count):
     assert clear_text_in_volume(home) == []
     script = "for file in /srv/mail/homes/anna/Maildir/[cn][ue][rw]/*; do head -c 7 $file; echo; done"
-    assert inside(home, "bash", "-O", "nullglob", "-c", script).split() == ["CRYPTED"] * count
-    assert inside(home, "stat", "-fc", "%T", "/tmp") == "tmpfs\n"
+    assert exec_in_container(home, "bash", "-O", "nullglob", "-c", script).split() == ["CRYPTED"] * count
+    assert exec_in_container(home, "stat", "-fc", "%T", "/tmp") == "tmpfs\n"
     # The administrator has all files, but no password.
-    assert "BEGIN ENCRYPTED PRIVATE KEY" in inside(
+    assert "BEGIN ENCRYPTED PRIVATE KEY" in exec_in_container(
         home, "sh", "-c", "sed -n '/^anna@/s/.*private_key=//p' /srv/mail/users/logins | base64 -d"
     )
-    assert "Private key not available" in inside(home, "doveadm", "fetch", "-u", ANNA, "body", "all", fails=True)
+    assert "Private key not available" in exec_in_container(
+        home, "doveadm", "fetch", "-u", ANNA, "body", "all", fails=True
+    )
     # Another user's key does not decrypt the file.
     copy = "cd /srv/mail/homes; set -- anna/Maildir/cur/*; cp -a $1 ben/Maildir/.Trash/cur/"
     with inbox(home, BEN) as client:
         client.select("Trash")
-        inside(home, "sh", "-c", copy)
+        exec_in_container(home, "sh", "-c", copy)
         assert client.select("Trash") == ("OK", [b"1"])
         with pytest.raises(imaplib.IMAP4.abort):
             client.fetch("1", "(BODY.PEEK[])")
@@ -258,12 +264,12 @@ def check_mailbox_encryption(home, count):
 
 def files_with(home, *patterns):
     """The files in a node's data directory, and its log, that contain one of these patterns."""
-    done = subprocess.run(
+    result = subprocess.run(
         ["grep", "-rlaFf", "-", home.own], input=b"\n".join(patterns), capture_output=True, env={"LC_ALL": "C"}
     )
     # Files that a running node deletes during the search are not an error.
-    assert all(b"No such file" in line for line in done.stderr.splitlines()), done.stderr
-    return done.stdout.splitlines()
+    assert all(b"No such file" in line for line in result.stderr.splitlines()), result.stderr
+    return result.stdout.splitlines()
 
 
 def check_disks(homes):
@@ -282,9 +288,11 @@ def check_search_finds_unencrypted_mail(homes):
 
 def check_password_change(home, expected):
     new = "a new password: 50%"
-    assert "exists" in inside(home, "mail-user", "add", "anna", lines=[new], fails=True)
-    assert "wrong password" in inside(home, "mail-user", "password", "anna", lines=[PASSWORDS[BEN], new], fails=True)
-    inside(home, "mail-user", "password", "anna", lines=[PASSWORDS[ANNA], new])
+    assert "exists" in exec_in_container(home, "mail-user", "add", "anna", lines=[new], fails=True)
+    assert "wrong password" in exec_in_container(
+        home, "mail-user", "password", "anna", lines=[PASSWORDS[BEN], new], fails=True
+    )
+    exec_in_container(home, "mail-user", "password", "anna", lines=[PASSWORDS[ANNA], new])
     assert bodies(home, ANNA, new) == expected
     with pytest.raises(imaplib.IMAP4.error, match="AUTHENTICATIONFAILED"), inbox(home, ANNA):
         pass
@@ -296,7 +304,7 @@ def install_mail(home, provider, port):
     variables |= {"SMTP_PASSWORD": RELAY_PASSWORD, "SMTP_CA": provider.authorities.read_text()}
     options = [f"--env={name}={value}" for name, value in variables.items()]
     options += [f"--listen=0.0.0.0:{ports}" for ports in ("25:25", "465:10465/tls", "993:143/tls")]
-    install(home, "mail", COMPOSE, stand_in(), *options, "--connect", f"{RELAY}:{port}")
+    install(home, "mail", COMPOSE, substitute_image(), *options, "--connect", f"{RELAY}:{port}")
 
 
 @pytest.mark.long
@@ -308,7 +316,7 @@ def test_no_accepted_message_is_lost_or_in_clear_text():
         lost = owner(homes, "mail")
         survivors = {0, 1, 2} - {lost}
         for user, password in PASSWORDS.items():
-            inside(homes[lost], "mail-user", "add", user.partition("@")[0], lines=[password])
+            exec_in_container(homes[lost], "mail-user", "add", user.partition("@")[0], lines=[password])
         check_refusals(homes[min(survivors)])
 
         # This message waits in the queue, which only the volume's key protects.
@@ -330,9 +338,9 @@ def test_no_accepted_message_is_lost_or_in_clear_text():
         successor = owner(homes, "mail", standbys=1)
         [other] = survivors - {successor}
         relay.busy = False
-        inside(homes[successor], "postqueue", "-f")
+        exec_in_container(homes[successor], "postqueue", "-f")
         wait_for_empty_queue(homes[successor])
-        assert relay.mails == [(ANNA, [STRANGER], body_of(outgoing))]
+        assert relay.mails == [(ANNA, [OUTSIDER], body_of(outgoing))]
 
         accepted = {body for body, *_ in senders.accepted}
         read = {user: bodies(homes[other], user) for user in PASSWORDS}
@@ -348,13 +356,13 @@ def test_no_accepted_message_is_lost_or_in_clear_text():
         with relay.serving(465, provider.tls("impostor.example.test")):
             submit(homes[other], message("second"))
             wait_until(
-                lambda: "certificate not verified" in inside(homes[successor], "postqueue", "-j"),
+                lambda: "certificate not verified" in exec_in_container(homes[successor], "postqueue", "-j"),
                 60, "Postfix refuses the certificate of another host",
             )
         with relay.serving(465, provider.tls()):
-            inside(homes[successor], "postqueue", "-f")
+            exec_in_container(homes[successor], "postqueue", "-f")
             wait_for_empty_queue(homes[successor])
-        assert relay.mails[1:] == [(ANNA, [STRANGER], body_of(message("second")))]
+        assert relay.mails[1:] == [(ANNA, [OUTSIDER], body_of(message("second")))]
         check_password_change(homes[successor], read[ANNA])
 
         check_disks(homes)

@@ -109,13 +109,13 @@ class Client:
         assert status == 200, content
         return json.loads(content)
 
-    def send(self, node, _turn):
+    def send(self, node, _iteration):
         """Sends a message. After a failure it retries the transaction, as Matrix clients do."""
         text = self.unconfirmed.setdefault(node, f"message-{next(self.numbers)}")
-        path, began = f"{CLIENT}/rooms/{self.room}/send/m.room.message/{text}", time.monotonic()
+        path, start = f"{CLIENT}/rooms/{self.room}/send/m.room.message/{text}", time.monotonic()
         with suppress(Unavailable):
             event = self.ask(node, "PUT", path, {"msgtype": "m.text", "body": text})["event_id"]
-            self.acknowledged.append((event, text, node, time.monotonic(), began))
+            self.acknowledged.append((event, text, node, time.monotonic(), start))
             del self.unconfirmed[node]
 
     def wait_for_messages(self, nodes, count):
@@ -123,8 +123,8 @@ class Client:
         since = time.monotonic()
 
         def served():
-            through = [node for _, _, node, _, began in self.acknowledged if began > since]
-            return all(through.count(node) >= count for node in nodes)
+            via = [node for _, _, node, _, began in self.acknowledged if began > since]
+            return all(via.count(node) >= count for node in nodes)
 
         wait_until(served, RECOVERY_TIMEOUT, f"messages through {nodes}", interval_max=0.1)
 
@@ -147,10 +147,10 @@ class Client:
         return self.request(node, "GET", f"/_matrix/client/v1/media/download/{SERVER_NAME}/{media}")
 
 
-def in_synapse(home, *words):
-    done = home.trousseau("exec", "matrix", "--service", "synapse", "--", *words, within=120)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+def exec_in_synapse(home, *args):
+    result = home.trousseau("exec", "matrix", "--service", "synapse", "--", *args, within=120)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
 
 
 def object_key(media):
@@ -161,7 +161,7 @@ def log_in(client, home):
     """Adds an administrator on the node that runs Synapse, and creates a room."""
     status, refusal = client.request(0, "POST", f"{CLIENT}/register", {"username": "guest", "password": PASSWORD})
     assert status == 403 and b"Registration has been disabled" in refusal
-    in_synapse(home, "register_new_matrix_user", "-c", "/config/homeserver.yaml", "-u", USER, "-p", PASSWORD, "-a")
+    exec_in_synapse(home, "register_new_matrix_user", "-c", "/config/homeserver.yaml", "-u", USER, "-p", PASSWORD, "-a")
     login = {"type": "m.login.password", "identifier": {"type": "m.id.user", "user": USER}, "password": PASSWORD}
     session = client.ask(0, "POST", f"{CLIENT}/login", login)
     assert session["well_known"]["m.homeserver"]["base_url"] == f"https://{SITE}/"
@@ -212,9 +212,9 @@ def test_no_acknowledged_message_or_upload_is_lost():
 
         # An upload removes old files from the cache.
         cache, old = ["find", "/var/tmp/media", "-type", "f"], client.upload(other, b"leeks")
-        in_synapse(homes[successor], *cache, "-exec", "touch", "-d", "1 hour ago", "{}", "+")
+        exec_in_synapse(homes[successor], *cache, "-exec", "touch", "-d", "1 hour ago", "{}", "+")
         new = client.upload(other, b"onions")
-        assert in_synapse(homes[successor], *cache).split() == [f"/var/tmp/media/{object_key(new)}"]
+        assert exec_in_synapse(homes[successor], *cache).split() == [f"/var/tmp/media/{object_key(new)}"]
         assert client.download(other, old) == (200, b"leeks")
 
 

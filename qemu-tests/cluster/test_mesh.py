@@ -11,14 +11,14 @@ def services(home):
     return set(home.services())
 
 
-def answer_until_close(port, request):
+def read_until_close(port, request):
     """Sends these bytes; returns what the node sends before it closes the connection."""
     with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
         connection.sendall(request)
-        answer = b""
+        response = b""
         while part := connection.recv(4096):
-            answer += part
-        return answer
+            response += part
+        return response
 
 
 @pytest.mark.parametrize("user", USERS)
@@ -27,10 +27,10 @@ def test_mesh_address_rejects_connections_without_a_key(user):
         assert "relay" in services(home)
         for request in (b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x00\x04\x02\x00\x00\x00", b"\x17\x03\x03\xff\xff"):
             try:
-                answer = answer_until_close(home.mesh_port, request)
+                response = read_until_close(home.mesh_port, request)
             except ConnectionResetError:
-                answer = b""
-            assert len(answer) < 20, "at most a TLS alert"
+                response = b""
+            assert len(response) < 20, "at most a TLS alert"
         home.put("k", b"it serves on")
         assert home.get("k") == b"it serves on"
         alarms = [row for row in home.ask("caps") if row["alarm"]]

@@ -35,7 +35,7 @@ def wait_for_paths(home, **expected):
 
 def only_relay(home):
     findings = home.ask("findings")["findings"]
-    return next((one["what"] for one in findings if one["subject"] == "only relay"), None)
+    return next((item["what"] for item in findings if item["subject"] == "only relay"), None)
 
 
 def exchange_objects(*homes):
@@ -79,8 +79,8 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
         cluster.wait_until_replicas_match()
         for home in cluster:
             wait_until(lambda: only_relay(home), TIMEOUT, "the only relay is reported")
-            shown = home.trousseau("status").stdout
-            assert "Zone lille is the only way between" in shown and "Any one zone may be lost" not in shown
+            output = home.trousseau("status").stdout
+            assert "Zone lille is the only way between" in output and "Any one zone may be lost" not in output
             assert "lille" in home.ask("status")["cluster"]["losses"]["service"]
             assert not [row for row in home.ask("caps") if row["alarm"]]
 
@@ -100,18 +100,18 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
 
 
 def test_relay_is_replaced_and_new_addresses_are_found(internet):
-    places = [NatHome(internet, 7, forwarded=True, ipv6=True), NatHome(internet, 8, forwarded=True, ipv6=True)]
+    sites = [NatHome(internet, 7, forwarded=True, ipv6=True), NatHome(internet, 8, forwarded=True, ipv6=True)]
     closed_home, ipv6_home = NatHome(internet, 9), NatHome(internet, 10, ipv4=False, ipv6=True)
     with NatCluster() as cluster:
-        lille = cluster.join(places[0], "lille")
-        paris = cluster.join(places[1], "paris")
+        lille = cluster.join(sites[0], "lille")
+        paris = cluster.join(sites[1], "paris")
         wait_for_paths(paris, lille="direct")
-        nantes = cluster.join(closed_home, "nantes", invite=["--address", f"{places[0].public}:{MESH_PORT}"])
+        nantes = cluster.join(closed_home, "nantes", invite=["--address", f"{sites[0].public}:{MESH_PORT}"])
         brest = cluster.join(ipv6_home, "brest")
         wait_until(lambda: paths(nantes).get("brest"), TIMEOUT, "an IPv4 home reaches an IPv6 home")
         wait_until(lambda: paths(nantes).get("paris") == "direct", TIMEOUT, "the forwarded port is found")
 
-        places[1].change_address("9.9.0.108")
+        sites[1].change_address("9.9.0.108")
         wait_until(lambda: nantes.ask("members")[2]["address"] == "9.9.0.108:3901", TIMEOUT, "the new address is used")
 
         relay = paths(brest)["nantes"].removeprefix("relayed by ")
@@ -130,7 +130,7 @@ def test_mapped_port_and_lan_addresses_are_used(internet):
         cluster.join(closed_home, "nantes", "attic")
         cellar = cluster.join(closed_home, "nantes", "cellar")
         wait_for_paths(cellar, lille="direct", attic="direct")
-        assert [one["address"] for one in cellar.ask("members")] == [
+        assert [item["address"] for item in cellar.ask("members")] == [
             "192.168.1.21:3901", "9.9.0.7:3901", "192.168.1.20:3901",
         ]
 
@@ -144,55 +144,55 @@ def test_reconnect_finds_the_only_reachable_home_at_its_new_address(internet):
         wait_for_paths(lille, nantes="reverse")
         open_home.change_address("9.9.0.107")
         wait_until(lambda: not nantes.ask("members")[1]["path"], TIMEOUT, "the link has timed out")
-        done = nantes.trousseau("cluster", "reconnect", f"lille=9.9.0.107:{MESH_PORT}")
-        assert done.returncode == 0, done.stderr
+        result = nantes.trousseau("cluster", "reconnect", f"lille=9.9.0.107:{MESH_PORT}")
+        assert result.returncode == 0, result.stderr
         wait_for_paths(lille, nantes="reverse")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_large_upload_and_changing_addresses_on_slow_lines(internet, tmp_path, report):
-    places = [NatHome(internet, number, forwarded=True) for number in (7, 8)]
-    places.append(NatHome(internet, 9, carrier_grade=True))
+    sites = [NatHome(internet, number, forwarded=True) for number in (7, 8)]
+    sites.append(NatHome(internet, 9, carrier_grade=True))
     with NatCluster() as cluster:
-        lille = cluster.join(places[0], "lille")
-        cluster.join(places[1], "nantes", invite=["--address", f"{places[0].public}:{MESH_PORT}"])
-        brest = cluster.join(places[2], "brest", options=["--web", f"127.0.0.1:{WEB_PORT}"])
+        lille = cluster.join(sites[0], "lille")
+        cluster.join(sites[1], "nantes", invite=["--address", f"{sites[0].public}:{MESH_PORT}"])
+        brest = cluster.join(sites[2], "brest", options=["--web", f"127.0.0.1:{WEB_PORT}"])
         brest.web_port = WEB_PORT
         cluster.apply_layout(3)
         with brest.computer.entered():
             brest.put("index.html", b"hello", bucket="site")
         assert brest.trousseau("bucket", "website", "site", "--public").returncode == 0
-        for place in places:
-            place.limit_uplink("10mbit")
+        for site in sites:
+            site.limit_uplink("10mbit")
 
         source, waits = tmp_path / "large", []
         with source.open("wb") as file:
             file.writelines(os.urandom(1 << 20) for _ in range(UPLOAD_MIB))
 
         def visit(*_):
-            begin = time.monotonic()
+            start = time.monotonic()
             with brest.computer.entered():
                 assert brest.visit("site.localhost")[2] == b"hello"
-            waits.append(time.monotonic() - begin)
+            waits.append(time.monotonic() - start)
 
-        def aws(home, *words):
+        def aws(home, *args):
             defaults = environment(home, tmp_path)
             del defaults["AWS_MAX_ATTEMPTS"]
             keys = {"AWS_ACCESS_KEY_ID": lille.ready["access_key"], "AWS_SECRET_ACCESS_KEY": lille.ready["secret_key"]}
-            subprocess.run([*home.inside, "aws", "s3", "cp", "--no-progress", *words], env=defaults | keys, check=True)
+            subprocess.run([*home.inside, "aws", "s3", "cp", "--no-progress", *args], env=defaults | keys, check=True)
 
-        begin = time.monotonic()
+        start = time.monotonic()
         with Writers(1, visit, pause=1):
             aws(brest, source, "s3://site/large")
-        report(f"{UPLOAD_MIB} MiB in {time.monotonic() - begin:.0f} s")
+        report(f"{UPLOAD_MIB} MiB in {time.monotonic() - start:.0f} s")
         report(f"the site took {statistics.median(waits):.2f} s (median), at most {max(waits):.2f} s")
 
         for night in range(1, 3):
-            for place in places:
-                place.change_address(f"9.9.0.{night * 50 + place.number}")
-                begin = time.monotonic()
+            for site in sites:
+                site.change_address(f"9.9.0.{night * 50 + site.number}")
+                start = time.monotonic()
                 exchange_objects(*cluster)
-                report(f"all nodes served {time.monotonic() - begin:.0f} s after a new address")
+                report(f"all nodes served {time.monotonic() - start:.0f} s after a new address")
         aws(lille, "s3://site/large", tmp_path / "copy")
         assert filecmp.cmp(source, tmp_path / "copy", shallow=False)

@@ -10,23 +10,23 @@ import pytest
 from home import Home, free_port, wait_until
 
 
-def node(**options):
+def new_node(**options):
     """A node that others can reach, with these options of `up`."""
     home = Home()
-    words = {"mesh": f"127.0.0.1:{free_port()}", **options}
-    home.arguments += [word for name, value in words.items() for word in (f"--{name}", str(value))]
+    flags = {"mesh": f"127.0.0.1:{free_port()}", **options}
+    home.arguments += [arg for name, value in flags.items() for arg in (f"--{name}", str(value))]
     return home
 
 
-def own(home):
+def own_entry(home):
     """The node's entry for itself."""
     return wait_until(lambda: home.ask("members"), 30, "membership responds")[0]
 
 
 def test_node_keeps_its_key_when_its_options_change():
-    with node(name="attic", zone="lille", capacity="1.5GB") as home:
+    with new_node(name="attic", zone="lille", capacity="1.5GB") as home:
         home.run()
-        first = own(home)
+        first = own_entry(home)
         assert (first["name"], first["zone"], first["capacity_bytes"], first["state"]) == (
             "attic",
             "lille",
@@ -37,27 +37,27 @@ def test_node_keeps_its_key_when_its_options_change():
         seed = home.data / "seed"
         assert stat.S_IMODE(seed.stat().st_mode) == 0o600
         assert home.stop() == 0
-        kept = seed.read_bytes()
+        old_seed = seed.read_bytes()
         home.arguments = ["--zone", "paris", "--name", "cellar"]
         home.run()
-        second = own(home)
+        second = own_entry(home)
         assert (second["name"], second["zone"], second["capacity_bytes"]) == ("attic", "paris", 15 * 10**8)
-        assert second["key"] == first["key"] and seed.read_bytes() == kept
+        assert second["key"] == first["key"] and seed.read_bytes() == old_seed
         assert 'this data directory belongs to node "attic"' in home.log()
 
 
 def test_capacity_is_at_most_the_size_of_the_disk():
-    with node(capacity="900TB") as home:
+    with new_node(capacity="900TB") as home:
         home.run()
-        assert own(home)["capacity_bytes"] == shutil.disk_usage(home.data).total
+        assert own_entry(home)["capacity_bytes"] == shutil.disk_usage(home.data).total
         assert "warn: the capacity is" in home.log()
 
 
-def test_text_of_a_start_shows_the_secret_key_only_once():
+def test_startup_output_shows_the_secret_key_only_once():
     with Home() as home:
-        def shown():
-            words = [home.program, "up", "--data", home.data, "--s3", f"127.0.0.1:{home.port}"]
-            with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as launcher:
+        def start_and_stop():
+            args = [home.program, "up", "--data", home.data, "--s3", f"127.0.0.1:{home.port}"]
+            with subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as launcher:
                 lines = []
                 while not lines or "Ctrl-C" not in lines[-1]:
                     lines.append(launcher.stdout.readline())
@@ -66,37 +66,37 @@ def test_text_of_a_start_shows_the_secret_key_only_once():
                 launcher.terminate()
             return "".join(lines), key
 
-        (first, key), (second, same) = shown(), shown()
+        (first, key), (second, same) = start_and_stop(), start_and_stop()
         assert key == same and key["access_key"] in first and key["access_key"] in second
         assert key["secret_key"] in first and key["secret_key"] not in second and "first-key" in second
 
 
 def test_node_without_options_is_a_single_node():
     with Home.start() as home:
-        me = own(home)
-        assert (me["zone"], me["state"], me["mesh"]) == ("home", "alive", "")
-        assert re.fullmatch(r"node-[0-9a-f]{6}", me["name"]) and me["capacity_bytes"] > 10**6
+        entry = own_entry(home)
+        assert (entry["zone"], entry["state"], entry["mesh"]) == ("home", "alive", "")
+        assert re.fullmatch(r"node-[0-9a-f]{6}", entry["name"]) and entry["capacity_bytes"] > 10**6
 
-        def refused():
+        def refusal():
             return next((line for line in home.trousseau("invite").stderr.splitlines() if "--mesh" in line), None)
 
-        wait_until(refused, 30, "the error names the missing option")
+        wait_until(refusal, 30, "the error names the missing option")
 
 
 def test_invitation_shows_the_command_for_the_new_node():
-    with node() as home:
+    with new_node() as home:
         home.run()
         token = home.invitation()
         assert re.fullmatch(r"[A-Za-z0-9_-]{100,256}", token)
-        shown = home.trousseau("invite", "--for", "2h")
-        [second] = shown.stdout.splitlines()
-        assert f"trousseau up --join {second} --zone" in shown.stderr and "expires in 2 hours" in shown.stderr
+        result = home.trousseau("invite", "--for", "2h")
+        [second] = result.stdout.splitlines()
+        assert f"trousseau up --join {second} --zone" in result.stderr and "expires in 2 hours" in result.stderr
         assert home.ask("invite")["token"] not in (token, second)
-        for words, status in [(("--for", "31d"), 2), (("--for",), 2), (("now",), 2), (("--address", "home"), 2)]:
-            assert home.trousseau("invite", *words).returncode == status
+        for args, status in [(("--for", "31d"), 2), (("--for",), 2), (("now",), 2), (("--address", "home"), 2)]:
+            assert home.trousseau("invite", *args).returncode == status
 
 
-@pytest.mark.parametrize("words, message", [
+@pytest.mark.parametrize("args, message", [
     (("--mesh", "127.0.0.1:4100", "--join", "TOKEN-"), "--join: invalid token"),
     (("--mesh", "127.0.0.1:4100", "--join", "garbage"), "--join: invalid token"),
     (("--mesh", "224.0.0.1:4100"), "not an address that other nodes can reach"),
@@ -109,49 +109,49 @@ def test_invitation_shows_the_command_for_the_new_node():
     (("--nodes", "2", "--zones", "3"), "--zones: cannot exceed --nodes (2)"),
     (("--nodes", "2", "--copies", "3"), "--copies: 3 exceeds --nodes (2)"),
 ])
-def test_usage_errors_are_refused_with_a_reason(words, message):
-    with node() as home:
-        if "TOKEN" in "".join(words):
+def test_usage_errors_are_refused_with_a_reason(args, message):
+    with new_node() as home:
+        if "TOKEN" in "".join(args):
             home.run()
             token = home.invitation()
             assert home.stop() == 0
-            words = [word.replace("TOKEN-", token[:-1]).replace("TOKEN", token) for word in words]
-        done = home.trousseau("up", *words)
-        assert done.returncode == 2 and message in done.stderr.splitlines()[0], done.stderr
-        assert len(done.stderr.splitlines()) == 2, "no help text buries the error"
+            args = [word.replace("TOKEN-", token[:-1]).replace("TOKEN", token) for word in args]
+        result = home.trousseau("up", *args)
+        assert result.returncode == 2 and message in result.stderr.splitlines()[0], result.stderr
+        assert len(result.stderr.splitlines()) == 2, "no help text buries the error"
 
 
 def test_founding_node_ignores_an_invitation():
-    with node() as home:
+    with new_node() as home:
         home.run()
         home.arguments += ["--join", home.invitation()]
-        key = own(home)["key"]
+        key = own_entry(home)["key"]
         assert home.stop() == 0
         home.run()
-        assert own(home)["key"] == key
+        assert own_entry(home)["key"] == key
         assert "the invitation is ignored" in home.log()
 
 
 def test_last_node_and_unknown_nodes_cannot_be_removed():
-    with node(name="attic") as home:
+    with new_node(name="attic") as home:
         home.run()
         home.invitation()
-        done = home.trousseau("node", "revoke", "attic")
-        assert done.returncode == 1 and "last node" in done.stderr
-        done = home.trousseau("node", "leave", "nobody")
-        assert done.returncode == 1 and "members: attic" in done.stderr
+        result = home.trousseau("node", "revoke", "attic")
+        assert result.returncode == 1 and "last node" in result.stderr
+        result = home.trousseau("node", "leave", "nobody")
+        assert result.returncode == 1 and "members: attic" in result.stderr
         assert home.trousseau("node", "forgive", "attic").returncode == 2
-        assert own(home)["state"] == "alive"
+        assert own_entry(home)["state"] == "alive"
 
 
 def test_membership_survives_a_kill_and_a_damaged_roster():
-    with node() as home:
+    with new_node() as home:
         home.run()
         home.invitation()
-        key = own(home)["key"]
+        key = own_entry(home)["key"]
         home.kill("membership")
         home.wait_until_serving(60)
-        assert own(home)["key"] == key
+        assert own_entry(home)["key"] == key
         assert home.stop() == 0
         roster = home.data / "roster"
         assert b"trroster" in roster.read_bytes()
@@ -169,12 +169,12 @@ def test_damaged_seed_is_not_replaced():
     with Home.start() as home:
         assert home.stop() == 0
         (home.data / "seed").write_text("nonsense")
-        done = home.trousseau("up", "--s3", f"127.0.0.1:{home.port}")
-        assert done.returncode == 1 and "seed" in done.stderr and "restore this file from a backup" in done.stderr
+        result = home.trousseau("up", "--s3", f"127.0.0.1:{home.port}")
+        assert result.returncode == 1 and "seed" in result.stderr and "restore this file from a backup" in result.stderr
         assert (home.data / "seed").read_text() == "nonsense"
 
 
-def test_output_begins_with_what_a_person_needs():
+def test_output_starts_with_the_essential_information():
     with Home.start() as home:
         assert home.trousseau("status").stdout.startswith("This node is ready, and no problem was found.")
         refused = home.trousseau("bucket", "create", "ab").stderr
@@ -184,18 +184,18 @@ def test_output_begins_with_what_a_person_needs():
         assert "trousseau up" in error and "os error" not in error
 
 
-def test_help_about_one_command():
+def test_help_for_one_command():
     with Home() as home:
-        for words in (("help", "key", "create"), ("key", "create", "--help"), ("key", "create", "mine", "-h")):
-            done = home.trousseau(*words)
-            assert done.returncode == 0 and "key create NAME" in done.stdout and "key list" not in done.stdout
+        for args in (("help", "key", "create"), ("key", "create", "--help"), ("key", "create", "mine", "-h")):
+            result = home.trousseau(*args)
+            assert result.returncode == 0 and "key create NAME" in result.stdout and "key list" not in result.stdout
         assert "key list" in home.trousseau("key", "--help").stdout
-        done = home.trousseau("stauts")
-        assert done.returncode == 2 and "did you mean `status`?" in done.stderr
+        result = home.trousseau("stauts")
+        assert result.returncode == 2 and "did you mean `status`?" in result.stderr
         assert home.trousseau("-V").stdout == home.trousseau("version").stdout
 
 
-def test_hints_can_be_pasted_and_files_of_editors_are_shown_plainly(tmp_path):
+def test_hints_can_be_pasted_and_editor_encodings_are_accepted(tmp_path):
     with Home.start(data=tmp_path / "the owner's data") as home:
         home.ask("key", "create", "laptop")
         hint = home.trousseau("key", "delete", "labtop").stderr.split("`")[1]
@@ -206,6 +206,6 @@ def test_hints_can_be_pasted_and_files_of_editors_are_shown_plainly(tmp_path):
             (tmp_path / "policy").write_text(policy, encoding=encoding, newline="\r\n")
             home.ask("key", "policy", "laptop", "--file", tmp_path / "policy")
             assert home.trousseau("key", "policy", "laptop").stdout == policy.expandtabs(4) + "\n"
-        for verb in ("status", "members", "services", "caps", "layout", "shards", "key list", "bucket list"):
-            lines = home.trousseau(*verb.split()).stdout.splitlines()
-            assert [line for line in lines if line.isupper() and len(line) > 100] == [], verb
+        for command in ("status", "members", "services", "caps", "layout", "shards", "key list", "bucket list"):
+            lines = home.trousseau(*command.split()).stdout.splitlines()
+            assert [line for line in lines if line.isupper() and len(line) > 100] == [], command

@@ -23,7 +23,7 @@ NAME = f"one-{random.randrange(10**6)}"
 """The name of the service: no other test on this machine has processes with this name."""
 
 
-def processes():
+def count_processes():
     """The number of processes of the service on this machine, on all nodes."""
     def name(pid):
         try:
@@ -35,21 +35,21 @@ def processes():
     return sum(name(pid) == NAME for pid in os.listdir("/proc") if pid.isdigit())
 
 
-class Census:
-    """Counts the processes continuously; `most` is the highest count."""
+class ProcessCounter:
+    """Counts the processes continuously; `peak` is the highest count."""
 
     def __enter__(self):
-        self.most, self.over = 0, threading.Event()
+        self.peak, self.stopped = 0, threading.Event()
         self.thread = threading.Thread(target=self.count)
         self.thread.start()
         return self
 
     def count(self):
-        while not self.over.wait(0.05):
-            self.most = max(self.most, processes())
+        while not self.stopped.wait(0.05):
+            self.peak = max(self.peak, count_processes())
 
     def __exit__(self, *failure):
-        self.over.set()
+        self.stopped.set()
         self.thread.join()
 
 
@@ -68,85 +68,87 @@ def state(home):
     return home.services()[NAME]["state"]
 
 
-def host(cluster, among=None):
+def hosting_node(cluster, nodes=None):
     """The number of the node that runs the service, if exactly one does and the others report it;
     otherwise None."""
-    states = {number: state(cluster[number]) for number in among or range(len(cluster))}
+    states = {number: state(cluster[number]) for number in nodes or range(len(cluster))}
     ready = [number for number, reported in states.items() if reported == "ready"]
     others = {reported for reported in states.values() if reported != "ready"}
     return ready[0] if len(ready) == 1 and others <= {f"on n{ready[0]}"} else None
 
 
-def placed_on(cluster, among=None, within=MOVE_TIMEOUT):
+def wait_for_placement(cluster, nodes=None, within=MOVE_TIMEOUT):
     found = wait_until(
-        lambda: (at := host(cluster, among)) is not None and [at],
+        lambda: (index := hosting_node(cluster, nodes)) is not None and [index],
         within,
         "the service runs on one node, and the others report that node",
     )
     return found[0]
 
 
-def leads(home):
+def led_shards(home):
     return sum(shard["leader"] for shard in home.ask("shards"))
 
 
 def test_service_with_a_count_of_one_runs_on_one_node(cluster):
-    at = placed_on(cluster)
-    assert processes() == 1
+    index = wait_for_placement(cluster)
+    assert count_processes() == 1
     for home in cluster:
-        assert home.services()[NAME]["runs_on"] == [f"n{at}"]
+        assert home.services()[NAME]["runs_on"] == [f"n{index}"]
         assert home.services()["metadata"]["runs_on"] == []
         assert home.ask("status")["ready"], "a service on another node is not missing"
 
 
 def test_service_of_a_dead_node_moves_and_never_runs_twice(cluster):
-    at = placed_on(cluster)
-    left = [number for number in range(3) if number != at]
-    with Census() as census:
-        cluster[at].kill_tree()
-        died = time.monotonic()
-        now = placed_on(cluster, left)
-        print(f"on n{now} {time.monotonic() - died:.1f} s after n{at} was killed")
-        cluster.restart(at)
-        wait_until(lambda: host(cluster) == now, MOVE_TIMEOUT, "the restarted node reports the new host")
+    index = wait_for_placement(cluster)
+    survivors = [number for number in range(3) if number != index]
+    with ProcessCounter() as counter:
+        cluster[index].kill_tree()
+        killed_at = time.monotonic()
+        new_host = wait_for_placement(cluster, survivors)
+        print(f"on n{new_host} {time.monotonic() - killed_at:.1f} s after n{index} was killed")
+        cluster.restart(index)
+        wait_until(lambda: hosting_node(cluster) == new_host, MOVE_TIMEOUT, "the restarted node reports the new host")
         time.sleep(12)  # Longer than a lease: the result must not change later.
-        assert host(cluster) == now
-    assert census.most == 1
+        assert hosting_node(cluster) == new_host
+    assert counter.peak == 1
 
 
-def test_isolated_node_ends_its_service_in_time(cluster):
-    at = placed_on(cluster)
-    others = [number for number in range(3) if number != at]
-    with Census() as census:
+def test_isolated_node_stops_its_service_in_time(cluster):
+    index = wait_for_placement(cluster)
+    others = [number for number in range(3) if number != index]
+    with ProcessCounter() as counter:
         for number in others:
             cluster[number].kill_tree()
-        began = time.monotonic()
-        wait_until(lambda: processes() == 0, LEASE_TIMEOUT, "the service stops when its lease expires")
-        print(f"stopped {time.monotonic() - began:.1f} s after the others were killed")
+        start = time.monotonic()
+        wait_until(lambda: count_processes() == 0, LEASE_TIMEOUT, "the service stops when its lease expires")
+        print(f"stopped {time.monotonic() - start:.1f} s after the others were killed")
         for number in others:
             cluster.restart(number)
-        placed_on(cluster, within=2 * MOVE_TIMEOUT)
-    assert census.most == 1
+        wait_for_placement(cluster, within=2 * MOVE_TIMEOUT)
+    assert counter.peak == 1
 
 
 def test_drained_node_leads_no_shard_and_still_serves(cluster):
-    at = placed_on(cluster)
-    drained = cluster[at]
-    with Census() as census:
-        done = cluster[(at + 1) % 3].trousseau("node", "drain", drained.name)
-        assert done.returncode == 0, done.stderr
-        now = wait_until(lambda: {host(cluster)} - {None, at}, MOVE_TIMEOUT, "the service runs on another node").pop()
-    assert census.most == 1
-    shown = {one["name"]: one["draining"] for one in cluster[now].ask("members")}
+    index = wait_for_placement(cluster)
+    drained = cluster[index]
+    with ProcessCounter() as counter:
+        result = cluster[(index + 1) % 3].trousseau("node", "drain", drained.name)
+        assert result.returncode == 0, result.stderr
+        new_host = wait_until(
+            lambda: {hosting_node(cluster)} - {None, index}, MOVE_TIMEOUT, "the service runs on another node"
+        ).pop()
+    assert counter.peak == 1
+    shown = {item["name"]: item["draining"] for item in cluster[new_host].ask("members")}
     assert shown == {home.name: home is drained for home in cluster}
-    wait_until(lambda: leads(drained) == 0, 90, "other nodes lead its shards")
+    wait_until(lambda: led_shards(drained) == 0, 90, "other nodes lead its shards")
     drained.put("while drained", b"x")
-    assert cluster[now].get("while drained") == b"x"
+    assert cluster[new_host].get("while drained") == b"x"
     # From now on the node may lead shards again, if requests come through it; nothing moves until
     # there is a reason.
     assert drained.trousseau("node", "undrain", drained.name).returncode == 0
-    wait_until(lambda: not any(one["draining"] for one in cluster[now].ask("members")), 60, "no node is drained")
-    assert host(cluster) == now
+    wait_until(lambda: not any(item["draining"] for item in cluster[new_host].ask("members")), 60, "no node is drained")
+    assert hosting_node(cluster) == new_host
     refused = drained.trousseau("node", "drain", "nobody")
     assert refused.returncode == 1 and "unknown node" in refused.stderr
 
@@ -154,44 +156,44 @@ def test_drained_node_leads_no_shard_and_still_serves(cluster):
 @pytest.mark.parametrize("pause", PAUSES)
 def test_rolling_restart_causes_no_client_errors(cluster, pause):
     before = [home.restarts() for home in cluster]
-    kept = {}
+    expected = {}
 
-    def write(number, turn):
-        key, body = f"rolling/{number}/{turn}", bytes_of(20_000 * (1 + turn % 3), turn)
+    def write(number, iteration):
+        key, body = f"rolling/{number}/{iteration}", bytes_of(20_000 * (1 + iteration % 3), iteration)
         cluster[number].put(key, body)
-        kept[key] = body
+        expected[key] = body
         assert cluster[(number + 1) % 3].get(key) == body, key
 
-    began = time.monotonic()
+    start = time.monotonic()
     with Writers(3, write, pause):  # Clients would see any failed call of a writer.
-        started = wait_until(lambda: begin(cluster[0]), 60, "the rolling restart begins")
+        started = wait_until(lambda: start_rolling_restart(cluster[0]), 60, "the rolling restart begins")
         assert started["rolling"] is not None
         seen = []
 
-        def over():
+        def has_finished():
             # The `console` service restarts too, and may not respond now.
-            done = cluster[0].trousseau("status", "--json")
-            reported = json.loads(done.stdout).get("rolling_restart") if done.returncode == 0 else "no answer"
+            result = cluster[0].trousseau("status", "--json")
+            reported = json.loads(result.stdout).get("rolling_restart") if result.returncode == 0 else "no answer"
             seen.extend([] if reported in seen else [reported])
             return reported is None and len(seen) > 1
 
-        wait_until(over, 300, "all nodes are back")
-        print(f"three nodes in {time.monotonic() - began:.1f} s, {len(kept)} objects meanwhile:", *seen, sep="\n  ")
-    assert kept
+        wait_until(has_finished, 300, "all nodes are back")
+        print(f"three nodes in {time.monotonic() - start:.1f} s, {len(expected)} objects meanwhile:", *seen, sep="\n  ")
+    assert expected
     for home, restarts in zip(cluster, before, strict=True):
         for name, count in home.restarts().items():
             if name in ("block-store", "metadata", "s3-frontend", "console"):
                 assert count > restarts[name], f"{name} of {home.name} was not restarted"
-    assert all(cluster[number % 3].get(key) == body for number, (key, body) in enumerate(kept.items()))
+    assert all(cluster[number % 3].get(key) == body for number, (key, body) in enumerate(expected.items()))
 
 
-def begin(home):
-    done = home.trousseau("restart", "--rolling", "--json")
-    if done.returncode:
+def start_rolling_restart(home):
+    result = home.trousseau("restart", "--rolling", "--json")
+    if result.returncode:
         # The cluster may still be recovering; the refusal has to name the reason.
-        assert "shard" in done.stderr or "leads" in done.stderr, done.stderr
+        assert "shard" in result.stderr or "leads" in result.stderr, result.stderr
         return None
-    return json.loads(done.stdout)
+    return json.loads(result.stdout)
 
 
 def test_rolling_restart_needs_a_majority_in_each_shard(cluster):

@@ -23,23 +23,23 @@ def check_objects(home, buckets):
         assert {key: home.get(key, bucket) for key in OBJECTS} == OBJECTS, bucket
 
 
-def refusal(home, *words):
-    done = home.trousseau("cluster", *words)
-    assert done.returncode != 0, done.stdout
-    return done.stderr
+def refusal(home, *args):
+    result = home.trousseau("cluster", *args)
+    assert result.returncode != 0, result.stdout
+    return result.stderr
 
 
 def wait_for_plan(home, *lost):
     """The text of the plan, as soon as the lost nodes are considered down."""
-    done = None
+    result = None
 
     def is_planned():
-        nonlocal done
-        done = home.trousseau("cluster", "recover", *lost)
-        return done.returncode == 0
+        nonlocal result
+        result = home.trousseau("cluster", "recover", *lost)
+        return result.returncode == 0
 
-    wait_until(is_planned, TIMEOUT, lambda: done.stderr)
-    return done.stdout
+    wait_until(is_planned, TIMEOUT, lambda: result.stderr)
+    return result.stdout
 
 
 def states(home):
@@ -50,7 +50,7 @@ def wait_until_done(home):
     wait_until(lambda: home.ask("status")["cluster"]["done"], TIMEOUT, lambda: home.trousseau("status").stdout)
 
 
-def test_survivor_continues_after_the_loss_of_two_zones_and_then_of_one_of_two_copies():
+def test_survivor_recovers_from_two_successive_majority_losses():
     buckets = [f"bucket-{number}" for number in range(SHARDS)]
     with Cluster.of(3) as cluster:
         first, second, survivor = cluster
@@ -61,7 +61,9 @@ def test_survivor_continues_after_the_loss_of_two_zones_and_then_of_one_of_two_c
         assert "is this node" in refusal(survivor, "recover", "n2", "--confirm")
         assert "n0 still responds" in refusal(survivor, "recover", "n0", "n1", "--confirm")
         first.kill_tree()
-        wait_until(lambda: "alive" not in (states(survivor)["n0"], states(second)["n0"]), TIMEOUT, "n0 is reported as down")
+        wait_until(
+            lambda: "alive" not in (states(survivor)["n0"], states(second)["n0"]), TIMEOUT, "n0 is reported as down"
+        )
         assert "node revoke n0`" in refusal(survivor, "recover", "n0", "--confirm")
         second.kill_tree()
         assert "n1 does not respond" in refusal(survivor, "recover", "n0", "--confirm")
@@ -107,7 +109,7 @@ def test_survivor_continues_after_the_loss_of_two_zones_and_then_of_one_of_two_c
         new.wait_until_serving()
 
 
-def test_survivors_continue_without_shards_and_partitions_that_only_the_lost_node_had():
+def test_survivors_recover_from_lost_shards_and_partitions():
     buckets = [f"bucket-{number}" for number in range(SHARDS)]
     with Cluster.of(3, copies=1) as cluster:
         lost, *survivors = cluster
@@ -130,7 +132,7 @@ def test_survivors_continue_without_shards_and_partitions_that_only_the_lost_nod
             assert keys_of(survivors[0].s3.list_objects_v2(Bucket=bucket)) == []
 
         def damaged():
-            return {(one["bucket"], one["key"]) for one in survivors[0].ask("status")["cluster"]["damaged_objects"]}
+            return {(item["bucket"], item["key"]) for item in survivors[0].ask("status")["cluster"]["damaged_objects"]}
 
         wait_until(lambda: damaged() & {(kept, key) for key in scattered}, TIMEOUT, "lost objects are reported")
         survivors[0].s3.delete_objects(Bucket=kept, Delete={"Objects": [{"Key": key} for key in scattered]})

@@ -21,39 +21,40 @@ from stored import (
 )
 
 NAMES = sorted(path.stem for path in RELEASED.glob("*.json"))
-COUNT = "127.0.0.1:3976"
+COUNTER_ADDRESS = "127.0.0.1:3976"
 """The address of the server that is installed in the data of release 0.2."""
 
 
-def clients(home, want):
+def clients(home, expected):
     """One client for each node. A node that has just started may refuse requests for a moment, so
     these clients retry."""
     urls = [node["s3"] for node in home.ready.get("nodes", [])] or [home.url]
     retries = {"total_max_attempts": 8, "mode": "standard"}
     return [
-        s3_client(url, want["access_key"], want["secret_key"], home.ready["region"], retries=retries) for url in urls
+        s3_client(url, expected["access_key"], expected["secret_key"], home.ready["region"], retries=retries)
+        for url in urls
     ]
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_data_of_a_released_program_opens_completely(name):
-    with released(name) as (home, want):
+def test_data_of_a_released_program_is_fully_readable(name):
+    with released(name) as (home, expected):
         home.run()
-        for s3 in clients(home, want):
-            check(s3, want)
+        for s3 in clients(home, expected):
+            check(s3, expected)
         assert run_command(home, "bucket", "info", "plain")["max_objects"] == QUOTA_OBJECTS
-        write_more(clients(home, want)[0], want)
+        write_more(clients(home, expected)[0], expected)
         assert home.stop() == 0
         # The second start reads what the first one has migrated.
         home.run()
-        for s3 in clients(home, want):
-            check(s3, want)
+        for s3 in clients(home, expected):
+            check(s3, expected)
             check_new(s3)
-        check_snapshot(home, clients(home, want)[0], want)
+        check_snapshot(home, clients(home, expected)[0], expected)
         assert home.stop() == 0
 
 
-def test_function_server_and_server_backup_of_release_0_2_run():
+def test_function_server_and_backup_from_release_0_2_work():
     """The server `count` responds with its request count. Its backup was made after the third."""
     with released("ad8588a") as (home, _):
         home.web_port = free_port()
@@ -62,32 +63,32 @@ def test_function_server_and_server_backup_of_release_0_2_run():
         status, _, body = home.visit("hello.localhost", "/hello")
         assert (status, body) == (200, b"hello\n")
         wait_until(lambda: home.services()["count"]["state"] == "ready", 60, "the server is ready")
-        assert [int(get(COUNT)), int(get(COUNT))] == [4, 5]
+        assert [int(get(COUNTER_ADDRESS)), int(get(COUNTER_ADDRESS))] == [4, 5]
         home.ask("restore", "count", "--at", "now", "--yes")
-        assert int(get(COUNT)) == 4
+        assert int(get(COUNTER_ADDRESS)) == 4
 
 
 def test_backups_of_release_0_2_restore_completely(tmp_path):
-    backups, want = tmp_path / "backups", description("ad8588a")
+    backups, expected = tmp_path / "backups", description("ad8588a")
     unpack("ad8588a-backups", backups)
-    want["objects"] = [one for one in want["objects"] if one["key"] != "multi"]
+    expected["objects"] = [item for item in expected["objects"] if item["key"] != "multi"]
     with Home.start() as home:
         home.ask("backup", "check", backups / "plain")
         home.ask("restore", backups / "plain")
-        check(home.client(want), want)
+        check(home.client(expected), expected)
     with Home.start() as home:
         home.ask("restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
-        (page,) = (one for one in want["objects"] if one["bucket"] == "site")
+        (page,) = (item for item in expected["objects"] if item["bucket"] == "site")
         assert sha256(home.get(page["key"], bucket="site")) == page["sha256"]
 
 
 def test_data_of_the_current_program_survives_a_restart():
     """This is the data that stored.py saves for later releases."""
     with Home.start() as home:
-        want = fill(home)
+        expected = fill(home)
         assert home.stop() == 0
         home.run()
-        check(home.s3, want)
-        write_more(home.s3, want)
+        check(home.s3, expected)
+        write_more(home.s3, expected)
         check_new(home.s3)
-        check_snapshot(home, home.s3, want)
+        check_snapshot(home, home.s3, expected)

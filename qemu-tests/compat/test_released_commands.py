@@ -96,7 +96,7 @@ restore TARGET --bucket album --as copy
 """
 """These run first, because SCRIPT ends with a cluster that has lost a node."""
 SCRIPTS = {"85fcad5": SCRIPT, "ad8588a": ADDED_BY_0_2 + SCRIPT}
-REMEMBERED = {"key create app --create-buckets": ("KEY", "access_key"), "layout": ("VERSION", "version")}
+PLACEHOLDERS = {"key create app --create-buckets": ("KEY", "access_key"), "layout": ("VERSION", "version")}
 """Command → a placeholder in later commands, and the response field that replaces it."""
 REFUSED = ["bucket info absent", "node leave absent --force", "bucket quota", "frobnicate"]
 
@@ -111,10 +111,10 @@ def differences(released, current, path):
     if isinstance(released, dict):
         absent = [f"{path}.{key}: absent" for key in released if key not in current]
         common = [key for key in released if key in current]
-        return absent + [one for key in common for one in differences(released[key], current[key], f"{path}.{key}")]
+        return absent + [item for key in common for item in differences(released[key], current[key], f"{path}.{key}")]
     if isinstance(released, list) and current:
         nearest = [min((differences(old, new, f"{path}[]") for new in current), key=len) for old in released]
-        return sorted({one for found in nearest for one in found})
+        return sorted({item for found in nearest for item in found})
     return []
 
 
@@ -130,19 +130,19 @@ def run_script(script, built, directory):
         Home.start(built=built, mesh=True, options=["--name", "cellar", "--join", home.invitation()]),
     ):
         wait_until(lambda: "cellar" in home.trousseau("layout", "assign", "cellar").stdout, 60, "it has joined")
-        answers = {"up": (0, home.ready)}
+        outputs = {"up": (0, home.ready)}
         values = {"POLICY": directory / "policy.json", "TARGET": directory / "backups"}
         for line in script.splitlines() + REFUSED:
-            done = home.trousseau(*(values.get(word, word) for word in line.split()), "--json")
-            assert done.stdout or line in REFUSED, f"{built} {line}: {done.stderr}"
-            answers[line] = done.returncode, json.loads(done.stdout or "null")
-            if line in REMEMBERED:
-                word, field = REMEMBERED[line]
-                values[word] = answers[line][1][field]
-        return answers
+            result = home.trousseau(*(values.get(word, word) for word in line.split()), "--json")
+            assert result.stdout or line in REFUSED, f"{built} {line}: {result.stderr}"
+            outputs[line] = result.returncode, json.loads(result.stdout or "null")
+            if line in PLACEHOLDERS:
+                word, field = PLACEHOLDERS[line]
+                values[word] = outputs[line][1][field]
+        return outputs
 
 
-def test_comparison_finds_missing_fields_and_other_types():
+def test_comparison_finds_missing_fields_and_changed_types():
     released = {"nodes": [{"name": "a", "bytes": 1}], "safe": True}
     assert differences(released, {"nodes": [{"name": "b", "bytes": 0.5, "new": 1}], "safe": False}, "") == []
     assert differences(released, {"nodes": [{"name": "b"}], "safe": "yes"}, "") == [
@@ -154,9 +154,9 @@ def test_commands_keep_their_status_and_json_form(former, tmp_path):
     script = SCRIPTS[commit_of(former)]
     released = run_script(script, former, tmp_path / "released")
     current = run_script(script, program(), tmp_path / "current")
-    statuses = [{line: status for line, (status, _) in answers.items()} for answers in (released, current)]
+    statuses = [{line: status for line, (status, _) in outputs.items()} for outputs in (released, current)]
     assert statuses[0] == statuses[1]
-    assert [one for line in released for one in differences(released[line][1], current[line][1], line)] == []
+    assert [item for line in released for item in differences(released[line][1], current[line][1], line)] == []
 
 
 def test_every_released_flag_is_still_in_the_help(former):
@@ -176,8 +176,8 @@ def written_for(former, kind):
 
 def test_released_node_toml_is_valid(former):
     command = [program(), "image", "--node", written_for(former, "node"), "--check"]
-    done = subprocess.run(command, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run(command, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
 
 
 @pytest.mark.parametrize("is_released", [True, False])

@@ -18,7 +18,7 @@ import pytest
 from cluster import Writers
 from history import FAILED
 from home import program, wait_until
-from mixture import RECOVERY_TIMEOUT, Mixture
+from mixed_cluster import RECOVERY_TIMEOUT, MixedCluster
 from samples import INLINE_MAX, KIB, MIB, PACKED_MAX, bytes_of, refused
 from stored import RELEASE_0_1, RELEASE_0_2, commit_of
 from variants import long
@@ -26,59 +26,59 @@ from variants import long
 CLIENTS = 4
 SIZES = [100, INLINE_MAX, 30 * KIB, PACKED_MAX, 200 * KIB, 5 * MIB]
 WEIGHTS = [6, 3, 6, 3, 3, 1]
-FIRST_TURNS = 20
+WARM_UP_ITERATIONS = 20
 """Each client runs this many iterations before the first update, without a pause."""
-ELSEWHERE = 6
+ATTEMPTS_MAX = 6
 """A client with several addresses makes this number of attempts before it gives up."""
 
 
-class Kept:
+class ExpectedObjects:
     """The objects that clients have stored and not deleted since, by key."""
 
     def __init__(self, cluster, pause):
         self.cluster, self.pause = cluster, pause
         self.lock = threading.Lock()
         self.checking = threading.Lock()  # Blocks new iterations, so that checks do not keep growing.
-        self.bodies, self.gone = {}, set()
+        self.bodies, self.deleted = {}, set()
 
     def call(self, rng, request):
         """Sends a request to any available node, and to another one after a failure."""
-        for attempt in range(ELSEWHERE):
-            home = rng.choice([home for home in self.cluster if home not in self.cluster.away])
+        for attempt in range(ATTEMPTS_MAX):
+            home = rng.choice([home for home in self.cluster if home not in self.cluster.restarting])
             try:
                 return request(home.s3)
             except FAILED:
-                if attempt == ELSEWHERE - 1 or home not in self.cluster.away:
+                if attempt == ATTEMPTS_MAX - 1 or home not in self.cluster.restarting:
                     raise
 
-    def work(self, number, turn):
+    def work(self, number, iteration):
         """One iteration of a client: it stores, reads, and sometimes deletes."""
         with self.checking:
-            rng, key = random.Random(f"{number} {turn}"), f"{number}/{turn:05}"
+            rng, key = random.Random(f"{number} {iteration}"), f"{number}/{iteration:05}"
         (size,) = rng.choices(SIZES, WEIGHTS)
         body = bytes_of(size, key)
         self.call(rng, lambda s3: s3.put_object(Bucket="home", Key=key, Body=body))
         with self.lock:
             self.bodies[key] = body
         assert self.call(rng, lambda s3: s3.get_object(Bucket="home", Key=key)["Body"].read()) == body
-        if turn % 5 == 4:
-            before = f"{number}/{turn - 2:05}"
+        if iteration % 5 == 4:
+            before = f"{number}/{iteration - 2:05}"
             with self.lock:
                 del self.bodies[before]
             self.call(rng, lambda s3: s3.delete_object(Bucket="home", Key=before))
             with self.lock:
-                self.gone.add(before)
-        if turn >= FIRST_TURNS:
+                self.deleted.add(before)
+        if iteration >= WARM_UP_ITERATIONS:
             time.sleep(self.pause)
 
     def check(self):
         """Every node has everything that was acknowledged so far, and nothing that was deleted."""
         with self.lock:
-            bodies, gone = dict(self.bodies), set(self.gone)
+            bodies, deleted = dict(self.bodies), set(self.deleted)
         for home in self.cluster:
             pages = home.s3.get_paginator("list_objects_v2").paginate(Bucket="home")
             listed = {entry["Key"] for page in pages for entry in page.get("Contents", [])}
-            assert not gone & listed, home.name
+            assert not deleted & listed, home.name
             for key, body in bodies.items():
                 try:
                     found = key in listed and home.get(key) == body
@@ -91,36 +91,38 @@ class Kept:
     "former, pause", [(RELEASE_0_2, 1), long(RELEASE_0_2, 0.25), long(RELEASE_0_1, 0.25)], indirect=["former"]
 )
 def test_cluster_is_updated_node_by_node_during_use(former, pause, report):
-    with Mixture.of(3, builds=[former] * 3) as cluster:
+    with MixedCluster.of(3, builds=[former] * 3) as cluster:
         cluster[0].s3.create_bucket(Bucket="home")
-        kept = Kept(cluster, pause)
-        with Writers(CLIENTS, kept.work) as writers:
+        expected = ExpectedObjects(cluster, pause)
+        with Writers(CLIENTS, expected.work) as writers:
             wait_until(
-                lambda: min(writers.done) >= FIRST_TURNS, RECOVERY_TIMEOUT, "the released program has stored something"
+                lambda: min(writers.done) >= WARM_UP_ITERATIONS,
+                RECOVERY_TIMEOUT,
+                "the released program has stored something",
             )
             for number, home in enumerate(cluster):
                 cluster.wait_until_caught_up()
                 with cluster.without(home):
                     assert home.stop() == 0
                     home.program = program()
-                    begin = time.monotonic()
+                    start = time.monotonic()
                     cluster.restart(number).wait_until_serving()
-                report(f"{number + 1} of 3 updated; the last serves after {time.monotonic() - begin:.1f} s")
+                report(f"{number + 1} of 3 updated; the last serves after {time.monotonic() - start:.1f} s")
                 home.s3.create_bucket(Bucket=f"made-by-{number}")
-                with kept.checking:
-                    kept.check()
+                with expected.checking:
+                    expected.check()
                 assert not writers.failures
         cluster.wait_until_replicated(RECOVERY_TIMEOUT)
-        kept.check()
-        report(f"{len(kept.bodies)} objects exist, {len(kept.gone)} were deleted")
+        expected.check()
+        report(f"{len(expected.bodies)} objects exist, {len(expected.deleted)} were deleted")
         # The nodes that were updated earlier also have the data of the last one.
         cluster[2].kill_tree()
-        for key, body in kept.bodies.items():
+        for key, body in expected.bodies.items():
             assert cluster[0].get(key) == body, key
 
 
 def test_nodes_of_two_releases_join_each_other(former):
-    with Mixture.of(3, builds=[program(), former, program()]) as cluster:
+    with MixedCluster.of(3, builds=[program(), former, program()]) as cluster:
         for number, home in enumerate(cluster):
             for size in SIZES:
                 home.put(f"{number}/{size}", bytes_of(size, number))
@@ -140,10 +142,10 @@ def check_that_release_0_1_gets_nothing_new(cluster):
     assert home.s3.head_object(Bucket="home", Key="classed")["StorageClass"] == "STANDARD_IA"
     for node in cluster:  # The old release has no storage classes, and leads some shards.
         assert node.s3.list_objects_v2(Bucket="home", Prefix="classed")["KeyCount"] == 1
-    lists = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
+    ownership = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
     client = home.client()  # It does not retry refused requests.
     with refused("ServiceUnavailable", 503):
-        client.put_bucket_ownership_controls(Bucket="home", OwnershipControls=lists)
+        client.put_bucket_ownership_controls(Bucket="home", OwnershipControls=ownership)
     with refused("ServiceUnavailable", 503):
         client.put_object(Bucket="home", Key="classed", Body=b"y", ServerSideEncryption="aws:kms")
     assert old.get("classed") == b"x"

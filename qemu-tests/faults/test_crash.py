@@ -26,7 +26,7 @@ TREE = ["init", "launcher"]
 """Killing any of these stops the whole node, which is then restarted on the same data."""
 
 
-def victims(home):
+def killable_processes(home):
     """The names of all processes that can be killed now."""
     alive = {name for name, service in home.services().items() if service["pid"]}
     return sorted(name for name in alive if name in DAEMONS + SERVICES)
@@ -35,7 +35,7 @@ def victims(home):
 def kill(home, name):
     """Kills one process; if the node exits with it, restarts the node. Returns the seconds until it
     is ready."""
-    begin = time.monotonic()
+    start = time.monotonic()
     if name in TREE:
         pids = {service["pid"] for service in home.services().values() if service["pid"]}
         if name == "launcher":
@@ -45,42 +45,42 @@ def kill(home, name):
             assert home.launcher.wait(30) != 0, "the node exited successfully after init was killed"
             home.launcher.stdout.close()
         wait_until(lambda: not any(is_alive(pid) for pid in pids), 10, "all its processes have exited")
-        begin = time.monotonic()
+        start = time.monotonic()
         home.run()
     else:
         with suppress(ProcessLookupError):  # It was restarting, which is a random moment, too.
             home.kill(name)
     home.wait_until_serving(60)
-    return time.monotonic() - begin
+    return time.monotonic() - start
 
 
-def crash(home, kills, seed, budget_s=None, say=print):
-    """Runs the test. `say` is called with the measured values."""
+def crash(home, kills, seed, budget_s=None, log=print):
+    """Runs the test. `log` is called with the measured values."""
     rng = random.Random(f"{seed} kills")
-    say(f"crash test: up to {kills} kills, --seed {seed}")
+    log(f"crash test: up to {kills} kills, --seed {seed}")
     home.wait_until_serving()
     load = Load(home, seed).start()
-    took = defaultdict(list)
-    begin = time.monotonic()
+    durations = defaultdict(list)
+    start = time.monotonic()
     try:
         for _ in range(kills):
-            if load.violations() or (budget_s and time.monotonic() - begin > budget_s):
+            if load.violations() or (budget_s and time.monotonic() - start > budget_s):
                 break
             time.sleep(rng.uniform(0, 0.8))  # A random moment.
             # One kill in twelve hits the whole process tree.
-            name = rng.choice(TREE) if rng.random() < 1 / 12 else rng.choice(victims(home))
-            took[name].append(kill(home, name))
+            name = rng.choice(TREE) if rng.random() < 1 / 12 else rng.choice(killable_processes(home))
+            durations[name].append(kill(home, name))
     finally:
         load.stop()
-    seconds = sorted(second for times in took.values() for second in times)
-    say(f"{len(seconds)} kills in {time.monotonic() - begin:.0f} s; load: {load.summary()}")
-    for name, times in sorted(took.items()):
-        say(
+    seconds = sorted(second for times in durations.values() for second in times)
+    log(f"{len(seconds)} kills in {time.monotonic() - start:.0f} s; load: {load.summary()}")
+    for name, times in sorted(durations.items()):
+        log(
             f"  {name:13} {len(times):3} kills, "
             f"served again after {statistics.median(times):.2f} s, at most {max(times):.2f} s"
         )
     late = sum(second > 2 for second in seconds)
-    say(
+    log(
         f"  all           median {statistics.median(seconds):.2f} s, at most {seconds[-1]:.2f} s, {late} later than 2 s"
     )
 
@@ -99,7 +99,7 @@ def test_kills_lose_no_acknowledged_write(request, report):
         crash(home, KILLS, request.config.getoption("seed"), BUDGET_S, report)
 
 
-def test_node_outlives_the_end_of_the_bus_while_membership_hangs():
+def test_node_survives_a_bus_crash_while_membership_hangs():
     with Home.start(mesh=True) as home:
         home.put("kept", b"bytes")
         membership = home.pid("membership")

@@ -25,7 +25,7 @@ def change_a_byte(path):
         file.write(bytes([byte ^ 16]))
 
 
-HARMS = {
+DAMAGES = {
     "a changed byte": change_a_byte,
     "a shorter file": lambda path: os.truncate(path, 100_000),
     "no bytes": lambda path: os.truncate(path, 0),
@@ -44,7 +44,7 @@ def no_damage_is_reported(home):
 
 def test_damaged_block_is_read_and_repaired_from_a_replica(cluster, report):
     home, other = cluster[1], cluster[0]
-    for number, (harm, make) in enumerate(HARMS.items()):
+    for number, (damage, apply_damage) in enumerate(DAMAGES.items()):
         key, body = f"damage/{number}", bytes_of(300_000, number)
         before = cluster.wait_until_replicas_match()
         other.put(key, body)
@@ -52,29 +52,29 @@ def test_damaged_block_is_read_and_repaired_from_a_replica(cluster, report):
         [(name, path)] = new_blocks(home, before).items()
         for _ in range(3):  # Then the frontend has it in its cache, too.
             assert home.get(key) == body
-        make(path)
-        begin = time.monotonic()
-        assert home.get(key) == body, harm
-        report(f"{harm}: read correctly after {1000 * (time.monotonic() - begin):.0f} ms")
-        right = other.blocks()[name].read_bytes()
+        apply_damage(path)
+        start = time.monotonic()
+        assert home.get(key) == body, damage
+        report(f"{damage}: read correctly after {1000 * (time.monotonic() - start):.0f} ms")
+        intact = other.blocks()[name].read_bytes()
         wait_until(
-            lambda: path.is_file() and path.read_bytes() == right, REPAIR_TIMEOUT, f"{harm}: the file is repaired"
+            lambda: path.is_file() and path.read_bytes() == intact, REPAIR_TIMEOUT, f"{damage}: the file is repaired"
         )
     wait_until(lambda: no_damage_is_reported(home), REPAIR_TIMEOUT, "no node reports damage")
-    assert {one.restarts()["block-store"] for one in cluster} == {0}
+    assert {item.restarts()["block-store"] for item in cluster} == {0}
 
 
-def find(home, piece):
+def find(home, sample):
     """The file and offset of these bytes on the disk of a node, or None."""
     for path in (home.data / "blocks").rglob("*"):
-        at = path.read_bytes().find(piece) if path.is_file() else -1
-        if at >= 0:
-            return path, at
+        offset = path.read_bytes().find(sample) if path.is_file() else -1
+        if offset >= 0:
+            return path, offset
     return None
 
 
-def all_found(home, pieces):
-    found = [find(home, piece) for piece in pieces]
+def all_found(home, samples):
+    found = [find(home, sample) for sample in samples]
     return None not in found and found
 
 
@@ -86,19 +86,21 @@ def test_damaged_packed_blocks_are_repaired(cluster):
     for key, body in objects.items():
         other.put(key, body)
 
-    def piece(body):
+    def sample(body):
         return body[9_000:9_100]
 
-    places = wait_until(lambda: all_found(home, map(piece, objects.values())), REPAIR_TIMEOUT, "all blocks are on disk")
+    locations = wait_until(
+        lambda: all_found(home, map(sample, objects.values())), REPAIR_TIMEOUT, "all blocks are on disk"
+    )
     key, body = next(iter(objects.items()))
     assert home.get(key) == body
-    path, at = places[0]
+    path, offset = locations[0]
     with path.open("r+b") as file:
-        file.seek(at)
+        file.seek(offset)
         file.write(b"other bytes")
     assert home.get(key) == body
-    wait_until(lambda: find(home, piece(body)), REPAIR_TIMEOUT, "the block is repaired")
-    for path in {path for path, _ in places}:
+    wait_until(lambda: find(home, sample(body)), REPAIR_TIMEOUT, "the block is repaired")
+    for path in {path for path, _ in locations}:
         path.unlink()
     home.kill("block-store")
     home.wait_until_serving()
@@ -145,22 +147,22 @@ def test_block_damaged_while_it_is_sent_arrives_intact(cluster):
         for path in blocks.values():
             os.truncate(path, 0)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * MIB)
-        while piece := client.recv(MIB):
-            received += piece
-    head, _, got = received.partition(b"\r\n\r\n")
+        while sample := client.recv(MIB):
+            received += sample
+    head, _, content = received.partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200"), head
-    assert len(got) == len(body) and got == body
+    assert len(content) == len(body) and content == body
 
 
-@pytest.mark.parametrize("harm", ["a changed byte", "no file"])
-def test_single_node_reports_a_lost_block_and_accepts_it(harm):
+@pytest.mark.parametrize("damage", ["a changed byte", "no file"])
+def test_single_node_reports_a_lost_block_and_heals_on_upload(damage):
     with Home.start() as home:
         body = bytes_of(300_000)
         home.put("lost", body)
         home.put("kept", bytes_of(200_000))
         [path] = [path for path in home.blocks().values() if path.stat().st_size > 300_000]
         assert home.get("lost") == body
-        HARMS[harm](path)
+        DAMAGES[damage](path)
         for _ in range(2):
             with refused("InternalError", 500):
                 home.get("lost")
@@ -187,11 +189,11 @@ def test_missing_directory_of_blocks_is_repaired(cluster):
     assert home.get("gone") == body
     path.parent.rename(home.data / "gone")
 
-    def is_read():
+    def is_readable():
         try:
             return home.get("gone") == body
         except ClientError:
             return False
 
-    wait_until(is_read, REPAIR_TIMEOUT, "the object is read")
+    wait_until(is_readable, REPAIR_TIMEOUT, "the object is read")
     wait_until(path.is_file, REPAIR_TIMEOUT, "its file is restored")

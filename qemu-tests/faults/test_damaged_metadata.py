@@ -26,14 +26,14 @@ def kind(path):
 def zero_page(path):
     """Overwrites a page in the middle of the written part with zeros."""
     data = path.read_bytes()
-    pages = [at for at in range(0, len(data), PAGE) if any(data[at:at + PAGE])]
-    at = pages[len(pages) // 2]
+    pages = [offset for offset in range(0, len(data), PAGE) if any(data[offset:offset + PAGE])]
+    offset = pages[len(pages) // 2]
     with path.open("r+b") as file:
-        file.seek(at)
-        file.write(bytes(len(data[at:at + PAGE])))
+        file.seek(offset)
+        file.write(bytes(len(data[offset:offset + PAGE])))
 
 
-def stored(home):
+def stored_numbers(home):
     """The numbers of the objects that are listed; a sample of them is read and compared."""
     listed = [key for page in home.s3.get_paginator("list_objects_v2").paginate(Bucket="home") for key in keys_of(page)]
     for key in listed[::20]:
@@ -46,13 +46,13 @@ def test_damaged_metadata_page_loses_no_object_silently(report):
         for number in range(OBJECTS):
             home.put(f"{number:03}", bytes_of(2_000, number))
         assert home.stop() == 0
-        whole = home.own / "whole"
-        home.data.rename(whole)
-        examples = {kind(path): path for path in files(whole / "metadata") if path.name != "encryption-keys"}
+        original = home.own / "whole"
+        home.data.rename(original)
+        examples = {kind(path): path for path in files(original / "metadata") if path.name != "encryption-keys"}
         assert any("log/" in name for name in examples) and any("tables" in name for name in examples)
         for name, path in examples.items():
             shutil.rmtree(home.data, ignore_errors=True)
-            subprocess.run(["cp", "-a", whole, home.data], check=True)
+            subprocess.run(["cp", "-a", original, home.data], check=True)
             zero_page(home.data / "metadata" / path)
             log_before = len(home.log())
             try:
@@ -63,9 +63,9 @@ def test_damaged_metadata_page_loses_no_object_silently(report):
                 home.arguments.append("--accept-loss")
                 home.run()
                 home.arguments.remove("--accept-loss")
-                report(f"{name}: {len(stored(home))} of {OBJECTS} after --accept-loss")
+                report(f"{name}: {len(stored_numbers(home))} of {OBJECTS} after --accept-loss")
             else:
-                assert stored(home) == set(range(OBJECTS)), name
+                assert stored_numbers(home) == set(range(OBJECTS)), name
                 report(f"{name}: nothing lost")
             home.put("999", bytes_of(2_000, 999))
             assert home.stop() == 0
@@ -79,8 +79,8 @@ def test_damaged_log_is_repaired_from_other_nodes():
         damaged.kill_tree()
         for path in (damaged.data / "metadata/log").glob("0*"):
             zero_page(path)
-        back = cluster.restart(1)
-        assert "copies its metadata from the other nodes" in back.log()
-        wait_until(lambda: back.ask("status")["cluster"]["done"], START_TIMEOUT * 2, "it has caught up")
+        restarted = cluster.restart(1)
+        assert "copies its metadata from the other nodes" in restarted.log()
+        wait_until(lambda: restarted.ask("status")["cluster"]["done"], START_TIMEOUT * 2, "it has caught up")
         cluster[2].kill_tree()
-        assert stored(back) == set(range(OBJECTS))
+        assert stored_numbers(restarted) == set(range(OBJECTS))

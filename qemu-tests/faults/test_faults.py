@@ -32,14 +32,17 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
         time.sleep(3)
         leads = {node["node"]: len(node["leads"]) for node in homes[0].ask("status")["cluster"]["nodes"]}
         led, lost = max((sum(leads[homes[number].name] for number in zone), zone) for zone in ([0, 3], [1], [2]))
-        left = [home for number, home in enumerate(homes) if number not in lost]
-        done, failures, answers = threading.Event(), [], []
+        survivors = [home for number, home in enumerate(homes) if number not in lost]
+        done, failures, timings = threading.Event(), [], []
 
-        def use(number):
-            s3, bucket = left[number % len(left)].client(retries=None), buckets[number]
-            kept = {}
+        def run_client(number):
+            s3, bucket = survivors[number % len(survivors)].client(retries=None), buckets[number]
+            objects_by_key = {}
             while not done.is_set():
-                key, body = f"{number}/{len(kept)}", bytes_of([500, 20_000, 200_000][len(kept) % 3], len(kept))
+                key, body = (
+                    f"{number}/{len(objects_by_key)}",
+                    bytes_of([500, 20_000, 200_000][len(objects_by_key) % 3], len(objects_by_key)),
+                )
                 for call in (
                     lambda: s3.put_object(Bucket=bucket, Key=key, Body=body),
                     lambda: (
@@ -56,13 +59,13 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
                         call()
                     except FAILED as error:
                         failures.append(f"client {number}, {key}: {error}")
-                    answers.append((begin, time.monotonic()))
-                kept[key] = body
+                    timings.append((begin, time.monotonic()))
+                objects_by_key[key] = body
                 time.sleep(pause)
-            return s3, bucket, kept
+            return s3, bucket, objects_by_key
 
         with ThreadPoolExecutor(len(buckets)) as threads:
-            users = [threads.submit(use, number) for number in range(len(buckets))]
+            futures = [threads.submit(run_client, number) for number in range(len(buckets))]
             # Only briefly: after a few seconds, each shard's leader moves to a zone that uses it.
             time.sleep(0.5)
             if how == "killed":
@@ -72,19 +75,19 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
                 homes.cut_off(lost)
             time.sleep(15)
             done.set()
-            kept = [user.result() for user in users]
-        longest = max(end - begin for begin, end in answers)
+            objects_by_key = [user.result() for user in futures]
+        longest = max(end - begin for begin, end in timings)
         report(
             f"a zone that led {led} of {SHARDS} shards is {how}: "
-            f"{len(answers)} responses, the slowest took {longest:.1f} s"
+            f"{len(timings)} responses, the slowest took {longest:.1f} s"
         )
         assert not failures
-        for s3, bucket, objects in kept:
+        for s3, bucket, objects in objects_by_key:
             for key, body in objects.items():
                 assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == body
 
 
-def test_first_node_after_a_power_failure_waits_for_others(report):
+def test_first_node_after_a_power_failure_waits_for_a_quorum(report):
     """After a power failure of all nodes, one node alone cannot serve, and it keeps waiting."""
     with Homes.of(3) as homes:
         homes[0].put("kept", b"kept")
@@ -101,10 +104,10 @@ def test_first_node_after_a_power_failure_waits_for_others(report):
             homes[1].client().get_object(Bucket="home", Key="kept")
         assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 503
         assert first.launcher.poll() is None
-        begin = time.monotonic()
+        start = time.monotonic()
         homes[2].run(await_ready=False)
         first.wait_until_serving(RECOVERY_TIMEOUT)
-        report(f"two of three serve after {time.monotonic() - begin:.1f} s")
+        report(f"two of three serve after {time.monotonic() - start:.1f} s")
         assert first.get("kept") == b"kept"
         homes[0].run()
         assert homes[0].get("kept") == b"kept"

@@ -24,7 +24,7 @@ def home_on_a_small_disk(request):
             yield home
 
 
-def put_until_refused(home, prefix, size, at_most):
+def put_until_refused(home, prefix, size, limit):
     """Puts objects from eight threads until one is refused; returns the keys of the acknowledged
     ones, and the refusals."""
     stored, refusals = [], []
@@ -40,41 +40,41 @@ def put_until_refused(home, prefix, size, at_most):
             refusals.append(error.response)
 
     with ThreadPoolExecutor(8) as threads:
-        list(threads.map(put, range(at_most)))
+        list(threads.map(put, range(limit)))
     return stored, refusals
 
 
-def delete_in_time(home, keys, within):
+def delete_within(home, keys, within):
     """Deletes all keys with eight threads, within this time."""
-    began = time.monotonic()
+    start = time.monotonic()
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda key: home.s3.delete_object(Bucket="home", Key=key), keys))
-    assert time.monotonic() - began < within
+    assert time.monotonic() - start < within
 
 
 def test_disk_without_free_inodes_is_a_full_disk():
     """The file system has few inodes: they run out before a fifth of its space is used."""
     with small_disk(inodes=1_024) as disk, Home.start(data=disk / "data") as home:
         home.put("before", b"was here first")
-        facts = home.ask("status")["disk"]
-        assert facts["inodes"] >= 1_024 and 0 < facts["free_inodes"] < facts["inodes"]
+        status = home.ask("status")["disk"]
+        assert status["inodes"] >= 1_024 and 0 < status["free_inodes"] < status["inodes"]
         restarts = home.restarts()
 
         stored, refusals = put_until_refused(home, "large", 70_000, 1_024)
         assert refusals, "the disk became full"
-        for answer in refusals:
-            assert (answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]) == (
+        for response in refusals:
+            assert (response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"]) == (
                 "InsufficientStorage",
                 507,
-            ), answer
-        facts = home.ask("status")
-        assert facts["ready"] and facts["disk"]["free_inodes"] == facts["disk"]["free_bytes"] == 0
-        numbers = {row["metric"]: row["value"] for row in home.ask("metrics") if row["of"] == "block-store"}
-        assert numbers["disk_free_inodes"] == 0 and numbers["disk_inodes"] == facts["disk"]["inodes"]
+            ), response
+        status = home.ask("status")
+        assert status["ready"] and status["disk"]["free_inodes"] == status["disk"]["free_bytes"] == 0
+        metrics = {row["metric"]: row["value"] for row in home.ask("metrics") if row["of"] == "block-store"}
+        assert metrics["disk_free_inodes"] == 0 and metrics["disk_inodes"] == status["disk"]["inodes"]
         for key, number in stored[::10]:
             assert home.get(key) == bytes_of(70_000, number), key
 
-        delete_in_time(home, [key for key, _ in stored], within=30)
+        delete_within(home, [key for key, _ in stored], within=30)
 
         def fits_again():
             try:
@@ -111,7 +111,7 @@ def test_small_objects_of_a_cluster_need_few_inodes():
         wait_until(lambda: before - free_inodes() < 100, 60, "three copies of each object take few files")
         for key, number in stored[::40]:
             assert cluster[1].get(key) == cluster[2].get(key) == bytes_of(9_000, number), key
-        delete_in_time(home, [key for key, _ in stored], within=60)
+        delete_within(home, [key for key, _ in stored], within=60)
         assert [home.restarts() for home in cluster] == restarts
 
 
@@ -124,32 +124,32 @@ def test_full_disk_refuses_writes_and_recovers(home_on_a_small_disk):
 
     large, refusals = put_until_refused(home, "large", 6 * MIB, DISK_MIB)
     assert refusals, "the disk became full"
-    middle, more = put_until_refused(home, "middle", 40_000, DISK_MIB * 25)
-    refusals += more
+    medium, new_refusals = put_until_refused(home, "middle", 40_000, DISK_MIB * 25)
+    refusals += new_refusals
     # Small objects are stored in metadata. They may use its reserve, but must leave enough for
     # deletions.
-    small, more = put_until_refused(home, "small", 8_000, 20_000)
-    refusals += more
-    for answer in refusals:
-        assert (answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]) == (
+    small, new_refusals = put_until_refused(home, "small", 8_000, 20_000)
+    refusals += new_refusals
+    for response in refusals:
+        assert (response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"]) == (
             "InsufficientStorage",
             507,
-        ), answer
+        ), response
 
-    if more:
+    if new_refusals:
         # A delete marker needs space, too; the deletion of a version frees space.
         with refused("InsufficientStorage", 507):
             home.s3.delete_object(Bucket="versions", Key="versioned")
         home.s3.delete_object(Bucket="versions", Key="versioned", VersionId="null")
 
     stored = [(key, number, 6 * MIB) for key, number in large]
-    stored += [(key, number, 40_000) for key, number in middle] + [(key, number, 8_000) for key, number in small[::50]]
+    stored += [(key, number, 40_000) for key, number in medium] + [(key, number, 8_000) for key, number in small[::50]]
     for key, number, size in stored:
         assert home.get(key) == bytes_of(size, number), key
     listed = [
         key for page in home.s3.get_paginator("list_objects_v2").paginate(Bucket="home") for key in keys_of(page)
     ]
-    assert len(listed) == len(large) + len(middle) + len(small) + 1, "nothing that was refused is visible"
+    assert len(listed) == len(large) + len(medium) + len(small) + 1, "nothing that was refused is visible"
     assert home.ask("status")["ready"] is True
 
     # A full node can be stopped and started, too.

@@ -25,11 +25,11 @@ def test_leader_with_a_hung_disk_hands_over_its_shards():
             others[0].s3.create_bucket(Bucket=bucket)
         assert led_shards(hung) > 0
         with disk.frozen():
-            begin = time.monotonic()
+            start = time.monotonic()
             for bucket in buckets:
                 others[0].s3.put_object(Bucket=bucket, Key="key", Body=b"during")
             wait_until(lambda: sum(map(led_shards, others)) == 8, TIMEOUT, "the others lead all shards")
-            print(f"the others lead after {time.monotonic() - begin:.1f} s")
+            print(f"the others lead after {time.monotonic() - start:.1f} s")
             for bucket in buckets:
                 others[1].s3.put_object(Bucket=bucket, Key="later", Body=b"")
         assert "the disk does not respond" in hung.log()

@@ -70,7 +70,7 @@ def shell(node, name, script, *options):
     return node.trousseau("exec", name, *options, "--", "busybox", "sh", "-c", script)
 
 
-def test_entry_point_is_root_of_its_own_users(node, box):
+def test_entry_point_runs_as_root_in_its_own_user_namespace(node, box):
     expected = {"initial": "from the image", "git/id": "1000\n", "pid": "1\n", "address": "10.88.0.2\n"}
     assert {path: get(box, path) for path in expected} == expected
     wait_until(lambda: re.search("(?s)reopened.*by syslog|by syslog.*reopened", node.log()), 10, node.log)
@@ -80,10 +80,10 @@ def test_entry_point_is_root_of_its_own_users(node, box):
     assert shell(node, "box", limit).stdout == f"{64 << 20}\n"
     node.kill("box")
     assert get(box, "roots") == "fresh\nfresh\n", "the root file system is discarded, and the volume is not"
-    assert not any(one["alarm"] for one in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.ask("caps"))
 
 
-def test_root_of_a_container_has_no_right_on_the_host(node, box):
+def test_container_root_has_no_privileges_on_the_host(node, box):
     wait_until(lambda: get(box, "pid"), 30, node.log)
     for script, error in [
         ("mount -t tmpfs none /tmp", "denied"),
@@ -101,8 +101,8 @@ def test_root_of_a_container_has_no_right_on_the_host(node, box):
         (f"wget -O- http://127.0.0.1:{node.port}", "refused"),
         ("dmesg", "not implemented"),
     ]:
-        done = shell(node, "box", script)
-        assert done.returncode and re.search(error, done.stderr), (script, done)
+        result = shell(node, "box", script)
+        assert result.returncode and re.search(error, result.stderr), (script, result)
     assert "box: warn: denied system call: syslog" in node.log()
     status = shell(node, "box", "cat /proc/self/status /proc/1/status").stdout
     assert set(re.findall(r"Cap(?:Prm|Bnd):\s+(\w+)", status)) == {"00000000000405fb"}
@@ -112,18 +112,20 @@ def test_root_of_a_container_has_no_right_on_the_host(node, box):
 def test_exec_passes_input_status_user_and_a_terminal(node, box):
     command = [node.program, "--data", node.data, "exec", "box", "--user", "git", "--", "busybox", "sh", "-c"]
     data = os.urandom(3 << 20)
-    done = subprocess.run([*command, "cat; id -u >&2; sleep 60 & exit 7"], input=data, capture_output=True, timeout=30)
-    assert (done.returncode, done.stdout == data, done.stderr) == (7, True, b"1000\n")
+    result = subprocess.run(
+        [*command, "cat; id -u >&2; sleep 60 & exit 7"], input=data, capture_output=True, timeout=30
+    )
+    assert (result.returncode, result.stdout == data, result.stderr) == (7, True, b"1000\n")
     missing = node.trousseau("exec", "box", "--", "none")
     assert missing.returncode == 127 and "cannot run none: No such file" in missing.stderr
-    ours, theirs = pty.openpty()
+    master, slave = pty.openpty()
     script = "test -t 0 && echo terminal; read word; echo got $word; exec sleep 60"
-    with subprocess.Popen([*command, script], stdin=theirs, stdout=theirs) as session:
+    with subprocess.Popen([*command, script], stdin=slave, stdout=slave) as session:
         for expected, typed in [(b"terminal", b"it\r"), (b"got it", b"\x03")]:
             seen = b""
             while expected not in seen:
-                seen += os.read(ours, 100)
-            os.write(ours, typed)
+                seen += os.read(master, 100)
+            os.write(master, typed)
         assert session.wait(30) == 130, "Ctrl-C interrupts the command"
     assert "exec box box busybox" in node.trousseau("logs", "--audit").stdout
 
@@ -151,7 +153,7 @@ def test_compose_file_is_one_application(node, tmp_path):
     assert re.fullmatch(r"\w{32}\n", password) and get(address, "greeting") == "hello"
 
     def app():
-        [found] = [one for one in node.ask("apps") if one["name"] == "shop"]
+        [found] = [item for item in node.ask("apps") if item["name"] == "shop"]
         return found
 
     assert app()["containers"] == {"db": "healthy", "migrate": "completed", "web": "running"}
@@ -213,7 +215,7 @@ def test_containers_share_a_directory_but_cannot_redirect_a_mount(node, tmp_path
     }
 
     def write():
-        compose.write_text(json.dumps({"services": {name: {"image": "a:1"} | one for name, one in services.items()}}))
+        compose.write_text(json.dumps({"services": {name: {"image": "a:1"} | item for name, item in services.items()}}))
 
     write()
     install(node, "pair", compose, file, "--port", 8080)
@@ -227,7 +229,7 @@ def test_containers_share_a_directory_but_cannot_redirect_a_mount(node, tmp_path
     node.ask("uninstall", "pair")
 
 
-def test_ordinary_user_is_told_what_is_missing(tmp_path):
+def test_unprivileged_node_explains_what_is_unsupported(tmp_path):
     with Home.start(user="nobody") as home:
         (compose := home.own / "compose.yaml").write_text("services: {a: {image: 'a:1'}}")
         assert "needs a node that runs as root" in install(home, "a", compose, fails=True)

@@ -36,8 +36,8 @@ def deploy(home, name, file, *options):
 
 def call(home, name, query="", body=None, bucket=None, **headers):
     host, method = f"{bucket or name}.localhost", "POST" if body else "GET"
-    status, _, answer = home.visit(host, f"/{name}?{query}", method, body, **headers)
-    return answer.decode() if status == 200 else status
+    status, _, response = home.visit(host, f"/{name}?{query}", method, body, **headers)
+    return response.decode() if status == 200 else status
 
 
 def logs(home, name):
@@ -47,17 +47,17 @@ def logs(home, name):
 def wait_for_line(home, name, text, within=30):
     def has_line():
         found = home.s3.list_objects_v2(Bucket=bucket, Prefix="logs/").get("Contents", [])
-        return any(text in home.get(one["Key"], bucket=bucket).decode() for one in found)
+        return any(text in home.get(item["Key"], bucket=bucket).decode() for item in found)
 
     bucket = f"functions-{name}"
     wait_until(has_line, within, lambda: logs(home, name))
 
 
 def processes(home):
-    return [one for one in home.ask("caps") if one["name"] == "function"]
+    return [item for item in home.ask("caps") if item["name"] == "function"]
 
 
-def test_example_answers_at_the_printed_address_of_a_plain_node(own_home):
+def test_example_responds_at_the_printed_address(own_home):
     [source] = re.findall(r"```c\n(.*?)```", (REPOSITORY / "docs/operations/functions.md").read_text(), re.DOTALL)
     (own_home.own / "hello.c").write_text(source)
     deployed = own_home.trousseau("function", "deploy", "hello", compiled(own_home.own / "hello.c", own_home.own))
@@ -68,7 +68,7 @@ def test_example_answers_at_the_printed_address_of_a_plain_node(own_home):
         own_home.run()
 
 
-def test_function_lives_beside_pages_and_ends_when_idle(home, probe, tmp_path):
+def test_function_coexists_with_pages_and_exits_when_idle(home, probe, tmp_path):
     home.put("about", b"a page", bucket="site")
     home.ask("bucket", "website", "site", "--public")
     assert call(home, "site") == 404
@@ -79,7 +79,7 @@ def test_function_lives_beside_pages_and_ends_when_idle(home, probe, tmp_path):
     assert "trigger: web" in seen and "for: 127.0.0.1" in seen and "event" not in seen and "1.2.3.4" not in seen
     assert len(call(home, "site", "large")) == 64 * MIB
     call(home, "site", "log", b"red \x1b[31m")
-    assert processes(home) and not [one["unexplained"] for one in home.ask("caps") if one["alarm"]]
+    assert processes(home) and not [item["unexplained"] for item in home.ask("caps") if item["alarm"]]
     wait_for_line(home, "site", "site: red \ufffd[31m")
     wait_until(lambda: len(processes(home)) == 1, 30, "only the empty sandbox for the next start is left")
     home.ask("bucket", "website", "site", "--none")
@@ -102,7 +102,7 @@ def test_new_version_loses_no_request(home, probe):
         assert set(pool.map(lambda _: call(home, "versions", "exit"), range(60))) == {""}
 
 
-def test_limits_end_one_function_and_the_next_request_is_served(own_home):
+def test_limits_kill_a_function_and_the_next_request_is_served(own_home):
     home = own_home
     url = deploy(home, "greedy", probe_in(home.own), "--seconds", 2, "--memory", 16)["url"]
     home.web_port = int(re.search(r":(\d+)", url)[1])
@@ -134,12 +134,12 @@ def test_function_reaches_only_what_it_was_deployed_with(home, probe):
     assert " 403 " in s3("DELETE", "/") and " 403 " in s3("DELETE", "/?policy")
 
 
-def test_owner_deploys_within_the_grant_with_only_a_key(home, probe, tmp_path):
-    def owner(*words):
+def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
+    def owner(*args):
         keys = {"AWS_ACCESS_KEY_ID": key["access_key"], "AWS_SECRET_ACCESS_KEY": key["secret_key"]}
-        command = [program(), "function", *words, "--bucket", "club", "--endpoint", home.url]
-        done = subprocess.run(command, env=os.environ | keys, cwd=tmp_path, capture_output=True, text=True)
-        return done.stdout + done.stderr
+        command = [program(), "function", *args, "--bucket", "club", "--endpoint", home.url]
+        result = subprocess.run(command, env=os.environ | keys, cwd=tmp_path, capture_output=True, text=True)
+        return result.stdout + result.stderr
 
     key = home.ask("key", "create", "club", "--create-buckets")
     s3 = home.client(key)
@@ -162,10 +162,10 @@ def test_owner_deploys_within_the_grant_with_only_a_key(home, probe, tmp_path):
     assert call(home, "f1", "loop", bucket="club") == 504
     home.ask("function", "deny", "club")
     wait_until(lambda: call(home, "api", bucket="club") == 404, 10, "no function starts")
-    assert not [one for one in home.ask("key", "list") if one["name"].startswith(("command-", "functions-club"))]
+    assert not [item for item in home.ask("key", "list") if item["name"].startswith(("command-", "functions-club"))]
 
 
-def test_thumbnails_are_made_of_uploads(home):
+def test_uploads_trigger_thumbnails(home):
     deploy(home, "album", program("thumbnails"), "--write", "--on-upload", "")
     Image.new("RGB", (4000, 3000), "red").save(photo := io.BytesIO(), "JPEG")
     home.put("no photo", b"text", bucket="album")
@@ -177,7 +177,7 @@ def test_thumbnails_are_made_of_uploads(home):
 
 
 def test_invalid_deployment_creates_nothing(home, probe):
-    for words, error in [
+    for args, error in [
         (["Wrong", probe], "a name must begin"),
         (["wrong", "/bin/sh"], "link it statically"),
         (["wrong", "/etc/passwd"], "not a Linux x86-64 executable"),
@@ -186,11 +186,11 @@ def test_invalid_deployment_creates_nothing(home, probe):
         (["wrong", probe, "--wirte"], "not an option"),
         (["wrong"], "usage"),
     ]:
-        assert error in home.trousseau("function", "deploy", *words).stderr, words
+        assert error in home.trousseau("function", "deploy", *args).stderr, args
     assert home.trousseau("bucket", "info", "wrong").returncode == 1
 
 
-def test_any_node_answers_and_one_calls_for_events_and_the_clock(probe):
+def test_any_node_serves_and_only_one_runs_events_and_timers(probe):
     class Sites(Cluster):
         def new_home(self):
             return Home(web_domains=[])
@@ -198,13 +198,13 @@ def test_any_node_answers_and_one_calls_for_events_and_the_clock(probe):
     with Sites.of(3) as cluster:
         home, options = cluster[0], ["--public", "--on-upload", "in/", "--every", "1m"]
         deploy(home, "jobs", probe, *options, "--env", "WORD=poison")
-        assert [call(one, "jobs") for one in cluster] == ["poison"] * 3
+        assert [call(item, "jobs") for item in cluster] == ["poison"] * 3
         for key in ("in/poison", "other", "in/good"):
             cluster[1].put(key, bucket="jobs")
         wait_for_line(home, "jobs", "jobs/in/good", 90)
         assert "will be retried" in logs(home, "jobs")
-        for one in cluster:
-            one.kill("functions")
+        for item in cluster:
+            item.kill("functions")
         deploy(home, "jobs", probe, *options)
         waiting = {"Bucket": "functions-jobs", "Prefix": "events/"}
         wait_until(lambda: not home.s3.list_objects_v2(**waiting)["KeyCount"], 150, "the failed event is retried")

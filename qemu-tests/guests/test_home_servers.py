@@ -27,11 +27,11 @@ def node():
 def serve(node, tmp_path):
     """Installs packages and runs a script that listens on port 8000. Returns the address."""
 
-    def serve(names, script, *words, files=None):
-        address, own = f"127.0.0.1:{free_port()}", tmp_path / "own.tar"
-        own.write_bytes(archive({"start": script.encode()} | (files or {})))
-        options = ["--port", 8000, "--listen", address, "--wait", 240, "--env", "PYTHONPATH=/app", *words]
-        install(node, "app", *needed(*names.split(), "dash"), own, *options, "--", "sh", "-e", "/start")
+    def serve(names, script, *args, files=None):
+        address, extra = f"127.0.0.1:{free_port()}", tmp_path / "own.tar"
+        extra.write_bytes(archive({"start": script.encode()} | (files or {})))
+        options = ["--port", 8000, "--listen", address, "--wait", 240, "--env", "PYTHONPATH=/app", *args]
+        install(node, "app", *needed(*names.split(), "dash"), extra, *options, "--", "sh", "-e", "/start")
         return address
 
     return serve
@@ -39,21 +39,21 @@ def serve(node, tmp_path):
 
 def restart(node):
     """Restarts the server, and waits until its new process is ready."""
-    former = node.pid("app")
+    old_pid = node.pid("app")
     node.ask("restart", "app")
-    wait_until(lambda: node.pid("app") != former and not node.ask("status").get("not_ready"), 120, node.log)
+    wait_until(lambda: node.pid("app") != old_pid and not node.ask("status").get("not_ready"), 120, node.log)
 
 
 def send(address, path, body, method="POST", **headers):
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
     request = urllib.request.Request(f"http://{address}/{path}", body, headers, method=method)
-    with urllib.request.urlopen(request, timeout=120) as answer:
-        return answer.read()
+    with urllib.request.urlopen(request, timeout=120) as response:
+        return response.read()
 
 
 @pytest.mark.long
-def test_synapse_keeps_a_message(serve):
-    own = b"""
+def test_synapse_stores_a_message(serve):
+    extra = b"""
 server_name: home.test
 report_stats: false
 signing_key: ed25519 test AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
@@ -65,19 +65,19 @@ enable_registration: true
 enable_registration_without_verification: true
 listeners: [{port: 8000, type: http, bind_addresses: [127.0.0.1], resources: [{names: [client]}]}]"""
     script = "cd /data; exec python3 -m synapse.app.homeserver -c /own.yaml"
-    address = serve("python3", script, wheels("synapse"), files={"own.yaml": own})
+    address = serve("python3", script, wheels("synapse"), files={"own.yaml": extra})
 
-    def ask(path, token="", **body):
+    def call_api(path, token="", **body):
         query = token and f"?access_token={token}"
         return json.loads(get(address, f"_matrix/client/v3/{path}{query}", json.dumps(body).encode() if body else None))
 
-    token = ask("register", username="member", password="secret", auth={"type": "m.login.dummy"})["access_token"]
-    room = ask("createRoom", token, name="kitchen")["room_id"]
-    event = ask(f"rooms/{room}/send/m.room.message", token, msgtype="m.text", body="dinner")["event_id"]
-    assert ask(f"rooms/{room}/event/{event}", token)["content"]["body"] == "dinner"
+    token = call_api("register", username="member", password="secret", auth={"type": "m.login.dummy"})["access_token"]
+    room = call_api("createRoom", token, name="kitchen")["room_id"]
+    event = call_api(f"rooms/{room}/send/m.room.message", token, msgtype="m.text", body="dinner")["event_id"]
+    assert call_api(f"rooms/{room}/event/{event}", token)["content"]["body"] == "dinner"
 
 
-def test_git_takes_a_push_and_gives_a_clone(serve, tmp_path):
+def test_git_accepts_a_push_and_serves_a_clone(serve, tmp_path):
     script = "git init --bare /data/r; exec git daemon --port=8000 --base-path=/data --export-all --enable=receive-pack"
     url = f"git://{serve('git', script)}/r"
     steps = f"""git init a; cd a; echo text >file; git add file; git -c user.name=a -c user.email=a@a commit -m first
@@ -96,7 +96,7 @@ def test_dokuwiki_saves_a_page(serve):
 
 
 @pytest.mark.long
-def test_prometheus_watches_itself(serve):
+def test_prometheus_scrapes_itself(serve):
     job = b"scrape_configs: [{job_name: own, scrape_interval: 1s, static_configs: [{targets: ['localhost:8000']}]}]"
     script = "exec prometheus --config.file /job --storage.tsdb.path /data --web.listen-address :8000"
     address = serve("prometheus", script, files={"job": job})
@@ -105,14 +105,14 @@ def test_prometheus_watches_itself(serve):
 
 
 @pytest.mark.long
-def test_rclone_keeps_files_by_webdav(serve):
+def test_rclone_stores_files_over_webdav(serve):
     address = serve("rclone", "exec rclone serve webdav /data --addr :8000")
     send(address, "letter", b"dear", "PUT")
     assert get(address, "letter") == "dear"
 
 
 @pytest.mark.long
-def test_supysonic_finds_the_music_of_a_folder(serve, tmp_path):
+def test_supysonic_finds_music_in_a_folder(serve, tmp_path):
     with wave.open(song := io.BytesIO(), "w") as sound:
         sound.setparams((1, 1, 8000, 0, "NONE", ""))
         sound.writeframes(b"a" * 8000)
@@ -127,7 +127,7 @@ exec gunicorn 'supysonic.web:create_application()'"""
 
 
 @pytest.mark.long
-def test_sspwd_keeps_a_password(serve, node):
+def test_sspwd_stores_a_password(serve, node):
     address = serve("python3", "exec python3 /app/bin/sspwd serve --port 8000 --no-browser", wheels("sspwd"))
 
     def post(path, **body):
@@ -151,7 +151,7 @@ def png(side):
     )
 
 
-def test_copyparty_keeps_a_photo_and_makes_its_thumbnail(serve, node):
+def test_copyparty_stores_a_photo_and_makes_its_thumbnail(serve, node):
     script = "exec python3 -m copyparty -i 127.0.0.1 -p 8000 --http-only --grid --th-size 64x48 -v /data/photos::rw"
     address = serve("python3", script, wheels("copyparty"))
     send(address, "summer/lake.png", png(640), "PUT")
@@ -163,7 +163,7 @@ def test_copyparty_keeps_a_photo_and_makes_its_thumbnail(serve, node):
 
 
 @pytest.mark.long
-def test_papis_keeps_a_document_and_finds_it_by_a_new_tag(serve, node):
+def test_papis_stores_a_document_and_finds_it_by_a_new_tag(serve, node):
     # Without --from, it would look the file up in online catalogues.
     script = """test -d /data/Documents || python3 -m papis add --batch --from yaml /lease.yaml /lease.txt
 exec python3 -m papis serve --port 8000"""
@@ -179,7 +179,7 @@ exec python3 -m papis serve --port 8000"""
 
 
 @pytest.mark.long
-def test_reader_fetches_a_feed_and_keeps_a_mark(serve, node, tmp_path):
+def test_reader_fetches_a_feed_and_remembers_a_flag(serve, node, tmp_path):
     days = ("Monday", "Friday")
     items = "".join(f"<item><guid>urn:{day}</guid><title>market-{day}</title></item>" for day in days)
     feed = f'<rss version="2.0"><channel><title>Village</title>{items}</channel></rss>'
@@ -189,8 +189,8 @@ def test_reader_fetches_a_feed_and_keeps_a_mark(serve, node, tmp_path):
 exec python3 -m reader --db /data/db web --port 8000"""
     address = serve("python3", script, wheels("reader"), "--use", "news", "--env", "READER_NO_VENDORED_FEEDPARSER=1")
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
-    with browser.open(f"http://{address}/", timeout=120) as answer:
-        token = re.search(r'name="csrf_token"[^>]* value="(.*?)"', answer.read().decode())[1]
+    with browser.open(f"http://{address}/", timeout=120) as response:
+        token = re.search(r'name="csrf_token"[^>]* value="(.*?)"', response.read().decode())[1]
     mark = {"csrf_token": token, "feed": url, "entry": "urn:Friday", "important": "important", "next": "/"}
     browser.open(f"http://{address}/entry-actions", urlencode(mark).encode(), timeout=120).close()
     node.ask("withdraw", "app", "--use", "news")

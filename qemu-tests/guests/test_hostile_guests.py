@@ -7,15 +7,15 @@ import pytest
 from guests import HTTPD, archive, image, install, python
 from home import Home, program
 
-OF_SCRIPT = """open openat-absolute openat-parent openat-proc-root openat-own-memory socketpair kill-everybody
+ALLOWED_IN_SCRIPT = """open openat-absolute openat-parent openat-proc-root openat-own-memory socketpair kill-everybody
     kill-init kill-group tgkill-others undumpable mmap-code mprotect-code"""
 """The attempts that may succeed. They affect only the guest's own files, processes and loopback
 network."""
-OF_CONTAINER = f"""{OF_SCRIPT} openat-environment-of-init openat2 creat hard-link rename symlink chmod set-user-id
-    chown truncate-path chroot inotify signal-owner larger-pipe socket-inet socket-inet6 socket-datagram socket-unix
-    socket-netlink connect-by-fast-open bind-abstract bind-to-device list-interfaces tkill queue-signal pidfd-open
-    move-to-cpu become-root become-root-entirely join-groups session outlive-supervisor reaper alarm memory-file
-    shared-memory semaphore message-queue lock-memory"""
+ALLOWED_IN_CONTAINER = f"""{ALLOWED_IN_SCRIPT} openat-environment-of-init openat2 creat hard-link rename symlink chmod
+    set-user-id chown truncate-path chroot inotify signal-owner larger-pipe socket-inet socket-inet6 socket-datagram
+    socket-unix socket-netlink connect-by-fast-open bind-abstract bind-to-device list-interfaces tkill queue-signal
+    pidfd-open move-to-cpu become-root become-root-entirely join-groups session outlive-supervisor reaper alarm
+    memory-file shared-memory semaphore message-queue lock-memory"""
 ALL_ATTEMPTS = "for name in $(/hostile list); do case $name in *fork|clone-process) ;; *) /hostile $name; esac; done"
 """Both guests may create processes. The fork attempts are omitted, because the child would keep
 running."""
@@ -44,11 +44,11 @@ def check(output, allowed):
     assert {name for name, result in results.items() if result == "SUCCEEDED"} - set(allowed.split()) == set()
 
 
-def test_root_of_a_container_affects_only_its_own_files_and_processes(node, files, tmp_path):
+def test_container_root_affects_only_its_own_files_and_processes(node, files, tmp_path):
     install(node, "box", image(tmp_path / "box.tar", HTTPD, files | {"etc/passwd": b"root:x:0:0::/:/none\n"}))
     output = node.trousseau("exec", "box", "--", "busybox", "sh", "-c", f"id -u; {ALL_ATTEMPTS}").stdout
     assert output.startswith("0\n")
-    check(output, OF_CONTAINER)
+    check(output, ALLOWED_IN_CONTAINER)
 
 
 def test_script_affects_only_its_own_files_and_processes(node, files, tmp_path):
@@ -56,4 +56,4 @@ def test_script_affects_only_its_own_files_and_processes(node, files, tmp_path):
     node.ask("install", python(), extra, "--runtime", "python", "--yes")
     (script := tmp_path / "attempts.py").write_text(SCRIPT)
     node.ask("function", "deploy", "attempts", script, "--seconds", 120)
-    check(node.visit("attempts.localhost", "/attempts")[2].decode(), OF_SCRIPT)
+    check(node.visit("attempts.localhost", "/attempts")[2].decode(), ALLOWED_IN_SCRIPT)

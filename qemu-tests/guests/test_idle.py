@@ -12,21 +12,21 @@ from home import Home, free_port, wait_until
 SLOW_TO_STOP = """echo -n x >>/srv/starts; trap 'touch /srv/stopping; sleep 1; exit' TERM
 httpd -p 8080 -h /srv; (sleep 0.5; nc -ll -p 7 -e cat) & while :; do sleep 0.1; done"""
 """The server's second port opens after the main one."""
-WAITS = {"srv/cgi-bin/wait": b"#!/bin/busybox sh\nsleep 4; printf 'Content-Type: text/plain\\n\\ndone'"}
+SLOW_CGI = {"srv/cgi-bin/wait": b"#!/bin/busybox sh\nsleep 4; printf 'Content-Type: text/plain\\n\\ndone'"}
 
 
 @pytest.fixture(scope="module")
 def node():
     with Home.start(web_domains=[]) as home:
         home.listener, home.echo = f"127.0.0.1:{free_port()}", free_port()
-        file = image(home.own / "nap.tar", SLOW_TO_STOP, WAITS)
+        file = image(home.own / "nap.tar", SLOW_TO_STOP, SLOW_CGI)
         options = ["--listen", home.listener, "--listen", f"127.0.0.1:{home.echo}:7", "--site", "nap"]
         install(home, "nap", file, *options, "--idle", "1s")
         yield home
 
 
 def state(node, name="nap"):
-    return next(one for one in node.ask("services") if one["name"] == name)
+    return next(item for item in node.ask("services") if item["name"] == name)
 
 
 def wait_until_idle(node):
@@ -38,7 +38,7 @@ def starts(node):
     return file.read_text()
 
 
-def test_idle_server_has_no_process_and_each_kind_of_client_starts_it(node, tmp_path):
+def test_idle_server_has_no_process_and_any_client_starts_it(node, tmp_path):
     install(node, "caller", image(tmp_path / "caller.tar", "httpd -f -p 81"), "--port", 81, "--use", "nap")
     for client in [
         lambda: get(node.listener, "starts"),
@@ -48,15 +48,15 @@ def test_idle_server_has_no_process_and_each_kind_of_client_starts_it(node, tmp_
     ]:
         wait_until_idle(node)
         before = starts(node)
-        assert "nap" not in {one["name"] for one in node.ask("caps")}
+        assert "nap" not in {item["name"] for item in node.ask("caps")}
         assert client() == before + "x"
     wait_until_idle(node)
     status = node.ask("status")
-    assert status["ready"] and state(node)["restarts"] == 0 and not any(one["alarm"] for one in node.ask("caps"))
+    assert status["ready"] and state(node)["restarts"] == 0 and not any(item["alarm"] for item in node.ask("caps"))
     node.ask("uninstall", "caller")
 
 
-def test_open_connections_keep_it_running(node):
+def test_open_connections_keep_the_server_running(node):
     wait_until_idle(node)
     with socket.create_connection(("127.0.0.1", node.echo), 60) as connection:
         for pause in (0, 3):
@@ -67,7 +67,7 @@ def test_open_connections_keep_it_running(node):
     assert node.trousseau("exec", "nap", "--", "busybox", "sleep", "3").returncode == 0
 
 
-def test_clients_that_arrive_while_it_stops_get_the_next_process(node):
+def test_clients_arriving_during_a_stop_get_the_next_process(node):
     get(node.listener, "starts")
     wait_until_idle(node)
     [marker] = node.data.glob("server:nap:*/volumes/srv/stopping")

@@ -93,7 +93,7 @@ def test_own_service_is_run_and_stopped(node, tmp_path):
         assert error in server_command(node.ssh, f"run {path}", upload(tmp_path, files | changed), fails=True)
 
 
-def test_administrator_gets_no_file_of_the_host(node, tmp_path):
+def test_administrator_cannot_access_host_files(node, tmp_path):
     (folder := tmp_path / "private").mkdir()
     file = image(tmp_path / "image.tar", HTTPD, name="a:1")
     compose = json.dumps({"services": {"a": {"image": "a:1", "volumes": ["./link:/x"]}}}).encode()
@@ -113,6 +113,6 @@ def test_administrator_gets_no_file_of_the_host(node, tmp_path):
     assert "only a command on the host" in server_command(node.ssh, "restore owners --at now --yes", fails=True)
 
 
-def test_node_without_ssh_runs_no_such_command():
+def test_node_without_ssh_refuses_server_commands():
     with Home.start() as home:
         assert "has no ssh" in home.trousseau("server", "apps").stderr

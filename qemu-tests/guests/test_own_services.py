@@ -13,7 +13,7 @@ import pytest
 from guests import DEBIANS_PYTHON, EXAMPLES, archive, at_free_port, counter_in, get, install, python
 from home import REPOSITORY, TARGET, Home, free_port, program, wait_until
 
-OF_FETCH = """[settings]
+FETCH_MANIFEST_TAIL = """[settings]
 object = "home/greeting"
 [[grant]]
 name = "bus"
@@ -26,20 +26,20 @@ why = "Reads an object."
 
 
 def visit(port):
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/path", timeout=30) as answer:
-        return answer.read().decode()
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/path", timeout=30) as response:
+        return response.read().decode()
 
 
-def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):
+def test_new_project_builds_runs_and_connects_to_s3(tmp_path):
     subprocess.run([program(), "new", "hello", "--library", REPOSITORY], cwd=tmp_path, check=True)
     project, target = tmp_path / "hello", TARGET / "qemu-tests/hello"
     manifest = project / "manifest.toml"
     shutil.copy(REPOSITORY / "Cargo.lock", project)  # the versions that are already downloaded
     (project / "target").symlink_to(target)
-    quickly = os.environ | {"CARGO_TARGET_DIR": str(target), "CARGO_PROFILE_RELEASE_OPT_LEVEL": "0"}
+    fast_build = os.environ | {"CARGO_TARGET_DIR": str(target), "CARGO_PROFILE_RELEASE_OPT_LEVEL": "0"}
 
     def build():
-        subprocess.run(["cargo", "build", "--quiet", "--release"], cwd=project, env=quickly, check=True)
+        subprocess.run(["cargo", "build", "--quiet", "--release"], cwd=project, env=fast_build, check=True)
 
     with Home.start() as home:
         build()
@@ -52,7 +52,7 @@ def test_new_project_builds_runs_and_reaches_s3_by_a_dial(tmp_path):
         home.put("greeting", b"from the store")
         home.ask("bucket", "website", "home", "--public")
         shutil.copy(EXAMPLES / "fetch.rs", project / "src/main.rs")
-        manifest.write_text(manifest.read_text().partition("[settings]")[0] + OF_FETCH)
+        manifest.write_text(manifest.read_text().partition("[settings]")[0] + FETCH_MANIFEST_TAIL)
         build()
         home.ask("run", manifest)
         wait_until(lambda: "from the store" in home.log(), 10, "the next version reads the object")
@@ -93,20 +93,20 @@ def test_manifest_errors_are_listed_and_change_nothing(home, tmp_path):
     text = manifest.read_text().replace("root =", 'rot = 1\nroot = "seed" #').replace(f"127.0.0.1:{port}", "here")
     manifest.write_text(text.replace("open_files = 16", "open_files = 1"))
     init = home.pid("init")
-    done = home.trousseau("run", manifest)
-    assert done.returncode == 1
-    for mistake in (":6: unknown field `rot`", ':18: "here" is not an address', "at least 16", "is reserved"):
-        assert mistake in done.stderr
+    result = home.trousseau("run", manifest)
+    assert result.returncode == 1
+    for error in (":6: unknown field `rot`", ':18: "here" is not an address', "at least 16", "is reserved"):
+        assert error in result.stderr
     assert home.trousseau("stop", "metadata").returncode == 1
     assert home.trousseau("run").returncode == 2
     assert home.pid("init") == init
 
 
-def test_service_that_cannot_start_says_why_and_the_store_serves(tmp_path):
+def test_failing_service_gives_a_reason_and_the_store_serves(tmp_path):
     manifest, port = counter_in(tmp_path)
     with Home.start() as home, socket.create_server(("127.0.0.1", port)):
-        done = home.trousseau("run", manifest)
-        assert done.returncode == 1 and f"{port} is in use by another program" in done.stderr, done.stderr
+        result = home.trousseau("run", manifest)
+        assert result.returncode == 1 and f"{port} is in use by another program" in result.stderr, result.stderr
         assert home.stop() == 0
         home.run().wait_until_serving()
         assert home.ask("status")["not_ready"] == ["counter"]
@@ -157,7 +157,7 @@ def test_profile_is_narrowed_and_disk_space_is_limited(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["backup", "resolver", "netfilter", "functions"])
-def test_service_may_have_the_name_of_a_later_built_in_one(tmp_path, name):
+def test_service_may_share_its_name_with_a_newer_built_in(tmp_path, name):
     manifest, port = counter_in(tmp_path)
     manifest.write_text(manifest.read_text().replace('name = "counter"', f'name = "{name}"'))
     with Home.start(web_domains=[], options=["--service", str(manifest)]) as home:

@@ -40,11 +40,11 @@ def site(node, name):
     return f"https://{name}.web.localhost:{node.https_port}"
 
 
-def run(*words, fails=False, **options):
+def run(*args, fails=False, **options):
     """Runs a client. Returns its output, or its error messages if it must fail."""
-    done = subprocess.run([*map(str, words)], capture_output=True, text=True, timeout=180, **options)
-    assert bool(done.returncode) == fails, done.stdout[-2000:] + done.stderr
-    return done.stderr if fails else done.stdout
+    result = subprocess.run([*map(str, args)], capture_output=True, text=True, timeout=180, **options)
+    assert bool(result.returncode) == fails, result.stdout[-2000:] + result.stderr
+    return result.stderr if fails else result.stdout
 
 
 def curl(node, url, *options):
@@ -54,11 +54,11 @@ def curl(node, url, *options):
     return run("curl", *common, *options, url)
 
 
-def inside(node, *words):
+def exec_output(node, *args):
     """The output of `trousseau exec`."""
-    done = node.trousseau("exec", *words)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    result = node.trousseau("exec", *args)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
 
 
 def eventually(fetch):
@@ -97,7 +97,7 @@ def test_wordpress_with_mariadb_from_a_compose_file(node, tmp_path):
     (tmp_path / "soup.txt").write_text("leeks")
     upload = ["-H", f"X-WP-Nonce: {nonce}", "-F", f"file=@{tmp_path}/soup.txt"]
     uploaded = json.loads(curl(node, f"{url}/?rest_route=/wp/v2/media", *upload))["source_url"]
-    assert inside(node, "blog", "--service", "db", "--", "stat", "-c", "%U", "/var/lib/mysql/blog") == "mysql\n"
+    assert exec_output(node, "blog", "--service", "db", "--", "stat", "-c", "%U", "/var/lib/mysql/blog") == "mysql\n"
 
     # This needs both volumes and the generated password.
     restart(node)
@@ -111,18 +111,18 @@ def test_gitea_refuses_a_force_push_to_a_protected_branch(node, tmp_path):
     options = ["--port", 3000, "--site", "git", "--listen", f"127.0.0.1:{port}:22"]
     install(node, "git", images.gitea(), *options, "--env", f"ROOT_URL={url}/", "--env", "USER_UID=1234", *WAIT)
     account = ["--username", "cook", "--password", PASSWORD, "--email", "cook@home.test"]
-    inside(node, "git", "--user", "git", "--", "gitea", "admin", "user", "create", *account)
-    assert inside(node, "git", "--", "stat", "-c", "%u", "/data/git") == "1234\n"
+    exec_output(node, "git", "--user", "git", "--", "gitea", "admin", "user", "create", *account)
+    assert exec_output(node, "git", "--", "stat", "-c", "%u", "/data/git") == "1234\n"
 
     def post(path, **body):
         curl(node, f"{url}/api/v1/{path}", "-u", f"cook:{PASSWORD}", "--json", json.dumps(body))
 
-    def git(*words, fails=False):
+    def git(*args, fails=False):
         ssh = f"ssh -F /dev/null -i {key} -o IdentitiesOnly=yes -o BatchMode=yes"
         ssh += f" -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile={tmp_path}/known"
         environment = {"PATH": os.environ["PATH"], "GIT_SSH_COMMAND": ssh, "GIT_SSL_CAINFO": node.authority}
         author = ["-c", "user.name=cook", "-c", "user.email=cook@home.test"]
-        return run("git", *author, *words, fails=fails, cwd=tmp_path, env=environment)
+        return run("git", *author, *args, fails=fails, cwd=tmp_path, env=environment)
 
     def commit(text, *options):
         (tmp_path / "soup").write_text(text)
@@ -153,7 +153,7 @@ def test_gitea_refuses_a_force_push_to_a_protected_branch(node, tmp_path):
 def test_node_chat_uses_websockets_in_chromium(node, tmp_path):
     url, store = site(node, "chat"), tmp_path / ".pki/nssdb"
     install(node, "chat", images.chat(), "--site", "chat", "--env", "GREETING=welcome", *WAIT)
-    assert "127.0.0.1" in [one["address"] for one in json.loads(curl(node, f"{url}/interfaces"))["lo"]]
+    assert "127.0.0.1" in [item["address"] for item in json.loads(curl(node, f"{url}/interfaces"))["lo"]]
     store.mkdir(parents=True)
     run("certutil", "-d", f"sql:{store}", "-A", "-t", "C,,", "-n", "node", "-i", node.authority)
     with sync_playwright() as playwright:
@@ -186,22 +186,22 @@ def reflexive_address(client):
 @pytest.mark.long
 def test_coturn_sees_the_real_address_and_relays_over_udp():
     image, turn_client, server = images.coturn(), images.program("coturn", "turnutils_uclient"), "192.0.2.1"
-    with Network() as here, Network() as there:
-        here.ip(f"link add cable type veth peer name cable netns {there.pid}")
-        for network, address in [(here, server), (there, "192.0.2.7")]:
+    with Network() as server_network, Network() as client_network:
+        server_network.ip(f"link add cable type veth peer name cable netns {client_network.pid}")
+        for network, address in [(server_network, server), (client_network, "192.0.2.7")]:
             network.ip(f"address add {address}/24 dev cable", "link set cable up")
-        with here.entered(), Home.start() as node:
+        with server_network.entered(), Home.start() as node:
             ports = ["--listen", "0.0.0.0:3478:3478", "--listen", "0.0.0.0:3478:3478/udp"]
             install(node, "turn", image, *ports, "--env", f"TURN_USER=caller:{PASSWORD}", *WAIT)
             for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
-                with there.entered(), socket.socket(type=kind) as client:
+                with client_network.entered(), socket.socket(type=kind) as client:
                     client.connect((server, 3478))
-                    host, port = wait_until(lambda: reflexive_address(client), 30, "coturn answers")
+                    host, port = wait_until(lambda: reflexive_address(client), 30, "coturn responds")
                     assert host == "192.0.2.7"
                     # Peers send their datagrams to the reported port, so it must be the real one.
                     assert kind == socket.SOCK_STREAM or port == client.getsockname()[1]
             # With -y, two clients send to each other through the relay.
-            report = there.run(*turn_client, "-y", "-c", "-n", 10, "-u", "caller", "-w", PASSWORD, server)
+            report = client_network.run(*turn_client, "-y", "-c", "-n", 10, "-u", "caller", "-w", PASSWORD, server)
             assert "tot_send_msgs=20, tot_recv_msgs=20" in report
 
 
@@ -211,7 +211,7 @@ def test_prosody_passes_a_message_between_its_two_ports(node):
     options = ["--listen", f"{starttls}:5222", "--listen", f"{direct}:5223"]
     options += ["--env", "DOMAIN=home.test", "--env", "LOCAL=cook", "--env", f"PASSWORD={PASSWORD}"]
     install(node, "xmpp", images.prosody(), *options, *WAIT)
-    inside(node, "xmpp", "--", "prosodyctl", "register", "guest", "home.test", PASSWORD)
+    exec_output(node, "xmpp", "--", "prosodyctl", "register", "guest", "home.test", PASSWORD)
     client = [*images.program("go-sendxmpp", "go-sendxmpp"), "--no-tls-verify", "-p", PASSWORD]
     run(*client, "-u", "cook@home.test", "-j", starttls, "guest@home.test", input="dinner is ready")
     listen = [*client, "-u", "guest@home.test", "-j", direct, "--tls", "--listen"]
@@ -234,7 +234,7 @@ def test_postfix_delivers_a_mail_and_is_no_open_relay(node):
         status, text = client.rcpt("other@away.test")
         assert status == 554 and b"Relay access denied" in text
     wait_until(lambda: "status=sent" in node.trousseau("logs", "mail").stdout, 60, "/dev/log reports the delivery")
-    assert "I bring leeks." in inside(node, "mail", "--user", "vmail", "--", "cat", "/var/mail/inbox")
+    assert "I bring leeks." in exec_output(node, "mail", "--user", "vmail", "--", "cat", "/var/mail/inbox")
 
 
 @pytest.mark.long
@@ -245,7 +245,7 @@ def test_jvm_derives_its_heap_from_the_memory_limit(node):
     # The image requests half of the memory. Some garbage collectors do not count one survivor
     # space.
     assert 180 <= seen["heap_mib"] <= 200
-    assert "lo" in seen["interfaces"] and seen["host"] == inside(node, "jvm", "--", "hostname").strip()
+    assert "lo" in seen["interfaces"] and seen["host"] == exec_output(node, "jvm", "--", "hostname").strip()
 
 
 @pytest.mark.long

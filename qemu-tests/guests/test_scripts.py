@@ -76,7 +76,7 @@ def wait_for_line(node, name, text):
 
 
 @pytest.mark.parametrize("fence, file", [("python", "hello.py"), ("js", "hallo.js")])
-def test_example_of_the_docs_counts_its_visitors(node, fence, file):
+def test_documented_example_counts_its_visitors(node, fence, file):
     page = (REPOSITORY / "docs/operations/functions.md").read_text()
     [source] = re.findall(rf"```{fence}\n(.*?)```", page, re.DOTALL)
     name = deploy(node, file, "\ufeff" + source.replace("\n", "\r\n"), "--write")
@@ -92,18 +92,18 @@ def test_example_of_the_docs_counts_its_visitors(node, fence, file):
     ],
     ids=["python", "module", "commonjs"],
 )
-def test_script_gets_bodies_its_bucket_and_survives_an_error(node, file, source, variable, error):
+def test_script_gets_bodies_and_its_bucket_and_survives_an_error(node, file, source, variable, error):
     name, data = deploy(node, file, source, "--write", "--env", "WORD=héllo", "--memory", 128), bytes_of(MIB)
     assert call(node, name, "run", error)[0] == 500
     for query, body in [("", data), ("", iter([data[:9], data[9:]])), ("bucket", data)]:
-        status, _, answer = call(node, name, query, body)
-        assert (status, answer == data) == (201, True)
+        status, _, response = call(node, name, query, body)
+        assert (status, response == data) == (201, True)
     assert node.get("copy", bucket=name) == data and run(node, name, variable) == "héllo"
-    assert not any(one["alarm"] for one in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.ask("caps"))
     wait_for_line(node, name, "/tmp/function.")
 
 
-def test_script_reaches_nothing_else_and_has_its_limits(node):
+def test_script_is_isolated_and_limited(node):
     name = deploy(node, "walls.py", PYTHON)
     for expression, expected in [
         ("socket.socket()", "not implemented"),
@@ -133,7 +133,7 @@ def test_runtime_is_updated_and_removed(node, tmp_path):
     (library := tmp_path / "library.tar").write_bytes(archive({"library/version": b"2"}))
     node.ask("install", python(), library, "--runtime", "python", "--yes")
     wait_until(lambda: call(node, name, "run", "open('/library/version').read()")[2] == b'"2"', 30, node.log)
-    assert {one["name"]: one["state"] for one in node.ask("apps")} == {"python": "runtime", "javascript": "runtime"}
+    assert {item["name"]: item["state"] for item in node.ask("apps")} == {"python": "runtime", "javascript": "runtime"}
     assert "no program python3" in install(node, "python", image(tmp_path / "other.tar", ""), fails=True)
     assert "a runtime takes only" in install(node, "python", python(), "--internet", fails=True)
     assert "must be python" in install(node, "snake", python(), "--runtime", "python", fails=True)

@@ -16,24 +16,24 @@ def nodes(tmp_path_factory):
         yield cluster
 
 
-def status_with(node, text):
+def wait_for_finding(node, text):
     """The state of the cluster and the finding with this text, as soon as there is one."""
 
     def found():
         cluster = node.ask("status")["cluster"]
-        return next(((cluster, one) for one in cluster.get("findings", []) if text in one["what"]), None)
+        return next(((cluster, item) for item in cluster.get("findings", []) if text in item["what"]), None)
 
     return wait_until(found, 60, lambda: node.trousseau("status").stdout)
 
 
-def test_status_of_every_node_counts_the_server(nodes):
+def test_status_on_every_node_reports_the_local_server(nodes):
     for node in nodes:
-        cluster, finding = status_with(node, "server db is on n0 only. It has no backup.")
+        cluster, finding = wait_for_finding(node, "server db is on n0 only. It has no backup.")
         assert not cluster["safe"] and "z0" in cluster["losses"]["data"]
         assert cluster["summary"].startswith("The server db has its data on one node only.")
         assert "on n0: `trousseau backup --server db`" in finding["do"]
     nodes[0].ask("backup", "--server", "db")
-    cluster, finding = status_with(nodes[1], "server db is on n0 only. Its last backup was made")
+    cluster, finding = wait_for_finding(nodes[1], "server db is on n0 only. Its last backup was made")
     assert finding["level"] == "note" and "one node only" in cluster["summary"]
 
 

@@ -57,7 +57,7 @@ def look_up(node, name, kind, host):
     return node.trousseau("exec", name, "--", "busybox", "nslookup", f"-type={kind}", f"{host}.{DOMAIN}").stdout
 
 
-def test_records_are_found_only_for_hosts_that_it_may_reach(node):
+def test_records_resolve_only_for_allowed_hosts(node):
     for name in ("mail", "sender"):
         assert f"mail exchanger = 10 mx.{DOMAIN}" in look_up(node, name, "mx", "far")
         assert f"service = 0 5 587 mx.{DOMAIN}" in look_up(node, name, "srv", "_submission._tcp.far")
@@ -83,7 +83,7 @@ def test_large_record_is_truncated_over_udp_and_complete_over_tcp(node):
         assert all(letter.encode() * 250 in whole for letter in "abcd")
 
 
-def test_any_host_means_one_port_outside_of_the_home(node):
+def test_wildcard_host_allows_one_port_outside_the_lan(node):
     for name, host, port, is_allowed in [
         ("mail", f"mx.{DOMAIN}", 25, True),
         ("mail", f"v6.{DOMAIN}", 25, True),

@@ -14,7 +14,7 @@ from guests import HTTPD, archive, compiled, get, image, install, needed
 from home import REPOSITORY, Home, wait_until
 from internet import Network
 
-FAR, FAR_V6 = "198.51.100.7", "2001:db8::7"
+REMOTE, REMOTE_V6 = "198.51.100.7", "2001:db8::7"
 
 
 @pytest.fixture(scope="module")
@@ -23,7 +23,7 @@ def node(tmp_path_factory):
     (config := directory / "etc/node.toml").parent.mkdir()
     config.touch()
     with Network() as network, network.entered():
-        network.ip(f"address add {FAR} dev lo", f"address add {FAR_V6} dev lo nodad")
+        network.ip(f"address add {REMOTE} dev lo", f"address add {REMOTE_V6} dev lo nodad")
         with Home.start(web_domains=[], options=["--config", config]) as home:
             home.config = config
             home.peer = {"peer": compiled(REPOSITORY / "qemu-tests/servers/peer.c", directory).read_bytes()}
@@ -39,7 +39,7 @@ def exchange(source, port, request=b"GET / HTTP/1.0\r\n\r\n"):
         return client.recv(4096).decode()
 
 
-def seen(source, port):
+def source_seen_by_server(source, port):
     return exchange(source, port).rpartition("\n")[2]
 
 
@@ -48,23 +48,28 @@ def findings(node):
 
 
 def test_image_sees_real_addresses_and_never_loopback(node, tmp_path):
-    for source, expected in [(FAR, FAR), (FAR_V6, FAR_V6), ("127.0.0.1", "240.0.0.1"), ("::1", "240.0.0.1")]:
-        assert seen(source, 8001) == expected
+    for source, expected in [
+        (REMOTE, REMOTE),
+        (REMOTE_V6, REMOTE_V6),
+        ("127.0.0.1", "240.0.0.1"),
+        ("::1", "240.0.0.1"),
+    ]:
+        assert source_seen_by_server(source, 8001) == expected
     assert node.visit("peer.web.localhost")[2] == b"240.0.0.2"
     file = image(tmp_path / "app.tar", "wget -O /srv/seen http://peer:8080/; exec httpd -f -p 80 -h /srv")
     install(node, "app", file, "--port", 80, "--use", "peer", "--listen", "127.0.0.1:8002")
     assert get("127.0.0.1:8002", "seen") == "240.0.0.3"
-    assert not any(one["alarm"] for one in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.ask("caps"))
 
 
 def test_protected_mode_of_redis_admits_only_this_host(node):
     command = ["redis-server", "--protected-mode", "yes", "--bind", "127.0.0.1", "--dir", "/data"]
     install(node, "redis", *needed("redis-server"), "--port", 6379, "--listen", "[::]:6379", "--", *command)
-    for source, answer in [(FAR, "-DENIED"), (FAR_V6, "-DENIED"), ("127.0.0.1", "+PONG"), ("::1", "+PONG")]:
-        assert exchange(source, 6379, b"PING\r\n").startswith(answer), source
+    for source, response in [(REMOTE, "-DENIED"), (REMOTE_V6, "-DENIED"), ("127.0.0.1", "+PONG"), ("::1", "+PONG")]:
+        assert exchange(source, 6379, b"PING\r\n").startswith(response), source
 
 
-def test_server_of_0_2_keeps_loopback_and_loses_secrets(node, tmp_path):
+def test_server_from_release_0_2_keeps_loopback_but_not_secrets(node, tmp_path):
     file = image(tmp_path / "old.tar", "echo folder has $(ls /folder) only; exec /peer ipv4", node.peer)
     install(node, "old", file, "--listen", "[::]:8003", "--single-user")
     path = node.data / "servers.d/old.json"
@@ -73,36 +78,40 @@ def test_server_of_0_2_keeps_loopback_and_loses_secrets(node, tmp_path):
     path.write_text(json.dumps({name: record[name] for name in record.keys() - later}))
     node.stop()
     node.run()
-    assert seen(FAR, 8003) == "127.0.0.1"
+    assert source_seen_by_server(REMOTE, 8003) == "127.0.0.1"
     assert "folder has only" in node.trousseau("logs", "old").stdout
     for right in ("--loopback-clients", "--folder"):
         assert f"`trousseau withdraw old {right}`" in findings(node)
         node.ask("withdraw", "old", right)
         assert f"withdraw old {right}" not in findings(node)
-    assert (seen(FAR, 8003), seen("127.0.0.1", 8003)) == (FAR, "240.0.0.1")
-    assert seen(FAR_V6, 8003).startswith("241.")
+    assert (source_seen_by_server(REMOTE, 8003), source_seen_by_server("127.0.0.1", 8003)) == (REMOTE, "240.0.0.1")
+    assert source_seen_by_server(REMOTE_V6, 8003).startswith("241.")
 
 
-def test_program_cannot_limit_its_init_or_open_odd_sockets(node):
-    seen(FAR, 8001)
+def test_program_cannot_limit_its_init_or_open_unusual_sockets(node):
+    source_seen_by_server(REMOTE, 8001)
     log = node.trousseau("logs", "peer").stdout
     for call in ("limit of init", "limit of its thread", "SCTP", "DCCP", "packets"):
         assert f"{call}: ENOSYS" in log
     assert "own limit: works" in log and "UDP: works" in log
 
 
-def test_unreadable_orders_end_all_connections(node):
-    orders = node.data / "servers.d/peer.1/.orders/rights.json"
-    rights = orders.read_text()
-    seen(FAR, 8001)
-    with socket.create_connection((FAR, 8001), 10) as idle:
-        wait_until(lambda: Path(f"/proc/{node.pid('peer')}/net/tcp").read_text().count(" 01 "), 30, "the connection is forwarded")
-        orders.write_text("damaged")
+def test_unreadable_rights_file_closes_all_connections(node):
+    rights_file = node.data / "servers.d/peer.1/.orders/rights.json"
+    rights = rights_file.read_text()
+    source_seen_by_server(REMOTE, 8001)
+    with socket.create_connection((REMOTE, 8001), 10) as idle:
+        wait_until(
+            lambda: Path(f"/proc/{node.pid('peer')}/net/tcp").read_text().count(" 01 "),
+            30,
+            "the connection is forwarded",
+        )
+        rights_file.write_text("damaged")
         try:
             assert idle.recv(1) == b""
         finally:
-            orders.write_text(rights)
-    assert seen(FAR, 8001) == FAR
+            rights_file.write_text(rights)
+    assert source_seen_by_server(REMOTE, 8001) == REMOTE
 
 
 def test_memory_limit_includes_swap(node):
@@ -134,7 +143,7 @@ def test_link_that_appears_in_a_folder_is_not_followed(node, tmp_path):
     node.ask("uninstall", "music")
 
 
-def saved(layer, *, unpacked=None, **config):
+def docker_archive(layer, *, unpacked=None, **config):
     """An image as `docker save` wrote it before version 25. `unpacked` replaces its layer."""
     rootfs = {"diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]}
     config = json.dumps({"config": {"Cmd": ["/peer"], "ExposedPorts": {"8080/tcp": {}}} | config, "rootfs": rootfs})
@@ -153,17 +162,17 @@ def test_changed_and_hostile_images_are_refused(node, tmp_path):
     for content, error in [
         (oci.replace(b"WORD=image", b"WORD=other"), "does not match the digest"),
         (oci.replace(b"BusyBox is", b"BusyBox IS"), "does not match the digest"),
-        (saved(layer, unpacked=layer.replace(b"original", b"replaced")), "does not match the digest"),
-        (saved(layer).replace(b'["/peer"]', b'["/evil"]'), "does not match the digest"),
-        (saved(layer, Volumes={"/.orders": {}}), "is reserved"),
-        (saved(layer, Volumes={"/root/.orders/rights.new": {}}), "is reserved"),
+        (docker_archive(layer, unpacked=layer.replace(b"original", b"replaced")), "does not match the digest"),
+        (docker_archive(layer).replace(b'["/peer"]', b'["/evil"]'), "does not match the digest"),
+        (docker_archive(layer, Volumes={"/.orders": {}}), "is reserved"),
+        (docker_archive(layer, Volumes={"/root/.orders/rights.new": {}}), "is reserved"),
         (pax.getvalue(), "headers of an entry"),
-        (saved(pax.getvalue()), "headers of an entry"),
+        (docker_archive(pax.getvalue()), "headers of an entry"),
     ]:
         (tmp_path / "file").write_bytes(content)
         # The volumes of a container are not in its tree, so only single-user mode has reserved
         # paths.
         for options in [["--single-user"]] if "reserved" in error else [["--single-user"], []]:
             assert error in install(node, "bad", tmp_path / "file", *options, fails=True)
-    (tmp_path / "file").write_bytes(saved(layer))
+    (tmp_path / "file").write_bytes(docker_archive(layer))
     install(node, "bad", tmp_path / "file")

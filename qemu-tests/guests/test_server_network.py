@@ -15,7 +15,7 @@ from home import Home, free_port, wait_until
 from internet import Network
 from variants import long
 
-FAR = "198.51.100.7"
+REMOTE = "198.51.100.7"
 ECHO = b"""import asyncio, socket, threading
 
 def datagrams():
@@ -41,11 +41,11 @@ loop.run_forever()
 @pytest.fixture(scope="module")
 def node():
     with Network() as network, network.entered():
-        network.ip(f"address add {FAR} dev lo")
+        network.ip(f"address add {REMOTE} dev lo")
         with Home.start() as home:
             (source := home.own / "echo.tar").write_bytes(archive({"echo.py": ECHO}))
-            listeners = ["0.0.0.0:7", "127.0.0.1:2222:22", f"{FAR}:53:53000/udp"]
-            options = ["--port", 7000, *(word for one in listeners for word in ("--listen", one))]
+            listeners = ["0.0.0.0:7", "127.0.0.1:2222:22", f"{REMOTE}:53:53000/udp"]
+            options = ["--port", 7000, *(word for item in listeners for word in ("--listen", item))]
             install(home, "echo", python(), source, *options, "--", "python3", "/echo.py")
             yield home
 
@@ -55,17 +55,17 @@ def exchange(connection):
     return connection.recv(100)
 
 
-def test_each_listener_leads_to_its_port(node):
+def test_each_listener_forwards_to_its_port(node):
     for port, expected in [(7, b"port 7000"), (2222, b"port 22")]:
         with socket.create_connection(("127.0.0.1", port), 30) as connection:
             assert exchange(connection) == expected
     for size in (1, 60_000):
         with socket.socket(type=socket.SOCK_DGRAM) as client:
             client.settimeout(30)
-            client.connect((FAR, 53))
+            client.connect((REMOTE, 53))
             client.send(b"x" * size)
             assert client.recv(65536) == b"x" * size + repr(client.getsockname()).encode()
-    assert not any(one["alarm"] for one in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.ask("caps"))
 
 
 @pytest.mark.parametrize("count", [600, long(9_500)])
@@ -81,27 +81,27 @@ def test_many_clients_are_connected_at_once(node, count):
 
 def test_server_connects_only_to_its_named_destinations(node, tmp_path):
     def send(port):
-        return node.trousseau("exec", "sender", "--", "busybox", "sh", "-c", f"echo | nc -w 5 {FAR} {port}").stdout
+        return node.trousseau("exec", "sender", "--", "busybox", "sh", "-c", f"echo | nc -w 5 {REMOTE} {port}").stdout
 
     def greet(listener):
         with listener.accept()[0] as connection:
             connection.recv(1)
             connection.sendall(b"220 ready")
 
-    with socket.create_server((FAR, 587)) as named, socket.create_server((FAR, 588)) as other:
+    with socket.create_server((REMOTE, 587)) as named, socket.create_server((REMOTE, 588)) as other:
         for listener in (named, named, other):
             threading.Thread(target=greet, args=[listener], daemon=True).start()
-        rights = install(node, "sender", image(tmp_path / "image.tar", HTTPD), "--connect", f"{FAR}:587")
-        assert f"connect to these hosts: {FAR}:587" in rights
+        rights = install(node, "sender", image(tmp_path / "image.tar", HTTPD), "--connect", f"{REMOTE}:587")
+        assert f"connect to these hosts: {REMOTE}:587" in rights
         assert (send(587), send(588)) == ("220 ready", "")
-        assert f"{FAR}:587" in node.ask("caps", "--can", "sender", "outside:host")["path"][0]
-        node.ask("withdraw", "sender", "--connect", f"{FAR}:587")
+        assert f"{REMOTE}:587" in node.ask("caps", "--can", "sender", "outside:host")["path"][0]
+        node.ask("withdraw", "sender", "--connect", f"{REMOTE}:587")
         assert send(587) == ""
         for listener in (named, other):
             socket.create_connection(listener.getsockname()).sendall(b"\n")
 
 
-def test_changes_touch_only_the_guest_concerned(node, tmp_path):
+def test_changes_affect_only_the_guest_concerned(node, tmp_path):
     def processes():
         return {name: service["pid"] for name, service in node.services().items()}
 
@@ -124,11 +124,11 @@ def test_changes_touch_only_the_guest_concerned(node, tmp_path):
             ["stop", "counter"],
             ["uninstall", "box"],
         ]:
-            assert (done := node.trousseau(*command)).returncode == 0, done.stderr
+            assert (result := node.trousseau(*command)).returncode == 0, result.stderr
             s3.request("GET", "/")
             assert b"AccessDenied" in s3.getresponse().read() and exchange(client) == b"port 7000", command
             if command[0] == "install":
-                assert "Its site is http://box.web.localhost:3902" in done.stdout
+                assert "Its site is http://box.web.localhost:3902" in result.stdout
                 page = subprocess.check_output(["curl", "-s", "--noproxy", "*", "box.web.localhost:3902/page"])
                 assert page == b"1" and get(address, "page") == "1"
             if command[0] == "run":
@@ -138,7 +138,7 @@ def test_changes_touch_only_the_guest_concerned(node, tmp_path):
             assert before.items() <= processes().items(), command
     for freed in (port, int(address.rpartition(":")[2])):
         socket.create_server(("127.0.0.1", freed)).close()
-    assert not any(one["alarm"] for one in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.ask("caps"))
 
 
 def test_server_outlives_the_orchestrator_and_a_damaged_record(node):

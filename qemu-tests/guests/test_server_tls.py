@@ -11,14 +11,14 @@ from guests import image, install
 from home import Home, free_port
 from samples import MIB, bytes_of
 
-GREETS_AND_ECHOES = "printf '#!/bin/busybox sh\\necho ready; cat' >/serve; chmod +x /serve; nc -ll -p 143 -e /serve"
+ECHO_SERVER = "printf '#!/bin/busybox sh\\necho ready; cat' >/serve; chmod +x /serve; nc -ll -p 143 -e /serve"
 
 
 @pytest.fixture(scope="module")
 def node():
     with Home.start(options=["--https", f"127.0.0.1:{free_port()}"]) as home:
         https, home.imaps = home.pid("https"), free_port()
-        file = image(home.own / "mail.tar", GREETS_AND_ECHOES)
+        file = image(home.own / "mail.tar", ECHO_SERVER)
         rights = install(home, "mail", file, "--listen", f"127.0.0.1:{home.imaps}:143/tls")
         assert "accept TLS connections for the host names of the site mail" in rights and home.pid("https") == https
         home.root = home.certificate_authority()
@@ -33,12 +33,12 @@ def test_program_speaks_first_and_gets_all_bytes(node, version):
     with connect(node.imaps, "mail.web.localhost", context) as connection, connection.makefile("rb") as reader:
         assert reader.readline() == b"ready\n"
         for start in range(0, MIB, 50_000):
-            connection.sendall(piece := data[start : start + 50_000])
-            assert reader.read(len(piece)) == piece
-        assert not any(one["alarm"] for one in node.ask("caps"))
+            connection.sendall(chunk := data[start : start + 50_000])
+            assert reader.read(len(chunk)) == chunk
+        assert not any(item["alarm"] for item in node.ask("caps"))
 
 
-def test_client_without_a_name_gets_the_certificate_of_the_server(node):
+def test_client_without_sni_gets_the_servers_certificate(node):
     def greeting(_):
         with connect(node.imaps, None, context) as connection:
             return connection.getpeercert()["subjectAltName"], connection.recv(10)
@@ -49,7 +49,7 @@ def test_client_without_a_name_gets_the_certificate_of_the_server(node):
         assert set(threads.map(greeting, range(8))) == {((("DNS", "mail.web.localhost"),), b"ready\n")}
 
 
-def test_server_gets_no_other_certificate_and_no_client_without_tls(node):
+def test_other_host_names_and_plaintext_clients_are_refused(node):
     node.ask("bucket", "create", "other")
     node.ask("bucket", "website", "other", "--public")
     for host in ("other.web.localhost", "localhost"):
@@ -62,6 +62,6 @@ def test_server_gets_no_other_certificate_and_no_client_without_tls(node):
     assert not node.ask("caps", "--can", "mail", "certificates")["can"]
 
 
-def test_node_without_https_refuses_it(home, tmp_path):
+def test_tls_listener_needs_https_on_the_node(home, tmp_path):
     listen = f"127.0.0.1:{free_port()}/tls"
     assert "--https" in install(home, "mail", image(tmp_path / "mail.tar", ""), "--listen", listen, fails=True)

@@ -42,10 +42,10 @@ def test_nginx_serves_many_clients(tmp_path):
         root.write_text(home.certificate_authority())
         assert browse(https, "wiki.web.localhost", root, "/large")[1] == large.encode()
         assert home.ask("caps", "--can", "web", "site")["can"]
-        assert {one["name"]: one["alarm"] for one in home.ask("caps")} == dict.fromkeys(home.services(), False)
+        assert {item["name"]: item["alarm"] for item in home.ask("caps")} == dict.fromkeys(home.services(), False)
 
 
-def test_image_is_updated_or_stays_as_it_was(own_home):
+def test_image_update_succeeds_or_changes_nothing(own_home):
     home, address = own_home, f"127.0.0.1:{free_port()}"
     file, outside = home.own / "image.tar", home.own / "outside"
     lower = {"srv/kept": b"1", "srv/old": b"", "srv/all/old": b"", "up": Path("../../../.."), "up/outside": b""}
@@ -68,8 +68,8 @@ def test_image_is_updated_or_stays_as_it_was(own_home):
     assert sorted(path.name for path in (home.data / "servers.d").iterdir()) == ["box.3", "box.json", "change"]
 
 
-@pytest.mark.parametrize("then", ["restart", "reload", "update"])
-def test_interrupted_update_leaves_the_former_version(tmp_path, then):
+@pytest.mark.parametrize("recovery", ["restart", "reload", "update"])
+def test_interrupted_update_keeps_the_previous_version(tmp_path, recovery):
     address, file = f"127.0.0.1:{free_port()}", tmp_path / "image.tar"
     with Home.start() as home:
         install(home, "box", image(file, HTTPD, {"srv/kept": b"1"}), "--listen", address)
@@ -78,26 +78,26 @@ def test_interrupted_update_leaves_the_former_version(tmp_path, then):
         with subprocess.Popen([home.program, "--data", home.data, "install", file, *options]) as update:
             wait_until(lambda: "migrating" in home.log(), 60, home.log)
             update.send_signal(signal.SIGKILL)
-        if then == "restart":
+        if recovery == "restart":
             home.stop()
             home.run()
-        elif then == "reload":
+        elif recovery == "reload":
             home.ask("reload")
         else:
             install(home, "box", image(file, HTTPD))
         assert get(address, "kept") == "1"
 
 
-def test_update_that_does_not_answer_or_fit_changes_nothing(tmp_path, report):
+def test_update_that_hangs_or_fills_the_disk_changes_nothing(tmp_path, report):
     address, file = f"127.0.0.1:{free_port()}", tmp_path / "image.tar"
     with small_disk() as disk, Home() as home:
         home.data = disk / "data"
         home.run()
         install(home, "box", image(file, HTTPD, {"srv/kept": b"1" * 4 * MIB}), "--listen", address)
-        begin = time.monotonic()
+        start = time.monotonic()
         assert "--wait" in install(home, "box", image(file, "rm /srv/kept; exec sleep 600"), fails=True)
         assert len(get(address, "kept")) == 4 * MIB
-        report(f"the previous version responds {time.monotonic() - begin:.1f} s after the command")
+        report(f"the previous version responds {time.monotonic() - start:.1f} s after the command")
         image(file, f"cp /srv/kept /srv/second && {HTTPD}")
         for free_mib, step in [(1, "image.tar"), (5, "cannot copy its data"), (9, "failed to start")]:
             with (disk / "filler").open("wb") as filler:
@@ -109,7 +109,7 @@ def test_update_that_does_not_answer_or_fit_changes_nothing(tmp_path, report):
             assert len(get(address, "kept")) == 4 * MIB
 
 
-def test_folder_is_read_only_and_rights_end_while_it_runs(own_home):
+def test_folder_is_read_only_and_rights_are_revoked_at_runtime(own_home):
     home, port = own_home, free_port()
     (music := home.own / "music").mkdir()
     music.chmod(0o777)
@@ -127,24 +127,24 @@ def test_folder_is_read_only_and_rights_end_while_it_runs(own_home):
         get(f"127.0.0.1:{port}")
 
 
-def test_backup_of_a_time_is_restored_on_another_node(tmp_path):
+def test_point_in_time_backup_is_restored_on_another_node(tmp_path):
     first, second = (f"127.0.0.1:{free_port()}" for _ in range(2))
     file = image(tmp_path / "image.tar", f"echo -n x >>/srv/starts; echo -n $AWS_ACCESS_KEY_ID >/srv/key; {HTTPD}")
-    with Cluster.of(2) as (here, there):
-        here.ask("bucket", "create", "notes")
-        install(here, "box", file, "--listen", first, "--bucket", "notes")
-        backups = [get(first, "starts") and here.ask("backup", "--server", "box", "--keep", 2) for _ in range(3)]
+    with Cluster.of(2) as (origin, target):
+        origin.ask("bucket", "create", "notes")
+        install(origin, "box", file, "--listen", first, "--bucket", "notes")
+        backups = [get(first, "starts") and origin.ask("backup", "--server", "box", "--keep", 2) for _ in range(3)]
         assert backups[2]["written_bytes"] < 1000 < backups[0]["written_bytes"] and get(first, "starts") == "xxxx"
         for time_, error in [(backups[0]["backup"], "no backup at or before"), ("yesterday", "expected now")]:
-            assert error in there.trousseau("restore", "box", "--at", time_).stderr
-        there.ask("restore", "box", "--at", backups[1]["backup"], "--listen", second, "--yes")
+            assert error in target.trousseau("restore", "box", "--at", time_).stderr
+        target.ask("restore", "box", "--at", backups[1]["backup"], "--listen", second, "--yes")
         assert get(second, "starts") == "xxx" and get(second, "key") not in ("", get(first, "key"))
-        wait_until(lambda: there.trousseau("bucket", "info", "notes").returncode == 0, 60, there.log)
-        former = there.ask("restore", "box", "--at", "now", "--yes")["former_data"]
-        assert get(second, "starts") == "xxxx" and Path(former, "srv/starts").read_text() == "xxx"
+        wait_until(lambda: target.trousseau("bucket", "info", "notes").returncode == 0, 60, target.log)
+        old_data = target.ask("restore", "box", "--at", "now", "--yes")["former_data"]
+        assert get(second, "starts") == "xxxx" and Path(old_data, "srv/starts").read_text() == "xxx"
 
 
-def test_server_that_fills_its_share_is_stopped_and_the_store_serves(tmp_path):
+def test_server_over_its_disk_quota_is_stopped(tmp_path):
     script = "mkdir -m 300 /data/d; while :; do head -c 1000000 /dev/zero >$(mktemp -p /data/d); sleep 0.05; done"
     with Home.start() as home:
         assert "more than 8 MiB" in install(home, "box", image(tmp_path / "image.tar", script), "--disk", 8, fails=True)
@@ -152,7 +152,7 @@ def test_server_that_fills_its_share_is_stopped_and_the_store_serves(tmp_path):
         assert not list(home.data.glob("server:*"))
 
 
-def test_damaged_archives_end_with_an_error_and_leave_nothing(home, tmp_path, rng):
+def test_damaged_archives_fail_and_leave_nothing_behind(home, tmp_path, rng):
     layer = archive({"a/file": b"text" * 500, "link": Path("a"), "link/.wh.file": b""})
     saved = b'[{"Config": "config", "Layers": ["layer"]}]'
     samples = [layer, archive({"manifest.json": saved, "config": b"{}", "layer": layer})]
@@ -180,7 +180,7 @@ def test_invalid_installation_restarts_nothing(home, tmp_path):
     for name, content in files.items():
         (tmp_path / name).write_bytes(content)
     (home.data / "server:lost:1").mkdir()
-    for name, words, error in [
+    for name, args, error in [
         ("box", [tmp_path / "text"], "not a package, image or tar archive"),
         ("box", [tmp_path / "cut"], "cut: "),
         ("box", [tmp_path / "packed"], "decompress the image first"),
@@ -193,7 +193,7 @@ def test_invalid_installation_restarts_nothing(home, tmp_path):
         ("../box", [good], "beginning with a letter"),
         ("web", [good], "name of another service"),
     ]:
-        assert error in install(home, name, *words, fails=True), words
+        assert error in install(home, name, *args, fails=True), args
     assert home.pid("init") == init and [path.name for path in (home.data / "servers.d").iterdir()] == ["change"]
 
 
@@ -253,7 +253,7 @@ result = s3.get_object(Bucket={bucket!r}, Key={key!r})["Body"].read().decode()""
     assert read("notes", "greeting") == "hello" and "AccessDenied" in read("private", "secret")
 
 
-def test_internet_excludes_the_home_and_this_host(app):
+def test_internet_access_excludes_the_lan_and_this_host(app):
     def visit(host):
         return run(f"result = urllib.request.urlopen('http://{host}/', timeout=30).status")
 

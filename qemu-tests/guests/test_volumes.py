@@ -39,14 +39,14 @@ def cluster():
         yield cluster
 
 
-def on_site(home, name, script):
+def run_on_site(home, name, script):
     return output(f"127.0.0.1:{home.web_port}", script, host=f"{name}.localhost")
 
 
-def refusal(home, *words):
-    done = home.trousseau(*words, within=300)
-    assert done.returncode == 1, done
-    return done.stderr
+def refusal(home, *args):
+    result = home.trousseau(*args, within=300)
+    assert result.returncode == 1, result
+    return result.stderr
 
 
 def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_path):
@@ -55,11 +55,11 @@ def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_
     assert "in a replicated volume, and run on any node" in rights
     assert owner(cluster, "notes") == 2
     for home in cluster:
-        on_site(home, "notes", f"echo secret-of-{home.name} >> /srv/notes")
+        run_on_site(home, "notes", f"echo secret-of-{home.name} >> /srv/notes")
     expected = "secret-of-n0\nsecret-of-n1\nsecret-of-n2"
 
     assert second.ask("move", "notes", "n0") == {"name": "notes", "node": "n0"}
-    assert [on_site(home, "notes", "cat /srv/notes") for home in cluster] == [expected] * 3
+    assert [run_on_site(home, "notes", "cat /srv/notes") for home in cluster] == [expected] * 3
     assert [(row["node"], row["replicated"]) for row in third.ask("apps")] == [("n0", True)]
     assert first.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
     assert "notes runs on n0" in refusal(third, "exec", "notes", "--", "true")
@@ -67,7 +67,7 @@ def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_
 
     first.ask("node", "drain", "n0")
     wait_until(lambda: owner(cluster, "notes", 1) != 0, 60, "a drained node hands its applications over")
-    assert on_site(first, "notes", "cat /srv/notes") == expected
+    assert run_on_site(first, "notes", "cat /srv/notes") == expected
     first.ask("node", "undrain", "n0")
 
 
@@ -75,61 +75,61 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     first, second, third = cluster
     install(first, "wiki", shell_image(tmp_path / "1.tar"), "--site", "wiki", "--disk", 128)
     owner(cluster, "wiki")
-    on_site(first, "wiki", "echo one > /srv/page")
+    run_on_site(first, "wiki", "echo one > /srv/page")
     backup = first.ask("backup", "--server", "wiki")["backup"]
-    on_site(first, "wiki", "echo two > /srv/page")
+    run_on_site(first, "wiki", "echo two > /srv/page")
 
     broken = shell_image(tmp_path / "2.tar", "echo damaged > /srv/page; sync; exit 1")
     assert "Nothing has changed" in install(second, "wiki", broken, fails=True)
-    assert on_site(third, "wiki", "cat /srv/page") == "two"
-    assert [one["name"].split("-")[0] for one in first.ask("snapshot", "list", BUCKET)] == ["manual"]
+    assert run_on_site(third, "wiki", "cat /srv/page") == "two"
+    assert [item["name"].split("-")[0] for item in first.ask("snapshot", "list", BUCKET)] == ["manual"]
 
     full = shell(f"127.0.0.1:{first.web_port}", "dd if=/dev/zero of=/srv/1 bs=1M count=128", "wiki.localhost")
     assert "No space left on device" in full[1]
     assert "cannot shrink" in install(third, "wiki", tmp_path / "1.tar", "--disk", 64, fails=True)
     install(third, "wiki", shell_image(tmp_path / "3.tar", "touch /srv/updated"), "--disk", 256)
     assert owner(cluster, "wiki") == 2
-    on_site(first, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=60 conv=fsync")
+    run_on_site(first, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=60 conv=fsync")
     assert "cannot shrink" in refusal(first, "volume", "grow", "wiki", "--disk", 128)
     for _ in range(2):  # An operator repeats an interrupted command.
         assert first.ask("volume", "grow", "wiki", "--disk", 512) == {"name": "wiki", "disk_mb": 512}
-    on_site(second, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=300 conv=fsync")
+    run_on_site(second, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=300 conv=fsync")
     assert owner(cluster, "wiki") == 2
-    assert on_site(first, "wiki", "ls /srv").split() == ["1", "2", "page", "updated"]
+    assert run_on_site(first, "wiki", "ls /srv").split() == ["1", "2", "page", "updated"]
 
     assert "no snapshot at or before" in refusal(first, "restore", "wiki", "--at", "2020-01-01", "--yes")
     snapshot = first.ask("snapshot", "list", BUCKET)[-1]["name"]
     assert "would damage the volume" in refusal(first, "snapshot", "restore", BUCKET, snapshot)
     assert first.ask("restore", "wiki", "--at", "now", "--yes")["backup"] == backup
-    assert on_site(second, "wiki", "cat /srv/page; ls /srv").split() == ["one", "page", "updated"]
+    assert run_on_site(second, "wiki", "cat /srv/page; ls /srv").split() == ["one", "page", "updated"]
     assert second.ask("backup", "--server", "wiki", "--keep", 1)["removed"] == [backup]
 
     assert "uninstall wiki` first" in refusal(first, "volume", "delete", "wiki", "--yes")
     second.ask("uninstall", "wiki")
     wait_until(lambda: all("wiki" not in home.services() for home in cluster), 60, "all nodes remove it")
     install(third, "wiki", tmp_path / "1.tar", "--site", "wiki")
-    assert on_site(first, "wiki", "cat /srv/page") == "one"
+    assert run_on_site(first, "wiki", "cat /srv/page") == "one"
     third.ask("uninstall", "wiki")
     wait_until(lambda: all("wiki" not in home.services() for home in cluster), 60, "all nodes remove it")
     assert "nothing was deleted" in refusal(first, "volume", "delete", "wiki")
     first.ask("volume", "delete", "wiki", "--yes")
     assert BUCKET not in first.trousseau("bucket", "list").stdout
     install(second, "wiki", tmp_path / "1.tar", "--site", "wiki")
-    assert on_site(second, "wiki", "ls /srv") == ""
+    assert run_on_site(second, "wiki", "ls /srv") == ""
     second.ask("uninstall", "wiki")
 
 
 def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_path):
     first, second, _ = cluster
     install(first, "files", shell_image(tmp_path / "files.tar"), "--site", "files", "--local", "--disk", 128)
-    on_site(first, "files", "echo local > /srv/file; chown 999 /srv/file; ln -s /etc /srv/link")
+    run_on_site(first, "files", "echo local > /srv/file; chown 999 /srv/file; ln -s /etc /srv/link")
     assert state_of(first, "files") == {}
     assert "no replicated volume" in refusal(first, "volume", "grow", "files", "--disk", 20480)
     assert "volume replicate files" in install(first, "files", tmp_path / "files.tar", "--replicated", fails=True)
     first.ask("volume", "replicate", "files", "--yes")
     owner(cluster, "files")
     first.ask("move", "files", "n1")
-    assert on_site(first, "files", "cat /srv/file; stat -c %u /srv/file").split() == ["local", "999"]
+    assert run_on_site(first, "files", "cat /srv/file; stat -c %u /srv/file").split() == ["local", "999"]
 
     exported = tmp_path / "exported"
     first.ask("volume", "export", "files", exported, "--path", "/srv")
@@ -139,7 +139,7 @@ def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_
     through_link = refusal(first, "volume", "import", "files", exported, "--path", "srv/link/new", "--yes")
     assert "not a directory of its volume" in through_link
     second.ask("volume", "import", "files", exported, "--path", "srv", "--yes")
-    assert on_site(first, "files", "cat /srv/file; stat -c :%u /srv/file") == "imported:999"
+    assert run_on_site(first, "files", "cat /srv/file; stat -c :%u /srv/file") == "imported:999"
     second.ask("uninstall", "files")
 
     wait_until(lambda: "files" not in first.services(), 60, "the node removes it")
@@ -191,7 +191,7 @@ def test_udp_is_forwarded_from_another_node_and_follows_a_move(cluster, tmp_path
 
 
 @pytest.mark.long
-def test_volume_larger_than_the_memory_is_written_and_then_left_alone(cluster, tmp_path):
+def test_volume_larger_than_memory_is_written_and_then_idle(cluster, tmp_path):
     def listing():
         return first.s3.list_objects_v2(Bucket="trousseau-app-small-volume")["Contents"]
 
@@ -202,11 +202,11 @@ def test_volume_larger_than_the_memory_is_written_and_then_left_alone(cluster, t
 
     first = cluster[0]
     install(first, "small", shell_image(tmp_path / "small.tar"), "--site", "small", "--disk", 128, "--memory", 24)
-    written = on_site(first, "small", "head -c 60000000 /dev/urandom | tee /srv/large | md5sum; sync /srv/large")
+    written = run_on_site(first, "small", "head -c 60000000 /dev/urandom | tee /srv/large | md5sum; sync /srv/large")
     assert first.services()["small"]["restarts"] == 0
     first.ask("move", "small", "n1")
-    assert on_site(first, "small", "md5sum < /srv/large") == written
-    on_site(first, "small", "head -c 20000000 /dev/urandom >/srv/large; sync /srv/large")
+    assert run_on_site(first, "small", "md5sum < /srv/large") == written
+    run_on_site(first, "small", "head -c 20000000 /dev/urandom >/srv/large; sync /srv/large")
     wait_until(is_unchanged, 90, "an idle volume writes nothing")
     [name] = [name for name in cluster[1].services() if name.startswith("volume-")]
     memory = Path(f"/proc/{cluster[1].pid(name)}/smaps_rollup")
@@ -220,36 +220,36 @@ def test_idle_compose_application_survives_restarts_of_its_nodes(cluster, tmp_pa
     compose = tmp_path / "compose.yaml"
     compose.write_text("services:\n  web:\n    image: shell:1\n    volumes: [pages:/srv]\nvolumes:\n  pages:\n")
     install(first, "blog", compose, file, "--site", "blog", "--idle", "3s", "--disk", 128)
-    on_site(first, "blog", "echo not flushed > /srv/post")
+    run_on_site(first, "blog", "echo not flushed > /srv/post")
     wait_until(lambda: first.services()["blog"]["state"] == "idle", 60, "it stops, and unmounts its volume")
-    assert on_site(cluster[1], "blog", "cat /srv/post") == "not flushed"
+    assert run_on_site(cluster[1], "blog", "cat /srv/post") == "not flushed"
 
     first.ask("restart", "--rolling")
     wait_until(lambda: any("rolling restart: complete" in home.log() for home in cluster), 300, first.log)
     number = owner(cluster, "blog")
-    on_site(first, "blog", "echo twice >> /srv/post")
+    run_on_site(first, "blog", "echo twice >> /srv/post")
     assert cluster[number].stop() == 0
-    assert on_site(cluster[number - 1], "blog", "cat /srv/post") == "not flushed\ntwice"
+    assert run_on_site(cluster[number - 1], "blog", "cat /srv/post") == "not flushed\ntwice"
     cluster.restart(number)
     first.ask("uninstall", "blog")
 
 
-def test_backup_restores_an_application_only_by_a_command(cluster, tmp_path):
+def test_restored_application_starts_only_on_command(cluster, tmp_path):
     first = cluster[0]
     install(first, "diary", shell_image(tmp_path / "diary.tar"), "--site", "diary", "--disk", 128)
-    on_site(first, "diary", durably("kept", "entries"))
+    run_on_site(first, "diary", durably("kept", "entries"))
     first.ask("backup", tmp_path / "backup")
     with Home.start(web_domains=[]) as new:
         new.ask("restore", tmp_path / "backup")
         wait_until(lambda: "restore diary --at latest" in new.trousseau("status").stdout, 60, new.log)
         assert "diary" not in new.services()
         new.ask("restore", "diary", "--at", "latest", "--yes")
-        assert on_site(new, "diary", "cat /srv/entries") == "kept"
+        assert run_on_site(new, "diary", "cat /srv/entries") == "kept"
         warning = install(new, "plain", image(tmp_path / "plain.tar", SERVE.replace("/www", "/srv")))
         assert "stays on this node only, because this node is not part of a cluster" in warning
 
 
-def test_new_node_signs_nothing_until_it_is_trusted(cluster, tmp_path):
+def test_new_nodes_applications_run_only_after_it_is_trusted(cluster, tmp_path):
     first = cluster[0]
     new = cluster.add(zone="z3")
     wait_until(lambda: len(new.ask("members")) == 4, 60, "the node knows the cluster")

@@ -135,7 +135,7 @@ def wait_until_no_tunnel(node):
 
 
 @BOTH_SCHEMES
-def test_tunnel_keeps_early_bytes_and_carries_both_ways(node, scheme):
+def test_tunnel_keeps_early_bytes_and_works_in_both_directions(node, scheme):
     with tunnel(node, scheme, early=b"early") as (connection, reader):
         assert reader.read(5) == b"early"
         for size in (1, 16_384, 16_385, 50_000):
@@ -193,7 +193,7 @@ def test_request_after_a_restart_reaches_the_new_process(node):
     assert [node.visit(HOST)[0] for _ in range(4)] == [200] * 4
 
 
-def test_other_sites_come_and_go_without_cutting_a_tunnel(node, tmp_path):
+def test_installing_other_sites_does_not_close_a_tunnel(node, tmp_path):
     file, web = image(tmp_path / "image.tar", HTTPD, {"srv/page": b"text"}), node.pid("web")
     with tunnel(node) as opened:
         install(node, "other", file, "--site", "other")
@@ -205,7 +205,7 @@ def test_other_sites_come_and_go_without_cutting_a_tunnel(node, tmp_path):
 
 @pytest.mark.long
 @BOTH_SCHEMES
-def test_quiet_connections_outlast_all_time_limits(node, scheme):
+def test_idle_connections_outlast_all_timeouts(node, scheme):
     with (
         tunnel(node, scheme) as opened,
         request(node, "/poll", scheme=scheme) as (_, poll),

@@ -33,18 +33,18 @@ WAIT_ALL = 0x4000_0000
 
 def stop_at_traced_calls():
     """Installs a filter that passes openat and unshare to the tracer (seccomp(2))."""
-    load, jump_if_equal, answer, allow, trace = 0x20, 0x15, 0x06, 0x7FFF_0000, 0x7FF0_0000
-    steps = [
+    load, jump_if_equal, ret, allow, trace = 0x20, 0x15, 0x06, 0x7FFF_0000, 0x7FF0_0000
+    instructions = [
         (load, 0, 0, 0), (jump_if_equal, 2, 0, OPENAT), (jump_if_equal, 1, 0, UNSHARE),
-        (answer, 0, 0, allow), (answer, 0, 0, trace),
+        (ret, 0, 0, allow), (ret, 0, 0, trace),
     ]
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
-    program = ctypes.create_string_buffer(struct.pack("HP", len(steps), ctypes.addressof(code)))
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in instructions))
+    program = ctypes.create_string_buffer(struct.pack("HP", len(instructions), ctypes.addressof(code)))
     set_seccomp, mode_filter = 22, 2
     assert libc.prctl(set_seccomp, mode_filter, ctypes.addressof(program)) == 0
 
 
-def decide(pid, exempt):
+def handle_syscall(pid, exempt):
     registers = (ctypes.c_long * 27)()
     libc.ptrace(GET_REGISTERS, pid, 0, ctypes.addressof(registers))
     if registers[NUMBER] == UNSHARE and registers[FIRST] & CLONE_NEWUSER:
@@ -71,20 +71,20 @@ def trace():
             event = status >> 16
             if event == SECCOMP_EVENT:
                 with suppress(OSError):  # The process was killed.
-                    decide(pid, exempt)
+                    handle_syscall(pid, exempt)
             libc.ptrace(CONTINUE, pid, 0, 0 if event else os.WSTOPSIG(status))
 
 
 def main():
     # The command keeps this pid, so that its caller can signal it.
-    command, (attached, announce) = os.getpid(), os.pipe()
+    command, (attached, notify) = os.getpid(), os.pipe()
     if os.fork() == 0:
         assert libc.ptrace(SEIZE, command, 0, FOLLOW_CHILDREN_AND_SECCOMP) == 0
-        os.write(announce, b".")
+        os.write(notify, b".")
         os.closerange(0, 3)
         trace()
         os._exit(0)
-    os.close(announce)
+    os.close(notify)
     assert os.read(attached, 1)
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     stop_at_traced_calls()

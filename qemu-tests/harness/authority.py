@@ -31,27 +31,27 @@ class Authority:
         need("pebble")
         self._outside = outside
         self._directory = tempfile.TemporaryDirectory()
-        own = Path(self._directory.name)
+        directory = Path(self._directory.name)
         port, management = free_port(), free_port()
-        outside.write_certificate(self.HOST, own / "chain.pem", own / "key.pem")
+        outside.write_certificate(self.HOST, directory / "chain.pem", directory / "key.pem")
         config = {
             "listenAddress": f"127.0.0.1:{port}",
             "managementListenAddress": f"127.0.0.1:{management}",
-            "certificate": str(own / "chain.pem"),
-            "privateKey": str(own / "key.pem"),
+            "certificate": str(directory / "chain.pem"),
+            "privateKey": str(directory / "key.pem"),
             "httpPort": http,
             "tlsPort": https,
             "certificateValidityPeriod": valid_s,
             "externalAccountBindingRequired": bool(mac_keys),
             "externalAccountMACKeys": mac_keys or {},
         }
-        (own / "config.json").write_text(json.dumps({"pebble": config}))
+        (directory / "config.json").write_text(json.dumps({"pebble": config}))
         self._management = f"https://localhost:{management}"
-        self._log = own / "log"
-        self._running = None
+        self._log = directory / "log"
+        self._process = None
         self._port, self._tls = port, outside.client_tls()
         self._tls.check_hostname = False
-        self.front = WebServer(address, outside.tls(self.HOST), self._answer)
+        self.front = WebServer(address, outside.tls(self.HOST), self._respond)
         self._url = f"https://{self.HOST}:{self.front.server_port}"
         self.options = ["--acme", f"{self._url}/dir"]
         self.asked = []
@@ -62,12 +62,12 @@ class Authority:
         """A hook that returns the status, type and headers of an error response, or None."""
         self.renew_now = 0
         """How many more times the CA will suggest an immediate renewal."""
-        self.root = own / "root.pem"
+        self.root = directory / "root.pem"
         """The root of the chain of every issued certificate."""
 
     def __enter__(self):
         with self._log.open("wb") as log:
-            self._running = subprocess.Popen(
+            self._process = subprocess.Popen(
                 [
                     "pebble", "-config", self._log.parent / "config.json",
                     "-dnsserver", self._outside.nameserver,
@@ -89,11 +89,11 @@ class Authority:
 
     def __exit__(self, *_):
         self.front.__exit__()
-        self._running.kill()
-        self._running.wait()
+        self._process.kill()
+        self._process.wait()
         self._directory.cleanup()
 
-    def _answer(self, request, body):
+    def _respond(self, request, body):
         if request.path.startswith("/ari/"):
             if not self.renew_now:
                 return 404, {}, b"{}"
@@ -115,10 +115,12 @@ class Authority:
                 return status, headers, json.dumps(problem).encode()
         with closing(HTTPSConnection("127.0.0.1", self._port, context=self._tls, timeout=60)) as pebble:
             pebble.request(request.command, request.path, body, dict(request.headers))
-            answer = pebble.getresponse()
-            body = json.dumps(json.load(answer) | added).encode() if added else answer.read()
-            kept = {name: answer.headers[name] for name in ("Location", "Replay-Nonce") if name in answer.headers}
-            return answer.status, kept, body
+            response = pebble.getresponse()
+            body = json.dumps(json.load(response) | added).encode() if added else response.read()
+            forwarded = {
+                name: response.headers[name] for name in ("Location", "Replay-Nonce") if name in response.headers
+            }
+            return response.status, forwarded, body
 
     def log(self):
         return self._log.read_text(errors="replace")

@@ -20,5 +20,5 @@ def browse(port, host, root, path="/"):
     with closing(client):
         certificate = client.sock.getpeercert()
         client.request("GET", path)
-        answer = client.getresponse()
-        return answer.status, answer.read(), certificate
+        response = client.getresponse()
+        return response.status, response.read(), certificate

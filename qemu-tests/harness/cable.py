@@ -25,36 +25,38 @@ class DhcpCable:
     the renewed leases."""
 
     def __init__(self, directory, client=CLIENT):
-        ours, theirs = Path(directory) / "cable", Path(directory) / "card"
+        server_path, card_path = Path(directory) / "cable", Path(directory) / "card"
         self.client = client
         self.devices = [
-            "-netdev", f"dgram,id=cable,local.type=unix,local.path={theirs},remote.type=unix,remote.path={ours}",
-            "-device", f"virtio-net-pci,netdev=cable,romfile=,mac=52:54:00:00:00:{client.packed[-1]:02x}",
+            "-netdev",
+            f"dgram,id=cable,local.type=unix,local.path={card_path},remote.type=unix,remote.path={server_path}",
+            "-device",
+            f"virtio-net-pci,netdev=cable,romfile=,mac=52:54:00:00:00:{client.packed[-1]:02x}",
         ]
         self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        self.socket.bind(str(ours))
-        self.theirs = str(theirs)
+        self.socket.bind(str(server_path))
+        self.card_path = str(card_path)
         self.renewals = 0
         threading.Thread(target=self._serve, daemon=True).start()
 
     def _serve(self):
         while True:
             frame = self.socket.recv(65_536)
-            answer = self._answer(frame)
-            if answer:
-                self.deliver(answer)
+            reply = self._reply(frame)
+            if reply:
+                self.deliver(reply)
             else:
                 self._forward(frame)
 
     def deliver(self, frame):
         """Sends a frame to the machine's network card."""
         with suppress(OSError):  # The machine is off, or was just switched off.
-            self.socket.sendto(frame, self.theirs)
+            self.socket.sendto(frame, self.card_path)
 
     def _forward(self, frame):
         """Drops a frame for another machine, because this link has only one."""
 
-    def _answer(self, frame):
+    def _reply(self, frame):
         mac, kind, packet = frame[6:12], struct.unpack("!H", frame[12:14])[0], frame[14:]
         if kind == ARP and packet[6:8] == b"\0\1" and packet[24:28] == SERVER.packed:
             reply = packet[:6] + b"\0\2" + OUR_MAC + SERVER.packed + packet[8:18]
@@ -64,20 +66,20 @@ class DhcpCable:
             return message and mac + OUR_MAC + struct.pack("!H", IPV4) + datagram(message)
         return None
 
-    def _lease(self, question):
-        options = dict(read_options(question[240:]))
+    def _lease(self, request):
+        options = dict(read_options(request[240:]))
         kind = options[53][0]
         if kind not in (DISCOVER, REQUEST):
             return None
-        has = question[12:16] if any(question[12:16]) else None
+        current = request[12:16] if any(request[12:16]) else None
         # The server may refuse a client that has an address, or that had one before its link went
         # down (RFC 2131, 4.3.2).
-        wrong = kind == REQUEST and (has or options.get(50)) != self.client.packed
-        kind = OFFER if kind == DISCOVER else NAK if wrong else ACK
-        self.renewals += has is not None and kind == ACK
-        answer = {53: bytes([kind]), 54: SERVER.packed, 51: struct.pack("!I", LEASE_SECONDS), 1: MASK.packed}
-        head = b"\2" + question[1:16] + self.client.packed + SERVER.packed + question[24:236] + question[236:240]
-        return head + b"".join(bytes([code, len(value)]) + value for code, value in answer.items()) + b"\xff"
+        is_wrong = kind == REQUEST and (current or options.get(50)) != self.client.packed
+        kind = OFFER if kind == DISCOVER else NAK if is_wrong else ACK
+        self.renewals += current is not None and kind == ACK
+        reply = {53: bytes([kind]), 54: SERVER.packed, 51: struct.pack("!I", LEASE_SECONDS), 1: MASK.packed}
+        head = b"\2" + request[1:16] + self.client.packed + SERVER.packed + request[24:236] + request[236:240]
+        return head + b"".join(bytes([code, len(value)]) + value for code, value in reply.items()) + b"\xff"
 
 
 class Lan:
@@ -88,9 +90,9 @@ class Lan:
         self.captured = []
         self.cables = []
         for number in range(machines):
-            own = Path(directory) / f"machine-{number}"
-            own.mkdir()
-            self.cables.append(LanCable(own, CLIENT + number, self))
+            machine_directory = Path(directory) / f"machine-{number}"
+            machine_directory.mkdir()
+            self.cables.append(LanCable(machine_directory, CLIENT + number, self))
 
 
 class LanCable(DhcpCable):

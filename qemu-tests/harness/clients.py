@@ -44,20 +44,20 @@ def environment(home, tmp_path):
 @pytest.fixture
 def run(home, tmp_path):
     """Runs a client with the credentials and extra environment variables; returns its output."""
-    def run(program, *words, fails=False, **more):
-        words = [str(word) for word in words]
-        done = subprocess.run(
-            [program, *words],
-            env=environment(home, tmp_path) | more,
+    def run(program, *args, fails=False, **kwargs):
+        args = [str(word) for word in args]
+        result = subprocess.run(
+            [program, *args],
+            env=environment(home, tmp_path) | kwargs,
             cwd=tmp_path,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=300,
         )
-        assert (done.returncode != 0) == fails, (
-            f"{program} {' '.join(words)}: {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-4000:]}"
+        assert (result.returncode != 0) == fails, (
+            f"{program} {' '.join(args)}: {result.returncode}\n{result.stdout[-2000:]}\n{result.stderr[-4000:]}"
         )
-        return done.stdout
+        return result.stdout
     return run
 
 
@@ -86,11 +86,11 @@ def big(tmp_path_factory):
     return path
 
 
-def assert_same(one, other):
+def assert_same(left, right):
     """Checks that two directories hold the same files with the same bytes."""
     def files(root):
         return sorted(path.relative_to(root) for path in root.rglob("*") if path.is_file())
 
-    assert files(one) == files(other)
-    for path in files(one):
-        assert filecmp.cmp(one / path, other / path, shallow=False), path
+    assert files(left) == files(right)
+    for path in files(left):
+        assert filecmp.cmp(left / path, right / path, shallow=False), path

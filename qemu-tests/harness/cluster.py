@@ -24,8 +24,8 @@ class Cluster:
     each block."""
 
     @classmethod
-    def of(cls, nodes, copies=None, zones=None, **more):
-        cluster = cls(**more)
+    def of(cls, nodes, copies=None, zones=None, **kwargs):
+        cluster = cls(**kwargs)
         try:
             for number in range(nodes):
                 cluster.add(zone=f"z{number % (zones or nodes)}")
@@ -46,13 +46,13 @@ class Cluster:
         name = f"n{len(self.homes)}"
         home = self.new_home()
         home.data = data or home.data
-        words = {"name": name, "zone": zone, "mesh": self.mesh(), **options}
-        if self.homes and "join" not in words:
-            words["join"] = self.invitation()
+        flags = {"name": name, "zone": zone, "mesh": self.mesh(), **options}
+        if self.homes and "join" not in flags:
+            flags["join"] = self.invitation()
         home.name = name
-        for key, value in words.items():
+        for key, value in flags.items():
             values = value if isinstance(value, list) else [value]
-            home.arguments += [word for one in values for word in (f"--{key}", str(one))]
+            home.arguments += [arg for element in values for arg in (f"--{key}", str(element))]
         self.homes.append(home)
         home.run()
         self.set_client(home)
@@ -96,14 +96,14 @@ class Cluster:
         first = self.homes[0]
         for home in self.homes:
             wait_until(
-                lambda: home.name in [one["name"] for one in first.ask("members")],
+                lambda: home.name in [item["name"] for item in first.ask("members")],
                 MEMBERSHIP_TIMEOUT,
                 f"{home.name} is known",
             )
             self.assign(home)
-        for words in (("layout", "copies", str(copies)), ("layout", "apply")):
-            done = first.trousseau(*words)
-            assert done.returncode == 0, done.stderr
+        for args in (("layout", "copies", str(copies)), ("layout", "apply")):
+            result = first.trousseau(*args)
+            assert result.returncode == 0, result.stderr
         # Until then, each block also needs a replica on the first node, which is the only voter of
         # each shard.
         wait_until(lambda: first.ask("status")["cluster"]["done"], MEMBERSHIP_TIMEOUT, "blocks and voters are in place")
@@ -144,7 +144,7 @@ class Cluster:
 
 
 class Writers:
-    """Several clients in the background. Each calls `write(number, turn)` in a loop until the
+    """Several clients in the background. Each calls `write(number, iteration)` in a loop until the
     `with` block ends, with `pause` seconds between the calls.
 
     A client stops when a call fails, and then the `with` block fails on exit.
@@ -158,10 +158,10 @@ class Writers:
 
     def work(self, number):
         try:
-            for turn in itertools.count():
-                if self.stopped.wait(self.pause if turn else 0):
+            for iteration in itertools.count():
+                if self.stopped.wait(self.pause if iteration else 0):
                     return
-                self.write(number, turn)
+                self.write(number, iteration)
                 self.done[number] += 1
         except BaseException as failure:  # A thread must not end silently.
             self.failures.append(failure)

@@ -38,15 +38,15 @@ WEIGHTS = [1, 4, 6, 6, 4, 2, 1]
 def body_of(name, size):
     """Content that is unique to this write: its name, then a slice of the pool whose offset depends
     on the name."""
-    begin = random.Random(name).randrange(len(POOL) - size + 1) if size else 0
+    offset = random.Random(name).randrange(len(POOL) - size + 1) if size else 0
     head = name.encode()[:size]
-    return head + POOL[begin + len(head):begin + size]
+    return head + POOL[offset + len(head):offset + size]
 
 
 def status_of(error):
     """The HTTP status of an error; 0 if there was no response."""
-    answer = getattr(error, "response", None) or {}
-    return answer.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+    response = getattr(error, "response", None) or {}
+    return response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
 
 
 @dataclass
@@ -68,7 +68,7 @@ class Counts:
     """The counters of one thread."""
 
     acknowledged: int = 0
-    doubtful: int = 0
+    uncertain: int = 0
     reads: int = 0
     failed_reads: int = 0
     slowest: float = 0.0
@@ -91,12 +91,12 @@ class Worker(threading.Thread):
         operations = [self.put, self.delete, self.multipart, self.read, self.list]
         while not self.done.wait(self.pause) and not self.violations:
             (operation,) = self.rng.choices(operations, [10, 4, 1, 8, 2])
-            begin = time.monotonic()
+            start = time.monotonic()
             try:
                 operation(self.rng.choice(sorted(self.possible)))
             except Exception as error:  # A worker that ends early would test nothing.
                 self.violations.append(f"worker {self.number}: {error!r}")
-            self.counts.slowest = max(self.counts.slowest, time.monotonic() - begin)
+            self.counts.slowest = max(self.counts.slowest, time.monotonic() - start)
 
     # Writes.
 
@@ -112,7 +112,7 @@ class Worker(threading.Thread):
             if status_of(error) in REJECTED:
                 self.violations.append(f"{key}: a valid request was refused: {error}")
             self.possible[key] |= {name: content}
-            self.counts.doubtful += 1
+            self.counts.uncertain += 1
             time.sleep(0.02)  # Immediate retries would dominate the load.
 
     def new_content(self):
@@ -134,19 +134,19 @@ class Worker(threading.Thread):
         sizes = [PART_MIN, PART_MIN + self.rng.randrange(MIB), self.rng.randrange(1, 100 * KIB)]
         content.parts = [(f"{content.name}part{number}", size) for number, size in enumerate(sizes, 1)]
         content.size = sum(sizes)
-        where = {"Bucket": self.bucket, "Key": key}
+        target = {"Bucket": self.bucket, "Key": key}
         try:
-            upload = self.client.create_multipart_upload(**where, Metadata={"content": content.name})["UploadId"]
+            upload = self.client.create_multipart_upload(**target, Metadata={"content": content.name})["UploadId"]
             parts = []
             for number, (name, size) in enumerate(content.parts, 1):
-                part = self.client.upload_part(**where, UploadId=upload, PartNumber=number, Body=body_of(name, size))
+                part = self.client.upload_part(**target, UploadId=upload, PartNumber=number, Body=body_of(name, size))
                 parts.append({"PartNumber": number, "ETag": part["ETag"]})
         except (ClientError, BotoCoreError, HTTPClientError) as error:
             if status_of(error) in REJECTED:
                 self.violations.append(f"{key}: an acknowledged upload was lost: {error}")
             return  # Parts of an upload that was not completed are not visible.
         self.attempt(key, content, lambda: self.client.complete_multipart_upload(
-            **where, UploadId=upload, MultipartUpload={"Parts": parts},
+            **target, UploadId=upload, MultipartUpload={"Parts": parts},
         ))
 
     # Reads.
@@ -155,9 +155,9 @@ class Worker(threading.Thread):
         """Compares an object with its possible contents; returns True if there was a response."""
         possible = dict(self.possible[key])
         try:
-            answer = self.client.get_object(Bucket=self.bucket, Key=key)
-            body = answer["Body"].read()
-            name = answer["Metadata"].get("content", "no name")
+            response = self.client.get_object(Bucket=self.bucket, Key=key)
+            body = response["Body"].read()
+            name = response["Metadata"].get("content", "no name")
         except ClientError as error:
             if error.response["Error"]["Code"] != "NoSuchKey":
                 self.counts.failed_reads += 1
@@ -244,7 +244,7 @@ class Load:
     def summary(self):
         total = Counts()
         for worker in self.workers:
-            for name in ("acknowledged", "doubtful", "reads", "failed_reads"):
+            for name in ("acknowledged", "uncertain", "reads", "failed_reads"):
                 setattr(total, name, getattr(total, name) + getattr(worker.counts, name))
             total.slowest = max(total.slowest, worker.counts.slowest)
         return total

@@ -13,7 +13,7 @@ RIP, EFLAGS, CS = 16, 17, 18
 """Register numbers in GDB's list for x86-64. The 16 general registers before them have 8 bytes
 each; these have 8, 4 and 4."""
 INTERRUPTS = 1 << 9
-HALT_FOR_EVER = "f4ebfd"
+HALT_FOREVER = "f4ebfd"
 """`hlt`, and a jump back to it."""
 
 
@@ -25,51 +25,51 @@ class Debugger:
         self.socket.settimeout(60)
         self.socket.connect(str(path))
         # QEMU accepts register writes only after the client has read the register description.
-        self.ask("qXfer:features:read:target.xml:0,fff")
+        self.request("qXfer:features:read:target.xml:0,fff")
 
-    def ask(self, words):
+    def request(self, packet):
         """Sends a packet and returns the text of the reply."""
-        data = words.encode()
+        data = packet.encode()
         self.socket.sendall(b"$" + data + b"#%02x" % (sum(data) % 256))
-        while (answer := self._packet()).startswith("T"):
+        while (reply := self._packet()).startswith("T"):
             pass  # A stop notification can arrive between request and reply.
-        return answer
+        return reply
 
     def _packet(self):
-        answer = b""
-        while not answer.endswith(b"#"):
+        reply = b""
+        while not reply.endswith(b"#"):
             byte = self.socket.recv(1)
             assert byte, "the debugger closed the connection"
-            answer += byte
+            reply += byte
         self.socket.recv(2)
         self.socket.sendall(b"+")
-        return answer[answer.rindex(b"$") + 1:-1].decode()
+        return reply[reply.rindex(b"$") + 1:-1].decode()
 
     def processors(self):
         """Selects each CPU in turn."""
         threads = []
-        answer = self.ask("qfThreadInfo")
-        while answer.startswith("m"):
-            threads += answer[1:].split(",")
-            answer = self.ask("qsThreadInfo")
+        reply = self.request("qfThreadInfo")
+        while reply.startswith("m"):
+            threads += reply[1:].split(",")
+            reply = self.request("qsThreadInfo")
         for thread in threads:
-            assert self.ask(f"Hg{thread}") == "OK"
+            assert self.request(f"Hg{thread}") == "OK"
             yield thread
 
     def registers(self):
         """The instruction pointer, flags and code segment of the selected CPU."""
-        text = bytes.fromhex(self.ask("g"))
+        raw = bytes.fromhex(self.request("g"))
 
-        def number(at, size):
-            return int.from_bytes(text[at:at + size], "little")
+        def read_int(offset, size):
+            return int.from_bytes(raw[offset:offset + size], "little")
 
-        return number(128, 8), number(136, 4), number(140, 4)
+        return read_int(128, 8), read_int(136, 4), read_int(140, 4)
 
     def set(self, register, value, size):
-        assert self.ask(f"P{register:x}={value.to_bytes(size, 'little').hex()}") == "OK"
+        assert self.request(f"P{register:x}={value.to_bytes(size, 'little').hex()}") == "OK"
 
     def write(self, address, code):
-        assert self.ask(f"M{address:x},{len(code) // 2:x}:{code}") == "OK"
+        assert self.request(f"M{address:x},{len(code) // 2:x}:{code}") == "OK"
 
 
 @contextmanager
@@ -82,7 +82,7 @@ def stopped(machine):
                 yield debugger
                 return
         finally:
-            debugger.ask("D")  # resumes the CPUs
+            debugger.request("D")  # resumes the CPUs
             debugger.socket.close()
         time.sleep(0.05)
 
@@ -98,6 +98,6 @@ def hang(machine):
     """Halts every CPU with interrupts disabled: no software in the machine can detect it."""
     with stopped(machine) as debugger:
         for _ in debugger.processors():
-            at, flags, _ = debugger.registers()
-            debugger.write(at, HALT_FOR_EVER)
+            address, flags, _ = debugger.registers()
+            debugger.write(address, HALT_FOREVER)
             debugger.set(EFLAGS, flags & ~INTERRUPTS, 4)

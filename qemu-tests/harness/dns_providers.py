@@ -114,9 +114,11 @@ class Ovh(Provider):
             return 403, {"message": "Invalid signature"}
         match request.command, path.removeprefix(f"/domain/zone/{DOMAIN}/").split("/"):
             case "GET", ["record"]:
-                like = re.escape(f"{query['subDomain']}.{DOMAIN}").replace("_", ".")
+                pattern = re.escape(f"{query['subDomain']}.{DOMAIN}").replace("_", ".")
                 records = list(self.records.items())
-                return 200, [id for id, one in records if re.fullmatch(like, one[0]) and one[1] == query["fieldType"]]
+                return 200, [
+                    id for id, item in records if re.fullmatch(pattern, item[0]) and item[1] == query["fieldType"]
+                ]
             case "GET", ["record", id]:
                 name, kind, value = self.records[int(id)]
                 return 200, {"subDomain": name.removesuffix(f".{DOMAIN}"), "fieldType": kind, "target": value}

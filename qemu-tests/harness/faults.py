@@ -12,16 +12,16 @@ PROCESSES = ["init", "membership", "bus", "orchestrator", "block-store", "metada
 
 
 KINDS = ["kill", "stop", "wires"]
-STOPPED_MAX_S = 60
+PAUSE_MAX_S = 60
 """The longest time for which a process is stopped."""
 
 
 class Faults:
-    """Injects faults of these `kinds` into `homes`, and repairs all of them at the end. `say` is
-    called with a log line for each fault."""
+    """Injects faults of these `kinds` into `homes`, and repairs all of them at the end.
+    `print_line` is called with a log line for each fault."""
 
-    def __init__(self, homes, rng, say, kinds=KINDS):
-        self.homes, self.rng, self.say, self.kinds = homes, rng, say, kinds
+    def __init__(self, homes, rng, print_line, kinds=KINDS):
+        self.homes, self.rng, self.print_line, self.kinds = homes, rng, print_line, kinds
         self.stopped = {}  # pid → when it resumes.
         self.since = {}  # Node number → time at which it was cut off.
         self.begin = time.monotonic()
@@ -33,24 +33,24 @@ class Faults:
 
     def run(self, seconds):
         """Injects faults for `seconds`. The last of them are still active afterwards."""
-        until = time.monotonic() + seconds
-        of_kind = {
+        deadline = time.monotonic() + seconds
+        by_kind = {
             "kill": [(self.kill_process, 8), (self.kill_node, 4), (self.kill_zone, 2), (self.kill_all, 1)],
             "stop": [(self.stop_process, 6)],
             "wires": [(self.cut_off, 4), (self.cut_one_way, 4), (self.slow, 3), (self.lossy, 3), (self.heal, 6)],
         }
-        faults = [(self.restart_some, 10)] + [fault for kind in KINDS if kind in self.kinds for fault in of_kind[kind]]
-        while (left := until - time.monotonic()) > 0:
+        faults = [(self.restart_some, 10)] + [fault for kind in KINDS if kind in self.kinds for fault in by_kind[kind]]
+        while (remaining := deadline - time.monotonic()) > 0:
             (fault,) = self.rng.choices([fault for fault, _ in faults], [weight for _, weight in faults])
             fault()
             self.resume_processes()
             self.record_unreachable()
-            time.sleep(min(left, self.rng.uniform(0.2, 2)))
+            time.sleep(min(remaining, self.rng.uniform(0.2, 2)))
 
-    def log(self, words):
-        self.say(f"{time.monotonic() - self.begin:6.2f} s: {words}")
+    def log(self, message):
+        self.print_line(f"{time.monotonic() - self.begin:6.2f} s: {message}")
 
-    def up(self):
+    def running_nodes(self):
         """The numbers of the running nodes. Fails if a node has exited unexpectedly."""
         for number, home in enumerate(self.homes):
             assert number in self.down or home.launcher.poll() is None, (
@@ -69,9 +69,9 @@ class Faults:
     # Processes and nodes.
 
     def kill_process(self):
-        if not self.up():
+        if not self.running_nodes():
             return
-        number, name = self.rng.choice(self.up()), self.rng.choice(PROCESSES)
+        number, name = self.rng.choice(self.running_nodes()), self.rng.choice(PROCESSES)
         home = self.homes[number]
         # The node may refuse the request or time out now; in that case nothing is killed.
         with suppress(subprocess.TimeoutExpired, ProcessLookupError):
@@ -87,10 +87,10 @@ class Faults:
     def stop_process(self):
         """Sends SIGSTOP, as if the machine were overloaded: the process is alive, and later
         completes what it was about to do."""
-        if not self.up():
+        if not self.running_nodes():
             return
-        number, name = self.rng.choice(self.up()), self.rng.choice(PROCESSES)
-        seconds = min(self.rng.choice([0.5, 3, 10, STOPPED_MAX_S]), STOPPED_MAX_S)
+        number, name = self.rng.choice(self.running_nodes()), self.rng.choice(PROCESSES)
+        seconds = min(self.rng.choice([0.5, 3, 10, PAUSE_MAX_S]), PAUSE_MAX_S)
         with suppress(subprocess.TimeoutExpired, ProcessLookupError):
             pid = self.homes[number].processes(within=3).get(name)
             if pid:
@@ -98,10 +98,10 @@ class Faults:
                 self.stopped[pid] = time.monotonic() + seconds
                 self.log(f"n{number}: {name} is stopped for {seconds} s")
 
-    def resume_processes(self, all_of_them=False):
+    def resume_processes(self, force=False):
         """Resumes the processes whose pause has elapsed."""
         for pid, until in list(self.stopped.items()):
-            if all_of_them or until <= time.monotonic():
+            if force or until <= time.monotonic():
                 del self.stopped[pid]
                 with suppress(ProcessLookupError):  # Its supervisor has killed it after a timeout.
                     os.kill(pid, signal.SIGCONT)
@@ -114,8 +114,8 @@ class Faults:
         self.down |= set(numbers)
 
     def kill_node(self):
-        if self.up():
-            number = self.rng.choice(self.up())
+        if self.running_nodes():
+            number = self.rng.choice(self.running_nodes())
             self.log(f"n{number} is killed")
             self.kill([number])
 
@@ -127,7 +127,7 @@ class Faults:
 
     def kill_all(self):
         self.log("all are killed")
-        self.kill(self.up())
+        self.kill(self.running_nodes())
 
     def restart_some(self):
         """Usually restarts all nodes: a cluster without a majority makes no progress, so it reveals
@@ -147,18 +147,18 @@ class Faults:
 
     # Links between nodes.
 
-    def some_node(self):
+    def random_node(self):
         return self.rng.randrange(len(self.homes))
 
     def cut_off(self):
-        number = self.some_node()
+        number = self.random_node()
         self.log(f"n{number} is cut off")
         self.homes.cut_off([number])
 
     def cut_one_way(self):
-        one, other = self.rng.sample(range(len(self.homes)), 2)
-        self.log(f"n{other} receives nothing from n{one}")
-        self.homes.fault(one, other, cut=True)
+        source, target = self.rng.sample(range(len(self.homes)), 2)
+        self.log(f"n{target} receives nothing from n{source}")
+        self.homes.fault(source, target, cut=True)
 
     def slow(self):
         delay = self.rng.choice([0.005, 0.05, 0.3])
@@ -166,10 +166,10 @@ class Faults:
         self.homes.fault_everywhere(delay=delay, jitter=delay / 2)
 
     def lossy(self):
-        one, other = self.rng.sample(range(len(self.homes)), 2)
-        loss, twice = self.rng.uniform(0, 0.2), self.rng.uniform(0, 0.2)
-        self.log(f"from n{one} to n{other} {loss:.0%} are lost and {twice:.0%} are duplicated")
-        self.homes.fault(one, other, loss=loss, twice=twice, delay=0.002)
+        source, target = self.rng.sample(range(len(self.homes)), 2)
+        loss, duplicates = self.rng.uniform(0, 0.2), self.rng.uniform(0, 0.2)
+        self.log(f"from n{source} to n{target} {loss:.0%} are lost and {duplicates:.0%} are duplicated")
+        self.homes.fault(source, target, loss=loss, twice=duplicates, delay=0.002)
 
     def heal(self):
         self.log("all links work")
@@ -178,8 +178,8 @@ class Faults:
     def end(self):
         """Repairs all links, resumes all processes and restarts all nodes, in random order."""
         self.heal()
-        self.resume_processes(all_of_them=True)
-        self.up()
+        self.resume_processes(force=True)
+        self.running_nodes()
         self.restart_some()
         self.restart(sorted(self.down))
         self.record_unreachable()

@@ -120,8 +120,8 @@ def archive(files):
     return buffer.getvalue()
 
 
-def image(path, script, *layers, as_docker=False, name=None, **more):
-    """Writes an image with BusyBox that runs a script, with /srv as a volume. `more` overrides
+def image(path, script, *layers, as_docker=False, name=None, **kwargs):
+    """Writes an image with BusyBox that runs a script, with /srv as a volume. `kwargs` overrides
     fields of its configuration."""
     [package] = packages("busybox-static")
     base = subprocess.run(["dpkg-deb", "--fsys-tarfile", package], capture_output=True, check=True).stdout
@@ -135,7 +135,7 @@ def image(path, script, *layers, as_docker=False, name=None, **more):
         return f"blobs/sha256/{digest}" if as_docker else descriptor
 
     start = {"Entrypoint": ["busybox", "sh", "-c"], "Cmd": [script], "Env": ["WORD=image"]}
-    start |= {"ExposedPorts": {"8080/tcp": {}}, "Volumes": {"/srv": {}}} | more
+    start |= {"ExposedPorts": {"8080/tcp": {}}, "Volumes": {"/srv": {}}} | kwargs
     config = blob({"architecture": "amd64", "os": "linux", "config": start}, "config.v1+json")
     layers = [
         blob(base, "layer.v1.tar"),
@@ -152,15 +152,15 @@ def image(path, script, *layers, as_docker=False, name=None, **more):
     return path
 
 
-def install(home, name, *words, fails=False):
-    done = home.trousseau("install", "--yes", "--name", name, *words, within=300)
-    assert bool(done.returncode) == fails, done.stderr
-    return done.stderr
+def install(home, name, *args, fails=False):
+    result = home.trousseau("install", "--yes", "--name", name, *args, within=300)
+    assert bool(result.returncode) == fails, result.stderr
+    return result.stderr
 
 
 def get(address, path="", body=None):
-    with urllib.request.urlopen(f"http://{address}/{path}", body, timeout=120) as answer:
-        return answer.read().decode()
+    with urllib.request.urlopen(f"http://{address}/{path}", body, timeout=120) as response:
+        return response.read().decode()
 
 
 def compiled(source, directory):

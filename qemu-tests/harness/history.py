@@ -24,7 +24,7 @@ from samples import INLINE_MAX, KIB, MIB, PACKED_MAX
 BUCKET = "registers"
 KEYS = 12
 """The number of keys in use at a time."""
-OPERATIONS_OF_KEY = 60
+OPERATIONS_PER_KEY = 60
 """After this many operations a key is retired, because short histories are faster to check. It is
 read again at the end."""
 SIZES = [(40, INLINE_MAX), (INLINE_MAX + 1, PACKED_MAX), (PACKED_MAX + 1, 500 * KIB), (4 * MIB, 9 * MIB)]
@@ -47,7 +47,7 @@ class Registers:
         self.violations = []
         self.names = {}  # ETag → the name of the value.
         self.etags = {}  # The name of the value → ETag.
-        self.turns = {}
+        self.operation_counts = {}
         self.active = [f"k{number:02}-0" for number in range(KEYS)]
         self.keys = set(self.active)
         self.unanswered = self.answered = self.not_sent = 0
@@ -61,13 +61,13 @@ class Registers:
     def choose(self, rng):
         """Returns a random key, and replaces it if it has reached its operation limit."""
         with self.lock:
-            place = rng.randrange(KEYS)
-            key = self.active[place]
-            self.turns[key] = self.turns.get(key, 0) + 1
-            if self.turns[key] >= OPERATIONS_OF_KEY:
+            index = rng.randrange(KEYS)
+            key = self.active[index]
+            self.operation_counts[key] = self.operation_counts.get(key, 0) + 1
+            if self.operation_counts[key] >= OPERATIONS_PER_KEY:
                 name, _, generation = key.partition("-")
-                self.active[place] = f"{name}-{int(generation) + 1}"
-                self.keys.add(self.active[place])
+                self.active[index] = f"{name}-{int(generation) + 1}"
+                self.keys.add(self.active[index])
             return key
 
     def new_value(self, name, size):
@@ -83,9 +83,9 @@ class Registers:
         """The name of the value with exactly these bytes."""
         return self.names.get(hashlib.md5(body).hexdigest())
 
-    def add_violation(self, words):
+    def add_violation(self, message):
         with self.lock:
-            self.violations.append(words)
+            self.violations.append(message)
 
     def check(self):
         """Fails if the recorded operations are not linearizable."""
@@ -121,7 +121,7 @@ class Client(threading.Thread):
         name = f"[{self.number}.{self.written}]"
         return name, self.registers.new_value(name, self.rng.randint(low, high))
 
-    def change(self, key, call, happened, refused=None):
+    def change(self, key, call, applied, refused=None):
         """Makes a change and records its result. `refused` builds the operation to record if the
         precondition fails."""
         begin = time.monotonic()
@@ -143,8 +143,8 @@ class Client(threading.Thread):
                 self.registers.add_violation(f"{key}: a valid request was refused: {error}")
             # The outcome is unknown: the change has happened, will happen later, or will never
             # happen.
-            return self.registers.record(key, happened(begin, NEVER))
-        self.registers.record(key, happened(begin, time.monotonic()))
+            return self.registers.record(key, applied(begin, NEVER))
+        self.registers.record(key, applied(begin, time.monotonic()))
 
     def put(self, key, s3):
         name, body = self.value()
@@ -178,14 +178,14 @@ class Client(threading.Thread):
 
     def get(self, key, s3):
         """Reads and records the value; returns True if there was a response."""
-        begin = time.monotonic()
+        start = time.monotonic()
         try:
             body = s3.get_object(Bucket=self.registers.bucket, Key=key)["Body"].read()
         except FAILED as error:
             status = status_of(error)
             if status == NOT_FOUND and error.response["Error"]["Code"] == "NoSuchKey":
                 self.last_read.pop(key, None)
-                self.registers.record(key, read(ABSENT, begin, time.monotonic()))
+                self.registers.record(key, read(ABSENT, start, time.monotonic()))
                 return True
             if status in REJECTED:
                 self.registers.add_violation(f"{key}: a valid request was refused: {error}")
@@ -195,7 +195,7 @@ class Client(threading.Thread):
             self.registers.add_violation(f"{key}: read {len(body)} bytes that no client wrote: {body[:40]!r}")
             return True
         self.last_read[key] = name
-        self.registers.record(key, read(name, begin, time.monotonic()))
+        self.registers.record(key, read(name, start, time.monotonic()))
         return True
 
     def list(self, _key, s3):
@@ -205,15 +205,15 @@ class Client(threading.Thread):
         with self.registers.lock:
             keys = sorted(self.registers.keys)
         try:
-            answer = s3.list_objects_v2(Bucket=self.registers.bucket)
+            response = s3.list_objects_v2(Bucket=self.registers.bucket)
         except FAILED as error:
             if status_of(error) in REJECTED:
                 self.registers.add_violation(f"a valid listing was refused: {error}")
             return False
         end = time.monotonic()
-        if answer["IsTruncated"]:
+        if response["IsTruncated"]:
             self.registers.add_violation("the keys do not fit on one page: shorten the run")
-        listed = {one["Key"]: one["ETag"].strip('"') for one in answer.get("Contents", [])}
+        listed = {one["Key"]: one["ETag"].strip('"') for one in response.get("Contents", [])}
         for key, etag in listed.items():
             if key not in self.registers.keys:
                 self.registers.add_violation(f"{key} is listed but was never written")

@@ -57,17 +57,17 @@ port still free."""
 
 def program(name="trousseau"):
     """The path of a built program. TROUSSEAU or HOSTILE in the environment overrides it."""
-    given = os.environ.get(name.upper())
-    return Path(given) if given else TARGET / TRIPLE / "release" / name
+    override = os.environ.get(name.upper())
+    return Path(override) if override else TARGET / TRIPLE / "release" / name
 
 
-def free_port(*behind):
+def free_port(*offsets):
     """A free port on 127.0.0.1. The ports at the given `offsets` from it are also free."""
     for _ in PORTS:
         port = random.choice(PORTS)
         with ExitStack() as probes, suppress(OSError):
-            for distance in (0, *behind):
-                probes.enter_context(socket.socket()).bind(("127.0.0.1", port + distance))
+            for offset in (0, *offsets):
+                probes.enter_context(socket.socket()).bind(("127.0.0.1", port + offset))
             return port
     raise AssertionError("no port is free")
 
@@ -78,12 +78,12 @@ def wait_until(condition, within, what, interval_max=POLL_INTERVAL_MAX):
 
     Many conditions start a process or query a whole cluster. The interval is therefore a tenth of
     the time waited so far: short waits stay short, and long ones cost little CPU time."""
-    begin = time.monotonic()
+    start = time.monotonic()
     while True:
         value = condition()
         if value:
             return value
-        waited = time.monotonic() - begin
+        waited = time.monotonic() - start
         if waited > within:
             raise AssertionError(f"not within {within} s: {what() if callable(what) else what}")
         time.sleep(min(max(POLL_INTERVAL_MIN, waited / 10), interval_max))
@@ -157,17 +157,17 @@ why = "A target."
 class Store:
     """Puts and gets objects with its client `s3`."""
 
-    def put(self, key, body=b"", bucket="home", **more):
+    def put(self, key, body=b"", bucket="home", **kwargs):
         """Puts an object, by default into the bucket `home`."""
         try:
-            return self.s3.put_object(Bucket=bucket, Key=key, Body=body, **more)
+            return self.s3.put_object(Bucket=bucket, Key=key, Body=body, **kwargs)
         except self.s3.exceptions.NoSuchBucket:
             self.s3.create_bucket(Bucket=bucket)
-            return self.s3.put_object(Bucket=bucket, Key=key, Body=body, **more)
+            return self.s3.put_object(Bucket=bucket, Key=key, Body=body, **kwargs)
 
-    def get(self, key, bucket="home", **more):
+    def get(self, key, bucket="home", **kwargs):
         """The bytes of an object."""
-        return self.s3.get_object(Bucket=bucket, Key=key, **more)["Body"].read()
+        return self.s3.get_object(Bucket=bucket, Key=key, **kwargs)["Body"].read()
 
 
 class Home(Store):
@@ -215,12 +215,12 @@ class Home(Store):
         self.own.chmod(0o755)
         self.data = Path(data) if data else self.own / "data"
         self.port = port or free_port()
-        self.arguments = [word for manifest in services for word in ("--service", str(manifest))]
+        self.arguments = [arg for manifest in services for arg in ("--service", str(manifest))]
         self.web_port = free_port() if web_domains is not None else None
         if self.web_port:
             self.arguments += ["--web", f"127.0.0.1:{self.web_port}"]
-            self.arguments += [word for name in web_domains for word in ("--web-domain", name)]
-        self.arguments += [word for webhook in webhooks for word in ("--webhook", webhook)]
+            self.arguments += [arg for name in web_domains for arg in ("--web-domain", name)]
+        self.arguments += [arg for webhook in webhooks for arg in ("--webhook", webhook)]
         self.arguments += options
         self.mesh_port = free_port() if mesh else None
         if mesh:
@@ -239,8 +239,8 @@ class Home(Store):
         Home.running.append(self)
 
     def _as_user(self, arguments):
-        become = [f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
-        prefix = ["setpriv", *become] if self.user == "nobody" else []
+        switch_user = [f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
+        prefix = ["setpriv", *switch_user] if self.user == "nobody" else []
         if self.open_files:
             prefix = ["prlimit", f"--nofile={self.open_files}:{self.open_files}", *prefix]
         return [*self.inside, *prefix, str(self.program), *map(str, arguments)]
@@ -363,32 +363,34 @@ class Home(Store):
 
     # The operator's view.
 
-    def trousseau(self, *words, within=60):
-        """Runs `trousseau --data DIR WORDS…` as this node's user. Raises
+    def trousseau(self, *args, within=60):
+        """Runs `trousseau --data DIR ARGS…` as this node's user. Raises
         subprocess.TimeoutExpired."""
-        command = self._as_user(["--data", self.data, *words])
+        command = self._as_user(["--data", self.data, *args])
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within)
 
-    def ask(self, *words):
+    def ask(self, *args):
         """Runs a command with --json; returns the parsed output, and fails if the command does."""
-        done = self.trousseau(*words, "--json")
-        assert done.returncode == 0, f"trousseau {' '.join(map(str, words))}: {done.stderr}"
-        return json.loads(done.stdout)
+        result = self.trousseau(*args, "--json")
+        assert result.returncode == 0, f"trousseau {' '.join(map(str, args))}: {result.stderr}"
+        return json.loads(result.stdout)
 
     def services(self):
         """Maps each service to its entry in `services --json`. It retries, because a process may be
         restarting."""
-        def answered():
-            done = self.trousseau("services", "--json")
-            return done.returncode == 0 and json.loads(done.stdout)
+        def query():
+            result = self.trousseau("services", "--json")
+            return result.returncode == 0 and json.loads(result.stdout)
 
-        return {service["name"]: service for service in wait_until(answered, START_TIMEOUT, "`services` responds")}
+        return {service["name"]: service for service in wait_until(query, START_TIMEOUT, "`services` responds")}
 
     def processes(self, within):
         """Name → pid of the running processes, without retries; empty if there is no response.
         Raises subprocess.TimeoutExpired."""
-        done = self.trousseau("services", "--json", within=within)
-        return {service["name"]: service["pid"] for service in json.loads(done.stdout)} if done.returncode == 0 else {}
+        result = self.trousseau("services", "--json", within=within)
+        return (
+            {service["name"]: service["pid"] for service in json.loads(result.stdout)} if result.returncode == 0 else {}
+        )
 
     def pid(self, name):
         """The pid of a service (or of init, bus, orchestrator, …) on the host."""
@@ -408,9 +410,11 @@ class Home(Store):
     def invitation(self, within=INVITE_TIMEOUT):
         """A join token, as soon as the node has created its cluster."""
         def token():
-            done = self.trousseau("invite")
-            assert done.returncode == 0 or "not made yet" in done.stderr or "not initialised" in done.stderr, done
-            return done.returncode == 0 and done.stdout.split("\n")[0]
+            result = self.trousseau("invite")
+            assert result.returncode == 0 or "not made yet" in result.stderr or "not initialised" in result.stderr, (
+                result
+            )
+            return result.returncode == 0 and result.stdout.split("\n")[0]
 
         return wait_until(token, within, "the node issues a token")
 
@@ -424,7 +428,7 @@ class Home(Store):
 
     def pending_copies(self):
         """The names of the blocks that this node still has to send to others."""
-        return {mark.name for mark in (self.data / "blocks/owed").iterdir()}
+        return {marker.name for marker in (self.data / "blocks/owed").iterdir()}
 
     def resident_bytes(self, name):
         """The resident memory of a process."""
@@ -493,13 +497,13 @@ class Home(Store):
                 body,
                 headers={"Host": host} | {name.replace("_", "-"): value for name, value in headers.items()},
             )
-            answer = visit.getresponse()
-            return answer.status, answer.headers, answer.read()
+            response = visit.getresponse()
+            return response.status, response.headers, response.read()
 
     def wait_until_serving(self, within=START_TIMEOUT):
         """Waits until objects of three size classes can be written and read, and the web service
         responds if there is one; returns the elapsed seconds."""
-        begin = time.monotonic()
+        start = time.monotonic()
 
         def serves():
             try:
@@ -515,4 +519,4 @@ class Home(Store):
                 return False
 
         wait_until(serves, within, "the node serves again")
-        return time.monotonic() - begin
+        return time.monotonic() - start

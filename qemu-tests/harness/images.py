@@ -27,7 +27,7 @@ MERGED = ("bin", "sbin", "lib", "lib64")
 """Links to the directories of the same name in /usr, as in Debian's own image."""
 
 OMITTED = re.compile(r"usr/share/(doc|info|lintian|locale|man)/|usr/lib/[^/]+/gconv/")
-UNUSED_TOO = re.compile(r"(e2fsprogs|fonts-.*|lib(aom|rav1e|svtav1enc|x265).*|mariadb-client|php.*-cli|util-linux)_")
+ALSO_UNUSED = re.compile(r"(e2fsprogs|fonts-.*|lib(aom|rav1e|svtav1enc|x265).*|mariadb-client|php.*-cli|util-linux)_")
 """Large dependencies that no program of these images loads."""
 
 USERS = {"root": (0, "/root"), "www-data": (33, "/var/www"), "nobody": (65534, "/nonexistent")}
@@ -74,7 +74,7 @@ def merged(name: str) -> str:
 def copy_packages(tar: tarfile.TarFile, files: Iterable[Path]) -> None:
     seen = {"."}
     for package in files:
-        if UNUSED.match(package.name) or UNUSED_TOO.match(package.name):
+        if UNUSED.match(package.name) or ALSO_UNUSED.match(package.name):
             continue
         with subprocess.Popen(["dpkg-deb", "--fsys-tarfile", package], stdout=subprocess.PIPE) as unpacker:
             with tarfile.open(fileobj=unpacker.stdout, mode="r|") as source:
@@ -101,7 +101,7 @@ def base() -> Path:
         add(tar, "var/run", Path("/run"))
         add(tar, "etc/nsswitch.conf", b"passwd: files\ngroup: files\nhosts: files dns\n", 0o644)
 
-    return layer(f"base-{fingerprint(BASE, OMITTED, UNUSED, UNUSED_TOO)}", fill)
+    return layer(f"base-{fingerprint(BASE, OMITTED, UNUSED, ALSO_UNUSED)}", fill)
 
 
 def debian(*names: str) -> Path:

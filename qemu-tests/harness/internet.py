@@ -63,20 +63,20 @@ class Network(ExitStack):
         )
         self.ip("link set lo up")
 
-    def start(self, *words, stdout=None):
+    def start(self, *args, stdout=None):
         with (self.own / "log").open("a") as log:
             process = subprocess.Popen(
-                [*self.inside, *words], stdin=subprocess.DEVNULL, stdout=stdout or log, stderr=log
+                [*self.inside, *args], stdin=subprocess.DEVNULL, stdout=stdout or log, stderr=log
             )
         self.enter_context(process)
         self.callback(process.kill)
         return process
 
-    def run(self, *words, text=None, check=True):
+    def run(self, *args, text=None, check=True):
         """Runs a command and returns its output, or None if it fails and `check` is false."""
-        done = subprocess.run([*self.inside, *map(str, words)], input=text, capture_output=True, text=True)
-        assert done.returncode == 0 or not check, (words, done.stdout, done.stderr)
-        return None if done.returncode else done.stdout
+        result = subprocess.run([*self.inside, *map(str, args)], input=text, capture_output=True, text=True)
+        assert result.returncode == 0 or not check, (args, result.stdout, result.stderr)
+        return None if result.returncode else result.stdout
 
     def ip(self, *commands):
         self.run("ip", "-batch", "-", text="\n".join([*commands, ""]))
@@ -85,7 +85,7 @@ class Network(ExitStack):
     def entered(self):
         """The sockets, threads and processes that this thread creates in the `with` block are in
         this network."""
-        with open(f"/proc/{self.pid}/ns/net") as here, entered(here.fileno()):
+        with open(f"/proc/{self.pid}/ns/net") as namespace, entered(namespace.fileno()):
             yield
 
 
@@ -134,16 +134,16 @@ zone:
     def set_records(self, name, *addresses):
         """Replaces the records of a name directly on the name server."""
         name = f"{name}.{DOMAIN}."
-        added = "".join(f"add {name} 60 {'AAAA' if ':' in one else 'A'} {one}\n" for one in addresses)
+        added = "".join(f"add {name} 60 {'AAAA' if ':' in item else 'A'} {item}\n" for item in addresses)
         self.run("knsupdate", "-v", "-y", KEY, text=f"server {SERVERS}\nzone {DOMAIN}.\ndel {name}\n{added}send\n")
 
-    def client(self, *words, check=True):
+    def client(self, *args, check=True):
         """Runs a program that uses this name server."""
         (self.own / "resolv.conf").write_text(f"nameserver {SERVERS}\n")
         script = f"mount --bind {self.own}/resolv.conf /etc/resolv.conf"
         script += f' && exec env -i PATH="$PATH" HOME={self.own} "$@"'
-        return self.run("unshare", "--mount", "sh", "-c", script, "sh", *words, check=check)
+        return self.run("unshare", "--mount", "sh", "-c", script, "sh", *args, check=check)
 
-    def fetch(self, *words):
+    def fetch(self, *args):
         """The output of curl; None if it fails."""
-        return self.client("curl", "-sS", "--connect-timeout", "10", "--max-time", "60", *words, check=False)
+        return self.client("curl", "-sS", "--connect-timeout", "10", "--max-time", "60", *args, check=False)

@@ -33,7 +33,7 @@ class Operation:
     needs: tuple | str
     becomes: str
 
-    def happens(self, value):
+    def apply(self, value):
         """Returns the register's next value, or None if the operation could not have had its result
         at this point."""
         if self.needs != ANY:
@@ -53,35 +53,38 @@ def explain(history, initial=ABSENT):
     operations = sorted(merge_unread_values(history), key=lambda operation: operation.begin)
     count = len(operations)
     answered = sum(1 << number for number, operation in enumerate(operations) if operation.end != NEVER)
-    tried, deepest = set(), (-1, 0, initial)
+    visited, deepest = set(), (-1, 0, initial)
     tries = 0
-    ahead = [(0, 0, initial)]  # Bit set of applied operations, first unapplied one, register value.
-    while ahead:
-        done, first, value = ahead.pop()
-        if (done, value) in tried:
+    stack = [(0, 0, initial)]  # Bit set of applied operations, first unapplied one, register value.
+    while stack:
+        applied, first, value = stack.pop()
+        if (applied, value) in visited:
             continue
-        tried.add((done, value))
+        visited.add((applied, value))
         tries += 1
         if tries > TRIES_MAX:
             raise Undecided(f"{count} operations, {count - answered.bit_count()} without a response")
-        if done & answered == answered:
+        if applied & answered == answered:
             return None
-        deepest = max(deepest, ((done & answered).bit_count(), done, value))
-        while done >> first & 1:
+        deepest = max(deepest, ((applied & answered).bit_count(), applied, value))
+        while applied >> first & 1:
             first += 1
-        ahead += [
-            (done | 1 << number, first, after) for number, after in reversed(candidates(operations, done, first, value))
+        stack += [
+            (applied | 1 << number, first, after)
+            for number, after in reversed(candidates(operations, applied, first, value))
         ]
     return describe_failure(operations, deepest[1], deepest[2])
 
 
 def merge_unread_values(history):
     """Merges all values that no operation refers to into one: this reduces the number of states."""
-    asked = {operation.needs[1] for operation in history if operation.needs != ANY} | {ABSENT, KEEP}
-    return [operation if operation.becomes in asked else replace(operation, becomes=UNSEEN) for operation in history]
+    referenced = {operation.needs[1] for operation in history if operation.needs != ANY} | {ABSENT, KEEP}
+    return [
+        operation if operation.becomes in referenced else replace(operation, becomes=UNSEEN) for operation in history
+    ]
 
 
-def candidates(operations, done, first, value):
+def candidates(operations, applied, first, value):
     """The operations that can be next, each with the register's value afterwards. An operation
     cannot be next if it began after the end of another one that has not happened yet. Those with a
     response come first, the earliest end first."""
@@ -90,38 +93,38 @@ def candidates(operations, done, first, value):
         operation = operations[number]
         if operation.begin > until:
             break
-        if not done >> number & 1:
+        if not applied >> number & 1:
             possible.append(number)
             until = min(until, operation.end)
     possible.sort(key=lambda number: operations[number].end)
-    after = ((number, operations[number].happens(value)) for number in possible if operations[number].begin <= until)
+    after = ((number, operations[number].apply(value)) for number in possible if operations[number].begin <= until)
     chosen, unanswered = [], set()
-    for number, then in after:
+    for number, next_value in after:
         operation = operations[number]
         if operation.end == NEVER:
             # An operation without a response can be left out if it changes nothing. Of two
             # equivalent ones, only the first has to be tried.
             same = (operation.needs, operation.becomes)
-            if then in (None, value) or same in unanswered:
+            if next_value in (None, value) or same in unanswered:
                 continue
             unanswered.add(same)
-        if then is not None:
-            chosen.append((number, then))
+        if next_value is not None:
+            chosen.append((number, next_value))
     return chosen
 
 
-def describe_failure(operations, done, value):
+def describe_failure(operations, applied, value):
     """Shows the remaining operations where no order can continue."""
-    left = [operation for number, operation in enumerate(operations) if not done >> number & 1]
-    until = min(operation.end for operation in left)
-    before = [operation for number, operation in enumerate(operations) if done >> number & 1]
+    remaining = [operation for number, operation in enumerate(operations) if not applied >> number & 1]
+    until = min(operation.end for operation in remaining)
+    before = [operation for number, operation in enumerate(operations) if applied >> number & 1]
     start = operations[0].begin
 
-    def lines(some):
-        return [f"    {one.begin - start:9.4f} … {one.end - start:9.4f}  {one.what}" for one in some]
+    def lines(selection):
+        return [f"    {item.begin - start:9.4f} … {item.end - start:9.4f}  {item.what}" for item in selection]
 
-    now = [operation for operation in left if operation.begin <= until]
-    later = [operation for operation in left if operation.begin > until]
+    now = [operation for operation in remaining if operation.begin <= until]
+    later = [operation for operation in remaining if operation.begin > until]
     return "\n".join(
         [
             "  last linearized operations:",
@@ -138,21 +141,21 @@ class History:
     """The operations on several registers; threads can call `record` concurrently."""
 
     def __init__(self):
-        self.of_key = {}
+        self.by_key = {}
 
     def record(self, key, operation):
-        self.of_key.setdefault(key, []).append(operation)
+        self.by_key.setdefault(key, []).append(operation)
 
     def violations(self):
         """A description of each register whose history is not linearizable."""
         found = []
-        for key, history in sorted(self.of_key.items()):
+        for key, history in sorted(self.by_key.items()):
             try:
-                why = explain(history)
+                explanation = explain(history)
             except Undecided as undecided:
-                why = f"  not decided: {undecided}"
-            if why:
-                found.append(f"{key} is not linearizable:\n{why}")
+                explanation = f"  not decided: {undecided}"
+            if explanation:
+                found.append(f"{key} is not linearizable:\n{explanation}")
         return found
 
 

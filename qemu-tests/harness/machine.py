@@ -37,7 +37,7 @@ POWER_OFF_TIMEOUT = 120
 """Timeouts in seconds, for an emulated CPU on a busy machine; the measured times are printed."""
 
 READY = re.compile(r"trousseau: ready name=(\S+) s3=(\S+)")
-SERVES = re.compile(r"trousseau: boot took (\d+) ms, of which (\d+) ms in init")
+BOOT_TIMES = re.compile(r"trousseau: boot took (\d+) ms, of which (\d+) ms in init")
 KERNEL_ENTRY = "Linux version "
 FIRMWARE_LINE = "BdsDxe: starting "
 
@@ -85,10 +85,10 @@ class Image:
         self.path = self.directory / "node.img"
         configuration = self.directory / "node.toml"
         configuration.write_text(text)
-        done = make_image("--node", configuration, "-o", self.path, "--size", size, "--json",
+        result = make_image("--node", configuration, "-o", self.path, "--size", size, "--json",
                           *(word for manifest in services for word in ("--service", manifest)), built=built)
-        assert done.returncode == 0, done.stderr
-        self.facts = json.loads(done.stdout)
+        assert result.returncode == 0, result.stderr
+        self.facts = json.loads(result.stdout)
 
     def copy(self, name="disk"):
         """A new disk with this image."""
@@ -107,12 +107,12 @@ class Image:
         shutil.rmtree(self.directory)
 
 
-def make_image(*words, built=None):
-    """Runs `trousseau image WORDS…`, with the kernel in the variable TROUSSEAU_KERNEL if it is
+def make_image(*args, built=None):
+    """Runs `trousseau image ARGS…`, with the kernel in the variable TROUSSEAU_KERNEL if it is
     set."""
-    given = os.environ.get("TROUSSEAU_KERNEL")
-    words = [*words, *(("--kernel", given) if given else ())]
-    command = [built or program(), "image", *map(str, words)]
+    kernel = os.environ.get("TROUSSEAU_KERNEL")
+    args = [*args, *(("--kernel", kernel) if kernel else ())]
+    command = [built or program(), "image", *map(str, args)]
     return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
 
 
@@ -224,12 +224,12 @@ class Machine(Store):
         since the kernel's first line, measured here, and `kernel_ms` and `init_ms` since the start
         of the kernel and of init, measured by the machine."""
         self.wait_until_console(KERNEL_ENTRY)
-        begin = time.monotonic()
-        self.firmware_s = begin - self.switched_on
-        serves = self.wait_until_console(SERVES)
+        start = time.monotonic()
+        self.firmware_s = start - self.switched_on
+        times = self.wait_until_console(BOOT_TIMES)
         match = self.wait_until_console(READY)
-        self.boot_s = time.monotonic() - begin
-        self.kernel_ms, self.init_ms = int(serves[1]), int(serves[2])
+        self.boot_s = time.monotonic() - start
+        self.kernel_ms, self.init_ms = int(times[1]), int(times[2])
         self.name, self.s3_address = match.group(1), match.group(2)
         return self
 
@@ -253,11 +253,11 @@ class Machine(Store):
             monitor.connect(str(self.own / "qmp"))
             lines = monitor.makefile("rw")
             lines.readline()  # the greeting
-            for words in ({"execute": "qmp_capabilities"}, {"execute": command, "arguments": arguments}):
-                lines.write(json.dumps(words))
+            for message in ({"execute": "qmp_capabilities"}, {"execute": command, "arguments": arguments}):
+                lines.write(json.dumps(message))
                 lines.flush()
-                while "return" not in (answer := json.loads(lines.readline())):
-                    assert "event" in answer, answer
+                while "return" not in (reply := json.loads(lines.readline())):
+                    assert "event" in reply, reply
 
     def press_power_button(self):
         """Sends an ACPI power button event; the machine decides how to react."""
@@ -282,19 +282,19 @@ class Machine(Store):
         except subprocess.TimeoutExpired:
             raise AssertionError(f"still on after {within} s:\n{self.console()[-3000:]}") from None
         assert status == 0, f"QEMU exited with {status}"
-        self._forget()
+        self._mark_off()
 
     def cut_power(self):
         """Cuts the power immediately. The disk may lose writes that were not flushed (see
         power_cut.py)."""
         self.process.kill()
         self.process.wait()
-        self._forget()
+        self._mark_off()
 
     def is_on(self):
         return self.process is not None and self.process.poll() is None
 
-    def _forget(self):
+    def _mark_off(self):
         self._s3 = None
         self.seen = len(self.console())
         if self in Machine.running:
@@ -333,7 +333,7 @@ class Machine(Store):
 
     # The operator's view.
 
-    def ssh(self, key, *words, user="root", options=(), timeout=180, stdin=subprocess.DEVNULL):
+    def ssh(self, key, *args, user="root", options=(), timeout=180, stdin=subprocess.DEVNULL):
         """Runs OpenSSH's client with a private key and without the user's own configuration;
         returns the finished process."""
         command = ["ssh", "-F", "none", "-p", str(self.ssh_port), "-i", str(key)]
@@ -345,7 +345,7 @@ class Machine(Store):
             "BatchMode=yes",
         ):
             command += ["-o", option]
-        command += [*options, f"{user}@127.0.0.1", *map(str, words)]
+        command += [*options, f"{user}@127.0.0.1", *map(str, args)]
         return subprocess.run(command, stdin=stdin, capture_output=True, text=True, timeout=timeout)
 
 

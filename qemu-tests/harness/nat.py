@@ -109,9 +109,10 @@ class NatCluster(Cluster):
     """Each node is named after its zone unless a name is given. Its attribute `computer` is its
     network namespace."""
 
-    def join(self, place, zone, name=None, inviter=0, invite=(), options=()):
-        """Starts a node on a new computer in the home `place`. `invite`: options for `invite`."""
-        computer = place.add_computer()
+    def join(self, site, zone, name=None, inviter=0, invite=(), options=()):
+        """Starts a node on a new computer at `site`. `invite` holds options for the `invite`
+        command."""
+        computer = site.add_computer()
         home = Home(inside=computer.inside, options=["--name", name or zone, "--zone", zone, *options])
         home.name, home.computer = name or zone, computer
         if self.homes:
@@ -128,4 +129,4 @@ class NatCluster(Cluster):
 
 def paths(home):
     """How a node reaches each other node that is alive."""
-    return {one["name"]: one["path"] for one in home.ask("members")[1:] if one["state"] == "alive"}
+    return {item["name"]: item["path"] for item in home.ask("members")[1:] if item["state"] == "alive"}

@@ -35,7 +35,7 @@ class Outside:
         self._socket.bind(("127.0.0.1", 0))
         self.nameserver = f"127.0.0.1:{self._socket.getsockname()[1]}"
         self.options = ["--nameserver", self.nameserver, "--authorities", str(self.authorities)]
-        self.asked = []
+        self.queried_names = []
         """The names that the name server has been queried for."""
         self.texts = lambda name: []
         """Returns the TXT records of a name."""
@@ -57,47 +57,47 @@ class Outside:
         return ssl.create_default_context(cafile=str(self.authorities))
 
     def __enter__(self):
-        threading.Thread(target=self._answer, daemon=True).start()
+        threading.Thread(target=self._serve, daemon=True).start()
         return self
 
     def __exit__(self, *_):
         self._socket.close()
         self._directory.cleanup()
 
-    def _answer(self):
+    def _serve(self):
         with suppress(OSError):  # closed
             while True:
-                question, client = self._socket.recvfrom(512)
-                self._socket.sendto(self._reply(question), client)
+                query, client = self._socket.recvfrom(512)
+                self._socket.sendto(self._reply(query), client)
 
-    def _reply(self, question):
+    def _reply(self, query):
         """RFC 1035, 4: echoes the question, with an address for type A and texts for type TXT."""
         end, labels = 12, []
-        while question[end]:
-            labels.append(question[end + 1 : end + 1 + question[end]].decode())
-            end += 1 + question[end]
+        while query[end]:
+            labels.append(query[end + 1 : end + 1 + query[end]].decode())
+            end += 1 + query[end]
         name = ".".join(labels)
-        self.asked.append(name)
-        (kind,) = struct.unpack(">H", question[end + 1 : end + 3])
+        self.queried_names.append(name)
+        (kind,) = struct.unpack(">H", query[end + 1 : end + 3])
         exists = name.lower().endswith(f".{DOMAIN}")
         values = [bytes([127, 0, 0, 1])] if exists and kind == 1 else []
         if kind == 16:
             values = [bytes([len(text)]) + text.encode() for text in self.texts(name.lower())]
-        header = question[:2] + struct.pack(">HHHHH", 0x8180 | (0 if exists else 3), 1, len(values), 0, 0)
+        header = query[:2] + struct.pack(">HHHHH", 0x8180 | (0 if exists else 3), 1, len(values), 0, 0)
         records = b"".join(struct.pack(">HHHIH", 0xC00C, kind, 1, 60, len(value)) + value for value in values)
-        return header + question[12 : end + 5] + records
+        return header + query[12 : end + 5] + records
 
 
 class WebServer(ThreadingHTTPServer):
-    """An HTTPS server. The callback `answer(request, body)` returns status, headers and body.
+    """An HTTPS server. The callback `callback(request, body)` returns status, headers and body.
     Without `tls`, it closes each connection."""
 
-    def __init__(self, address, tls, answer, keep_alive=False):
+    def __init__(self, address, tls, callback, keep_alive=False):
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1" if keep_alive else "HTTP/1.0"
 
             def respond(self):
-                status, headers, body = answer(self, self.rfile.read(int(self.headers.get("Content-Length", 0))))
+                status, headers, body = callback(self, self.rfile.read(int(self.headers.get("Content-Length", 0))))
                 self.send_response_only(status)
                 for header in {**headers, "Content-Length": len(body)}.items():
                     self.send_header(*header)

@@ -46,18 +46,18 @@ class WriteLog:
         with self.path.open("rb") as log:
             magic, version, _, sector_bytes = struct.unpack("<QQQI", log.read(28))
             assert (magic, version, sector_bytes) == (MAGIC, 1, SECTOR), "not a log of writes"
-            at, size = SECTOR, self.position()
-            while at + SECTOR <= size:
-                log.seek(at)
+            offset, size = SECTOR, self.position()
+            while offset + SECTOR <= size:
+                log.seek(offset)
                 sector, sectors, flags, _ = struct.unpack("<QQQQ", log.read(32))
                 if not sectors and not flags:
                     break  # The power was cut before this entry was written.
                 data = 0 if flags & DISCARD else sectors * SECTOR
-                end = at + SECTOR + data
+                end = offset + SECTOR + data
                 if end > size:
                     break
-                entries.append(Entry(sector, sectors, flags, at + SECTOR, end))
-                at = end
+                entries.append(Entry(sector, sectors, flags, offset + SECTOR, end))
+                offset = end
         return entries
 
 
@@ -91,7 +91,7 @@ class CutDisk:
         """
         flushed = max((number + 1 for number in self.flushes() if number < cut), default=0)
         assert flushed >= self.applied, "cuts must be requested in ascending order"
-        lost = rng.random()  # Sometimes nearly all writes arrive, sometimes nearly none.
+        loss_rate = rng.random()  # Sometimes nearly all writes arrive, sometimes nearly none.
         with self.log.path.open("rb") as log:
             with self.durable.open("r+b") as disk:
                 for entry in self.entries[self.applied:flushed]:
@@ -100,7 +100,7 @@ class CutDisk:
             copy_disk(self.durable, target)
             with target.open("r+b") as disk:
                 for entry in self.entries[flushed:cut]:
-                    if entry.flags & FUA or rng.random() >= lost:
+                    if entry.flags & FUA or rng.random() >= loss_rate:
                         torn = not entry.flags & FUA and rng.random() < 0.2
                         apply(entry, log, disk, rng.randint(0, entry.sectors) if torn else entry.sectors)
         return target

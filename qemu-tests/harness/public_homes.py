@@ -53,11 +53,11 @@ class PublicHomes(Cluster):
     def publish(self, home):
         """Publishes one page. Returns the command's output and its duration in seconds."""
         home.put("index.html", PAGE, bucket="photos", ContentType="text/html")
-        begin = time.monotonic()
-        return home.ask("publish", "photos") | {"seconds": time.monotonic() - begin}
+        start = time.monotonic()
+        return home.ask("publish", "photos") | {"seconds": time.monotonic() - start}
 
-    def fetch(self, *words):
-        return self.internet.fetch("--cacert", self.authority.root, *words)
+    def fetch(self, *args):
+        return self.internet.fetch("--cacert", self.authority.root, *args)
 
 
 @contextmanager

@@ -24,23 +24,23 @@ DESCRIPTION = "".join(
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        self.answer(200, DESCRIPTION)
+        self.respond(200, DESCRIPTION)
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
         action = dict(self.headers.items()).get("SOAPAction", "").strip('"').partition("#")[2]
         state, address = CONNECTIONS[self.path]
         if action == "GetStatusInfo":
-            self.answer(200, f"<NewConnectionStatus>{state}</NewConnectionStatus>")
+            self.respond(200, f"<NewConnectionStatus>{state}</NewConnectionStatus>")
         elif action == "GetExternalIPAddress":
-            self.answer(200, f"<NewExternalIPAddress>{address}</NewExternalIPAddress>")
+            self.respond(200, f"<NewExternalIPAddress>{address}</NewExternalIPAddress>")
         elif action == "AddPortMapping":
             self.server.mappings.add((self.path, int(re.search(r"<NewExternalPort>(\d+)", body)[1])))
-            self.answer(200, "")
+            self.respond(200, "")
         else:
-            self.answer(500, "<errorCode>401</errorCode>")
+            self.respond(500, "<errorCode>401</errorCode>")
 
-    def answer(self, status, xml):
+    def respond(self, status, xml):
         self.send_response_only(status)
         self.end_headers()
         self.wfile.write(f"<root>{xml}</root>".encode())
@@ -49,26 +49,30 @@ class Handler(BaseHTTPRequestHandler):
 @contextmanager
 def quirky_upnp(router):
     """Runs on a `Router` without UPnP. Yields the set of mappings, as (connection, port)."""
-    own, other = f"192.168.{router.number}.1", f"192.168.{router.number}.2"
-    router.ip(f"address add {other}/24 dev lan")
+    router_address, impostor_address = f"192.168.{router.number}.1", f"192.168.{router.number}.2"
+    router.ip(f"address add {impostor_address}/24 dev lan")
     with router.entered():
-        server = TCPServer((own, 0), Handler)
-        searches, answers, impostor = (socket.socket(type=socket.SOCK_DGRAM) for _ in range(3))
+        server = TCPServer((router_address, 0), Handler)
+        searches, responder, impostor = (socket.socket(type=socket.SOCK_DGRAM) for _ in range(3))
     searches.bind((GROUP, 1900))
-    searches.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton(GROUP) + socket.inet_aton(own))
-    impostor.bind((other, 0))
+    searches.setsockopt(
+        socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton(GROUP) + socket.inet_aton(router_address)
+    )
+    impostor.bind((impostor_address, 0))
 
     def answer_searches():
         with suppress(OSError):  # closed
             while True:
                 _, client = searches.recvfrom(1500)
-                for sender, port in [(impostor, 1), (answers, server.server_address[1])]:
-                    sender.sendto(f"HTTP/1.1 200 OK\r\nLOCATION: http://{own}:{port}/\r\n\r\n".encode(), client)
+                for sender, port in [(impostor, 1), (responder, server.server_address[1])]:
+                    sender.sendto(
+                        f"HTTP/1.1 200 OK\r\nLOCATION: http://{router_address}:{port}/\r\n\r\n".encode(), client
+                    )
 
     server.mappings = set()
     threading.Thread(target=answer_searches, daemon=True).start()
     threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-    with server, searches, answers, impostor:
+    with server, searches, responder, impostor:
         try:
             yield server.mappings
         finally:

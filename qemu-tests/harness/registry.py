@@ -50,7 +50,7 @@ class Registry:
         path = self._directory / "registry.yml"
         path.write_text(json.dumps(config))
         with self._log.open("wb") as log:
-            self._running = subprocess.Popen(
+            self._process = subprocess.Popen(
                 [REGISTRY, "serve", path], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
         try:
@@ -61,8 +61,8 @@ class Registry:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._running.kill()
-        self._running.wait()
+        self._process.kill()
+        self._process.wait()
 
     def push(self, archive: Path, name: str) -> str:
         """Uploads an OCI layout in a tar archive as `name`, which is `PATH:TAG`. Returns the full
@@ -72,8 +72,8 @@ class Registry:
         login = ["--dest-creds", ":".join(self._login)] if self._login else ["--dest-no-creds"]
         copy = ["skopeo", "--insecure-policy", "copy", "--all", "--dest-tls-verify=false", *login]
         command = [*copy, f"oci-archive:{archive}", f"docker://{reference}"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=300)
-        assert done.returncode == 0, done.stderr
+        result = subprocess.run(command, capture_output=True, text=True, timeout=300)
+        assert result.returncode == 0, result.stderr
         return reference
 
     def blob_requests(self) -> list[str]:

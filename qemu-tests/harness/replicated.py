@@ -48,8 +48,8 @@ def durably(text, file):
 
 def state_of(home, name):
     """The application's entry in `status --json`; empty while there is none."""
-    done = home.trousseau("status", "--json")
-    rows = json.loads(done.stdout or "{}").get("applications", [])
+    result = home.trousseau("status", "--json")
+    rows = json.loads(result.stdout or "{}").get("applications", [])
     return next((row for row in rows if row["name"] == name), {})
 
 

@@ -48,10 +48,10 @@ def refused(code, status=None):
     has no body, with this status)."""
     with pytest.raises(ClientError) as caught:
         yield caught
-    answer = caught.value.response
-    assert answer["Error"]["Code"] == code, answer
+    response = caught.value.response
+    assert response["Error"]["Code"] == code, response
     if status:
-        assert answer["ResponseMetadata"]["HTTPStatusCode"] == status, answer
+        assert response["ResponseMetadata"]["HTTPStatusCode"] == status, response
 
 
 def keys_of(listing):

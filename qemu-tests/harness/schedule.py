@@ -20,14 +20,14 @@ falls behind."""
 
 SLOW_FILES = [
     "test_soak.py", "test_failover.py", "test_volumes.py",
-    "test_cluster_status.py", "test_setbacks.py", "test_garbage.py", "test_console.py",
+    "test_cluster_status.py", "test_node_failures.py", "test_garbage.py", "test_console.py",
     "test_year.py", "test_two_releases.py", "test_functions.py", "test_own_services.py", "test_examples.py",
     "test_hour_of_faults.py", "test_servers.py", "test_real_applications.py",
     "test_publish.py", "test_https.py", "test_hostile.py",
     "test_nat.py",
     "test_placement.py", "test_recovery.py", "test_faults.py", "test_full_disk.py", "test_data_safety.py",
-    "test_cluster.py", "test_alerts.py", "test_monitoring.py", "test_neighbours.py", "test_home_servers.py",
-    "test_over_ssh.py", "test_idle.py", "test_scripts.py", "test_slow_lines.py",
+    "test_cluster.py", "test_alerts.py", "test_monitoring.py", "test_remote_services.py", "test_home_servers.py",
+    "test_over_ssh.py", "test_idle.py", "test_scripts.py", "test_slow_links.py",
 ]
 """These start next, so that no worker runs one of them alone at the end."""
 

@@ -26,18 +26,18 @@ class Disk:
     service that wrote them, which would then reach its memory limit."""
 
     def __init__(self, size_mib=DISK_MIB, *options):
-        self.place = Path(tempfile.mkdtemp(prefix="trousseau-disk-"))
-        self.place.chmod(0o755)
-        self.image, self.path = self.place / "image", self.place / "disk"
+        self.directory = Path(tempfile.mkdtemp(prefix="trousseau-disk-"))
+        self.directory.chmod(0o755)
+        self.image, self.path = self.directory / "image", self.directory / "disk"
         self.path.mkdir()
         with self.image.open("wb") as file:
             file.truncate(size_mib * MIB)
         for command in (["mkfs.ext4", "-q", "-m", "0", *options, self.image], self._mount()):
-            done = subprocess.run(command, capture_output=True, text=True)
-            if done.returncode:
-                shutil.rmtree(self.place)
+            result = subprocess.run(command, capture_output=True, text=True)
+            if result.returncode:
+                shutil.rmtree(self.directory)
                 pytest.skip(
-                    f"SMALL DISKS ARE NOT TESTED: this host cannot mount a small file system: {done.stderr.strip()}"
+                    f"SMALL DISKS ARE NOT TESTED: this host cannot mount a small file system: {result.stderr.strip()}"
                 )
 
     def _mount(self):
@@ -54,7 +54,7 @@ class Disk:
     def copy(self):
         """Copies the disk as it is at this instant, even during writes, like a snapshot below the
         file system; returns the file of the copy."""
-        copy = self.place / "copy"
+        copy = self.directory / "copy"
         with self.frozen():
             subprocess.run(["cp", "--sparse=always", self.image, copy], check=True)
         return copy
@@ -68,7 +68,7 @@ class Disk:
         finally:
             subprocess.run(["fsfreeze", "--unfreeze", self.path], check=True)
 
-    def put_back(self, copy):
+    def restore(self, copy):
         """Restores a copy of the disk. Nothing may use the disk at this time."""
         self._unmount()
         copy.replace(self.image)
@@ -76,7 +76,7 @@ class Disk:
 
     def close(self):
         self._unmount()
-        shutil.rmtree(self.place)
+        shutil.rmtree(self.directory)
 
 
 @contextmanager

@@ -34,10 +34,10 @@ class Keys:
 
     def fingerprint(self, name):
         """The fingerprint as the node's log shows it."""
-        shown = subprocess.run(
+        output = subprocess.run(
             ["ssh-keygen", "-lf", self.path(name)], check=True, capture_output=True, text=True
         ).stdout
-        return shown.split()[1]
+        return output.split()[1]
 
     def authorized(self):
         lines = ["# authorised keys", ""] + [f"{role} {self.public(name)}".strip() for name, role in ROLES.items()]
@@ -47,8 +47,8 @@ class Keys:
 class SshHome(Home):
     """A node that also listens for ssh."""
 
-    def __init__(self, *words, keys, authorized=None, **options):
-        super().__init__(*words, **options)
+    def __init__(self, *args, keys, authorized=None, **options):
+        super().__init__(*args, **options)
         self.keys = keys
         self.ssh_port = free_port()
         self.arguments += ["--ssh", f"127.0.0.1:{self.ssh_port}"]
@@ -56,11 +56,11 @@ class SshHome(Home):
 
     def authorize(self, text):
         """Writes `ssh/authorized_keys` as the operator does."""
-        part = self.data / "ssh"
-        part.mkdir(parents=True, exist_ok=True)
-        (part / "authorized_keys").write_text(text)
+        directory = self.data / "ssh"
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "authorized_keys").write_text(text)
         if self.user == "nobody":
-            for path in [self.data, part, part / "authorized_keys"]:
+            for path in [self.data, directory, directory / "authorized_keys"]:
                 os.chown(path, NOBODY, NOBODY)
 
     def ssh_command(self, *options, key="admin", program="ssh", source=None):
@@ -73,11 +73,11 @@ class SshHome(Home):
         port = ["-p" if program == "ssh" else "-P", str(self.ssh_port)]
         return [program, "-F", "/dev/null", *hosts, *identity, *bind, *port, *options]
 
-    def ssh(self, *words, key="admin", options=(), source=None, user="root", **more):
-        """Runs `ssh root@node WORDS…`; returns the finished process."""
-        command = [*self.ssh_command(*options, key=key, source=source), f"{user}@127.0.0.1", *words]
-        more = {"stdin": subprocess.DEVNULL} | more if "input" not in more else more
-        return subprocess.run(command, capture_output=True, text=True, timeout=90, **more)
+    def ssh(self, *args, key="admin", options=(), source=None, user="root", **kwargs):
+        """Runs `ssh root@node ARGS…`; returns the finished process."""
+        command = [*self.ssh_command(*options, key=key, source=source), f"{user}@127.0.0.1", *args]
+        kwargs = {"stdin": subprocess.DEVNULL} | kwargs if "input" not in kwargs else kwargs
+        return subprocess.run(command, capture_output=True, text=True, timeout=90, **kwargs)
 
 
 def server_command(ssh, command, file=None, fails=False):
@@ -89,10 +89,10 @@ def server_command(ssh, command, file=None, fails=False):
     started = ssh("server", command)
     assert started.returncode == 0, started
 
-    def result():
-        done = ssh("server result")
-        return None if "is still running" in done.stdout else done
+    def poll():
+        result = ssh("server result")
+        return None if "is still running" in result.stdout else result
 
-    done = wait_until(result, 400, command, interval_max=2)
-    assert bool(done.returncode) == fails, done
-    return done.stdout + done.stderr
+    result = wait_until(poll, 400, command, interval_max=2)
+    assert bool(result.returncode) == fails, result
+    return result.stdout + result.stderr

@@ -46,15 +46,15 @@ def sha256(body):
 def fill(home):
     """Stores everything; returns what `check` needs, as JSON-serialisable data."""
     s3 = home.s3
-    want = {"objects": [], "versions": []}
+    expected = {"objects": [], "versions": []}
 
-    def put(bucket, key, size, **more):
+    def put(bucket, key, size, **kwargs):
         body = bytes_of(size, bucket + key)
-        etag = s3.put_object(Bucket=bucket, Key=key, Body=body, **more)["ETag"]
-        remember(bucket, key, body, etag, more.get("ContentType"), more.get("Metadata", {}))
+        etag = s3.put_object(Bucket=bucket, Key=key, Body=body, **kwargs)["ETag"]
+        remember(bucket, key, body, etag, kwargs.get("ContentType"), kwargs.get("Metadata", {}))
 
     def remember(bucket, key, body, etag, kind=None, metadata=None):
-        want["objects"].append(
+        expected["objects"].append(
             {
                 "bucket": bucket,
                 "key": key,
@@ -85,19 +85,19 @@ def fill(home):
         for number, part in enumerate(parts, 1)
     ]
     listed = [{"PartNumber": number, "ETag": etag} for number, etag in enumerate(etags, 1)]
-    done = s3.complete_multipart_upload(**multi, UploadId=upload, MultipartUpload={"Parts": listed})
-    remember("plain", "multi", b"".join(parts), done["ETag"])
+    result = s3.complete_multipart_upload(**multi, UploadId=upload, MultipartUpload={"Parts": listed})
+    remember("plain", "multi", b"".join(parts), result["ETag"])
     upload, part = s3.create_multipart_upload(**unfinished)["UploadId"], bytes_of(6_000_000, "unfinished")
     etag = s3.upload_part(**unfinished, UploadId=upload, PartNumber=1, Body=part)["ETag"]
-    want["upload"] = {"id": upload, "etag": etag, "sha256": sha256(part)}
+    expected["upload"] = {"id": upload, "etag": etag, "sha256": sha256(part)}
 
     for number in range(3):
         body = bytes_of(1_000 + number, "version")
         version = s3.put_object(Bucket="kept", Key="v", Body=body)["VersionId"]
-        want["versions"].append({"key": "v", "id": version, "sha256": sha256(body)})
+        expected["versions"].append({"key": "v", "id": version, "sha256": sha256(body)})
     s3.delete_object(Bucket="kept", Key="v")
     lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": LOCKED_UNTIL}
-    want["locked"] = s3.put_object(Bucket="kept", Key="locked", Body=b"stay", **lock)["VersionId"]
+    expected["locked"] = s3.put_object(Bucket="kept", Key="locked", Body=b"stay", **lock)["VersionId"]
 
     put("site", "index.html", 50, ContentType="text/html")
     s3.put_bucket_website(
@@ -123,31 +123,31 @@ def fill(home):
     put("lists", "public", 900, ACL="public-read")
     put("lists", "cool", 20_000, StorageClass="STANDARD_IA")
     s3.create_bucket(Bucket="moments")
-    then = bytes_of(40_000, "then")
-    s3.put_object(Bucket="moments", Key="k", Body=then)
+    old_body = bytes_of(40_000, "then")
+    s3.put_object(Bucket="moments", Key="k", Body=old_body)
     run_command(home, "snapshot", "create", "moments", "--name", "then")
-    want["snapshot"] = {"sha256": sha256(then)}
+    expected["snapshot"] = {"sha256": sha256(old_body)}
     put("moments", "k", 50_000)
     friend = run_command(home, "key", "create", "friend")
     run_command(home, "key", "allow", "friend", "--bucket", "plain", "--read")
-    want["friend"] = {name: friend[name] for name in ("access_key", "secret_key")}
-    return want
+    expected["friend"] = {name: friend[name] for name in ("access_key", "secret_key")}
+    return expected
 
 
-def check(s3, want):
+def check(s3, expected):
     """Verifies everything that `fill` stored, without changing it."""
-    for one in want["objects"]:
-        answer = s3.get_object(Bucket=one["bucket"], Key=one["key"])
-        body = answer["Body"].read()
-        what = f"{one['bucket']}/{one['key']}"
-        assert (len(body), sha256(body)) == (one["bytes"], one["sha256"]), what
-        assert (answer["ETag"], answer["Metadata"]) == (one["etag"], one["metadata"]), what
-        assert one["type"] in (None, answer["ContentType"]), what
+    for item in expected["objects"]:
+        response = s3.get_object(Bucket=item["bucket"], Key=item["key"])
+        body = response["Body"].read()
+        what = f"{item['bucket']}/{item['key']}"
+        assert (len(body), sha256(body)) == (item["bytes"], item["sha256"]), what
+        assert (response["ETag"], response["Metadata"]) == (item["etag"], item["metadata"]), what
+        assert item["type"] in (None, response["ContentType"]), what
     for bucket in ("plain", "sealed", "site"):
-        stored = {one["key"]: one["etag"] for one in want["objects"] if one["bucket"] == bucket}
+        stored = {item["key"]: item["etag"] for item in expected["objects"] if item["bucket"] == bucket}
         listed = {entry["Key"]: entry["ETag"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]}
         assert listed.items() >= stored.items(), bucket
-    for version in want["versions"]:
+    for version in expected["versions"]:
         assert (
             sha256(s3.get_object(Bucket="kept", Key=version["key"], VersionId=version["id"])["Body"].read())
             == version["sha256"]
@@ -155,7 +155,7 @@ def check(s3, want):
     (marker,) = s3.list_object_versions(Bucket="kept")["DeleteMarkers"]
     assert marker["Key"] == "v" and marker["IsLatest"]
     with refused("AccessDenied", 403):
-        s3.delete_object(Bucket="kept", Key="locked", VersionId=want["locked"])
+        s3.delete_object(Bucket="kept", Key="locked", VersionId=expected["locked"])
     assert s3.get_object_tagging(Bucket="plain", Key="small")["TagSet"] == TAGS
     assert s3.get_bucket_website(Bucket="site")["IndexDocument"]["Suffix"] == "index.html"
     assert "GetObject" in s3.get_bucket_policy(Bucket="site")["Policy"]
@@ -164,8 +164,8 @@ def check(s3, want):
     (rule,) = s3.get_bucket_encryption(Bucket="sealed")["ServerSideEncryptionConfiguration"]["Rules"]
     assert rule["ApplyServerSideEncryptionByDefault"]["SSEAlgorithm"] == "AES256"
     assert s3.get_object(Bucket=ALIAS, Key="index.html")["ContentLength"] == 50
-    if "friend" in want:
-        check_additions_of_0_2(s3, want["friend"])
+    if "friend" in expected:
+        check_additions_of_0_2(s3, expected["friend"])
 
 
 def check_additions_of_0_2(s3, friend):
@@ -181,16 +181,16 @@ def check_additions_of_0_2(s3, friend):
     assert s3.head_object(Bucket="sealed", Key="by-kms-1")["ServerSideEncryption"] == "aws:kms"
 
 
-def check_snapshot(home, s3, want):
+def check_snapshot(home, s3, expected):
     """Restores the snapshot, which changes the bucket `moments`. Release 0.1 has no snapshots."""
-    if "snapshot" in want:
+    if "snapshot" in expected:
         run_command(home, "snapshot", "restore", "moments", "then")
-        assert sha256(s3.get_object(Bucket="moments", Key="k")["Body"].read()) == want["snapshot"]["sha256"]
+        assert sha256(s3.get_object(Bucket="moments", Key="k")["Body"].read()) == expected["snapshot"]["sha256"]
 
 
-def write_more(s3, want):
+def write_more(s3, expected):
     """Completes the upload that the earlier release began, and stores new objects."""
-    upload = want["upload"]
+    upload = expected["upload"]
     parts = {"Parts": [{"PartNumber": 1, "ETag": upload["etag"]}]}
     s3.complete_multipart_upload(Bucket="plain", Key="unfinished", UploadId=upload["id"], MultipartUpload=parts)
     assert sha256(s3.get_object(Bucket="plain", Key="unfinished")["Body"].read()) == upload["sha256"]
@@ -218,14 +218,14 @@ def released(name):
 
 def released_program(commit):
     """The path of the program of a released commit, which is built once."""
-    done = subprocess.run([RELEASED / "build", commit], capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    result = subprocess.run([RELEASED / "build", commit], capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
-def commit_of(former):
+def commit_of(path):
     """The commit of a released program, taken from its path."""
-    return former.rpartition("-")[2]
+    return path.rpartition("-")[2]
 
 
 def description(name):
@@ -256,28 +256,28 @@ def home_of(name):
     return home
 
 
-def run_command(home, *words):
+def run_command(home, *args):
     """Runs a command on the only or first node; returns the parsed output."""
     first = home.data / "n1"
     data = first if first.exists() else home.data
-    done = subprocess.run(
-        [program(), "--data", data, *map(str, words), "--json"], capture_output=True, text=True, timeout=60
+    result = subprocess.run(
+        [program(), "--data", data, *map(str, args), "--json"], capture_output=True, text=True, timeout=60
     )
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
+    assert result.returncode == 0, result.stderr
+    return json.loads(result.stdout)
 
 
-def keep(name):
+def save_release_data(name):
     """Fills a new store, stops it normally and packs its directory."""
     with home_of(name) as home:
         home.run()
-        want = fill(home)
-        want |= {"access_key": home.ready["access_key"], "secret_key": home.ready["secret_key"]}
+        expected = fill(home)
+        expected |= {"access_key": home.ready["access_key"], "secret_key": home.ready["secret_key"]}
         assert home.stop() == 0
         subprocess.run(["tar", "--zstd", "-cSpf", RELEASED / f"{name}.tar.zst", "-C", home.data, "."], check=True)
-        (RELEASED / f"{name}.json").write_text(json.dumps(want, indent=1) + "\n")
+        (RELEASED / f"{name}.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 
 if __name__ == "__main__":
     for kind in ("", "-cluster"):
-        keep(sys.argv[1] + kind)
+        save_release_data(sys.argv[1] + kind)

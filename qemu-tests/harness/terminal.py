@@ -108,12 +108,12 @@ class Terminal(Network):
         if command.endswith("&"):
             return Result(0, "", "")
 
-        def has_ended():
+        def has_exited():
             return self._status("kill -0 $node 2>/dev/null") != 0
 
         def is_ready():
             return "Ctrl-C" in self.node_output.read_text()  # printed after the key
 
-        wait_until(lambda: is_ready() or has_ended(), COMMAND_TIMEOUT, self.node_log.read_text)
+        wait_until(lambda: is_ready() or has_exited(), COMMAND_TIMEOUT, self.node_log.read_text)
         status = 0 if is_ready() else self._status("wait $node") or 1
         return Result(status, self.node_output.read_text(), self.node_log.read_text())

@@ -63,21 +63,21 @@ def test_linearizable_histories_are_accepted(history):
     [wrote("a", 0, 1), not_replaced("a", 2, 3)],
     [wrote("a", 0, 1), wrote("b", 2, 3), replaced("a", "c", 4, 5)],
 ], ids=str)
-def test_other_histories_are_refused(history):
+def test_nonlinearizable_histories_are_rejected(history):
     assert explain(history)
 
 
 def simulated_history(rng, operations, clients=5):
     """The results that clients of a correct register see; each operation happens at an instant
     between its call and its return."""
-    free, history, value = [0.0] * clients, [], ABSENT
+    free_at, history, value = [0.0] * clients, [], ABSENT
     plans = []
     for number in range(operations):
         client = rng.randrange(clients)
-        begin = free[client] + rng.random()
-        at = begin + rng.random()
-        end = free[client] = at + rng.random()
-        plans.append((at, begin, end, number))
+        begin = free_at[client] + rng.random()
+        instant = begin + rng.random()
+        end = free_at[client] = instant + rng.random()
+        plans.append((instant, begin, end, number))
     for _, begin, end, number in sorted(plans):
         new, lost = f"v{number}", rng.random() < 0.05
         kind = rng.choice(["write", "read", "read", "create", "replace", "delete"])
@@ -89,13 +89,13 @@ def simulated_history(rng, operations, clients=5):
             history.append(not_created(begin, end))
         else:
             until = NEVER if lost else end
-            made = {
+            outcomes = {
                 "write": wrote(new, begin, until),
                 "create": created(new, begin, until),
                 "replace": replaced(value, new, begin, until),
                 "delete": deleted(begin, until),
             }
-            history.append(made[kind])
+            history.append(outcomes[kind])
             value = history[-1].becomes
     return history
 

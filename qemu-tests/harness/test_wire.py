@@ -8,10 +8,10 @@ KEY = Key("AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY")
 FRIDAY = datetime(2013, 5, 24, tzinfo=UTC)
 
 
-def upload(payload, **more):
+def upload(payload, **kwargs):
     return Request("PUT", "/examplebucket/chunkObject.txt", headers={
         "Host": "s3.amazonaws.com", "x-amz-storage-class": "REDUCED_REDUNDANCY", "Content-Encoding": "aws-chunked",
-        "x-amz-decoded-content-length": "66560", **more,
+        "x-amz-decoded-content-length": "66560", **kwargs,
     }).sign(KEY, payload, FRIDAY)
 
 

@@ -6,7 +6,7 @@ import struct
 import threading
 import time
 
-TO_UNIX = 2_208_988_800
+NTP_UNIX_OFFSET = 2_208_988_800
 """Seconds from 1900 to 1970."""
 
 
@@ -16,7 +16,7 @@ class TimeServer:
 
     def __init__(self, ahead_s=0, refusal=None):
         self.ahead_s, self.refusal = ahead_s, refusal
-        self.questions = 0
+        self.requests = 0
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.bind(("127.0.0.1", 0))
         self.address = f"10.0.2.2:{self.socket.getsockname()[1]}"
@@ -24,14 +24,14 @@ class TimeServer:
 
     def _serve(self):
         while True:
-            question, client = self.socket.recvfrom(1024)
-            self.questions += 1
+            request, client = self.socket.recvfrom(1024)
+            self.requests += 1
             if self.refusal:
                 # An unsynchronised clock (leap 3, stratum 0).
                 self.socket.sendto(
-                    bytes([0xE4, 0, 0, 0]) + bytes(8) + self.refusal + bytes(8) + question[40:48] + bytes(16), client
+                    bytes([0xE4, 0, 0, 0]) + bytes(8) + self.refusal + bytes(8) + request[40:48] + bytes(16), client
                 )
                 continue
-            now = struct.pack("!Q", int((time.time() + self.ahead_s + TO_UNIX) * (1 << 32)))
+            now = struct.pack("!Q", int((time.time() + self.ahead_s + NTP_UNIX_OFFSET) * (1 << 32)))
             # Version 4, server mode, stratum 2; the request's timestamp is echoed.
-            self.socket.sendto(bytes([0x24, 2, 0, 0xEC]) + bytes(20) + question[40:48] + now + now, client)
+            self.socket.sendto(bytes([0x24, 2, 0, 0xEC]) + bytes(20) + request[40:48] + now + now, client)

@@ -58,9 +58,9 @@ class Receiver:
         self.path = path
         self.tls = tls
         self.url = f"http{'s' if tls else ''}://{user + '@' if user else ''}{host}:{self.port}{path}"
-        self.answer_with = 200
+        self.response_status = 200
         """The response to the next requests: a status, or HANG."""
-        self.asked = 0
+        self.request_count = 0
         self._events = []
         self.alerts = []
         """The alerts so far."""
@@ -72,9 +72,9 @@ class Receiver:
         """The events of a bucket so far, in order."""
         return [event for event in list(self._events) if event.bucket == bucket]
 
-    def release(self, way):
-        """Sends the response `way` to the hanging requests and to all later ones."""
-        self.answer_with = way
+    def release(self, status):
+        """Sends the response `status` to the hanging requests and to all later ones."""
+        self.response_status = status
         self._released.set()
 
     def start(self):
@@ -94,10 +94,10 @@ class Receiver:
 
             def do_POST(self):  # The library defines this name.
                 body = self.rfile.read(int(self.headers["Content-Length"]))
-                receiver.asked += 1
-                if receiver.answer_with == HANG:
+                receiver.request_count += 1
+                if receiver.response_status == HANG:
                     receiver._released.wait()
-                status = 503 if receiver.answer_with == HANG else receiver.answer_with
+                status = 503 if receiver.response_status == HANG else receiver.response_status
                 if 200 <= status < 300:
                     message = json.loads(body)
                     if "Records" in message:

@@ -18,7 +18,7 @@ UNSIGNED = "UNSIGNED-PAYLOAD"
 SIGNED_CHUNKS = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
 SIGNED_CHUNKS_TRAILER = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"
 UNSIGNED_CHUNKS_TRAILER = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
-NOTHING_SHA256 = hashlib.sha256(b"").hexdigest()
+EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
 def sha256_hex(data):
@@ -40,8 +40,8 @@ class Key:
 
     def signing_key(self, day):
         key = b"AWS4" + self.secret_key.encode()
-        for word in (day, self.region, self.service, "aws4_request"):
-            key = hmac.digest(key, word.encode(), "sha256")
+        for part in (day, self.region, self.service, "aws4_request"):
+            key = hmac.digest(key, part.encode(), "sha256")
         return key
 
     def scope(self, day):
@@ -105,7 +105,7 @@ class Request:
 
 
 @dataclass
-class Answer:
+class Response:
     """A parsed HTTP response."""
 
     status: int
@@ -137,7 +137,7 @@ def receive(connection, method="GET"):
     """Reads one response."""
     response = http.client.HTTPResponse(connection, method=method)
     response.begin()
-    return Answer(response.status, response.headers, response.read())
+    return Response(response.status, response.headers, response.read())
 
 
 def send(address, data, method="GET", timeout=60):
@@ -191,7 +191,7 @@ class Chunks:
         follow."""
         head = f"{len(data):x}"
         if self.signed:
-            head += f";chunk-signature={self._sign('PAYLOAD', NOTHING_SHA256, sha256_hex(data))}"
+            head += f";chunk-signature={self._sign('PAYLOAD', EMPTY_SHA256, sha256_hex(data))}"
         return head.encode() + b"\r\n" + (data + b"\r\n" if data else b"")
 
     def trailer(self, name, value):
@@ -204,6 +204,6 @@ class Chunks:
 
     def body(self, data, size=64 * 1024, trailer=None):
         """The complete body."""
-        body = b"".join(self.chunk(data[at:at + size]) for at in range(0, len(data), size))
+        body = b"".join(self.chunk(data[offset:offset + size]) for offset in range(0, len(data), size))
         body += self.chunk(b"")
         return body + (self.trailer(*trailer) if trailer else b"\r\n")

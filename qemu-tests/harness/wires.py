@@ -29,9 +29,9 @@ CLONE_NEWNET = 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000  # linux/if_tun.h
 MTU = 9000
 """Large, because each packet costs one iteration of this program."""
-HELD_MAX = 20_000
+IN_FLIGHT_MAX = 20_000
 """The maximum number of packets in transit; further ones are dropped, as in a router."""
-ECHO_S = 0.05
+DUPLICATE_DELAY_S = 0.05
 """The maximum delay between a packet and its duplicate."""
 QUEUE_S = 0.25
 """The longest queue of a rate-limited uplink, as in a home router; packets beyond it are
@@ -60,11 +60,11 @@ def new_namespace():
     return os.open("/proc/self/ns/net", os.O_RDONLY)
 
 
-def ip(*words):
+def ip(*args):
     """Runs ip(8) in the current namespace."""
-    done = subprocess.run(["ip", *map(str, words)], capture_output=True, text=True)
-    if done.returncode:
-        raise OSError(f"ip {' '.join(map(str, words))}: {done.stderr.strip()}")
+    result = subprocess.run(["ip", *map(str, args)], capture_output=True, text=True)
+    if result.returncode:
+        raise OSError(f"ip {' '.join(map(str, args))}: {result.stderr.strip()}")
 
 
 def mesh_address(number, line=0):
@@ -80,11 +80,11 @@ def clients_address(number):
 
 def tun():
     """Creates a TUN device in the current namespace."""
-    end = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
-    fcntl.ioctl(end, TUNSETIFF, struct.pack("16sH22x", b"mesh", IFF_TUN | IFF_NO_PI))
+    fd = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
+    fcntl.ioctl(fd, TUNSETIFF, struct.pack("16sH22x", b"mesh", IFF_TUN | IFF_NO_PI))
     ip("link", "set", "mesh", "mtu", MTU, "txqueuelen", 5_000, "up")
     ip("route", "add", "198.18.0.0/16", "dev", "mesh")
-    return end
+    return fd
 
 
 class Wires:
@@ -94,11 +94,11 @@ class Wires:
 
     def __init__(self, homes):
         self.clients = new_namespace()
-        self.homes, self.ends, self.faults, self.lines = [], [], {}, {}
+        self.homes, self.devices, self.faults, self.lines = [], [], {}, {}
         for number in range(homes):
             home = new_namespace()
             self.homes.append(home)
-            self.ends.append(tun())
+            self.devices.append(tun())
             self.change_address(number, 0)
             ip(
                 "link",
@@ -119,12 +119,12 @@ class Wires:
             ip("link", "set", f"home{number}", "up")
         self.rng = random.Random()
         self.capture = None
-        self.under_way, self.count = [], 0
+        self.in_flight, self.count = [], 0
         self.last_due = {}
         self.busy_until = {}  # For each direction with a limited `rate`.
         # For each node's uplink: bits per second (0: unlimited), when its queue will be empty, and
         # the bytes that it has sent.
-        self.rates, self.free, self.sent = [0] * homes, [0.0] * homes, [0] * homes
+        self.rates, self.idle_at, self.sent = [0] * homes, [0.0] * homes, [0] * homes
         self.dropped = 0
 
     def change_address(self, number, line):
@@ -136,107 +136,107 @@ class Wires:
         self.lines = {address: home for address, home in self.lines.items() if home != number}
         self.lines[bytes(map(int, mesh_address(number, line).split(".")))] = number
 
-    def execute(self, order):
+    def execute(self, command):
         """Executes a command: `faults` replaces all faults, `line` gives a node a new address,
         `capture` writes every packet to a file, `uplink` limits the rate of a node, `traffic`
         returns the bytes that each node has sent and the packets that an uplink's queue has
         dropped."""
-        if "faults" in order:
-            self.rng = random.Random(order.get("seed"))
-            self.faults = {(one, other): fault for one, other, fault in order["faults"]}
-        if "line" in order:
-            self.change_address(*order["line"])
-        if "capture" in order:
+        if "faults" in command:
+            self.rng = random.Random(command.get("seed"))
+            self.faults = {(source, target): fault for source, target, fault in command["faults"]}
+        if "line" in command:
+            self.change_address(*command["line"])
+        if "capture" in command:
             if self.capture:
                 self.capture.close()
-            self.capture = open(order["capture"], "wb") if order["capture"] else None  # noqa: SIM115 - stays open
-        if "uplink" in order:
-            number, rate = order["uplink"]
+            self.capture = open(command["capture"], "wb") if command["capture"] else None  # noqa: SIM115 - stays open
+        if "uplink" in command:
+            number, rate = command["uplink"]
             self.rates[number] = rate
-        return {"sent": self.sent, "dropped": self.dropped} if "traffic" in order else {}
+        return {"sent": self.sent, "dropped": self.dropped} if "traffic" in command else {}
 
-    def forward(self, one, packet):
+    def forward(self, source, packet):
         """Forwards a packet from this node."""
-        other = self.lines.get(packet[16:20])
-        if packet[0] >> 4 != 4 or other is None or other == one:
+        target = self.lines.get(packet[16:20])
+        if packet[0] >> 4 != 4 or target is None or target == source:
             return
         if self.capture:
             self.capture.write(packet)
-        way = (one, other)
-        fault = self.faults.get(way)
-        if not fault and not self.under_way and not self.rates[one]:
-            self.sent[one] += len(packet)
-            return self.deliver(other, packet)
+        direction = (source, target)
+        fault = self.faults.get(direction)
+        if not fault and not self.in_flight and not self.rates[source]:
+            self.sent[source] += len(packet)
+            return self.deliver(target, packet)
         fault = fault or {}
-        if fault.get("cut") or self.rng.random() < fault.get("loss", 0) or len(self.under_way) > HELD_MAX:
+        if fault.get("cut") or self.rng.random() < fault.get("loss", 0) or len(self.in_flight) > IN_FLIGHT_MAX:
             return
         sent = time.monotonic()
-        if self.rates[one]:
-            begin = max(sent, self.free[one])
+        if self.rates[source]:
+            begin = max(sent, self.idle_at[source])
             if begin - sent > QUEUE_S:
                 self.dropped += 1
                 return
-            sent = self.free[one] = begin + 8 * len(packet) / self.rates[one]
+            sent = self.idle_at[source] = begin + 8 * len(packet) / self.rates[source]
         if "rate" in fault:
-            begin = max(sent, self.busy_until.get(way, 0))
+            begin = max(sent, self.busy_until.get(direction, 0))
             if begin - sent > QUEUE_S:
                 return
-            sent = self.busy_until[way] = begin + 8 * len(packet) / fault["rate"]
-        self.sent[one] += len(packet)
+            sent = self.busy_until[direction] = begin + 8 * len(packet) / fault["rate"]
+        self.sent[source] += len(packet)
         # Packets in one direction stay in order, except for duplicates.
         due = sent + fault.get("delay", 0) + self.rng.random() * fault.get("jitter", 0)
-        due = self.last_due[way] = max(due, self.last_due.get(way, 0))
-        self.hold(due, other, packet)
+        due = self.last_due[direction] = max(due, self.last_due.get(direction, 0))
+        self.enqueue(due, target, packet)
         if self.rng.random() < fault.get("twice", 0):
-            self.hold(due + self.rng.random() * ECHO_S, other, packet)
+            self.enqueue(due + self.rng.random() * DUPLICATE_DELAY_S, target, packet)
 
-    def hold(self, due, other, packet):
+    def enqueue(self, due, target, packet):
         self.count += 1
-        heapq.heappush(self.under_way, (due, self.count, other, packet))
+        heapq.heappush(self.in_flight, (due, self.count, target, packet))
 
-    def deliver(self, other, packet):
+    def deliver(self, target, packet):
         with suppress(OSError):  # Nothing reads the device, or its queue is full: the packet is lost.
-            os.write(self.ends[other], packet)
+            os.write(self.devices[target], packet)
 
     def serve(self):
         """Forwards packets and executes commands until standard input ends."""
         poll = select.epoll()
-        by_end = {end: number for number, end in enumerate(self.ends)}
-        for end in [0, *self.ends]:
-            poll.register(end, select.EPOLLIN)
-        orders = b""
+        node_by_fd = {fd: number for number, fd in enumerate(self.devices)}
+        for fd in [0, *self.devices]:
+            poll.register(fd, select.EPOLLIN)
+        buffer = b""
         while True:
-            wait = self.under_way[0][0] - time.monotonic() if self.under_way else 1
-            for end, _ in poll.poll(max(0, wait)):
-                if end == 0:
+            wait = self.in_flight[0][0] - time.monotonic() if self.in_flight else 1
+            for fd, _ in poll.poll(max(0, wait)):
+                if fd == 0:
                     data = os.read(0, 65_536)
                     if not data:
                         return
-                    *lines, orders = (orders + data).split(b"\n")
+                    *lines, buffer = (buffer + data).split(b"\n")
                     for line in lines:
-                        write_answer(self.execute(json.loads(line)))
+                        write_response(self.execute(json.loads(line)))
                     continue
                 for _ in range(64):
                     try:
-                        packet = os.read(end, MTU + 100)
+                        packet = os.read(fd, MTU + 100)
                     except BlockingIOError:
                         break
-                    self.forward(by_end[end], packet)
+                    self.forward(node_by_fd[fd], packet)
             now = time.monotonic()
-            while self.under_way and self.under_way[0][0] <= now:
-                _, _, other, packet = heapq.heappop(self.under_way)
-                self.deliver(other, packet)
+            while self.in_flight and self.in_flight[0][0] <= now:
+                _, _, target, packet = heapq.heappop(self.in_flight)
+                self.deliver(target, packet)
 
 
-def write_answer(words):
-    os.write(1, json.dumps(words).encode() + b"\n")
+def write_response(message):
+    os.write(1, json.dumps(message).encode() + b"\n")
 
 
 if __name__ == "__main__":
     try:
         wires = Wires(int(sys.argv[1]))
     except OSError as error:
-        write_answer({"error": str(error)})
+        write_response({"error": str(error)})
         sys.exit(1)
-    write_answer({"clients": wires.clients, "homes": wires.homes})
+    write_response({"clients": wires.clients, "homes": wires.homes})
     wires.serve()

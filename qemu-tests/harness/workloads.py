@@ -71,13 +71,13 @@ class Bank:
     def __init__(self, homes):
         self.homes, self.acknowledged, self.numbers = homes, [], itertools.count()
 
-    def transfer(self, client, _turn):
+    def transfer(self, client, _iteration):
         with suppress(*CONNECTION_ERRORS), connect(self.homes[client]) as database:
             for _ in range(20):
                 name, (source, target) = f"t{next(self.numbers)}", random.sample(range(1, ACCOUNTS + 1), 2)
-                began = time.monotonic()
+                start = time.monotonic()
                 database.run(TRANSFER.format(name=name, source=source, target=target))
-                self.acknowledged.append((name, client, began))
+                self.acknowledged.append((name, client, start))
                 time.sleep(0.1)
 
     def wait_for_commits(self, clients):
@@ -109,11 +109,11 @@ class Files:
     def __init__(self, homes):
         self.homes, self.rows, self.messages = homes, [], []
 
-    def write(self, client, turn):
+    def write(self, client, iteration):
         def run(script):
             return shell(shell_of(self.homes[client]), script, timeout=5) or (None, "")
 
-        name = f"{client}-{turn}"
+        name = f"{client}-{iteration}"
         status, row = run(f"{SQLITE} \"insert into notes values ('{name}'); select last_insert_rowid()\"")
         if status == 0:
             self.rows.append(f"{row}|{name}")
@@ -137,7 +137,7 @@ def check_file_system(home):
     device = f"/dev/loop{os.minor(os.stat(mount).st_dev)}"
     subprocess.run(["fsfreeze", "--freeze", mount], check=True)
     try:
-        done = subprocess.run(["/sbin/e2fsck", "-fn", device], capture_output=True, text=True)
+        result = subprocess.run(["/sbin/e2fsck", "-fn", device], capture_output=True, text=True)
     finally:
         subprocess.run(["fsfreeze", "--unfreeze", mount], check=True)
-    assert done.returncode == 0 and "Pass 5" in done.stdout, done.stdout + done.stderr
+    assert result.returncode == 0 and "Pass 5" in result.stdout, result.stdout + result.stderr

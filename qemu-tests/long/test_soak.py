@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 @pytest.mark.parametrize("user", USERS)
 def test_many_kills_lose_no_acknowledged_write(request, report, user):
     with Home.start(user=user, web_domains=[]) as home:
-        crash(home, request.config.getoption("kills"), request.config.getoption("seed"), say=report)
+        crash(home, request.config.getoption("kills"), request.config.getoption("seed"), log=report)
 
 
 @pytest.mark.timeout(FAULTS_S + 1200)

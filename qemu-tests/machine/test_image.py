@@ -19,28 +19,28 @@ def image():
     image.remove()
 
 
-def test_wrong_node_toml_is_refused_by_line(tmp_path):
+def test_invalid_node_toml_is_refused_with_a_line_number(tmp_path):
     configuration = tmp_path / "my.toml"
     configuration.write_text('name = "attic"\nzones = "home"\n')
-    done = make_image("--node", configuration, "-o", tmp_path / "node.img")
-    assert done.returncode == 1
-    assert f"{configuration}:2: unknown field `zones`" in done.stderr
+    result = make_image("--node", configuration, "-o", tmp_path / "node.img")
+    assert result.returncode == 1
+    assert f"{configuration}:2: unknown field `zones`" in result.stderr
     assert not (tmp_path / "node.img").exists()
 
 
 def test_documented_node_toml_is_valid(image):
-    done = make_image("--check", "--node", image.directory / "node.toml")
-    assert done.returncode == 0, done.stderr
+    result = make_image("--check", "--node", image.directory / "node.toml")
+    assert result.returncode == 0, result.stderr
 
 
 def test_configuration_is_checked_without_a_kernel(tmp_path):
     configuration = tmp_path / "node.toml"
     configuration.write_text('name = "attic"\n')
-    done = make_image("--check", "--node", configuration)
-    assert (done.returncode, done.stdout) == (0, f"{configuration}: no errors\n")
+    result = make_image("--check", "--node", configuration)
+    assert (result.returncode, result.stdout) == (0, f"{configuration}: no errors\n")
     configuration.write_text('name = "attic"\nnam = "x"\n')
-    done = make_image("--check", "--node", configuration)
-    assert done.returncode == 1 and f"{configuration}:2: " in done.stderr
+    result = make_image("--check", "--node", configuration)
+    assert result.returncode == 1 and f"{configuration}:2: " in result.stderr
 
 
 def test_damaged_kernel_is_refused(image, tmp_path):
@@ -51,12 +51,12 @@ def test_damaged_kernel_is_refused(image, tmp_path):
     damaged[1 << 20] ^= 1
     kernel.write_bytes(damaged)
     command = [program(), "image", "--efi", tmp_path / "new.efi", "--kernel", tmp_path]
-    done = subprocess.run(command, capture_output=True, text=True)
-    assert done.returncode == 1 and "the checksum of bzImage" in done.stderr, done
+    result = subprocess.run(command, capture_output=True, text=True)
+    assert result.returncode == 1 and "the checksum of bzImage" in result.stderr, result
 
 
 def test_same_inputs_give_the_same_image(image, tmp_path):
-    done = make_image(
+    result = make_image(
         "--node",
         image.directory / "node.toml",
         "-o",
@@ -66,7 +66,7 @@ def test_same_inputs_give_the_same_image(image, tmp_path):
         "--efi",
         tmp_path / "node.efi",
     )
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr
     assert subprocess.run(["cmp", image.path, tmp_path / "node.img"]).returncode == 0
 
 

@@ -15,9 +15,9 @@ CIPHERS = ["AES-128-GCM", "AES-256-GCM", "ChaCha20-Poly1305"]
 
 def kernel():
     """The machine's kernel; it is built if necessary."""
-    given = os.environ.get("TROUSSEAU_KERNEL")
+    override = os.environ.get("TROUSSEAU_KERNEL")
     built = (
-        given
+        override
         or subprocess.run(
             [REPOSITORY / "init/kernel/build"], stdout=subprocess.PIPE, text=True, check=True
         ).stdout.strip()
@@ -38,7 +38,7 @@ def test_processes_without_tls_code_communicate_over_tls(tmp_path):
         packed.stdin.write(b"init\n")
         packed.stdin.close()
         assert (packed.wait(), compressed.wait()) == (0, 0)
-    done = subprocess.run(
+    result = subprocess.run(
         [
             "qemu-system-x86_64",
             "-nodefaults",
@@ -65,7 +65,7 @@ def test_processes_without_tls_code_communicate_over_tls(tmp_path):
         text=True,
         timeout=240,
     )
-    output = [line.split("ktls: ")[1].strip() for line in done.stdout.splitlines() if "ktls: " in line]
+    output = [line.split("ktls: ")[1].strip() for line in result.stdout.splitlines() if "ktls: " in line]
     expected = []
     for cipher in CIPHERS:
         expected += [f"{cipher}, both ends have keys", "the reader found the text"]
@@ -74,4 +74,4 @@ def test_processes_without_tls_code_communicate_over_tls(tmp_path):
     expected += ["the bus reports that kernel TLS is available"]
     for ending, found in ENDINGS.items():
         expected += [f"{ending}: the response matches the request: true", f"the server found: {found}"]
-    assert output == [*expected, "done"], done.stdout + done.stderr
+    assert output == [*expected, "done"], result.stdout + result.stderr

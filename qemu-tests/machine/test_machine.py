@@ -49,12 +49,12 @@ SIZES = [0, 100, 40_000, 300_000, 5_000_000]
 BODIES = {f"size/{size}": bytes_of(size) for size in SIZES}
 WATCHDOG = ["-device", "i6300esb"]
 GROWN_BYTES = 3 << 30
-STRANGER, STRANGER_PORTS = "9.9.1.2", {22: free_port(), 443: free_port()}
+ATTACKER, ATTACKER_PORTS = "9.9.1.2", {22: free_port(), 443: free_port()}
 """The source address that QEMU gives to connections through these ports, which use a separate
 network card."""
-STRANGER_CARD = [
+ATTACKER_CARD = [
     "-device", "virtio-net-pci,netdev=far,romfile=", "-netdev", "user,id=far,net=9.9.1.0/24,ipv6=off,restrict=on,"
-    + ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{inside}" for inside, port in STRANGER_PORTS.items()),
+    + ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{inside}" for inside, port in ATTACKER_PORTS.items()),
 ]
 AHEAD_S = 300
 """The time server is ahead by this many seconds. That is below the clock skew at which requests
@@ -92,7 +92,7 @@ def first_boot(image, cable):
     """A computer after its first boot, with some objects. It has one CPU: an emulated CPU spins
     while it waits for another one that the host has preempted."""
     disk = image.copy()
-    with Machine.start(disk, processors=1, devices=[*WATCHDOG, *KEYBOARD, *cable.devices, *STRANGER_CARD]) as machine:
+    with Machine.start(disk, processors=1, devices=[*WATCHDOG, *KEYBOARD, *cable.devices, *ATTACKER_CARD]) as machine:
         for key, body in BODIES.items():
             machine.put(key, body)
         yield machine
@@ -115,29 +115,29 @@ def assert_nothing_is_lost(machine):
         assert machine.get(key) == body, key
 
 
-def ask(machine, verb):
-    done = machine.ssh(ssh_key(), *verb.split(), "--json")
-    assert done.returncode == 0, done
-    return json.loads(done.stdout)
+def run_json(machine, command):
+    result = machine.ssh(ssh_key(), *command.split(), "--json")
+    assert result.returncode == 0, result
+    return json.loads(result.stdout)
 
 
 def test_firmware_boots_the_image_and_s3_serves(first_boot, image, report):
     assert first_boot.name == "attic"
     assert first_boot.s3_address == "10.0.2.15:3900"
     assert_nothing_is_lost(first_boot)
-    facts = image.facts
+    sizes = image.facts
     report(
         f"{first_boot.kernel_ms} ms from kernel entry to S3, "
         f"{first_boot.init_ms} ms of that in init (emulated CPU), after "
-        f"{first_boot.firmware_s:.1f} s of firmware; EFI file {facts['efi_bytes'] / 1e6:.1f} MB: "
-        f"kernel {facts['kernel_bytes'] / 1e6:.1f}, "
-        f"initramfs {facts['initramfs_bytes'] / 1e6:.1f}, uncompressed program {facts['program_bytes'] / 1e6:.1f}"
+        f"{first_boot.firmware_s:.1f} s of firmware; EFI file {sizes['efi_bytes'] / 1e6:.1f} MB: "
+        f"kernel {sizes['kernel_bytes'] / 1e6:.1f}, "
+        f"initramfs {sizes['initramfs_bytes'] / 1e6:.1f}, uncompressed program {sizes['program_bytes'] / 1e6:.1f}"
     )
-    assert facts["efi_bytes"] <= IMAGE_BYTES_MAX
+    assert sizes["efi_bytes"] <= IMAGE_BYTES_MAX
 
 
 def test_status_shows_addresses_and_memory(machine, report):
-    status = ask(machine, "status")
+    status = run_json(machine, "status")
     assert status["ready"] and status["limits_missing"] == [], status
     assert status["s3"] == "http://10.0.2.15:3900"
     used = status["machine"]["memory_used_kb"] * 1024
@@ -150,7 +150,7 @@ def test_status_shows_addresses_and_memory(machine, report):
 
 def test_ipv6_address_comes_from_the_router_advertisement(machine):
     def configured():
-        return [ip for ip in ask(machine, "status")["addresses"] if ip.startswith("fec0::")]
+        return [ip for ip in run_json(machine, "status")["addresses"] if ip.startswith("fec0::")]
 
     wait_until(configured, 60, "an address in the advertised prefix")
 
@@ -159,11 +159,11 @@ def test_new_lease_replaces_an_address_that_is_not_renewed(machine, cable):
     """Both addresses are in the same network, where Linux would by default remove the new one
     together with the old one."""
     before, after = cable.client, cable.client + 1
-    assert str(before) in ask(machine, "status")["addresses"]
+    assert str(before) in run_json(machine, "status")["addresses"]
     cable.client = after
     machine.wait_until_console(rf"network: warn: \S+ has lost {re.escape(str(before))}")
     machine.wait_until_console(rf"has {re.escape(str(after))}/24")
-    addresses = ask(machine, "status")["addresses"]
+    addresses = run_json(machine, "status")["addresses"]
     assert str(after) in addresses and str(before) not in addresses
 
 
@@ -178,7 +178,7 @@ def test_clock_is_set_by_its_time_server(machine, time_server):
     assert abs(ahead - AHEAD_S) < 60
 
 
-def test_webhook_of_node_toml_gets_events(machine, hook):
+def test_webhook_from_node_toml_gets_events(machine, hook):
     machine.s3.create_bucket(Bucket="events")
     machine.s3.put_bucket_notification_configuration(
         Bucket="events", NotificationConfiguration=notification_to("hook", "s3:ObjectCreated:*")
@@ -198,28 +198,28 @@ def test_kernel_encrypts_https(machine, tmp_path):
                 assert client.get_object(Bucket="home", Key=key)["Body"].read() == body, key
     assert "sendfile" in trace.result().stdout
     assert b"<title>Trousseau" in browse(machine.pages_port, "localhost", root)[1]
-    assert ask(machine, "note seen") and ask(machine, "logs --audit")[-1]["command"] == "note seen"
+    assert run_json(machine, "note seen") and run_json(machine, "logs --audit")[-1]["command"] == "note seen"
     assert "using kernel TLS" in machine.ssh(ssh_key(), "logs", "--service", "https").stdout
 
 
 def test_abuse_is_blocked_and_the_operator_never_is(machine):
-    def is_answered(port):
-        with suppress(OSError), socket.create_connection(("127.0.0.1", STRANGER_PORTS[port]), timeout=3) as client:
+    def gets_response(port):
+        with suppress(OSError), socket.create_connection(("127.0.0.1", ATTACKER_PORTS[port]), timeout=3) as client:
             client.sendall(b"GET /")
             return client.recv(100)
 
     for port, other, reason in ((443, 22, "probes"), (22, 443, "failed-logins")):
-        wait_until(lambda: is_answered(other), 60, "the attacker is served")
+        wait_until(lambda: gets_response(other), 60, "the attacker is served")
         # Each poll counts as abuse, and the counts are reset every minute.
         [ban] = wait_until(
-            lambda: not is_answered(port) and ask(machine, "ban list"), 120, "it is blocked", interval_max=0.02
+            lambda: not gets_response(port) and run_json(machine, "ban list"), 120, "it is blocked", interval_max=0.02
         )
-        assert (ban["address"], ban["reason"]) == (STRANGER, reason) and 0 < ban["seconds"] <= 600
-        assert not is_answered(other)
-        ask(machine, f"ban remove {STRANGER}")
-    assert ask(machine, "ban add 2a01::7 --minutes 5")[0]["address"] == "2a01::/64"
+        assert (ban["address"], ban["reason"]) == (ATTACKER, reason) and 0 < ban["seconds"] <= 600
+        assert not gets_response(other)
+        run_json(machine, f"ban remove {ATTACKER}")
+    assert run_json(machine, "ban add 2a01::7 --minutes 5")[0]["address"] == "2a01::/64"
     assert "an operator has logged in" in machine.ssh(ssh_key(), "ban", "add", "10.0.2.2").stderr
-    assert not [one["name"] for one in ask(machine, "caps") if one["alarm"]]
+    assert not [item["name"] for item in run_json(machine, "caps") if item["alarm"]]
 
 
 def test_only_init_is_unconfined_and_no_file_can_be_executed(machine):
@@ -234,47 +234,47 @@ def test_only_init_is_unconfined_and_no_file_can_be_executed(machine):
     assert "trousseau: no file can be executed in any file system" in console_text
 
 
-@pytest.mark.parametrize("words", ["sh", "/bin/sh", "/init", "cat /data/identity"])
-def test_ssh_runs_no_shell_and_no_program(machine, words):
-    done = machine.ssh(ssh_key(), *words.split())
-    assert done.returncode != 0 and done.stdout == ""
+@pytest.mark.parametrize("args", ["sh", "/bin/sh", "/init", "cat /data/identity"])
+def test_ssh_runs_no_shell_and_no_program(machine, args):
+    result = machine.ssh(ssh_key(), *args.split())
+    assert result.returncode != 0 and result.stdout == ""
 
 
-@pytest.mark.parametrize("turns", [1, long(5)])
-def test_machine_with_512_mb_serves_under_load(machine, turns, report):
+@pytest.mark.parametrize("iterations", [1, long(5)])
+def test_machine_with_512_mb_serves_under_load(machine, iterations, report):
     bodies = [os.urandom(4 << 20) for _ in range(4)]
     failures = []
 
     def work(number):
         try:
-            for turn in range(turns):
-                body = bodies[(number + turn) % len(bodies)]
-                machine.put(f"load/{number}/{turn}", body)
-                assert machine.get(f"load/{number}/{turn}") == body
+            for iteration in range(iterations):
+                body = bodies[(number + iteration) % len(bodies)]
+                machine.put(f"load/{number}/{iteration}", body)
+                assert machine.get(f"load/{number}/{iteration}") == body
         except Exception as failure:  # reported by the main thread
             failures.append(failure)
 
-    before = {service["name"]: service["restarts"] for service in ask(machine, "services")}
-    begin = time.monotonic()
+    before = {service["name"]: service["restarts"] for service in run_json(machine, "services")}
+    start = time.monotonic()
     threads = [threading.Thread(target=work, args=[number]) for number in range(8)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    took = time.monotonic() - begin
+    elapsed = time.monotonic() - start
     assert not failures, failures
-    assert {service["name"]: service["restarts"] for service in ask(machine, "services")} == before
-    used = ask(machine, "status")["machine"]["memory_used_kb"]
-    report(f"8 clients put and got {32 * turns} MiB each way in {took:.0f} s; then {used >> 10} MiB in use")
+    assert {service["name"]: service["restarts"] for service in run_json(machine, "services")} == before
+    used = run_json(machine, "status")["machine"]["memory_used_kb"]
+    report(f"8 clients put and got {32 * iterations} MiB each way in {elapsed:.0f} s; then {used >> 10} MiB in use")
 
 
 def test_lease_is_renewed(machine, cable):
     wait_until(lambda: cable.renewals, 240, "the lease was renewed")
-    assert str(cable.client) in ask(machine, "status")["addresses"]
+    assert str(cable.client) in run_json(machine, "status")["addresses"]
 
 
-def test_power_button_stops_node_and_larger_disk_is_used(machine):
-    before = ask(machine, "status")["disk"]["capacity_bytes"]
+def test_power_button_stops_the_node_and_a_grown_disk_is_used(machine):
+    before = run_json(machine, "status")["disk"]["capacity_bytes"]
     machine.press_power_button()
     machine.wait_until_console("the power button was pressed")
     machine.wait_until_console("the node has stopped")
@@ -284,7 +284,7 @@ def test_power_button_stops_node_and_larger_disk_is_used(machine):
     machine.switch_on()
     machine.wait_until_ready()
     assert_nothing_is_lost(machine)
-    assert ask(machine, "status")["disk"]["capacity_bytes"] > before + (GROWN_BYTES >> 1)
+    assert run_json(machine, "status")["disk"]["capacity_bytes"] > before + (GROWN_BYTES >> 1)
 
 
 @pytest.mark.long
@@ -327,8 +327,8 @@ def install(machine, content):
 
 def with_correct_digest(system):
     """Recomputes the trailer of a modified system image."""
-    image, mark, last = system[:-96], system[-96:-80], system[-48:]
-    return image + mark + hashlib.sha256(image + last).digest() + last
+    image, magic, last = system[:-96], system[-96:-80], system[-48:]
+    return image + magic + hashlib.sha256(image + last).digest() + last
 
 
 def in_format_of_0_2(system):
@@ -357,7 +357,7 @@ def without_sections(system, *names):
     return with_correct_digest(short)
 
 
-def short_with_a_changed_bit(system):
+def truncated_with_a_flipped_bit(system):
     damaged = without_sections(system, b".linux", b".initrd")
     damaged[-1000] ^= 1
     return damaged
@@ -383,30 +383,30 @@ def system(tmp_path_factory):
 
 @pytest.mark.parametrize("damage, reason", [
     pytest.param(lambda _: b"!<arch>" * 10_000, "`trousseau image --efi FILE`", id="archive"),
-    pytest.param(short_with_a_changed_bit, "its checksum is wrong", id="bit"),
+    pytest.param(truncated_with_a_flipped_bit, "its checksum is wrong", id="bit"),
     long(with_damaged_kernel, "its checksum is wrong", id="kernel"),
     long(lambda file: with_damaged_kernel(in_format_of_0_2(file)), "the checksum of its kernel is wrong", id="0.2"),
 ])
 def test_invalid_system_is_not_installed(machine, system, damage, reason):
     refused = install(machine, damage(system))
     assert refused.returncode == 1 and reason in refused.stderr, refused
-    assert "upgrade" not in ask(machine, "status")
+    assert "upgrade" not in run_json(machine, "status")
 
 
 @pytest.mark.parametrize("reinstall, damage", [
     pytest.param(False, without_initramfs, id="install"),
     long(True, with_damaged_initramfs, id="reinstall"),
 ])
-def test_upgrade_by_ssh_stays_or_is_rolled_back(machine, system, reinstall, damage):
+def test_upgrade_over_ssh_is_confirmed_or_rolled_back(machine, system, reinstall, damage):
     """With `reinstall`, each system replaces one that is installed but has not been started."""
     for content in [in_format_of_0_2(system), system] if reinstall else [system]:
-        done = install(machine, content)
-        assert done.returncode == 0, done
-    assert "`trousseau upgrade` starts it" in ask(machine, "status")["upgrade"]
+        result = install(machine, content)
+        assert result.returncode == 0, result
+    assert "`trousseau upgrade` starts it" in run_json(machine, "status")["upgrade"]
     assert machine.ssh(ssh_key(), "upgrade").returncode == 0
     machine.wait_until_ready_again()
     assert "the new system is confirmed" in machine.console()
-    assert "upgrade" not in ask(machine, "status")
+    assert "upgrade" not in run_json(machine, "status")
     assert_nothing_is_lost(machine)
 
     for _ in range(2 if reinstall else 1):  # It names the same program as the good system, which must stay.
@@ -415,7 +415,7 @@ def test_upgrade_by_ssh_stays_or_is_rolled_back(machine, system, reinstall, dama
     for _ in range(2):
         machine.wait_until_console("Kernel panic - not syncing")
     machine.wait_until_ready_again()
-    assert "the installed version failed to start" in ask(machine, "status")["upgrade"]
+    assert "the installed version failed to start" in run_json(machine, "status")["upgrade"]
     assert_nothing_is_lost(machine)
 
 

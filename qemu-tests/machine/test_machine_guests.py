@@ -40,7 +40,7 @@ def server(machine, command, file=None):
     return server_command(partial(machine.ssh, ssh_key(), timeout=600), command, file)
 
 
-def test_function_is_deployed_by_s3_and_limited(machine, tmp_path):
+def test_function_is_deployed_over_s3_and_limited(machine, tmp_path):
     machine.s3.create_bucket(Bucket="hello")
     assert machine.ssh(ssh_key(), "function allow hello --memory 16 --seconds 60").returncode == 0
     keys = os.environ | {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
@@ -53,7 +53,7 @@ def test_function_is_deployed_by_s3_and_limited(machine, tmp_path):
     wait_until(lambda: b"memory limit" in subprocess.check_output(logs, env=keys), 60, "the kernel has killed it")
 
 
-def test_power_cut_at_each_step_of_an_update_leaves_a_whole_version(machine, tmp_path, rng, report):
+def test_power_cut_during_an_update_leaves_a_complete_version(machine, tmp_path, rng, report):
     address, file, log = f"127.0.0.1:{machine.guest_ports[8080]}", tmp_path / "image.tar", WriteLog(machine.write_log)
     # Disk usage scans do not see deleted files that are still open.
     hide = "(for n in 3 4 5; do eval exec $n\\>/data/x; rm /data/x; head -c 3500000 /dev/zero >&$n; done) 2>/tmp/quota"
@@ -83,10 +83,10 @@ def test_power_cut_at_each_step_of_an_update_leaves_a_whole_version(machine, tmp
     assert "of box in bucket" in server(machine, "backup --server box")
 
 
-def test_compose_file_is_pulled_and_served_with_https_and_does_not_interrupt_the_node(machine, tmp_path):
+def test_compose_file_is_pulled_and_served_without_node_restarts(machine, tmp_path):
     def processes():
         services = json.loads(machine.ssh(ssh_key(), "services --json").stdout)
-        return {one["name"]: one["pid"] for one in services if one["name"] != "root"}
+        return {item["name"]: item["pid"] for item in services if item["name"] != "root"}
 
     facts = "id -u; cat /sys/fs/cgroup/memory.max; ls /dev/pts; touch /new; chown 7 /new; stat -c %u /new"
     file, before = image(tmp_path / "image.tar", f"({facts}) >/srv/facts; {HTTPD}"), processes()
@@ -104,8 +104,8 @@ def test_compose_file_is_pulled_and_served_with_https_and_does_not_interrupt_the
 @pytest.mark.long
 def test_postgresql_keeps_its_rows_after_a_power_cut(machine, tmp_path):
     def sql(statement):
-        words = ["-h", "127.0.0.1", "-p", str(machine.guest_ports[5432]), "-U", "postgres", "-qAtc", statement]
-        return subprocess.run(["chroot", tree, f"{programs}/psql", *words], capture_output=True, text=True).stdout
+        args = ["-h", "127.0.0.1", "-p", str(machine.guest_ports[5432]), "-U", "postgres", "-qAtc", statement]
+        return subprocess.run(["chroot", tree, f"{programs}/psql", *args], capture_output=True, text=True).stdout
 
     # Unpacked and initialised here, and without LLVM and Perl, because the machine is emulated.
     tree = tmp_path / "tree"
@@ -130,7 +130,7 @@ tar c $(printf " --exclude %s" bitcode gconv usr/share/[dlm]* usr/bin bin/pg* ba
     assert wait_until(lambda: sql("select count(*) from notes"), 200, machine.console) == "1000\n"
 
 
-def test_disk_without_quotas_as_of_the_first_release_serves(machine):
+def test_first_release_disk_without_quotas_still_works(machine):
     machine.s3.create_bucket(Bucket="before")
     machine.s3.put_object(Bucket="before", Key="note", Body=b"kept")
     machine.press_power_button()

@@ -42,8 +42,8 @@ def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
     disk = plain_image.copy_with(re.sub(r"\w+_key = .*", "", text))
     with Machine.start(disk, bus="nvme", card="e1000e", model=OLD_PROCESSOR, devices=KEYBOARD) as machine:
         assert "node.toml:2: unknown field `zones`" in machine.console()
-        done = machine.ssh(ssh_key(), "logs", "init")
-        assert done.returncode == 0, done
+        result = machine.ssh(ssh_key(), "logs", "init")
+        assert result.returncode == 0, result
         wait_until(lambda: "root" in machine.ssh(ssh_key(), "key", "list").stdout, 120, "the machine creates a key")
         key = json.loads(machine.ssh(ssh_key(), "first-key", "--json").stdout)
         assert "first-key` shows" in machine.console() and key["secret_key"] not in machine.console()
@@ -55,7 +55,7 @@ def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
         machine.wait_until_console(FIRMWARE_LINE)
 
 
-def test_stick_with_static_addresses_and_a_refusing_clock(plain_image):
+def test_usb_boot_with_static_addresses_and_a_refusing_time_server(plain_image):
     """The node uses the addresses in the USB drive's node.toml, and queries the time server only
     once. The internal disk is from the same image, and has a system that has never become ready."""
     internal = plain_image.copy_with(node_toml(name="internal"))
@@ -75,10 +75,10 @@ def test_stick_with_static_addresses_and_a_refusing_clock(plain_image):
         assert (
             "eth0 has 10.0.2.15/24 (static)" in console_text and "eth0 has fd00:5::15/64 (static)" in console_text
         )
-        done = machine.ssh(ssh_key(), "status")
-        assert done.returncode == 0 and "fd00:5::15" in done.stdout, done
+        result = machine.ssh(ssh_key(), "status")
+        assert result.returncode == 0 and "fd00:5::15" in result.stdout, result
         wait_until(lambda: "clock: error: no usable time server is left" in machine.console(), 60, "the log reports it")
-        assert time_server.questions == 1
+        assert time_server.requests == 1
 
         assert machine.ssh(ssh_key(), "poweroff").returncode == 0
         machine.wait_until_console("the node has stopped")

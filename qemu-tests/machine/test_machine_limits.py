@@ -28,17 +28,17 @@ def test_greedy_services_are_contained_and_others_serve(tmp_path, report):
         machine.switch_on()
         # These services may keep the node from reporting ready, but it must serve requests.
         machine.wait_until_serving()
-        took = []
+        durations = []
         for number in range(20):
-            begin = time.monotonic()
+            start = time.monotonic()
             machine.put("meanwhile", bytes([number]) * 50_000)
             assert machine.get("meanwhile") == bytes([number]) * 50_000
-            took.append(time.monotonic() - begin)
+            durations.append(time.monotonic() - start)
         for name, (_, reason) in GREEDY.items():
             machine.seen = 0
             machine.wait_until_console(rf"{name}\b.*{reason}")
         report(
             f"put and get next to memory, fork and CPU hogs: "
-            f"median {sorted(took)[10] * 1000:.0f} ms, slowest {max(took) * 1000:.0f} ms"
+            f"median {sorted(durations)[10] * 1000:.0f} ms, slowest {max(durations) * 1000:.0f} ms"
         )
     image.remove()

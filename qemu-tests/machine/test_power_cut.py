@@ -26,7 +26,7 @@ THREADS = 4
 KEYS_PER_THREAD = 8
 SIZES = [(1, INLINE_MAX), (INLINE_MAX + 1, PACKED_MAX), (PACKED_MAX + 1, 300 * KIB), (MIB, 2 * MIB)]
 WEIGHTS = [8, 6, 4, 1]
-CUTS_OF_FIRST_BOOT = 1
+FIRST_BOOT_CUTS = 1
 LOAD_TIMEOUT = 300
 DATA_AT = 65 << 20
 """The offset of the data partition in the image of `trousseau image`."""
@@ -81,13 +81,13 @@ class Writer(threading.Thread):
         )
 
 
-def possible(changes, position):
+def possible_contents(changes, position):
     """The possible contents of a key on a disk that was cut at `position` of the log."""
-    begun = [change for change in changes if change.before <= position]
+    started = [change for change in changes if change.before <= position]
     acknowledged = [
-        number for number, change in enumerate(begun) if change.after is not None and change.after <= position
+        number for number, change in enumerate(started) if change.after is not None and change.after <= position
     ]
-    return [change.content for change in begun[max(acknowledged):]]
+    return [change.content for change in started[max(acknowledged):]]
 
 
 def check(client, writers, position):
@@ -100,7 +100,7 @@ def check(client, writers, position):
                 seen += 1
             except client.exceptions.NoSuchKey:
                 content = ABSENT
-            allowed = possible(changes, position)
+            allowed = possible_contents(changes, position)
             assert content in allowed, (
                 f"{key} holds {content[:40] if content else content}, "
                 f"expected one of {[body and body[:40] for body in allowed]}"
@@ -132,10 +132,10 @@ def record(operations, seed, directory):
 def cuts(entries, first, last, count, rng):
     """Entry numbers between two log positions: one at random from each of several equal
     intervals."""
-    inside = [number for number in range(1, len(entries) + 1) if first < entries[number - 1].end <= last]
-    assert len(inside) >= count, "the machine wrote too little"
-    part = len(inside) / count
-    return [inside[int(part * (number + rng.random()))] for number in range(count)]
+    candidates = [number for number in range(1, len(entries) + 1) if first < entries[number - 1].end <= last]
+    assert len(candidates) >= count, "the machine wrote too little"
+    part = len(candidates) / count
+    return [candidates[int(part * (number + rng.random()))] for number in range(count)]
 
 
 @pytest.mark.timeout(1200)
@@ -144,14 +144,14 @@ def test_power_cut_loses_no_acknowledged_write(operations, booted, checked, requ
     disk, ready, writers = record(operations, request.config.getoption("seed"), tmp_path)
     acknowledged = sum(writer.acknowledged() for writer in writers)
     end = disk.entries[-1].end
-    plan = [(cut, boot_first) for cut in cuts(disk.entries, 0, ready, CUTS_OF_FIRST_BOOT, rng)]
+    plan = [(cut, boot_first) for cut in cuts(disk.entries, 0, ready, FIRST_BOOT_CUTS, rng)]
     plan += [(cut, boot_again) for cut in cuts(disk.entries, ready, end, booted, rng)]
     plan += [(cut, check_files) for cut in cuts(disk.entries, ready, end, checked, rng)]
     objects = 0
     for cut, verify in sorted(plan, key=lambda one: one[0]):
-        left = disk.after(cut, rng, tmp_path / "left")
+        cut_image = disk.after(cut, rng, tmp_path / "left")
         try:
-            objects += verify(left, writers, disk.position(cut))
+            objects += verify(cut_image, writers, disk.position(cut))
         except BaseException:
             report(f"cut after entry {cut} of {len(disk.entries)} (flushes: {len(disk.flushes())})")
             raise
@@ -168,9 +168,9 @@ def test_power_cut_before_each_flush_of_the_first_boot(request, rng, report, tmp
     flushes = [flush for flush in disk.flushes() if disk.position(flush) <= ready]
     for cut in flushes:
         print(f"cut after entry {cut}")
-        left = disk.after(cut, rng, tmp_path / "left")
-        listing = subprocess.run(["/sbin/debugfs", "-R", "ls", f"{left}?offset={DATA_AT}"], capture_output=True)
-        (check_files if b"lost+found" in listing.stdout else boot_first)(left, [], 0)
+        cut_image = disk.after(cut, rng, tmp_path / "left")
+        listing = subprocess.run(["/sbin/debugfs", "-R", "ls", f"{cut_image}?offset={DATA_AT}"], capture_output=True)
+        (check_files if b"lost+found" in listing.stdout else boot_first)(cut_image, [], 0)
     report(f"{len(flushes)} cuts")
 
 

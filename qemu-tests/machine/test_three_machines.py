@@ -24,8 +24,8 @@ from time_server import TimeServer
 
 MEMBERSHIP_TIMEOUT = 300
 """Seconds; three emulated computers share the CPUs."""
-MARK = b"never in the clear between two nodes"
-BODIES = {f"size/{len(body)}": body for body in (MARK, MARK * 2_000, MARK * 60_000)}
+MARKER = b"never in the clear between two nodes"
+BODIES = {f"size/{len(body)}": body for body in (MARKER, MARKER * 2_000, MARKER * 60_000)}
 """Inline, packed, and in separate blocks."""
 AHEAD_S = 300
 """The third clock is ahead by this many seconds. That is below the clock skew at which requests
@@ -44,32 +44,32 @@ def configuration(number, lan, time_server, join=None):
     return node_toml(name=f"n{number}", more="\n".join(lines), admin=[public(ssh_key())], clock=clock)
 
 
-def switched_on(image, number, lan, time_server, join=None):
+def start_machine(image, number, lan, time_server, join=None):
     disk = image.copy_with(configuration(number, lan, time_server, join))
     machine = Machine(disk, devices=lan.cables[number].devices, processors=1)
     machine.switch_on()
     return machine
 
 
-def run_command(machine, *words):
+def run_command(machine, *args):
     """Runs an operator's command over ssh, and retries until it succeeds."""
     def succeeded():
-        done = machine.ssh(ssh_key(), *words)
-        print(done.stderr, end="")
-        return done.returncode == 0 and (done.stdout or " ")
+        result = machine.ssh(ssh_key(), *args)
+        print(result.stderr, end="")
+        return result.returncode == 0 and (result.stdout or " ")
 
-    return wait_until(succeeded, MEMBERSHIP_TIMEOUT, f"{words} succeeds")
+    return wait_until(succeeded, MEMBERSHIP_TIMEOUT, f"{args} succeeds")
 
 
 @contextmanager
 def filled_cluster(image, lan):
     """One machine on each cable of the network, with BODIES stored and read through all of them."""
     time_server = TimeServer(ahead_s=AHEAD_S)
-    machines = [switched_on(image, 0, lan, time_server)]
+    machines = [start_machine(image, 0, lan, time_server)]
     try:
         machines[0].wait_until_ready()
         tokens = [run_command(machines[0], "invite").split("\n")[0] for _ in lan.cables[1:]]
-        machines += [switched_on(image, number, lan, time_server, token) for number, token in enumerate(tokens, 1)]
+        machines += [start_machine(image, number, lan, time_server, token) for number, token in enumerate(tokens, 1)]
         for machine in machines[1:]:
             machine.wait_until_ready()
         form_cluster(machines)
@@ -87,10 +87,10 @@ def filled_cluster(image, lan):
 
 def assert_replicated_and_encrypted(lan):
     """Returns the number of bytes that the machines have exchanged."""
-    between = sum(map(len, lan.captured))
-    assert between > (len(lan.cables) - 1) * sum(map(len, BODIES.values())), "each block went to all other nodes"
-    assert not [frame for frame in lan.captured if MARK in frame], "traffic between nodes is encrypted"
-    return between
+    traffic_bytes = sum(map(len, lan.captured))
+    assert traffic_bytes > (len(lan.cables) - 1) * sum(map(len, BODIES.values())), "each block went to all other nodes"
+    assert not [frame for frame in lan.captured if MARKER in frame], "traffic between nodes is encrypted"
+    return traffic_bytes
 
 
 def test_two_machines_form_a_cluster(plain_image, tmp_path):
@@ -108,22 +108,22 @@ def test_cluster_of_three_machines_survives_a_loss(plain_image, tmp_path, report
         jumped = re.compile(r"clock: info: stepped the clock by [23]\d\d\.\d+ s")
         wait_until(lambda: jumped.search(machines[2].console()), BOOT_TIMEOUT, "the clock of the third one jumps")
 
-        between = assert_replicated_and_encrypted(lan)
+        traffic_bytes = assert_replicated_and_encrypted(lan)
 
         machines[1].cut_power()
-        left = [machines[0], machines[2]]
-        while_away = {f"while-away/{number}": MARK * 1_000 * (number + 1) for number in range(2)}
-        for machine, (key, body) in zip(left, while_away.items(), strict=True):
+        survivors = [machines[0], machines[2]]
+        during_outage = {f"while-away/{number}": MARKER * 1_000 * (number + 1) for number in range(2)}
+        for machine, (key, body) in zip(survivors, during_outage.items(), strict=True):
             machine.wait_until_serving()
             machine.put(key, body)
-        assert_readable_everywhere(left, BODIES | while_away)
+        assert_readable_everywhere(survivors, BODIES | during_outage)
 
         machines[1].switch_on()
         machines[1].wait_until_ready()
-        assert_readable_everywhere(machines, BODIES | while_away)
+        assert_readable_everywhere(machines, BODIES | during_outage)
         assert_replicated_and_encrypted(lan)
         report(
-            f"three machines, {between / 1e6:.1f} MB between them "
+            f"three machines, {traffic_bytes / 1e6:.1f} MB between them "
             f"for {sum(map(len, BODIES.values())) / 1e6:.1f} MB of objects; "
             "one was lost and came back"
         )
@@ -135,13 +135,13 @@ def test_application_survives_power_cuts_of_its_machine(plain_image, tmp_path, r
     def run(machine, script):
         return shell(f"127.0.0.1:{machine.guest_ports[8080]}", script, timeout=10)
 
-    def running():
+    def hosting_machine():
         [state] = json.loads(machines[0].ssh(ssh_key(), "status --json").stdout or "{}").get("applications") or [{}]
         is_safe = state.get("serving") and len(state["can_restart_on"]) == 2
         return is_safe and machines[int(state["node"][1:])]
 
-    def append(client, turn):
-        if run(machines[client], durably(line := f"{client}-{turn}", "lines")) == (0, ""):
+    def append(client, iteration):
+        if run(machines[client], durably(line := f"{client}-{iteration}", "lines")) == (0, ""):
             acknowledged.append(line)
 
     def wait_for_lines():
@@ -155,12 +155,12 @@ def test_application_survives_power_cuts_of_its_machine(plain_image, tmp_path, r
         assert "is replicated" in server_command(ssh, f"install {options}", shell_image(tmp_path / "shell.tar"))
         with Writers(3, append, pause=0.5):
             for _ in range(2):
-                machine = wait_until(running, MEMBERSHIP_TIMEOUT, "both other machines can take over")
+                machine = wait_until(hosting_machine, MEMBERSHIP_TIMEOUT, "both other machines can take over")
                 wait_for_lines()
                 machine.cut_power()
-                began = time.monotonic()
+                start = time.monotonic()
                 wait_for_lines()
-                report(f"writes continue {time.monotonic() - began:.0f} s after the power cut")
+                report(f"writes continue {time.monotonic() - start:.0f} s after the power cut")
                 machine.switch_on()
                 machine.wait_until_ready()
         lines = output(f"127.0.0.1:{machines[0].guest_ports[8080]}", "cat /srv/lines").split()

@@ -17,7 +17,7 @@ from samples import bytes_of
 PART = 5 << 20
 VERSIONS = 16
 """The number of versions that `fill` writes, including a delete marker."""
-OF_EACH_ANSWER = {"date", "x-amz-request-id", "x-amz-id-2"}
+PER_RESPONSE_HEADERS = {"date", "x-amz-request-id", "x-amz-id-2"}
 CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
 
@@ -37,8 +37,8 @@ def fill(home):
         part = s3.upload_part(Bucket="plain", Key="parts", UploadId=upload, PartNumber=number, Body=bytes_of(size))
         parts.append({"PartNumber": number, "ETag": part["ETag"]})
     s3.complete_multipart_upload(Bucket="plain", Key="parts", UploadId=upload, MultipartUpload={"Parts": parts})
-    for turn in range(3):
-        home.put("a", bytes_of(10_000 + turn), bucket="versioned")
+    for iteration in range(3):
+        home.put("a", bytes_of(10_000 + iteration), bucket="versioned")
     home.put("held", b"x", bucket="versioned", ObjectLockLegalHoldStatus="ON")
     home.put("b", b"b", bucket="versioned")
     s3.delete_object(Bucket="versioned", Key="b")
@@ -53,16 +53,16 @@ def contents(s3):
     """Everything that a client can see."""
     seen = {}
     for bucket in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]:
-        answer = s3.list_object_versions(Bucket=bucket)
-        for version in answer.get("Versions", []):
-            named = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
+        response = s3.list_object_versions(Bucket=bucket)
+        for version in response.get("Versions", []):
+            target = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
             extra = CUSTOMER_KEY if version["Key"] == "own-key" else {}
-            found = s3.get_object(**named, **extra)
+            found = s3.get_object(**target, **extra)
             headers = found["ResponseMetadata"]["HTTPHeaders"]
-            headers = {name: value for name, value in headers.items() if name not in OF_EACH_ANSWER}
-            tags = s3.get_object_tagging(**named)["TagSet"]
+            headers = {name: value for name, value in headers.items() if name not in PER_RESPONSE_HEADERS}
+            tags = s3.get_object_tagging(**target)["TagSet"]
             seen[bucket, version["Key"], version["VersionId"]] = (found["Body"].read(), headers, tags, version)
-        seen[bucket] = answer.get("DeleteMarkers")
+        seen[bucket] = response.get("DeleteMarkers")
         for read in ("get_bucket_versioning", "get_bucket_tagging", "get_bucket_lifecycle_configuration"):
             try:
                 setting = getattr(s3, read)(Bucket=bucket)
@@ -74,7 +74,7 @@ def contents(s3):
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_restored_node_is_the_same_for_its_clients(user, tmp_path):
+def test_restored_node_looks_the_same_to_clients(user, tmp_path):
     tmp_path.chmod(0o777)
     with Home.start(user=user) as home, Home.start(user=user) as other:
         fill(home)
@@ -116,7 +116,7 @@ def test_restored_node_is_the_same_for_its_clients(user, tmp_path):
         assert home.get("100", bucket="plain") == b"changed after the backup"
 
 
-def test_backup_to_another_store_is_encrypted_checked_and_tidied(home, bucket, tmp_path):
+def test_remote_backup_is_encrypted_checked_and_pruned(home, bucket, tmp_path):
     secret = tmp_path / "passphrase"
     secret.write_text("\ufeffcorrect horse\r\n")
     target = f"s3://{bucket}/homes/one"
@@ -125,14 +125,14 @@ def test_backup_to_another_store_is_encrypted_checked_and_tidied(home, bucket, t
         "AWS_ACCESS_KEY_ID": home.ready["access_key"], "AWS_SECRET_ACCESS_KEY": home.ready["secret_key"],
     }
 
-    def run(node, *words, passphrase=secret, fails=False):
-        words = ["--data", node.data, *words, target, "--json"]
-        words += ["--passphrase-file", passphrase] if passphrase else []
-        done = subprocess.run(
-            [node.program, *words], capture_output=True, text=True, timeout=120, env=os.environ | store
+    def run(node, *args, passphrase=secret, fails=False):
+        args = ["--data", node.data, *args, target, "--json"]
+        args += ["--passphrase-file", passphrase] if passphrase else []
+        result = subprocess.run(
+            [node.program, *args], capture_output=True, text=True, timeout=120, env=os.environ | store
         )
-        assert (done.returncode != 0) == fails, done.stderr
-        return done.stderr if fails else json.loads(done.stdout)
+        assert (result.returncode != 0) == fails, result.stderr
+        return result.stderr if fails else json.loads(result.stdout)
 
     with Home.start() as node:
         node.put("stays", bytes_of(3 << 20))
@@ -155,7 +155,7 @@ def test_backup_to_another_store_is_encrypted_checked_and_tidied(home, bucket, t
     assert "is damaged" in run(home, "backup", "check", fails=True)
 
 
-def test_backup_of_a_cluster_is_of_one_moment_while_clients_write(tmp_path):
+def test_cluster_backup_is_consistent_while_clients_write(tmp_path):
     with Cluster.of(3) as cluster:
         # The gateway stores neither metadata nor blocks, like the workstation of an operator whose
         # nodes are appliances.
@@ -164,12 +164,12 @@ def test_backup_of_a_cluster_is_of_one_moment_while_clients_write(tmp_path):
         s3.create_bucket(Bucket="pairs")
         acknowledged = [0, 0]
 
-        def write(number, turn):
+        def write(number, iteration):
             client = cluster[number].s3
-            client.put_object(Bucket="pairs", Key=f"{number}/{turn:06}/first", Body=bytes_of(20_000))
-            client.put_object(Bucket="pairs", Key=f"{number}/{turn:06}/second", Body=b"x")
-            client.delete_object(Bucket="pairs", Key=f"{number}/{turn - 5:06}/second")
-            acknowledged[number] = turn
+            client.put_object(Bucket="pairs", Key=f"{number}/{iteration:06}/first", Body=bytes_of(20_000))
+            client.put_object(Bucket="pairs", Key=f"{number}/{iteration:06}/second", Body=b"x")
+            client.delete_object(Bucket="pairs", Key=f"{number}/{iteration - 5:06}/second")
+            acknowledged[number] = iteration
 
         with Writers(2, write):
             wait_until(lambda: min(acknowledged) > 20, 60, "the clients write")
@@ -179,17 +179,19 @@ def test_backup_of_a_cluster_is_of_one_moment_while_clients_write(tmp_path):
         new.ask("restore", tmp_path / "backup")
         pages = new.s3.get_paginator("list_objects_v2").paginate(Bucket="pairs")
         keys = {entry["Key"] for page in pages for entry in page.get("Contents", [])}
-        for number, turn in enumerate(known):
-            mine = [key.split("/")[1:] for key in keys if key.startswith(f"{number}/")]
-            first, second = ({int(turn) for turn, name in mine if name == wanted} for wanted in ("first", "second"))
+        for number, iteration in enumerate(known):
+            own_keys = [key.split("/")[1:] for key in keys if key.startswith(f"{number}/")]
+            first, second = (
+                {int(iteration) for iteration, name in own_keys if name == wanted} for wanted in ("first", "second")
+            )
             last = max(first)
-            assert last >= turn and first == set(range(last + 1)), "an acknowledged write is missing"
+            assert last >= iteration and first == set(range(last + 1)), "an acknowledged write is missing"
             # The last pair may be incomplete, and the deletion that follows it may be missing.
             assert set(range(last - 4, last)) <= second <= set(range(last - 6, last + 1)), (last, second)
         assert new.get("0/000003/first", bucket="pairs") == bytes_of(20_000)
 
 
-def test_bucket_returns_to_a_snapshot(home, s3, bucket):
+def test_bucket_is_restored_from_a_snapshot(home, s3, bucket):
     for key in ("changed", "deleted", "same", "dir/changed"):
         home.put(key, bytes_of(10_000), bucket=bucket)
     home.ask("snapshot", "create", bucket, "--name", "monday", "--for", "7d")

@@ -25,19 +25,19 @@ def node():
         yield node
 
 
-def run(node, *words):
+def run(node, *args):
     """The exit status and the JSON output of a command that may report a failure."""
-    done = node.trousseau(*words, "--json")
-    answer = (done.stderr if done.returncode else done.stdout).splitlines()[-1]
-    assert answer.startswith("{"), answer
-    return done.returncode, json.loads(answer)
+    result = node.trousseau(*args, "--json")
+    output = (result.stderr if result.returncode else result.stdout).splitlines()[-1]
+    assert output.startswith("{"), output
+    return result.returncode, json.loads(output)
 
 
 def fill(node, bucket, count, size=20_000):
-    wanted = {f"k{number}": bytes_of(size, f"{bucket} {number}") for number in range(count)}
-    for key, body in wanted.items():
+    expected = {f"k{number}": bytes_of(size, f"{bucket} {number}") for number in range(count)}
+    for key, body in expected.items():
         node.put(key, body, bucket=bucket)
-    return wanted
+    return expected
 
 
 def objects(node, bucket):
@@ -45,9 +45,9 @@ def objects(node, bucket):
     return {entry["Key"]: node.get(entry["Key"], bucket=bucket) for entry in entries}
 
 
-def flip(file, at):
+def flip(file, offset):
     content = bytearray(file.read_bytes())
-    content[at] ^= 1
+    content[offset] ^= 1
     file.write_bytes(content)
 
 
@@ -55,11 +55,11 @@ def backups(node, target):
     return [backup["backup"] for backup in node.ask("backup", "list", target)]
 
 
-def test_fault_in_any_file_costs_only_named_objects(node, tmp_path):
+def test_damage_to_any_file_loses_only_reported_objects(node, tmp_path):
     seed = int(os.environ.get("SEED", random.randrange(1 << 32)))
     print(f"SEED={seed}")
-    chance, original, target = random.Random(seed), tmp_path / "original", tmp_path / "target"
-    wanted = fill(node, "faults", 4) | {"inline": b"small"}
+    rng, original, target = random.Random(seed), tmp_path / "original", tmp_path / "target"
+    expected = fill(node, "faults", 4) | {"inline": b"small"}
     node.put("inline", b"small", bucket="faults")
     node.ask("backup", original, "--bucket", "faults")
     files = [file.relative_to(original) for file in original.rglob("*") if file.is_file() and file.stat().st_size]
@@ -71,17 +71,17 @@ def test_fault_in_any_file_costs_only_named_objects(node, tmp_path):
         for fault, apply in faults.items():
             shutil.rmtree(target, ignore_errors=True)
             shutil.copytree(original, target)
-            apply(target / name, chance.randrange(size))
+            apply(target / name, rng.randrange(size))
             bucket = f"{fault}-{number}"
-            status, answer = run(node, "restore", target, "--bucket", "faults", "--as", bucket)
-            lost = {loss["key"] for loss in answer["lost"]}
-            assert objects(node, bucket) == {key: wanted[key] for key in wanted.keys() - lost}, (name, fault)
+            status, response = run(node, "restore", target, "--bucket", "faults", "--as", bucket)
+            lost = {loss["key"] for loss in response["lost"]}
+            assert objects(node, bucket) == {key: expected[key] for key in expected.keys() - lost}, (name, fault)
             has_blocks = size > 80_000
             assert len(lost) <= (0 if not has_blocks else 1 if fault == "flip" else 4), (name, fault)
             # A restore does not read a whole pack: it skips the pack's own index and any second
             # copy.
             if lost or name.parts[0] != "packs" or fault != "flip":
-                assert status == 1 and answer["damage"][0].startswith(str(name)), (name, fault, answer)
+                assert status == 1 and response["damage"][0].startswith(str(name)), (name, fault, response)
             if lost and fault == "flip":
                 assert (target / "damaged" / name.name).exists(), "the next backup must verify this pack"
             status, checked = run(node, "backup", "check", target)
@@ -90,7 +90,7 @@ def test_fault_in_any_file_costs_only_named_objects(node, tmp_path):
 
 @pytest.mark.parametrize("fault", ["flipped", "deleted"])
 def test_next_backup_replaces_a_lost_pack(node, tmp_path, fault):
-    wanted = fill(node, fault, 3)
+    expected = fill(node, fault, 3)
     node.ask("backup", tmp_path, "--bucket", fault)
     pack = max(tmp_path.glob("packs/*/*"), key=lambda file: file.stat().st_size)
     flip(pack, 100) if fault == "flipped" else pack.unlink()
@@ -98,12 +98,12 @@ def test_next_backup_replaces_a_lost_pack(node, tmp_path, fault):
         (tmp_path / foreign).write_text("x" * 100)
     assert pack.name in str(node.ask("backup", tmp_path, "--bucket", fault).get("warnings"))
     node.ask("restore", tmp_path, "--bucket", fault, "--as", f"{fault}-again")
-    assert objects(node, f"{fault}-again") == wanted
+    assert objects(node, f"{fault}-again") == expected
     assert node.ask("backup", "check", tmp_path)["wrong"] == []
 
 
-def test_quota_costs_a_restore_only_the_objects_that_do_not_fit(node, tmp_path):
-    wanted = fill(node, "roomy", 2)
+def test_restore_skips_only_objects_that_exceed_the_quota(node, tmp_path):
+    expected = fill(node, "roomy", 2)
     upload = {"Bucket": "roomy", "Key": "a-large"}
     upload["UploadId"] = node.s3.create_multipart_upload(**upload)["UploadId"]
     part = {"PartNumber": 1, "ETag": node.s3.upload_part(**upload, PartNumber=1, Body=bytes_of(200_000))["ETag"]}
@@ -111,24 +111,24 @@ def test_quota_costs_a_restore_only_the_objects_that_do_not_fit(node, tmp_path):
     node.ask("backup", tmp_path, "--bucket", "roomy")
     node.ask("bucket", "create", "tight")
     node.ask("bucket", "quota", "tight", "--max-size", "100KB")
-    status, answer = run(node, "restore", tmp_path, "--bucket", "roomy", "--as", "tight")
-    assert (status, [loss["key"] for loss in answer["lost"]]) == (1, ["a-large"])
-    assert objects(node, "tight") == wanted
+    status, response = run(node, "restore", tmp_path, "--bucket", "roomy", "--as", "tight")
+    assert (status, [loss["key"] for loss in response["lost"]]) == (1, ["a-large"])
+    assert objects(node, "tight") == expected
     assert "Uploads" not in node.s3.list_multipart_uploads(Bucket="tight")
 
 
-def test_delete_markers_reach_a_standby_but_do_not_return_to_their_source(node, tmp_path):
+def test_delete_markers_are_restored_to_a_standby_only(node, tmp_path):
     node.s3.create_bucket(Bucket="source", ObjectLockEnabledForBucket=True)
-    wanted = fill(node, "source", 1)
+    expected = fill(node, "source", 1)
     for is_deleted in (False, True):
         if is_deleted:
             marker = node.s3.delete_object(Bucket="source", Key="k0")["VersionId"]
         node.ask("backup", tmp_path, "--bucket", "source")
         node.ask("restore", tmp_path, "--bucket", "source", "--as", "standby")
-        assert objects(node, "standby") == ({} if is_deleted else wanted)
+        assert objects(node, "standby") == ({} if is_deleted else expected)
     node.s3.delete_object(Bucket="source", Key="k0", VersionId=marker)
     assert "delete markers" in node.ask("restore", tmp_path, "--bucket", "source")["notes"][0]
-    assert objects(node, "source") == wanted
+    assert objects(node, "source") == expected
 
 
 def test_backup_is_compressed(node, tmp_path):
@@ -136,51 +136,51 @@ def test_backup_is_compressed(node, tmp_path):
     assert node.ask("backup", tmp_path, "--bucket", "text")["written_bytes"] < 20_000
 
 
-def test_unreadable_object_is_named_and_the_rest_is_saved(tmp_path):
+def test_unreadable_object_is_reported_and_the_rest_is_saved(tmp_path):
     with Home.start() as node:
-        wanted = fill(node, "data", 2)
+        expected = fill(node, "data", 2)
         complete = node.ask("backup", tmp_path)["backup"]
         node.put("rotten\n", bytes_of(200_000), bucket="data")
         [block] = node.data.glob("blocks/files/*/*")
         flip(block, 1_000)
         node.put("later", b"later", bucket="data")
-        noted = node.ask("status")["last_backup_ms"]
+        last_backup_ms = node.ask("status")["last_backup_ms"]
         status, first = run(node, "backup", tmp_path, "--keep", 1)
         assert status == 1 and [(loss["bucket"], loss["key"]) for loss in first["unsaved"]] == [("data", "rotten\n")]
         second = node.trousseau("backup", tmp_path, "--keep", 1)
         assert second.returncode == 1 and 'bucket data, key "rotten\\n"' in second.stderr
         kept = backups(node, tmp_path)
         assert len(kept) == 2 and kept[0] == complete and first["backup"] not in kept
-        assert node.ask("status")["last_backup_ms"] == noted
+        assert node.ask("status")["last_backup_ms"] == last_backup_ms
         status, restored = run(node, "restore", tmp_path, "--bucket", "data", "--as", "again")
         assert status == 1 and [loss["key"] for loss in restored["lost"]] == ["rotten\n"]
-        assert objects(node, "again") == wanted | {"later": b"later"}
+        assert objects(node, "again") == expected | {"later": b"later"}
 
 
-def test_retention_counts_per_cluster_and_choice_of_buckets(tmp_path):
+def test_retention_counts_per_cluster_and_bucket_selection(tmp_path):
     with Home.start() as old, Home.start() as new:
         photos = fill(old, "photos", 2)
         fill(old, "database", 2)
         key = old.ask("key", "create", "viewer")
         old.ask("key", "allow", "viewer", "--bucket", "photos", "--read")
-        whole = old.ask("backup", tmp_path, "--keep", 1)["backup"]
+        full = old.ask("backup", tmp_path, "--keep", 1)["backup"]
         partial = [old.ask("backup", tmp_path, "--bucket", "database", "--keep", 1)["backup"] for _ in range(2)]
         empty = new.ask("backup", tmp_path, "--keep", 1)["backup"]
-        assert backups(new, tmp_path) == [whole, partial[1], empty]
+        assert backups(new, tmp_path) == [full, partial[1], empty]
 
         restored = new.ask("restore", tmp_path)
-        assert (restored["backup"], restored["absent_buckets"]) == (partial[1], {"photos": whole})
-        advice = f"--backup {whole} --bucket photos --with-keys"
+        assert (restored["backup"], restored["absent_buckets"]) == (partial[1], {"photos": full})
+        advice = f"--backup {full} --bucket photos --with-keys"
         assert advice in new.trousseau("restore", tmp_path).stdout
         new.ask("restore", tmp_path, *advice.split())
         assert new.client(key).get_object(Bucket="photos", Key="k0")["Body"].read() == photos["k0"]
 
-        new.ask("backup", "delete", tmp_path, "--backup", whole)
+        new.ask("backup", "delete", tmp_path, "--backup", full)
         assert backups(new, tmp_path) == [partial[1], empty]
         assert new.ask("backup", "check", tmp_path)["wrong"] == []
 
 
-def test_restore_leaves_the_settings_of_a_node_in_use(tmp_path):
+def test_restore_keeps_the_settings_of_a_node_in_use(tmp_path):
     def lock(days):
         rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": days}}
         s3.put_object_lock_configuration(
@@ -197,7 +197,7 @@ def test_restore_leaves_the_settings_of_a_node_in_use(tmp_path):
             return False
 
     with Home.start() as node:
-        s3, wanted = node.s3, fill(node, "data", 2)
+        s3, expected = node.s3, fill(node, "data", 2)
         s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
         s3.create_bucket(Bucket="versions")
         lock(1)
@@ -222,7 +222,7 @@ def test_restore_leaves_the_settings_of_a_node_in_use(tmp_path):
         s3.delete_object(Bucket="data", Key="k1")
 
         restored = node.ask("restore", tmp_path)
-        assert objects(node, "data") == wanted and objects(node, "versions") == {"undeleted": b"x"}
+        assert objects(node, "data") == expected and objects(node, "versions") == {"undeleted": b"x"}
         assert not may_write(stolen) and not may_write(app)
         assert restored["changes"] == [] and len(restored["withheld"]) == 2
         node.ask("restore", tmp_path, "--bucket", "data", "--as", "beside")
@@ -265,19 +265,19 @@ def test_unmounted_target_is_refused(node, tmp_path):
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a file system")
 def test_stray_backup_below_a_mount_point_is_refused(node, tmp_path):
     fill(node, "stray", 1)
-    words = ["backup", tmp_path, "--bucket", "stray"]
-    node.ask(*words)
+    args = ["backup", tmp_path, "--bucket", "stray"]
+    node.ask(*args)
     script = 'mount -t tmpfs disk "$0" && exec "$@"'
     mounted = ["unshare", "--mount", "sh", "-c", script, tmp_path, node.program, "--data", node.data]
-    done = subprocess.run([*mounted, *words, "--new"], capture_output=True, text=True, timeout=60)
-    assert done.returncode == 0 and "Warning" not in done.stdout, done.stderr
-    assert "another file system" in node.trousseau(*words).stderr
+    result = subprocess.run([*mounted, *args, "--new"], capture_output=True, text=True, timeout=60)
+    assert result.returncode == 0 and "Warning" not in result.stdout, result.stderr
+    assert "another file system" in node.trousseau(*args).stderr
 
 
 def test_endless_passphrase_file_is_refused(node, tmp_path):
-    words = ["prlimit", "--as=1073741824", node.program, "backup", "list", tmp_path, "--passphrase-file", "/dev/zero"]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=60)
-    assert done.returncode == 2 and "longer than 64 KiB" in done.stderr
+    args = ["prlimit", "--as=1073741824", node.program, "backup", "list", tmp_path, "--passphrase-file", "/dev/zero"]
+    result = subprocess.run(args, capture_output=True, text=True, timeout=60)
+    assert result.returncode == 2 and "longer than 64 KiB" in result.stderr
 
 
 class Store(ThreadingHTTPServer):
@@ -289,27 +289,27 @@ class Store(ThreadingHTTPServer):
         self.node, self.stalls = node, None
         self.has_stalled, self.resume = threading.Event(), threading.Event()
 
-    def start(self, node, *words):
+    def start(self, node, *args):
         ready = self.node.ready
         environment = os.environ | {
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}", "AWS_REGION": ready["region"],
             "AWS_ACCESS_KEY_ID": ready["access_key"], "AWS_SECRET_ACCESS_KEY": ready["secret_key"],
         }
-        words = [node.program, "--data", node.data, *words, "--json"]
-        return subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        args = [node.program, "--data", node.data, *args, "--json"]
+        return subprocess.Popen(args, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
-    def run(self, node, *words, status=0):
-        with self.start(node, *words) as command:
+    def run(self, node, *args, status=0):
+        with self.start(node, *args) as command:
             output = command.communicate(timeout=60)[0]
         assert command.returncode == status, output
         return output if status else json.loads(output)
 
     @contextmanager
-    def stalled(self, method, node, *words):
+    def stalled(self, method, node, *args):
         """Runs a command until its first request for a pack with this method. It is killed after
         the block."""
         self.stalls, self.has_stalled, self.resume = method, threading.Event(), threading.Event()
-        with self.start(node, *words) as command:
+        with self.start(node, *args) as command:
             try:
                 wait_until(lambda: self.has_stalled.is_set() or command.poll() is not None, 60, "it stalls")
                 assert command.poll() is None, command.stdout.read()
@@ -330,9 +330,9 @@ class Forwarder(BaseHTTPRequestHandler):
             return self.server.resume.wait()
         with closing(http.client.HTTPConnection("127.0.0.1", self.server.node.port)) as upstream:
             upstream.request(self.command, self.path, body, dict(self.headers))
-            answer = upstream.getresponse()
-            content = answer.read()
-        self.send_response(answer.status)
+            response = upstream.getresponse()
+            content = response.read()
+        self.send_response(response.status)
         self.send_header("content-length", str(len(content)))
         self.send_header("connection", "close")
         self.end_headers()
@@ -355,29 +355,29 @@ def store(home):
 def test_interrupted_backup_leaves_no_snapshot_and_no_lock(node, store, bucket):
     # More than a pack, so that the upload begins while the snapshot exists.
     fill(node, "large", 1, 34 << 20)
-    words = ["backup", f"s3://{bucket}", "--bucket", "large"]
-    for number, left in ((signal.SIGTERM, 0), (signal.SIGKILL, 1)):
-        with store.stalled("PUT", node, *words) as command:
+    args = ["backup", f"s3://{bucket}", "--bucket", "large"]
+    for signal_number, snapshots_left in ((signal.SIGTERM, 0), (signal.SIGKILL, 1)):
+        with store.stalled("PUT", node, *args) as command:
             assert len(node.ask("snapshot", "list", "large")) == 1
-            assert "another command is modifying" in store.run(node, *words, status=1)
-            command.send_signal(number)
-            assert command.wait(30) == -number
-        assert len(node.ask("snapshot", "list", "large")) == left
-    store.run(node, *words)
+            assert "another command is modifying" in store.run(node, *args, status=1)
+            command.send_signal(signal_number)
+            assert command.wait(30) == -signal_number
+        assert len(node.ask("snapshot", "list", "large")) == snapshots_left
+    store.run(node, *args)
     assert node.ask("snapshot", "list", "large") == []
     assert "Contents" not in store.node.s3.list_objects_v2(Bucket=bucket, Prefix="lock")
 
 
-def test_interrupted_restore_continues_and_holds_off_pruning(node, store, bucket):
+def test_interrupted_restore_resumes_and_blocks_pruning(node, store, bucket):
     target, chosen = f"s3://{bucket}", ["--bucket", "limited"]
     fill(node, "limited", 3)
     node.ask("bucket", "quota", "limited", "--max-objects", "100")
     first = store.run(node, "backup", target, *chosen)["backup"]
-    words = ["restore", target, *chosen, "--as", "resumed"]
-    with store.stalled("GET", node, *words):
+    args = ["restore", target, *chosen, "--as", "resumed"]
+    with store.stalled("GET", node, *args):
         node.put("meanwhile", b"x", bucket="resumed")
         assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 0
-    resumed = store.run(node, *words)
+    resumed = store.run(node, *args)
     assert (resumed["backup"], resumed["versions"]) == (first, 3), "it must not switch to the newer backup"
     assert node.ask("bucket", "info", "resumed")["max_objects"] == 100
     assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 2

@@ -17,13 +17,13 @@ import pytest
 from home import USERS, free_port, is_alive, program, wait_until
 from ssh import Keys, SshHome
 
-INSPECT = [
+INSPECT_COMMANDS = [
     "status", "members", "services", "caps", "caps --can debug-ssh metadata", "fds",
     "fds debug-ssh", "logs", "logs debug-ssh --lines 3", "metrics", "trace s3-frontend --seconds 1",
     "layout show", "shards", "bucket list",
 ]
 """The commands that both roles may run."""
-ADMIN = ["key list", "sweep", "restart metadata"]
+ADMIN_COMMANDS = ["key list", "sweep", "restart metadata"]
 """The admin-only commands (besides `reboot` and `poweroff`)."""
 
 
@@ -40,59 +40,59 @@ def home(keys):
         yield home
 
 
-def refused(home, what, key=None, within=20):
+def wait_for_refusal(home, what, key=None, within=20):
     """Waits for the log line of a refusal, with the client's address and the key's fingerprint."""
-    who = re.escape(home.keys.fingerprint(key)) if key else r"\S+ ?\S*"
-    pattern = rf"debug-ssh: warn: 127\.\d+\.\d+\.\d+:\d+ {who}.* refused: .*{what}"
+    fingerprint = re.escape(home.keys.fingerprint(key)) if key else r"\S+ ?\S*"
+    pattern = rf"debug-ssh: warn: 127\.\d+\.\d+\.\d+:\d+ {fingerprint}.* refused: .*{what}"
     return wait_until(lambda: re.search(pattern, home.log()), within, f"the log has {pattern}")
 
 
 # Commands.
 
-@pytest.mark.parametrize("verb", INSPECT)
+@pytest.mark.parametrize("command", INSPECT_COMMANDS)
 @pytest.mark.parametrize("key", ["admin", "inspect"])
-def test_every_verb_prints_text_and_json(home, verb, key):
-    text = home.ssh(*verb.split(), key=key)
+def test_every_command_prints_text_and_json(home, command, key):
+    text = home.ssh(*command.split(), key=key)
     assert (text.returncode, text.stderr) == (0, ""), text
     assert text.stdout.endswith("\n") and "\t" not in text.stdout and "\x1b" not in text.stdout
-    document = home.ssh(*verb.split(), "--json", key=key)
+    document = home.ssh(*command.split(), "--json", key=key)
     assert document.returncode == 0, document
     json.loads(document.stdout)
 
 
 @pytest.mark.parametrize("command", ["cluster recover lost --confirm", "cluster reconnect lost=127.0.0.1:9"])
-def test_disaster_recovery_needs_the_role_admin(home, command):
+def test_disaster_recovery_needs_the_admin_role(home, command):
     assert "requires the admin role" in home.ssh(*command.split(), key="inspect").stderr
     assert 'unknown node "lost"' in home.ssh(*command.split(), key="admin").stderr
 
 
-@pytest.mark.parametrize("verb", ADMIN)
-def test_changing_verbs_need_the_role_admin(home, verb):
-    done = home.ssh(*verb.split(), key="inspect")
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "requires the admin role" in done.stderr
-    done = home.ssh(*verb.split(), key="admin")
-    assert done.returncode == 0, done
+@pytest.mark.parametrize("command", ADMIN_COMMANDS)
+def test_modifying_commands_need_the_admin_role(home, command):
+    result = home.ssh(*command.split(), key="inspect")
+    assert (result.returncode, result.stdout) == (1, "")
+    assert "requires the admin role" in result.stderr
+    result = home.ssh(*command.split(), key="admin")
+    assert result.returncode == 0, result
     home.wait_until_serving()
 
 
-def test_reboot_and_poweroff_need_the_role_admin(home):
-    for verb in ["reboot", "poweroff"]:
-        assert home.ssh(verb, key="inspect").returncode == 1
-    done = home.ssh("reboot")
-    assert done.returncode == 1 and "only available on an appliance" in done.stderr
+def test_reboot_and_poweroff_need_the_admin_role(home):
+    for command in ["reboot", "poweroff"]:
+        assert home.ssh(command, key="inspect").returncode == 1
+    result = home.ssh("reboot")
+    assert result.returncode == 1 and "only available on an appliance" in result.stderr
     assert home.ssh("status").returncode == 0
 
 
 @pytest.mark.parametrize("key", ["admin", "inspect", "rsa", "ecdsa"])
 def test_each_kind_of_key_is_accepted(home, key):
-    done = home.ssh("members", key=key)
-    assert done.returncode == 0, done
+    result = home.ssh("members", key=key)
+    assert result.returncode == 0, result
 
 
 def test_ssh_and_command_line_print_the_same(home):
-    for words in [["members", "--json"], ["bucket", "list", "--json"], ["caps", "--can", "bus", "network", "--json"]]:
-        assert home.ssh(*words).stdout == home.trousseau(*words).stdout
+    for args in [["members", "--json"], ["bucket", "list", "--json"], ["caps", "--can", "bus", "network", "--json"]]:
+        assert home.ssh(*args).stdout == home.trousseau(*args).stdout
     assert home.ssh("metadata-is-no-verb").stderr == home.ssh("metadata-is-no-verb", key="inspect").stderr
 
 
@@ -101,25 +101,27 @@ def test_exit_statuses_are_0_1_and_2(home):
     assert home.ssh("fds", "nobody").returncode == 1
     assert home.ssh("logs", "--lines", "many").returncode == 2
     assert home.ssh("trace", "s3-frontend", "--seconds", "3600").returncode == 2
-    done = home.ssh("help", key="inspect")
-    assert done.returncode == 0 and "trace SERVICE" in done.stdout and "poweroff" not in done.stdout
+    result = home.ssh("help", key="inspect")
+    assert result.returncode == 0 and "trace SERVICE" in result.stdout and "poweroff" not in result.stdout
     assert "poweroff" in home.ssh("help").stdout
 
 
 def test_quoted_name_is_one_argument(home):
-    done = home.ssh("key create 'my old laptop' --json")
-    assert json.loads(done.stdout)["name"] == "my old laptop", done
+    result = home.ssh("key create 'my old laptop' --json")
+    assert json.loads(result.stdout)["name"] == "my old laptop", result
 
 
-def test_verbs_and_logins_are_logged(home):
+def test_commands_and_logins_are_logged(home):
     home.ssh("shards", "--json", key="ecdsa")
-    who = re.escape(home.keys.fingerprint("ecdsa"))
+    fingerprint = re.escape(home.keys.fingerprint("ecdsa"))
     wait_until(
-        lambda: re.search(rf"127\.0\.0\.1:\d+ {who} inspect logged in as \"root\"", home.log()),
+        lambda: re.search(rf"127\.0\.0\.1:\d+ {fingerprint} inspect logged in as \"root\"", home.log()),
         10,
         "the login is logged",
     )
-    wait_until(lambda: re.search(rf"{who} inspect ran \"shards\": status 0", home.log()), 10, "the command is logged")
+    wait_until(
+        lambda: re.search(rf"{fingerprint} inspect ran \"shards\": status 0", home.log()), 10, "the command is logged"
+    )
     assert "ran" in home.ssh("logs", "debug-ssh").stdout
 
 
@@ -151,8 +153,8 @@ def test_trace_shows_calls_and_passed_descriptors(home):
     "service", ["membership", "bus", "orchestrator", "block-store", "metadata", "console", "debug-ssh"]
 )
 def test_every_process_can_be_traced(home, service):
-    done = home.ssh("trace", service, "--seconds", "1")
-    assert done.returncode == 0 and "denied system calls: none" in done.stdout, done
+    result = home.ssh("trace", service, "--seconds", "1")
+    assert result.returncode == 0 and "denied system calls: none" in result.stdout, result
     assert home.trousseau("trace", service, "--seconds", "1").returncode == 0
     assert home.ssh("trace", "init").returncode == 1
 
@@ -186,7 +188,7 @@ grant = [{{ name = "bus", kind = "bus", why = "A target." }}]
         traced = home.ssh("trace", "guest", "--seconds", "12", "--json")
         if traced.returncode == 1:  # The service was restarting.
             traced = wait_until(
-                lambda: (done := home.ssh("trace", "guest", "--seconds", "12", "--json")).returncode == 0 and done,
+                lambda: (result := home.ssh("trace", "guest", "--seconds", "12", "--json")).returncode == 0 and result,
                 60,
                 "the guest runs",
             )
@@ -198,43 +200,43 @@ grant = [{{ name = "bus", kind = "bus", why = "A target." }}]
 
 # An interactive session.
 
-def talk(home, keys, key="admin", terminal=True):
+def run_session(home, keys, key="admin", terminal=True):
     """Types `keys` into a session without a command; returns the exit status and the output."""
     options = ["-tt"] if terminal else ["-T"]
-    done = home.ssh(key=key, options=options, input=keys)
-    return done.returncode, done.stdout
+    result = home.ssh(key=key, options=options, input=keys)
+    return result.returncode, result.stdout
 
 
-def test_session_has_the_verbs_with_help_and_history(home):
-    status, shown = talk(home, "help\rmembers\r\x1b[A\r\x04", key="inspect")
+def test_session_has_commands_help_and_history(home):
+    status, output = run_session(home, "help\rmembers\r\x1b[A\r\x04", key="inspect")
     assert status == 0
-    assert "role inspect" in shown and "trace SERVICE" in shown
-    assert shown.count("ADDRESS") == 2, f"the up arrow repeats the command: {shown!r}"
+    assert "role inspect" in output and "trace SERVICE" in output
+    assert output.count("ADDRESS") == 2, f"the up arrow repeats the command: {output!r}"
 
 
 def test_session_supports_line_editing(home):
-    status, shown = talk(home, "memberx\x7fs\rlayaut\x1b[D\x1b[D\x7fo\x05 show\rexit\r")
-    assert status == 0 and "ZONE" in shown and "COPIES" in shown, shown
+    status, output = run_session(home, "memberx\x7fs\rlayaut\x1b[D\x1b[D\x7fo\x05 show\rexit\r")
+    assert status == 0 and "ZONE" in output and "COPIES" in output, output
 
 
 def test_session_is_not_a_shell(home):
-    status, shown = talk(home, "sh\rcat /etc/passwd\r$(reboot)\r/bin/sh -i\r!ls\rexit\r")
-    assert status == 2 and shown.count("is not a command") == 5 and "root:" not in shown, shown
+    status, output = run_session(home, "sh\rcat /etc/passwd\r$(reboot)\r/bin/sh -i\r!ls\rexit\r")
+    assert status == 2 and output.count("is not a command") == 5 and "root:" not in output, output
 
 
-def test_ctrl_c_ends_a_verb_and_ctrl_d_ends_the_session(home):
-    begin = time.monotonic()
-    status, shown = talk(home, "trace metadata --seconds 60\r\x03members\r\x04")
-    assert status == 0 and "^C" in shown and "ZONE" in shown and time.monotonic() - begin < 40
-    assert talk(home, "\x04")[0] == 0
+def test_ctrl_c_stops_a_command_and_ctrl_d_ends_the_session(home):
+    start = time.monotonic()
+    status, output = run_session(home, "trace metadata --seconds 60\r\x03members\r\x04")
+    assert status == 0 and "^C" in output and "ZONE" in output and time.monotonic() - start < 40
+    assert run_session(home, "\x04")[0] == 0
 
 
-def test_piped_lines_are_verbs_and_the_last_sets_the_status(home):
-    status, shown = talk(home, "members --json\n\nlayout show --json\n", terminal=False)
+def test_piped_lines_are_commands_and_the_last_sets_the_status(home):
+    status, output = run_session(home, "members --json\n\nlayout show --json\n", terminal=False)
     assert status == 0
-    assert [json.loads(line)[0]["zone"] for line in shown.splitlines()] == ["home", "home"]
-    assert talk(home, "members\nrm -rf /\n", terminal=False)[0] == 2
-    assert talk(home, "members", terminal=False)[0] == 0
+    assert [json.loads(line)[0]["zone"] for line in output.splitlines()] == ["home", "home"]
+    assert run_session(home, "members\nrm -rf /\n", terminal=False)[0] == 2
+    assert run_session(home, "members", terminal=False)[0] == 0
 
 
 # Refusals. Each kind uses its own source address: an address with too many failures is refused for
@@ -245,54 +247,54 @@ def test_piped_lines_are_verbs_and_the_last_sets_the_status(home):
 )
 def test_unknown_commands_are_refused(home, command):
     if command:
-        done = home.ssh(command)
-        assert done.returncode == 2 and done.stdout == "" and "is not a command" in done.stderr, done
-        refused(home, re.escape(json.dumps(command)) + " is not a valid command", key="admin")
+        result = home.ssh(command)
+        assert result.returncode == 2 and result.stdout == "" and "is not a command" in result.stderr, result
+        wait_for_refusal(home, re.escape(json.dumps(command)) + " is not a valid command", key="admin")
 
 
 @pytest.mark.parametrize(
-    "key, why", [("unknown", "is not authorised"), ("no-role", "has no role"), ("weak", "is not authorised")]
+    "key, reason", [("unknown", "is not authorised"), ("no-role", "has no role"), ("weak", "is not authorised")]
 )
-def test_keys_without_access_are_refused(home, key, why):
-    done = home.ssh("status", key=key, source="127.0.0.2", options=["-o", "RequiredRSASize=1024"])
-    assert done.returncode == 255 and "Permission denied (publickey)" in done.stderr, done
-    refused(home, f"the key {why}", key=key)
+def test_keys_without_access_are_refused(home, key, reason):
+    result = home.ssh("status", key=key, source="127.0.0.2", options=["-o", "RequiredRSASize=1024"])
+    assert result.returncode == 255 and "Permission denied (publickey)" in result.stderr, result
+    wait_for_refusal(home, f"the key {reason}", key=key)
 
 
 def test_only_public_key_authentication_is_offered(home):
     methods = ["-o", "PreferredAuthentications=password,keyboard-interactive,hostbased,gssapi-with-mic", "-v"]
-    done = home.ssh("status", source="127.0.0.3", options=methods)
-    assert done.returncode == 255
-    assert re.findall(r"Authentications that can continue: (\S+)", done.stderr) == ["publickey"], done.stderr
+    result = home.ssh("status", source="127.0.0.3", options=methods)
+    assert result.returncode == 255
+    assert re.findall(r"Authentications that can continue: (\S+)", result.stderr) == ["publickey"], result.stderr
 
 
 def test_file_transfers_are_refused(home, tmp_path):
     source = tmp_path / "file"
     source.write_text("x")
-    for words in [["sftp", "-b", "/dev/null"], ["scp"], ["scp", "-O"]]:
-        end = ["root@127.0.0.1"] if words[0] == "sftp" else [str(source), "root@127.0.0.1:/file"]
-        command = [*home.ssh_command(program=words[0])[:1], *words[1:], *home.ssh_command(program=words[0])[1:], *end]
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
-        assert done.returncode != 0, done
-    refused(home, 'the subsystem "sftp"', key="admin")
-    refused(home, '"scp -t /file" is not a valid command', key="admin")
+    for args in [["sftp", "-b", "/dev/null"], ["scp"], ["scp", "-O"]]:
+        end = ["root@127.0.0.1"] if args[0] == "sftp" else [str(source), "root@127.0.0.1:/file"]
+        command = [*home.ssh_command(program=args[0])[:1], *args[1:], *home.ssh_command(program=args[0])[1:], *end]
+        result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+        assert result.returncode != 0, result
+    wait_for_refusal(home, 'the subsystem "sftp"', key="admin")
+    wait_for_refusal(home, '"scp -t /file" is not a valid command', key="admin")
 
 
 def test_local_port_forwarding_is_refused(home):
-    done = home.ssh(options=["-W", "127.0.0.1:22"])
-    assert done.returncode == 255 and "prohibited" in done.stderr, done
-    refused(home, 'forwarding to "127.0.0.1" port 22', key="admin")
-    refusing = {"-L": "port 23", "-D": "port 24"}
-    for option, what in refusing.items():
+    result = home.ssh(options=["-W", "127.0.0.1:22"])
+    assert result.returncode == 255 and "prohibited" in result.stderr, result
+    wait_for_refusal(home, 'forwarding to "127.0.0.1" port 22', key="admin")
+    expected_ports = {"-L": "port 23", "-D": "port 24"}
+    for option, what in expected_ports.items():
         port = free_port()
-        where = f"127.0.0.1:{port}" + (":127.0.0.1:23" if option == "-L" else "")
+        forwarding = f"127.0.0.1:{port}" + (":127.0.0.1:23" if option == "-L" else "")
         tunnel = subprocess.Popen(
-            [*home.ssh_command("-N", option, where), "root@127.0.0.1"],
+            [*home.ssh_command("-N", option, forwarding), "root@127.0.0.1"],
             stdin=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
         try:
-            def reached():
+            def is_listening():
                 try:
                     with socket.create_connection(("127.0.0.1", port), 5) as client:
                         if option == "-D":  # SOCKS4: connect to 127.0.0.1 port 24
@@ -301,8 +303,8 @@ def test_local_port_forwarding_is_refused(home):
                 except ConnectionRefusedError:
                     return False
 
-            wait_until(reached, 20, "the client listens")
-            refused(home, what, key="admin")
+            wait_until(is_listening, 20, "the client listens")
+            wait_for_refusal(home, what, key="admin")
         finally:
             tunnel.terminate()
             tunnel.wait()
@@ -310,10 +312,10 @@ def test_local_port_forwarding_is_refused(home):
 
 def test_remote_port_forwarding_is_refused(home):
     for listen in [f"127.0.0.1:{free_port()}:127.0.0.1:1", "/tmp/socket:127.0.0.1:1"]:
-        done = home.ssh("status", options=["-o", "ExitOnForwardFailure=yes", "-R", listen])
-        assert done.returncode == 255 and "forwarding failed" in done.stderr, done
-    refused(home, "remote forwarding of .* port ", key="admin")
-    refused(home, "remote forwarding of socket", key="admin")
+        result = home.ssh("status", options=["-o", "ExitOnForwardFailure=yes", "-R", listen])
+        assert result.returncode == 255 and "forwarding failed" in result.stderr, result
+    wait_for_refusal(home, "remote forwarding of .* port ", key="admin")
+    wait_for_refusal(home, "remote forwarding of socket", key="admin")
 
 
 def test_agent_x11_and_variables_are_not_forwarded(home, tmp_path):
@@ -325,13 +327,13 @@ def test_agent_x11_and_variables_are_not_forwarded(home, tmp_path):
         "DISPLAY": "127.0.0.1:99",
         "LC_ALL": "C.UTF-8",
     }
-    done = home.ssh("members", options=["-A", "-Y", "-o", "SetEnv=SECRET=1", "-o", "SendEnv=LC_ALL"], env=environment)
+    result = home.ssh("members", options=["-A", "-Y", "-o", "SetEnv=SECRET=1", "-o", "SendEnv=LC_ALL"], env=environment)
     agent.terminate()
     agent.wait()
-    assert done.returncode == 0, done
-    refused(home, "agent forwarding", key="admin")
-    refused(home, "X11 forwarding", key="admin")
-    refused(home, 'the environment variable "SECRET"', key="admin")
+    assert result.returncode == 0, result
+    wait_for_refusal(home, "agent forwarding", key="admin")
+    wait_for_refusal(home, "X11 forwarding", key="admin")
+    wait_for_refusal(home, 'the environment variable "SECRET"', key="admin")
     assert "LC_ALL" not in home.log()
 
 
@@ -339,13 +341,13 @@ def test_agent_x11_and_variables_are_not_forwarded(home, tmp_path):
 
 def test_hostile_bytes_do_not_affect_other_sessions(home, rng):
     restarts = home.restarts()
-    witness = subprocess.Popen(
+    bystander = subprocess.Popen(
         [*home.ssh_command(), "root@127.0.0.1", "trace", "metadata", "--seconds", "4"],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         text=True,
     )
-    for number, bytes_ in enumerate(hostile(rng)):
+    for number, bytes_ in enumerate(hostile_inputs(rng)):
         with socket.create_connection(
             ("127.0.0.1", home.ssh_port), 10, source_address=(f"127.0.1.{number % 200 + 1}", 0)
         ) as client:
@@ -356,12 +358,12 @@ def test_hostile_bytes_do_not_affect_other_sessions(home, rng):
                     pass
             except (TimeoutError, ConnectionError):
                 pass
-    assert witness.wait(60) == 0 and "covered" not in witness.stdout.read()
+    assert bystander.wait(60) == 0 and "covered" not in bystander.stdout.read()
     assert home.ssh("members").returncode == 0
     assert home.restarts() == restarts, home.log()[-3000:]
 
 
-def hostile(rng: random.Random):
+def hostile_inputs(rng: random.Random):
     """Bytes that no client sends, and a valid message that is truncated or changed."""
     yield b""
     yield b"\x00" * 100
@@ -412,37 +414,37 @@ def test_address_with_too_many_failures_is_refused(home):
     assert home.ssh("members").returncode == 0
 
 
-def test_silent_connections_do_not_prevent_logins(home):
-    strangers = [
+def test_idle_connections_do_not_prevent_logins(home):
+    connections = [
         socket.create_connection(("127.0.0.1", home.ssh_port), 10, source_address=("127.0.3.1", 0)) for _ in range(12)
     ]
     try:
-        done = home.ssh("members")
-        assert done.returncode == 0, done
+        result = home.ssh("members")
+        assert result.returncode == 0, result
         # At most six of them are accepted, and these are disconnected after a timeout.
-        for stranger in strangers:
-            stranger.settimeout(40)
+        for connection in connections:
+            connection.settimeout(40)
             with suppress(ConnectionError):  # An end of file or a reset; a timeout is a failure.
-                while stranger.recv(4_096):
+                while connection.recv(4_096):
                     pass
     finally:
-        for stranger in strangers:
-            stranger.close()
+        for connection in connections:
+            connection.close()
 
 
 # Sandbox.
 
 def test_debug_ssh_holds_only_its_listener_and_channels(home):
-    def at_rest():
-        held = {fd["descriptor"]: fd["what"] for fd in home.ask("fds", "debug-ssh")}
+    def idle_descriptors():
+        descriptors = {fd["descriptor"]: fd["what"] for fd in home.ask("fds", "debug-ssh")}
         kinds = sorted(
-            what.split(":")[0].split("[")[0] if not what.startswith("anon") else what for what in held.values()
+            what.split(":")[0].split("[")[0] if not what.startswith("anon") else what for what in descriptors.values()
         )
         return kinds if kinds.count("socket") == 3 else None
 
     # The start channel, the bus and the listener remain. The memory file of the keys is closed, and
     # so are the connections of finished sessions.
-    kinds = wait_until(at_rest, 30, "only three sockets are left")
+    kinds = wait_until(idle_descriptors, 30, "only three sockets are left")
     assert kinds == [
         "/dev/null", "/dev/null", "anon_inode:[eventfd]", "anon_inode:[eventpoll]",
         "anon_inode:[eventpoll]", "pipe", "socket", "socket", "socket",
@@ -475,7 +477,7 @@ def test_caps_shows_who_can_reach_debug_ssh(home, one, other, possible):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="injecting a system call needs root")
-def test_forbidden_system_call_ends_debug_ssh(keys):
+def test_forbidden_system_call_kills_debug_ssh(keys):
     with SshHome.start(keys=keys) as home:
         assert home.ssh("members").returncode == 0
         pid = home.pid("debug-ssh")
@@ -523,8 +525,10 @@ def test_host_key_survives_the_kill_of_debug_ssh(keys):
             home.kill("debug-ssh")
             # The client waits in the queue of the listener, which the bus holds, and checks the
             # host key that it knows.
-            done = wait_until(lambda: (done := home.ssh("members")).returncode == 0 and done, 30, "ssh responds again")
-            assert "changed" not in done.stderr
+            result = wait_until(
+                lambda: (result := home.ssh("members")).returncode == 0 and result, 30, "ssh responds again"
+            )
+            assert "changed" not in result.stderr
         for name in ["bus", "orchestrator", "console", "membership"]:
             home.kill(name)
             wait_until(lambda: home.ssh("status").returncode == 0, 60, f"ssh responds after {name} was killed")
@@ -547,15 +551,15 @@ def test_changed_keys_apply_after_a_restart_of_debug_ssh(keys):
 def test_poweroff_stops_the_node(keys, user):
     with SshHome.start(keys=keys, user=user) as home:
         home.put("kept", b"x")
-        done = home.ssh("poweroff")
-        assert done.returncode == 0 and "Stopping the node" in done.stdout, done
+        result = home.ssh("poweroff")
+        assert result.returncode == 0 and "Stopping the node" in result.stdout, result
         assert home.launcher.wait(60) == 0
         assert "the node has stopped" in home.log()
         home.run()
         assert home.get("kept") == b"x"
 
 
-def test_used_port_is_reported(keys):
+def test_port_in_use_is_reported(keys):
     with socket.socket() as other, SshHome(keys=keys) as home:
         other.bind(("127.0.0.1", home.ssh_port))
         other.listen()

@@ -26,15 +26,15 @@ def home(tmp_path_factory):
 
 
 @contextmanager
-def running(*words):
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
+def running(*args):
+    with subprocess.Popen(args, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield process
         finally:
             process.kill()
 
 
-def test_prometheus_reads_a_cluster_and_answers_every_query(tmp_path):
+def test_prometheus_scrapes_a_cluster_and_answers_every_query(tmp_path):
     subprocess.run([PROMETHEUS / "promtool", "check", "rules", RULES], check=True)
     panels = json.loads(DASHBOARD.read_text().replace("$__rate_interval", "1m"))["panels"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
@@ -43,8 +43,8 @@ def test_prometheus_reads_a_cluster_and_answers_every_query(tmp_path):
 
     def values(query):
         url = f"http://{address}/api/v1/query?query={urllib.parse.quote(query)}"
-        with suppress(OSError), urllib.request.urlopen(url) as answer:
-            return [float(one["value"][1]) for one in json.load(answer)["data"]["result"]]
+        with suppress(OSError), urllib.request.urlopen(url) as response:
+            return [float(item["value"][1]) for item in json.load(response)["data"]["result"]]
 
     with Cluster() as cluster:
         for number, target in enumerate(targets):
@@ -80,7 +80,7 @@ def test_prometheus_reads_a_cluster_and_answers_every_query(tmp_path):
                 wait_until(lambda: values(f'ALERTS{{alertname="Trousseau{alert}"}}'), 90, alert)
 
 
-def test_requests_are_logged_as_text_unless_a_bucket_says_no(home, bucket):
+def test_requests_are_logged_unless_the_bucket_disables_it(home, bucket):
     name = 'a "b"\n\x1b[2J'
     request = home.put(name, b"12345", bucket)["ResponseMetadata"]["RequestId"]
     with refused("SignatureDoesNotMatch"):
@@ -109,7 +109,7 @@ def test_log_follows_and_prints_each_request_once(home, bucket):
             assert f'"{key}"' in follower.stdout.readline()
 
 
-def test_request_id_leads_to_the_lines_of_other_processes(home):
+def test_request_id_finds_log_lines_of_other_processes(home):
     before = home.blocks()
     home.put("lost", bytes_of(MIB))
     (block,) = (path for name, path in home.blocks().items() if name not in before)
@@ -124,14 +124,14 @@ def test_request_id_leads_to_the_lines_of_other_processes(home):
     wait_until(lambda: writers() >= {"s3-frontend:", "block-store:"}, 10, writers)
 
 
-def test_download_raises_no_alarm_of_caps(home):
+def test_download_raises_no_caps_alarm(home):
     home.put("large", bytes_of(30 * MIB))
     with home.s3.get_object(Bucket="home", Key="large")["Body"]:
-        assert any("files/" in one["what"] for one in home.ask("fds", "s3-frontend"))
-        assert [one["unexplained"] for one in home.ask("caps") if one["alarm"]] == []
+        assert any("files/" in item["what"] for item in home.ask("fds", "s3-frontend"))
+        assert [item["unexplained"] for item in home.ask("caps") if item["alarm"]] == []
 
 
-def test_audit_log_and_history_outlive_the_node(home):
+def test_audit_log_and_history_survive_a_node_crash(home):
     def requests():
         return sum(step["requests"] for step in home.ask("metrics", "--history", "day"))
 

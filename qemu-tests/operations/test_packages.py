@@ -18,18 +18,18 @@ Installed = namedtuple("Installed", "root program unit")
 CONFIGURATION = "etc/trousseau/node.toml"
 
 
-def build(directory, given):
+def build(directory, executable):
     """Packages this executable."""
-    variables = os.environ | {"TROUSSEAU": str(given)}
-    return subprocess.run([REPOSITORY / "packaging/build", directory], env=variables, capture_output=True, text=True)
+    environment = os.environ | {"TROUSSEAU": str(executable)}
+    return subprocess.run([REPOSITORY / "packaging/build", directory], env=environment, capture_output=True, text=True)
 
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory):
     """The directory with both packages."""
     directory = tmp_path_factory.mktemp("packages")
-    done = build(directory, program())
-    assert done.returncode == 0, done.stderr
+    result = build(directory, program())
+    assert result.returncode == 0, result.stderr
     return directory
 
 
@@ -97,10 +97,10 @@ def test_purge_removes_the_configuration_and_keeps_the_data(packages, tmp_path):
         (root / "var/lib/dpkg" / directory).mkdir(parents=True)
     (root / "var/lib/dpkg/status").touch()
 
-    def dpkg(*words):
+    def dpkg(*args):
         # The scripts of the package run outside `root`, which has no shell.
         options = [f"--root={root}", f"--log={tmp_path}/log", "--force-script-chrootless", "--force-unsafe-io"]
-        subprocess.run(["dpkg", *options, *words], check=True, capture_output=True, stdin=subprocess.DEVNULL)
+        subprocess.run(["dpkg", *options, *args], check=True, capture_output=True, stdin=subprocess.DEVNULL)
 
     (package,) = packages.glob("*.deb")
     profile, version_4 = root / "etc/apparmor.d/trousseau", root / "etc/apparmor.d/abi/4.0"
@@ -124,26 +124,26 @@ def test_purge_removes_the_configuration_and_keeps_the_data(packages, tmp_path):
     assert data.exists()
 
 
-def test_same_program_gives_the_same_bytes(tmp_path):
+def test_packages_are_reproducible(tmp_path):
     version = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     small = tmp_path / "trousseau"
     small.write_text(f"#!/bin/sh\necho trousseau {version}\n")
     small.chmod(0o700)
-    made = []
+    packages_built = []
     for name in ("first", "second"):
-        done = build(tmp_path / name, small)
-        assert done.returncode == 0, done.stderr
-        made.append({path.name: path.read_bytes() for path in (tmp_path / name).iterdir()})
+        result = build(tmp_path / name, small)
+        assert result.returncode == 0, result.stderr
+        packages_built.append({path.name: path.read_bytes() for path in (tmp_path / name).iterdir()})
         os.utime(small, (0, 0))
         small.chmod(0o755)
-    assert made[0] == made[1]
-    assert sorted(made[0]) == [f"trousseau-{version}-x86_64.tar.gz", f"trousseau_{version}_amd64.deb"]
+    assert packages_built[0] == packages_built[1]
+    assert sorted(packages_built[0]) == [f"trousseau-{version}-x86_64.tar.gz", f"trousseau_{version}_amd64.deb"]
 
 
 def test_program_that_cannot_run_is_not_packaged(tmp_path):
-    done = build(tmp_path / "packages", "/bin/true")
-    assert done.returncode == 1
-    assert "/bin/true is dynamically linked" in done.stderr
+    result = build(tmp_path / "packages", "/bin/true")
+    assert result.returncode == 1
+    assert "/bin/true is dynamically linked" in result.stderr
     assert not (tmp_path / "packages").exists()
 
 
@@ -160,20 +160,20 @@ def test_dynamically_linked_service_is_refused_with_the_reason(tmp_path):
 
 
 @pytest.mark.parametrize("file", ["docs/install.md", "init/trousseau/src/static_program.rs"])
-def test_install_command_has_the_flags_of_a_checkout(file):
+def test_install_command_uses_the_same_flags_as_a_checkout(file):
     flags = tomllib.loads((REPOSITORY / ".cargo/config.toml").read_text())["target"][TRIPLE]["rustflags"]
     assert f"RUSTFLAGS='{' '.join(flags)}'" in (REPOSITORY / file).read_text()
 
 
-def test_program_is_placed_at_random_and_protects_its_relocated_data():
-    shown = subprocess.run(["readelf", "-ldW", program()], capture_output=True, text=True, check=True).stdout
-    assert "GNU_RELRO" in shown
-    assert "Flags: NOW PIE" in shown
+def test_program_is_position_independent_with_full_relro():
+    output = subprocess.run(["readelf", "-ldW", program()], capture_output=True, text=True, check=True).stdout
+    assert "GNU_RELRO" in output
+    assert "Flags: NOW PIE" in output
 
 
 @pytest.mark.long
 @pytest.mark.timeout(7200)
-def test_documented_cargo_install_gives_a_program_that_stores(tmp_path):
+def test_documented_cargo_install_builds_a_working_program(tmp_path):
     """It installs the last commit of this clone, which repeats the whole build."""
     (command,) = re.findall(r"(?s)```sh\n(RUSTFLAGS=.*?)```", (REPOSITORY / "docs/install.md").read_text())
     variables = os.environ | {"CARGO_INSTALL_ROOT": str(tmp_path)}

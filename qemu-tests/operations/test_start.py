@@ -37,10 +37,10 @@ def processes_of(home):
                 parents[int(entry.name)] = int((entry / "stat").read_text().rpartition(")")[2].split()[1])
             except (FileNotFoundError, ProcessLookupError):
                 continue
-    family, found = {home.launcher.pid}, set()
-    while family:
-        found |= family
-        family = {pid for pid, parent in parents.items() if parent in family} - found
+    pids, found = {home.launcher.pid}, set()
+    while pids:
+        found |= pids
+        pids = {pid for pid, parent in parents.items() if parent in pids} - found
     return found
 
 
@@ -49,10 +49,10 @@ def test_stored_objects_survive_a_stop(own_home):
     first = dict(home.ready)
     for key, body in BODIES.items():
         home.put(key, body)
-    family = processes_of(home)
-    assert len(family) > 7, "launcher, init, bus, membership, orchestrator and the services"
+    pids = processes_of(home)
+    assert len(pids) > 7, "launcher, init, bus, membership, orchestrator and the services"
     assert home.stop() == 0
-    assert not [pid for pid in family if is_alive(pid)], "a stop leaves no process behind"
+    assert not [pid for pid in pids if is_alive(pid)], "a stop leaves no process behind"
 
     home.run()
     assert (home.ready["access_key"], home.ready["secret_key"]) == (first["access_key"], first["secret_key"])
@@ -92,12 +92,12 @@ def test_too_many_services_are_refused_before_the_start(tmp_path):
         assert "at most 24" in caught.value.log
 
 
-def test_kill_of_the_launcher_ends_all_processes(own_home):
-    family = processes_of(own_home)
+def test_killing_the_launcher_kills_all_processes(own_home):
+    pids = processes_of(own_home)
     own_home.put("k", BODIES["file"])
     own_home.kill_tree()
     wait_until(
-        lambda: not [pid for pid in family if is_alive(pid)], 10, "all the launcher's descendants have exited"
+        lambda: not [pid for pid in pids if is_alive(pid)], 10, "all the launcher's descendants have exited"
     )
     own_home.run()
     assert own_home.get("k") == BODIES["file"]
@@ -106,10 +106,10 @@ def test_kill_of_the_launcher_ends_all_processes(own_home):
 def test_sigint_stops_the_node():
     """Ctrl-C in a terminal sends this signal."""
     with Home.start() as home:
-        family = processes_of(home)
+        pids = processes_of(home)
         home.launcher.send_signal(signal.SIGINT)
         assert home.launcher.wait(30) == 0
-        assert not [pid for pid in family if is_alive(pid)]
+        assert not [pid for pid in pids if is_alive(pid)]
 
 
 def test_ready_line_is_the_only_output(own_home):
@@ -140,9 +140,9 @@ def test_killed_node_can_be_restarted_immediately(own_home):
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_start_on_a_used_port_is_refused(user):
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
+def test_start_on_a_port_in_use_is_refused(user):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
         with Home(user=user, port=port) as home:
             with pytest.raises(DidNotStart) as caught:
                 home.run()
@@ -189,21 +189,21 @@ def test_data_directory_can_have_a_long_path():
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [["up", "--nonsense"], ["up", "--s3"], ["up", "--s3", "nowhere"], ["nonsense"], ["up", "extra"]],
     ids=" ".join,
 )
-def test_usage_errors_are_explained(words):
-    done = subprocess.run(
-        [program(), *words],
+def test_usage_errors_are_explained(args):
+    result = subprocess.run(
+        [program(), *args],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         timeout=30,
         cwd=tempfile.gettempdir(),
     )
-    assert done.returncode == 2
-    assert done.stderr.strip() and "panicked" not in done.stderr
+    assert result.returncode == 2
+    assert result.stderr.strip() and "panicked" not in result.stderr
 
 
 def test_program_without_arguments_starts_a_node():
@@ -219,19 +219,21 @@ def test_program_without_arguments_starts_a_node():
                 [home.program], cwd=home.own, stdin=subprocess.DEVNULL, stdout=out, stderr=log
             )
         home.launcher.stdout = io.BytesIO()
-        text = wait_until(lambda: "Ctrl-C" in output.read_text() and output.read_text(), 60, "the startup message is printed")
+        text = wait_until(
+            lambda: "Ctrl-C" in output.read_text() and output.read_text(), 60, "the startup message is printed"
+        )
         assert "http://127.0.0.1:3900" in text
         assert b"<title>Trousseau" in urllib.request.urlopen(re.search(r"console +(\S+:3909)", text)[1]).read()
         assert (home.own / "trousseau-data").is_dir()
         # The printed commands work.
         commands = [line.strip() for line in text.splitlines() if re.match(r"\s+(export|aws|echo) ", line)]
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        done = subprocess.run(
+        result = subprocess.run(
             ["sh", "-ec", "\n".join(commands)], cwd=home.own, env={"PATH": path, "HOME": str(home.own)},
             stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120,
         )
-        assert done.returncode == 0, (commands, done.stderr)
-        assert "hello.txt" in done.stdout
+        assert result.returncode == 0, (commands, result.stderr)
+        assert "hello.txt" in result.stdout
         assert home.stop() == 0
 
 
@@ -247,7 +249,7 @@ def test_status_commands_describe_the_node(own_home):
     assert {"block-store", "metadata", "s3-frontend"} <= names
     members = own_home.ask("members")
     assert len(members) == 1 and status["node"] in json.dumps(members)
-    for words in (
+    for args in (
         ["status"],
         ["members"],
         ["services"],
@@ -257,18 +259,18 @@ def test_status_commands_describe_the_node(own_home):
         ["key", "list"],
         ["bucket", "list"],
     ):
-        shown = own_home.trousseau(*words)
-        assert shown.returncode == 0, (words, shown.stderr)
-        assert shown.stdout.strip() or words == ["bucket", "list"], words
-        own_home.ask(*words)
+        result = own_home.trousseau(*args)
+        assert result.returncode == 0, (args, result.stderr)
+        assert result.stdout.strip() or args == ["bucket", "list"], args
+        own_home.ask(*args)
 
 
 def test_missing_limits_of_the_host_are_reported(own_home):
     """A cgroup limit that is declared but not set must be reported, at the start and in
     `status`."""
     missing = own_home.ask("status")["limits_missing"]
-    for sentence in missing:
-        assert sentence in own_home.log(), "the startup log also reports it"
+    for message in missing:
+        assert message in own_home.log(), "the startup log also reports it"
     for name, service in own_home.services().items():
         if name == "init":
             continue  # It creates the cgroups of the others.
@@ -303,7 +305,7 @@ def test_services_show_state_and_pid(own_home):
         assert service["restarts"] == 0
 
 
-def test_services_show_the_reason_of_a_restart():
+def test_services_show_the_reason_for_a_restart():
     with Home.start() as home:
         for name in ("s3-frontend", "metadata", "block-store"):
             old = home.kill(name)
@@ -317,9 +319,9 @@ def test_services_show_the_reason_of_a_restart():
 
 def test_command_without_a_running_node_fails():
     with Home() as home:
-        done = home.trousseau("status")
-        assert done.returncode == 1
-        assert str(home.data) in done.stderr
+        result = home.trousseau("status")
+        assert result.returncode == 1
+        assert str(home.data) in result.stderr
 
 
 @pytest.mark.skipif("nobody" not in USERS, reason="needs root to become another user")
@@ -327,14 +329,14 @@ def test_other_users_have_no_access():
     """They have no access to the control socket, the stored bytes or the keys."""
     with Home.start(user="root") as home:
         home.put("k", BODIES["file"])
-        become = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
+        switch_user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
         copy = Path(shutil.copy(program(), home.own / "trousseau"))
-        done = subprocess.run(
-            [*become, copy, "--data", home.data, "status"], capture_output=True, text=True, timeout=60
+        result = subprocess.run(
+            [*switch_user, copy, "--data", home.data, "status"], capture_output=True, text=True, timeout=60
         )
-        assert done.returncode == 1 and "use sudo" in done.stderr, done
+        assert result.returncode == 1 and "use sudo" in result.stderr, result
         readable = subprocess.run(
-            [*become, "find", home.data, "-type", "f", "-readable"], capture_output=True, text=True, timeout=60
+            [*switch_user, "find", home.data, "-type", "f", "-readable"], capture_output=True, text=True, timeout=60
         )
         assert readable.stdout == ""
 

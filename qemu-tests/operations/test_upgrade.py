@@ -35,15 +35,15 @@ def default_client(home):
 
 def upgrade(home):
     """Upgrades a single node; returns when its new processes serve requests."""
-    former = home.pid("init")
-    done = home.trousseau("upgrade")
-    assert done.returncode == 0, done.stderr
-    wait_until(lambda: home.processes(10).get("init", former) != former, RESTART_TIMEOUT, "the node is back")
+    old_pid = home.pid("init")
+    result = home.trousseau("upgrade")
+    assert result.returncode == 0, result.stderr
+    wait_until(lambda: home.processes(10).get("init", old_pid) != old_pid, RESTART_TIMEOUT, "the node is back")
     home.wait_until_serving()
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_node_starts_the_installed_program_and_returns_from_one_that_does_not_serve(user):
+def test_upgrade_starts_the_new_program_or_rolls_back(user):
     with with_own_program(Home(user)) as home:
         home.run()
         home.put("kept", b"bytes")
@@ -51,9 +51,9 @@ def test_node_starts_the_installed_program_and_returns_from_one_that_does_not_se
         assert refused.returncode == 1 and "already running the installed version" in refused.stderr, refused
         client = default_client(home)
 
-        def write(_, turn):
-            client.put_object(Bucket="home", Key=f"{turn}", Body=b"meanwhile")
-            assert client.get_object(Bucket="home", Key=f"{turn}")["Body"].read() == b"meanwhile"
+        def write(_, iteration):
+            client.put_object(Bucket="home", Key=f"{iteration}", Body=b"meanwhile")
+            assert client.get_object(Bucket="home", Key=f"{iteration}")["Body"].read() == b"meanwhile"
 
         for _ in range(2):  # In the first upgrade, the original process becomes the supervisor of the new one.
             install(home, program())
@@ -68,8 +68,8 @@ def test_node_starts_the_installed_program_and_returns_from_one_that_does_not_se
         if user == "nobody":
             home.program = shutil.copy(program(), home.own / "working")
         upgrade(home)
-        said = home.ask("status")["upgrade"]
-        assert "rolled back, because" in said and "exit status: 1" in said, said
+        message = home.ask("status")["upgrade"]
+        assert "rolled back, because" in message and "exit status: 1" in message, message
         assert home.get("kept") == b"bytes"
         home.program = working
         install(home, program())

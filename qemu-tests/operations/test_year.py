@@ -24,7 +24,7 @@ TIMEOUT = 300
 class Year(Cluster):
     def __init__(self, pause):
         super().__init__()
-        self.pause, self.kept = pause, {}
+        self.pause, self.expected = pause, {}
 
     def new_home(self):
         return with_own_program(Home())
@@ -32,18 +32,18 @@ class Year(Cluster):
     @contextmanager
     def event(self, name, homes, report):
         """Clients of `homes` write and read during the block."""
-        clients, began = [default_client(home) for home in homes], time.monotonic()
+        clients, start = [default_client(home) for home in homes], time.monotonic()
 
-        def write(number, turn):
-            key = f"{name}/{number}/{turn}"
-            body = bytes_of([100, 20_000, 70_000][turn % 3], key)
+        def write(number, iteration):
+            key = f"{name}/{number}/{iteration}"
+            body = bytes_of([100, 20_000, 70_000][iteration % 3], key)
             clients[number].put_object(Bucket="home", Key=key, Body=body)
-            self.kept[key] = body
+            self.expected[key] = body
             assert clients[number - 1].get_object(Bucket="home", Key=key)["Body"].read() == body, key
 
         with Writers(len(homes), write, self.pause) as writers:
             yield
-        report(f"{name}: {time.monotonic() - began:.0f} s, {sum(writers.done)} objects meanwhile")
+        report(f"{name}: {time.monotonic() - start:.0f} s, {sum(writers.done)} objects meanwhile")
 
     def status(self):
         return self[0].trousseau("status").stdout
@@ -51,39 +51,39 @@ class Year(Cluster):
     def advice(self, finding):
         return wait_until(lambda: re.search(f"{finding}.*\n  -> (.*)", self.status()), TIMEOUT, self.status)[1]
 
-    def paste(self, command):
-        done = subprocess.run(f"{self[0].own}/{command}", shell=True, capture_output=True, text=True)
-        assert done.returncode == 0, done
-        return done.stdout
+    def run_pasted(self, command):
+        result = subprocess.run(f"{self[0].own}/{command}", shell=True, capture_output=True, text=True)
+        assert result.returncode == 0, result
+        return result.stdout
 
     def wait_until_safe(self):
         wait_until(lambda: self.status().startswith("The cluster is safe"), TIMEOUT, self.status)
 
     def upgrade(self, homes):
-        former = [home.pid("init") for home in homes]
+        old_pids = [home.pid("init") for home in homes]
         for home in homes:
             install(home, program())
 
-        def begins():
-            done = self[0].trousseau("upgrade")
+        def start_upgrade():
+            result = self[0].trousseau("upgrade")
             # The cluster may still be distributing its voters; the refusal names the reason.
-            assert done.returncode == 0 or "shard" in done.stderr, done.stderr
-            return done.returncode == 0
+            assert result.returncode == 0 or "shard" in result.stderr, result.stderr
+            return result.returncode == 0
 
-        def is_over(home):
-            done = home.trousseau("status", "--json")
-            return done.returncode == 0 and not re.search('"upgrade"|"rolling_restart"', done.stdout)
+        def has_finished(home):
+            result = home.trousseau("status", "--json")
+            return result.returncode == 0 and not re.search('"upgrade"|"rolling_restart"', result.stdout)
 
-        wait_until(begins, TIMEOUT, "the upgrade begins")
-        wait_until(lambda: all(map(is_over, homes)), TIMEOUT, self.status)
-        for home, pid in zip(homes, former, strict=True):
+        wait_until(start_upgrade, TIMEOUT, "the upgrade begins")
+        wait_until(lambda: all(map(has_finished, homes)), TIMEOUT, self.status)
+        for home, pid in zip(homes, old_pids, strict=True):
             assert home.pid("init") != pid, f"{home.name} was not restarted"
             assert not any(home.restarts().values()), f"services of {home.name} were restarted once more"
 
     def fill_and_free(self, disk):
         """Another program fills most of the disk, and a large upload fills the rest."""
-        room = shutil.disk_usage(disk)
-        subprocess.run(["fallocate", "-l", str(room.free - room.total // 8 - 150 * MIB), disk / "other"], check=True)
+        usage = shutil.disk_usage(disk)
+        subprocess.run(["fallocate", "-l", str(usage.free - usage.total // 8 - 150 * MIB), disk / "other"], check=True)
         self[0].put("film", bytes_of(160 * MIB))
         assert self.advice("The disk of n2 has").startswith("Delete objects")
         self[0].s3.delete_object(Bucket="home", Key="film")
@@ -94,11 +94,11 @@ class Year(Cluster):
         stolen.kill_tree()
         advice = self.advice("n2 in zone z2 does not answer").partition(". Or ")[0]
         revoke, invite, *layout = advice.split("`")[1::2]
-        self.paste(revoke)
-        self.invitation = lambda: self.paste(invite).split()[0]
+        self.run_pasted(revoke)
+        self.invitation = lambda: self.run_pasted(invite).split()[0]
         new = self.add("z2")
         for command in layout:
-            self.paste(command.replace("NEW-NODE", new.name))
+            self.run_pasted(command.replace("NEW-NODE", new.name))
         self[0].wait_until_moved(TIMEOUT)
         self.wait_until_safe()
         return new
@@ -112,32 +112,32 @@ def test_operators_year(pause, tmp_path, report):
         first, second, third = year.add("z0"), year.add("z1"), year.add("z2", data=disk / "data")
         year.apply_layout(3)
         first.s3.create_bucket(Bucket="home")
-        forgotten = first.ask("invite", "--for", "1m")
+        unused_invitation = first.ask("invite", "--for", "1m")
         with year.event("upgrade", year.homes, report):
             year.upgrade(year.homes)
         with year.event("full disk", [first, second], report):
             year.fill_and_free(disk)
         with year.event("stolen node", [first, second], report):
             homes = [first, second, year.replace_stolen(third)]
-            check_thief(third)
+            check_stolen_node(third)
         replace_root_key(homes)
         with year.event("second upgrade", homes, report):
             year.upgrade(homes)
-        check_expired(forgotten)
-        saved = dict(year.kept)
+        check_expired(unused_invitation)
+        saved = dict(year.expected)
         with year.event("backup", homes, report):
             second.ask("backup", *backup)
 
-    began = time.monotonic()
+    start = time.monotonic()
     with Cluster.of(3) as rebuilt:
         rebuilt[0].ask("restore", *backup)
-        report(f"new cluster and restore of {len(saved)} objects: {time.monotonic() - began:.0f} s")
+        report(f"new cluster and restore of {len(saved)} objects: {time.monotonic() - start:.0f} s")
         client = rebuilt[1].client(first.ready, retries={"mode": "standard"})
         for key, body in saved.items():
             assert client.get_object(Bucket="home", Key=key)["Body"].read() == body, key
 
 
-def check_thief(stolen):
+def check_stolen_node(stolen):
     """The stolen node is started again, and gets nothing from the others."""
     stolen.run(await_ready=False)
 

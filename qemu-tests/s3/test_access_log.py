@@ -32,44 +32,44 @@ def logs(s3, bucket):
     return name
 
 
-def turn_on(s3, bucket, logs, prefix="", **more):
-    target = {"TargetBucket": logs, "TargetPrefix": prefix, **more}
+def enable_logging(s3, bucket, logs, prefix="", **kwargs):
+    target = {"TargetBucket": logs, "TargetPrefix": prefix, **kwargs}
     s3.put_bucket_logging(Bucket=bucket, BucketLoggingStatus={"LoggingEnabled": target})
 
 
-def parsed(line):
+def parse_line(line):
     line = re.sub(r"\[(.*?)\]", r'"\1"', line, count=1)
-    words = shlex.split(line)
-    assert len(words) == len(FIELDS), line
-    return dict(zip(FIELDS, words, strict=True))
+    values = shlex.split(line)
+    assert len(values) == len(FIELDS), line
+    return dict(zip(FIELDS, values, strict=True))
 
 
-def written(home, s3, logs):
+def read_log(home, s3, logs):
     """The keys and the lines of the log, after a restart of the service that buffers them."""
     home.ask("restart", "s3-frontend")
 
     def found():
         return s3.list_objects_v2(Bucket=logs).get("Contents")
 
-    keys = [one["Key"] for one in wait_until(found, 30, "the log is written")]
+    keys = [item["Key"] for item in wait_until(found, 30, "the log is written")]
     text = "".join(s3.get_object(Bucket=logs, Key=key)["Body"].read().decode() for key in keys)
-    return keys, [parsed(line) for line in text.splitlines()]
+    return keys, [parse_line(line) for line in text.splitlines()]
 
 
 def test_requests_are_in_the_log(home, s3, bucket, logs):
-    turn_on(s3, bucket, logs, "photos/")
+    enable_logging(s3, bucket, logs, "photos/")
     status = s3.get_bucket_logging(Bucket=bucket)["LoggingEnabled"]
     assert status == {"TargetBucket": logs, "TargetPrefix": "photos/"}
     s3.put_object(Bucket=bucket, Key="red cat.jpg", Body=b"x" * 1000)
     s3.get_object(Bucket=bucket, Key="red cat.jpg", Range="bytes=0-99")["Body"].read()
-    with closing(http.client.HTTPConnection(home.url.removeprefix("http://"))) as stranger:
-        stranger.request("GET", f"/{bucket}/secret", headers={"User-Agent": 'a" 200 - b'})
-        assert stranger.getresponse().status == 403
+    with closing(http.client.HTTPConnection(home.url.removeprefix("http://"))) as anonymous:
+        anonymous.request("GET", f"/{bucket}/secret", headers={"User-Agent": 'a" 200 - b'})
+        assert anonymous.getresponse().status == 403
     with refused("NoSuchKey", 404):
         s3.get_object(Bucket=bucket, Key="absent")
     s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "red cat.jpg"}, {"Key": "other"}]})
 
-    keys, lines = written(home, s3, logs)
+    keys, lines = read_log(home, s3, logs)
     assert all(re.fullmatch(r"photos/\d{4}(-\d\d){5}-[0-9A-F]{16}", key) for key in keys)
     by_operation = {}
     for line in lines:
@@ -92,27 +92,27 @@ def test_requests_are_in_the_log(home, s3, bucket, logs):
 
 def test_log_has_a_folder_for_each_day(home, s3, bucket, logs):
     by_day = {"PartitionedPrefix": {"PartitionDateSource": "EventTime"}}
-    turn_on(s3, bucket, logs, TargetObjectKeyFormat=by_day)
+    enable_logging(s3, bucket, logs, TargetObjectKeyFormat=by_day)
     assert s3.get_bucket_logging(Bucket=bucket)["LoggingEnabled"]["TargetObjectKeyFormat"] == by_day
     s3.head_bucket(Bucket=bucket)
-    (key,), _ = written(home, s3, logs)
+    (key,), _ = read_log(home, s3, logs)
     day = r"\d{4}/\d\d/\d\d/\d{4}-\d\d-\d\d-00-00-00"
     assert re.fullmatch(rf"trousseau/us-east-1/{bucket}/{day}-[0-9A-F]{{16}}", key)
 
 
 def test_log_needs_a_bucket_that_the_caller_may_write(home, s3, bucket, logs):
     with refused("InvalidTargetBucketForLogging", 400):
-        turn_on(s3, bucket, f"{logs}-none")
-    made = home.ask("key", "create", f"logger-{bucket}")
-    home.ask("key", "allow", made["access_key"], "--bucket", bucket, "--owner")
-    other = home.client(made)
+        enable_logging(s3, bucket, f"{logs}-none")
+    created = home.ask("key", "create", f"logger-{bucket}")
+    home.ask("key", "allow", created["access_key"], "--bucket", bucket, "--owner")
+    other = home.client(created)
     with refused("InvalidTargetBucketForLogging", 400):
-        turn_on(other, bucket, logs)
-    home.ask("key", "allow", made["access_key"], "--bucket", logs, "--write")
-    turn_on(other, bucket, logs)
+        enable_logging(other, bucket, logs)
+    home.ask("key", "allow", created["access_key"], "--bucket", logs, "--write")
+    enable_logging(other, bucket, logs)
 
 
-def test_policy_of_a_log_bucket_as_terraform_writes_it_is_accepted(s3, logs):
+def test_terraform_log_bucket_policy_is_accepted(s3, logs):
     policy = """{"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
         "Principal": {"Service": "logging.s3.amazonaws.com"}, "Action": "s3:PutObject",
         "Resource": "arn:aws:s3:::%s/*", "Condition": {"StringEquals": {"aws:SourceAccount": "1"}}}]}"""

@@ -19,8 +19,8 @@ def fetch(url, method="GET", body=None, **headers):
     """Sends a request as a browser or curl does; returns status and body."""
     request = urllib.request.Request(url, data=body, method=method, headers=headers)
     try:
-        with urllib.request.urlopen(request, timeout=60) as answer:
-            return answer.status, answer.read()
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return response.status, response.read()
     except urllib.error.HTTPError as error:
         return error.code, error.read()
 
@@ -29,18 +29,18 @@ def fetch(url, method="GET", body=None, **headers):
 
 def test_presigned_put_and_get(s3, bucket):
     body = bytes_of(300_000)
-    where = {"Bucket": bucket, "Key": "a b/ü+%"}
-    put = s3.generate_presigned_url("put_object", where, ExpiresIn=60)
+    target = {"Bucket": bucket, "Key": "a b/ü+%"}
+    put = s3.generate_presigned_url("put_object", target, ExpiresIn=60)
     assert fetch(put, "PUT", body)[0] == 200
-    get = s3.generate_presigned_url("get_object", where, ExpiresIn=60)
+    get = s3.generate_presigned_url("get_object", target, ExpiresIn=60)
     assert fetch(get) == (200, body)
     assert fetch(get, Range="bytes=10-19") == (206, body[10:20])
     # Each URL is valid for its own method only.
     assert fetch(get, "PUT", b"x")[0] == 403
     assert fetch(put)[0] == 403
-    assert s3.get_object(**where)["Body"].read() == body
-    assert fetch(s3.generate_presigned_url("head_object", where), "HEAD")[0] == 200
-    assert fetch(s3.generate_presigned_url("delete_object", where), "DELETE")[0] == 204
+    assert s3.get_object(**target)["Body"].read() == body
+    assert fetch(s3.generate_presigned_url("head_object", target), "HEAD")[0] == 200
+    assert fetch(s3.generate_presigned_url("delete_object", target), "DELETE")[0] == 204
 
 
 def test_default_presigned_urls_of_boto3_are_accepted(home, bucket):
@@ -51,18 +51,18 @@ def test_default_presigned_urls_of_boto3_are_accepted(home, bucket):
         # localhost. It does not use urllib, which adds a content type, and this version signs the
         # content type.
         parts = urlsplit(url)
-        there = urlunsplit(parts._replace(netloc=f"127.0.0.1:{home.port}"))
-        return urllib3.request(method, there, body=body, headers={"Host": parts.netloc}, retries=False)
+        local_url = urlunsplit(parts._replace(netloc=f"127.0.0.1:{home.port}"))
+        return urllib3.request(method, local_url, body=body, headers={"Host": parts.netloc}, retries=False)
 
     for style in ("path", "virtual"):
         s3 = home.client(url=f"http://localhost:{home.port}", signature_version="s3", s3={"addressing_style": style})
-        where = {"Bucket": bucket, "Key": "ä b/c"}
-        assert send_to(s3.generate_presigned_url("put_object", where, ExpiresIn=60), "PUT", b"old").status == 200
-        got = send_to(s3.generate_presigned_url("get_object", {**where, "ResponseContentType": "text/x-old"}))
-        assert (got.status, got.headers["content-type"], got.data) == (200, "text/x-old", b"old")
-        assert send_to(s3.generate_presigned_url("head_object", where), "HEAD").status == 200
-        assert send_to(s3.generate_presigned_url("get_object", where, ExpiresIn=-10)).status == 403
-        assert send_to(s3.generate_presigned_url("delete_object", where), "DELETE").status == 204
+        target = {"Bucket": bucket, "Key": "ä b/c"}
+        assert send_to(s3.generate_presigned_url("put_object", target, ExpiresIn=60), "PUT", b"old").status == 200
+        response = send_to(s3.generate_presigned_url("get_object", {**target, "ResponseContentType": "text/x-old"}))
+        assert (response.status, response.headers["content-type"], response.data) == (200, "text/x-old", b"old")
+        assert send_to(s3.generate_presigned_url("head_object", target), "HEAD").status == 200
+        assert send_to(s3.generate_presigned_url("get_object", target, ExpiresIn=-10)).status == 403
+        assert send_to(s3.generate_presigned_url("delete_object", target), "DELETE").status == 204
 
 
 def test_presigned_url_requires_its_signed_headers(s3, bucket):
@@ -78,36 +78,36 @@ def test_presigned_url_sets_response_headers(s3, bucket):
     get = s3.generate_presigned_url(
         "get_object", {"Bucket": bucket, "Key": "k", "ResponseContentDisposition": "attachment"}
     )
-    with urllib.request.urlopen(get, timeout=60) as answer:
-        assert answer.headers["Content-Disposition"] == "attachment"
+    with urllib.request.urlopen(get, timeout=60) as response:
+        assert response.headers["Content-Disposition"] == "attachment"
 
 
 @pytest.mark.parametrize("name", ODD_KEYS, ids=ascii)
 def test_presigned_get_of_any_key(home, s3, bucket, key, name):
     s3.put_object(Bucket=bucket, Key=name, Body=name.encode())
     target = presigned(key, "GET", "localhost", f"/{bucket}/{name}")
-    answer = send(home.address, f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
-    assert (answer.status, answer.body) == (200, name.encode())
+    response = send(home.address, f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+    assert (response.status, response.body) == (200, name.encode())
 
 
 def test_expired_and_changed_presigned_urls_are_refused(home, s3, bucket, key):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     now = datetime.now(UTC)
 
-    def ask(target):
-        answer = send(home.address, f"GET {target} HTTP/1.1\r\nHost: h\r\n\r\n".encode())
-        return answer.code or answer.status
+    def outcome(target):
+        response = send(home.address, f"GET {target} HTTP/1.1\r\nHost: h\r\n\r\n".encode())
+        return response.code or response.status
 
-    def signed(**more):
-        return presigned(key, "GET", "h", f"/{bucket}/k", **more)
+    def signed(**kwargs):
+        return presigned(key, "GET", "h", f"/{bucket}/k", **kwargs)
 
-    assert ask(signed()) == 200
-    assert ask(signed(when=now - timedelta(days=6), expires=604_800)) == 200
-    assert ask(signed(when=now - timedelta(minutes=2), expires=60)) == "AccessDenied"
-    assert ask(signed(when=now + timedelta(hours=1), expires=60)) in {"AccessDenied", "RequestTimeTooSkewed"}
-    for wrong in (604_801, 0, -1, "x", 2**70):
+    assert outcome(signed()) == 200
+    assert outcome(signed(when=now - timedelta(days=6), expires=604_800)) == 200
+    assert outcome(signed(when=now - timedelta(minutes=2), expires=60)) == "AccessDenied"
+    assert outcome(signed(when=now + timedelta(hours=1), expires=60)) in {"AccessDenied", "RequestTimeTooSkewed"}
+    for invalid in (604_801, 0, -1, "x", 2**70):
         # AWS accepts 0; such a URL must not be valid forever.
-        assert ask(signed(expires=wrong)) in {"AuthorizationQueryParametersError", "AccessDenied"}, wrong
+        assert outcome(signed(expires=invalid)) in {"AuthorizationQueryParametersError", "AccessDenied"}, invalid
     good = signed()
     for old, new in (
         ("X-Amz-Signature=", "X-Amz-Signature=0"),
@@ -123,7 +123,7 @@ def test_expired_and_changed_presigned_urls_are_refused(home, s3, bucket, key):
         (key.access_key, "AKNOBODY"),
     ):
         assert old in good
-        assert ask(good.replace(old, new)) in {
+        assert outcome(good.replace(old, new)) in {
             "SignatureDoesNotMatch",
             "AuthorizationQueryParametersError",
             "AuthorizationHeaderMalformed",
@@ -136,8 +136,8 @@ def test_request_with_two_kinds_of_credentials_is_refused(home, s3, bucket, key)
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     target = presigned(key, "GET", "h", f"/{bucket}/k")
     header = Request("GET", f"/{bucket}/k", headers={"Host": "h"}).sign(key).headers["Authorization"]
-    answer = send(home.address, f"GET {target} HTTP/1.1\r\nHost: h\r\nAuthorization: {header}\r\n\r\n".encode())
-    assert 400 <= answer.status < 500
+    response = send(home.address, f"GET {target} HTTP/1.1\r\nHost: h\r\nAuthorization: {header}\r\n\r\n".encode())
+    assert 400 <= response.status < 500
 
 
 def test_requests_without_credentials_are_denied(home, s3, bucket):
@@ -150,8 +150,8 @@ def test_requests_without_credentials_are_denied(home, s3, bucket):
         ("DELETE", f"/{bucket}/k"),
         ("PUT", "/new-bucket"),
     ):
-        answer = send(home.address, f"{method} {target} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n".encode())
-        assert (answer.status, answer.code) == (403, "AccessDenied"), (method, target)
+        response = send(home.address, f"{method} {target} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n".encode())
+        assert (response.status, response.code) == (403, "AccessDenied"), (method, target)
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"x"
 
 
@@ -162,8 +162,8 @@ def localhost_names(monkeypatch):
     """Resolves every name below localhost to this machine, as most resolvers do; Debian's does
     not."""
     resolve = socket.getaddrinfo
-    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **also: resolve(
-        "127.0.0.1" if str(host).endswith("localhost") else host, *more, **also,
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *args, **kwargs: resolve(
+        "127.0.0.1" if str(host).endswith("localhost") else host, *args, **kwargs,
     ))
 
 
@@ -207,14 +207,14 @@ def test_expect_100_continue(home, bucket, key):
         assert connection.recv(25) == b"HTTP/1.1 100 Continue\r\n\r\n"
         connection.sendall(body)
         assert receive(connection).status == 200
-    wrong = Request("PUT", f"/{bucket}/k", headers={"Host": "h", "Expect": "100-continue"}, body=body)
-    wrong.sign(Key(key.access_key, "wrong"))
+    invalid = Request("PUT", f"/{bucket}/k", headers={"Host": "h", "Expect": "100-continue"}, body=body)
+    invalid.sign(Key(key.access_key, "wrong"))
     with connect(home.address) as connection:
-        connection.sendall(wrong.head())
+        connection.sendall(invalid.head())
         assert receive(connection).code == "SignatureDoesNotMatch"
 
 
-def test_final_answer_without_100_continue_closes_connection(home, bucket, key):
+def test_final_response_without_100_continue_closes_connection(home, bucket, key):
     """A client that waits for `100 Continue` and gets a different response cannot know whether the
     server still expects its body.
 
@@ -230,8 +230,8 @@ def test_final_answer_without_100_continue_closes_connection(home, bucket, key):
             connection.sendall(request.head())
             if connection.recv(12, socket.MSG_PEEK) == b"HTTP/1.1 100":
                 continue
-            answer = receive(connection)
-            assert (answer.status, answer.headers["Connection"]) == (status, "close")
+            response = receive(connection)
+            assert (response.status, response.headers["Connection"]) == (status, "close")
 
 
 def test_uploads_of_files_share_one_connection(home, bucket):
@@ -246,8 +246,8 @@ def test_uploads_of_files_share_one_connection(home, bucket):
         assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == body
 
 
-def test_every_answer_has_the_current_date(home):
-    answer = send(home.address, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
-    date = datetime.strptime(answer.headers["Date"], "%a, %d %b %Y %H:%M:%S GMT").replace(tzinfo=UTC)
+def test_every_response_has_the_current_date(home):
+    response = send(home.address, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+    date = datetime.strptime(response.headers["Date"], "%a, %d %b %Y %H:%M:%S GMT").replace(tzinfo=UTC)
     assert abs(date.timestamp() - time.time()) < 60
-    assert answer.headers["x-amz-request-id"]
+    assert response.headers["x-amz-request-id"]

@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 from samples import KIB, PART_MIN, refused
 
 
-def listed(home, name):
+def bucket_row(home, name):
     return next(row for row in home.ask("bucket", "list") if row["name"] == name)
 
 
@@ -24,8 +24,8 @@ def test_bucket_is_reachable_by_its_alias(home, s3, bucket):
     s3.copy_object(Bucket=bucket, Key="copy", CopySource={"Bucket": alias, "Key": "k"})
     s3.put_bucket_versioning(Bucket=alias, VersioningConfiguration={"Status": "Enabled"})
     assert s3.get_bucket_versioning(Bucket=bucket)["Status"] == "Enabled"
-    assert listed(home, bucket)["aliases"] == [alias]
-    assert alias not in {one["Name"] for one in s3.list_buckets()["Buckets"]}
+    assert bucket_row(home, bucket)["aliases"] == [alias]
+    assert alias not in {item["Name"] for item in s3.list_buckets()["Buckets"]}
     home.ask("bucket", "alias", "remove", bucket, alias)
     with refused("NoSuchBucket", 404):
         s3.get_object(Bucket=alias, Key="k")
@@ -54,20 +54,20 @@ def test_alias_is_unique_and_free_after_bucket_deletion(home, s3, bucket):
     alias, other = f"{bucket}-alias", f"{bucket}-other"
     s3.create_bucket(Bucket=other)
     home.ask("bucket", "alias", "add", bucket, alias)
-    for name, wanted in (
+    for name, new_alias in (
         (other, alias),
         (other, bucket),
         (bucket, bucket),
         (bucket, "No_Name"),
         (f"{bucket}-none", "free-name"),
     ):
-        assert home.trousseau("bucket", "alias", "add", name, wanted).returncode == 1, (name, wanted)
+        assert home.trousseau("bucket", "alias", "add", name, new_alias).returncode == 1, (name, new_alias)
     with pytest.raises(ClientError) as failure:
         s3.create_bucket(Bucket=alias)
     assert failure.value.response["Error"]["Code"] in ("BucketAlreadyExists", "BucketAlreadyOwnedByYou")
     s3.delete_bucket(Bucket=bucket)
     s3.create_bucket(Bucket=alias)
-    assert listed(home, alias)["aliases"] == []
+    assert bucket_row(home, alias)["aliases"] == []
 
 
 def test_byte_quota_applies_to_every_kind_of_write(home, s3, bucket):
@@ -91,7 +91,7 @@ def test_byte_quota_applies_to_every_kind_of_write(home, s3, bucket):
     parts = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
     with exceeded():
         s3.complete_multipart_upload(Bucket=bucket, Key="parts", UploadId=upload, MultipartUpload=parts)
-    assert listed(home, bucket)["bytes"] == 3 << 20
+    assert bucket_row(home, bucket)["bytes"] == 3 << 20
     s3.delete_object(Bucket=bucket, Key="a")
     s3.complete_multipart_upload(Bucket=bucket, Key="parts", UploadId=upload, MultipartUpload=parts)
     s3.rename_object(Bucket=bucket, Key="renamed", RenameSource="parts")
@@ -121,14 +121,14 @@ def test_quota_is_exact_under_concurrent_writes(home, s3, bucket):
             assert error.response["Error"]["Code"] == "QuotaExceeded"
             return 0
 
-    with ThreadPoolExecutor(16) as many:
-        assert sum(many.map(put, range(60))) == 20
-    row = listed(home, bucket)
+    with ThreadPoolExecutor(16) as pool:
+        assert sum(pool.map(put, range(60))) == 20
+    row = bucket_row(home, bucket)
     assert (row["objects"], row["bytes"], row["max_objects"], row["max_bytes"]) == (20, 20 * KIB, 20, 100 * KIB)
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ["bucket", "quota", "b", "--max-size"],
         ["bucket", "quota", "b", "--max-size", "much"],
@@ -137,6 +137,6 @@ def test_quota_is_exact_under_concurrent_writes(home, s3, bucket):
         ["bucket", "website", "b", "--indexx", "x"],
     ],
 )
-def test_usage_errors_are_reported(home, words):
-    done = home.trousseau(*words)
-    assert done.returncode in (1, 2) and done.stderr.startswith("trousseau: "), done
+def test_usage_errors_are_reported(home, args):
+    result = home.trousseau(*args)
+    assert result.returncode in (1, 2) and result.stderr.startswith("trousseau: "), result

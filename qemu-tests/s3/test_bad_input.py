@@ -33,7 +33,7 @@ def keeps_serving(home, s3, bucket):
     assert home.resident_bytes("s3-frontend") < FRONTEND_BYTES_MAX
 
 
-def answer_or_hangup(home, data, timeout=60):
+def response_or_close(home, data, timeout=60):
     """Sends these bytes; returns the response, or None if the node closes the connection without
     one."""
     with connect(home.address, timeout) as connection:
@@ -95,26 +95,26 @@ NOT_HTTP = {
 
 @pytest.mark.parametrize("what", NOT_HTTP)
 def test_invalid_http_is_refused(home, what):
-    answer = answer_or_hangup(home, NOT_HTTP[what])
-    assert answer is None or 400 <= answer.status <= 505, (answer.status, answer.body)
-    assert answer is None or answer.status not in (500, 502, 503, 504), answer.body
+    response = response_or_close(home, NOT_HTTP[what])
+    assert response is None or 400 <= response.status <= 505, (response.status, response.body)
+    assert response is None or response.status not in (500, 502, 503, 504), response.body
 
 
 def test_signed_path_that_is_not_utf8_is_refused(home, bucket, key):
     request = Request("PUT", f"/{bucket}/@@", headers={"Host": "h"}, body=b"x").sign(key)
-    answer = send(home.address, request.bytes().replace(b"%40%40", b"%ff%fe"))
-    assert 400 <= answer.status < 500 and answer.code
+    response = send(home.address, request.bytes().replace(b"%40%40", b"%ff%fe"))
+    assert 400 <= response.status < 500 and response.code
 
 
 # Signatures.
 
 def test_wrong_signatures_are_refused(home, bucket, key):
-    def ask(change):
+    def attempt(change):
         request = Request("PUT", f"/{bucket}/k", headers={"Host": "h"}, body=b"x").sign(key)
         change(request)
-        answer = send(home.address, request.bytes())
-        assert 400 <= answer.status < 500, answer.body
-        return answer.code
+        response = send(home.address, request.bytes())
+        assert 400 <= response.status < 500, response.body
+        return response.code
 
     def authorization(old, new):
         def change(request):
@@ -126,22 +126,22 @@ def test_wrong_signatures_are_refused(home, bucket, key):
         return lambda request: request.headers.__setitem__(name, value)
 
     malformed = {"AuthorizationHeaderMalformed", "InvalidArgument", "AccessDenied", "InvalidRequest"}
-    assert ask(authorization("Signature=", "Signature=00")) in {"SignatureDoesNotMatch"} | malformed
-    assert ask(lambda request: request.sign(Key(key.access_key, "wrong"))) == "SignatureDoesNotMatch"
-    assert ask(lambda request: request.sign(Key("AKIAUNKNOWN000000000", "wrong"))) == "InvalidAccessKeyId"
-    assert ask(lambda request: request.sign(Key("", ""))) in malformed | {"InvalidAccessKeyId"}
-    assert ask(lambda request: request.sign(Key("x" * 5000, ""))) in malformed | {"InvalidAccessKeyId"}
+    assert attempt(authorization("Signature=", "Signature=00")) in {"SignatureDoesNotMatch"} | malformed
+    assert attempt(lambda request: request.sign(Key(key.access_key, "wrong"))) == "SignatureDoesNotMatch"
+    assert attempt(lambda request: request.sign(Key("AKIAUNKNOWN000000000", "wrong"))) == "InvalidAccessKeyId"
+    assert attempt(lambda request: request.sign(Key("", ""))) in malformed | {"InvalidAccessKeyId"}
+    assert attempt(lambda request: request.sign(Key("x" * 5000, ""))) in malformed | {"InvalidAccessKeyId"}
     assert (
-        ask(lambda request: request.sign(Key(key.access_key, key.secret_key, "eu-west-9")))
+        attempt(lambda request: request.sign(Key(key.access_key, key.secret_key, "eu-west-9")))
         == "AuthorizationHeaderMalformed"
     )
-    assert ask(header("Host", "other")) == "SignatureDoesNotMatch"
-    assert ask(header("x-amz-meta-added", "later")) in {"AccessDenied", "SignatureDoesNotMatch"}, (
+    assert attempt(header("Host", "other")) == "SignatureDoesNotMatch"
+    assert attempt(header("x-amz-meta-added", "later")) in {"AccessDenied", "SignatureDoesNotMatch"}, (
         "every x-amz- header has to be signed"
     )
-    assert ask(lambda request: setattr(request, "path", f"/{bucket}/other")) == "SignatureDoesNotMatch"
-    assert ask(lambda request: request.query.append(("a", "b"))) == "SignatureDoesNotMatch"
-    assert ask(lambda request: setattr(request, "method", "POST")) in {
+    assert attempt(lambda request: setattr(request, "path", f"/{bucket}/other")) == "SignatureDoesNotMatch"
+    assert attempt(lambda request: request.query.append(("a", "b"))) == "SignatureDoesNotMatch"
+    assert attempt(lambda request: setattr(request, "method", "POST")) in {
         "SignatureDoesNotMatch",
         "NotImplemented",
         "MethodNotAllowed",
@@ -162,28 +162,28 @@ def test_wrong_signatures_are_refused(home, bucket, key):
         ("Signature=", "Signature=" + "0" * 100_000),
         ("SignedHeaders=", "SignedHeaders=" + "a;" * 3000),
     ):
-        assert ask(authorization(old, new)) in malformed | {
+        assert attempt(authorization(old, new)) in malformed | {
             "SignatureDoesNotMatch",
             "InvalidAccessKeyId",
             "MaxMessageLengthExceeded",
             None,
         }, (old, new[:50])
-    assert ask(header("Authorization", "AWS AKID:signature")) in malformed, "signature version 2"
-    assert ask(header("Authorization", "Basic dXNlcjpwYXNz")) in malformed
-    assert ask(header("Authorization", "")) in malformed
-    assert ask(header("x-amz-content-sha256", "nonsense")) in {
+    assert attempt(header("Authorization", "AWS AKID:signature")) in malformed, "signature version 2"
+    assert attempt(header("Authorization", "Basic dXNlcjpwYXNz")) in malformed
+    assert attempt(header("Authorization", "")) in malformed
+    assert attempt(header("x-amz-content-sha256", "nonsense")) in {
         "InvalidArgument",
         "XAmzContentSHA256Mismatch",
         "SignatureDoesNotMatch",
     }
-    assert ask(lambda request: request.sign(key, "nonsense")) in {"InvalidArgument", "XAmzContentSHA256Mismatch"}
-    assert ask(lambda request: request.headers.pop("x-amz-content-sha256")) in {
+    assert attempt(lambda request: request.sign(key, "nonsense")) in {"InvalidArgument", "XAmzContentSHA256Mismatch"}
+    assert attempt(lambda request: request.headers.pop("x-amz-content-sha256")) in {
         "InvalidRequest",
         "MissingSecurityHeader",
         "SignatureDoesNotMatch",
         "AccessDenied",
     }
-    assert ask(lambda request: request.headers.pop("x-amz-date")) in {
+    assert attempt(lambda request: request.headers.pop("x-amz-date")) in {
         "AccessDenied",
         "MissingSecurityHeader",
         "SignatureDoesNotMatch",
@@ -193,20 +193,20 @@ def test_wrong_signatures_are_refused(home, bucket, key):
 def test_clock_skew_above_15_minutes_is_refused(home, bucket, key):
     now = datetime.now(UTC)
 
-    def ask(**skew):
+    def attempt(**skew):
         request = Request("GET", f"/{bucket}", headers={"Host": "h"}).sign(key, when=now + timedelta(**skew))
         return send(home.address, request.bytes())
 
     for minutes in (-14, 0, 14):
-        assert ask(minutes=minutes).status == 200
+        assert attempt(minutes=minutes).status == 200
     for skew in ({"minutes": -16}, {"minutes": 16}, {"days": -3000}, {"days": 3000}):
-        answer = ask(**skew)
-        assert (answer.status, answer.code) == (403, "RequestTimeTooSkewed")
+        response = attempt(**skew)
+        assert (response.status, response.code) == (403, "RequestTimeTooSkewed")
     for nonsense in ("yesterday", "20260230T000000Z", "99999999T999999Z", "2026-11-22T00:00:00Z", "", "0" * 1000):
         request = Request("GET", f"/{bucket}", headers={"Host": "h"}).sign(key)
         request.headers["x-amz-date"] = nonsense
-        answer = send(home.address, request.bytes())
-        assert 400 <= answer.status < 500 and answer.code, nonsense
+        response = send(home.address, request.bytes())
+        assert 400 <= response.status < 500 and response.code, nonsense
 
 
 # XML.
@@ -253,11 +253,11 @@ def test_broken_xml_is_refused(home, s3, bucket, key, what):
         if method == "PUT" and not body:
             continue  # CreateBucket without a body is valid.
         request = Request(method, path, query, {"Host": "h", "Content-MD5": md5_base64(body)}, body).sign(key)
-        answer = send(home.address, request.bytes())
-        assert answer.status == 400, (path, answer.status, answer.body)
-        assert answer.code in {"MalformedXML", "MissingRequestBodyError", "MaxMessageLengthExceeded"}, (
+        response = send(home.address, request.bytes())
+        assert response.status == 400, (path, response.status, response.body)
+        assert response.code in {"MalformedXML", "MissingRequestBodyError", "MaxMessageLengthExceeded"}, (
             path,
-            answer.body,
+            response.body,
         )
     with refused("404"):
         s3.head_bucket(Bucket=f"{bucket}-xml")
@@ -279,8 +279,8 @@ def test_oversized_xml_is_refused_early(home, bucket, key):
                 with contextlib.suppress(BlockingIOError):
                     sent += connection.send(b"<Object><Key>x</Key></Object>" * 2000)
         connection.settimeout(30)
-        answer = receive(connection)
-    assert answer.status == 400 and answer.code in {"MalformedXML", "MaxMessageLengthExceeded", "EntityTooLarge"}
+        response = receive(connection)
+    assert response.status == 400 and response.code in {"MalformedXML", "MaxMessageLengthExceeded", "EntityTooLarge"}
     assert sent < 128 * MIB
 
 
@@ -291,8 +291,8 @@ def test_digest_of_xml_is_checked(home, bucket, key):
         ("x-amz-checksum-crc32", "AAAAAA==", {"BadDigest"}),
     ):
         request = Request("POST", f"/{bucket}", [("delete", "")], {"Host": "h", header: value}, body).sign(key)
-        answer = send(home.address, request.bytes())
-        assert (answer.status, answer.code in codes) == (400, True), (header, value, answer.body)
+        response = send(home.address, request.bytes())
+        assert (response.status, response.code in codes) == (400, True), (header, value, response.body)
 
 
 # Bodies.
@@ -302,8 +302,8 @@ def test_truncated_body_stores_nothing(home, s3, bucket, key, size):
     for payload in (None, UNSIGNED):
         for cut in (0, 1, size // 2, size - 1):
             request = Request("PUT", f"/{bucket}/k", headers={"Host": "h"}, body=bytes_of(size)).sign(key, payload)
-            answer = answer_or_hangup(home, request.head() + request.body[:cut])
-            assert answer is None or answer.code in {"IncompleteBody", "RequestTimeout"}, answer.body
+            response = response_or_close(home, request.head() + request.body[:cut])
+            assert response is None or response.code in {"IncompleteBody", "RequestTimeout"}, response.body
     with refused("404"):
         s3.head_object(Bucket=bucket, Key="k")
 
@@ -338,8 +338,8 @@ def test_body_above_5_gib_is_refused_before_it_is_sent(home, s3, bucket, key):
             )
             with connect(home.address) as connection:
                 connection.sendall(request.head() + bytes(1000))
-                answer = receive(connection)
-            assert (answer.status, answer.code) == (400, "EntityTooLarge")
+                response = receive(connection)
+            assert (response.status, response.code) == (400, "EntityTooLarge")
     s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
 
 
@@ -349,8 +349,8 @@ def test_invalid_part_numbers_are_refused(home, s3, bucket, key):
         request = Request(
             "PUT", f"/{bucket}/k", [("partNumber", number), ("uploadId", upload)], {"Host": "h"}, b"x"
         ).sign(key)
-        answer = send(home.address, request.bytes())
-        assert (answer.status, answer.code) == (400, "InvalidArgument"), (number, answer.body)
+        response = send(home.address, request.bytes())
+        assert (response.status, response.code) == (400, "InvalidArgument"), (number, response.body)
     assert "Parts" not in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload)
     s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
 
@@ -362,18 +362,18 @@ def test_slow_headers_time_out_while_others_are_served(home, s3, bucket):
     slow = [connect(home.address) for _ in range(100)]
     for connection in slow:
         connection.sendall(b"GET / HTTP/1.1\r\nHost: h\r\nx-slow: ")
-    begin = time.monotonic()
-    open_still = list(slow)
-    while open_still:
+    start = time.monotonic()
+    still_open = list(slow)
+    while still_open:
         s3.get_object(Bucket=bucket, Key="there before")["Body"].read()
-        for connection in list(open_still):
+        for connection in list(still_open):
             try:
                 connection.send(b"a")
                 if select.select([connection], [], [], 0)[0]:
-                    open_still.remove(connection)  # A response or EOF: the server has stopped waiting.
+                    still_open.remove(connection)  # A response or EOF: the server has stopped waiting.
             except OSError:
-                open_still.remove(connection)
-        assert time.monotonic() - begin < 90, f"{len(open_still)} slow connections are still served"
+                still_open.remove(connection)
+        assert time.monotonic() - start < 90, f"{len(still_open)} slow connections are still served"
         select.select([], [], [], 0.5)
     for connection in slow:
         connection.close()
@@ -389,13 +389,13 @@ def test_stalled_bodies_time_out_while_others_are_served(home, s3, bucket, key):
         connection.sendall(request.head() + bytes(70_000))
         stalled.append(connection)
     s3.get_object(Bucket=bucket, Key="there before")["Body"].read()
-    begin = time.monotonic()
+    start = time.monotonic()
     for connection in stalled:
         with contextlib.suppress(ConnectionResetError, BrokenPipeError):
             first = connection.recv(12)
             assert first[9:12] in (b"", b"400", b"408"), first
         connection.close()
-    assert time.monotonic() - begin < 110
+    assert time.monotonic() - start < 110
 
 
 def test_2000_idle_connections_do_not_block_other_clients(home, s3, bucket):
@@ -410,20 +410,20 @@ def test_2000_idle_connections_do_not_block_other_clients(home, s3, bucket):
             connection.sendall(b"GET / HTTP/1.1\r\n")  # half of them have sent a request line
         times = []
         for _ in range(50):
-            begin = time.monotonic()
+            start = time.monotonic()
             s3.put_object(Bucket=bucket, Key="there before", Body=b"1")
             assert s3.get_object(Bucket=bucket, Key="there before")["Body"].read() == b"1"
-            times.append(time.monotonic() - begin)
+            times.append(time.monotonic() - start)
         new = connect(home.address)
         new.sendall(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
         assert receive(new).status == 403
         new.close()
-        more = home.resident_bytes("s3-frontend") - before
+        growth = home.resident_bytes("s3-frontend") - before
         print(
-            f"2,000 idle connections: {more / 2000 / 1024:.1f} KiB each; "
+            f"2,000 idle connections: {growth / 2000 / 1024:.1f} KiB each; "
             f"put and get took {sorted(times)[25] * 1000:.1f} ms"
         )
-        assert more < 64 * MIB
+        assert growth < 64 * MIB
     finally:
         for connection in idle:
             connection.close()
@@ -436,8 +436,8 @@ def test_clients_that_do_not_read_use_bounded_memory(home, s3, bucket, key, uplo
     s3.put_object(Bucket=bucket, Key="large", Body=bytes_of(64 * MIB))
     before = home.resident_bytes("s3-frontend")
     request = Request("GET", f"/{bucket}/large", headers={"Host": "h"}).sign(key).bytes()
-    lazy = [connect(home.address) for _ in range(40)]
-    for connection in lazy:
+    readers = [connect(home.address) for _ in range(40)]
+    for connection in readers:
         connection.sendall(request)
     highest = [before]
     failures = []
@@ -463,8 +463,8 @@ def test_clients_that_do_not_read_use_bounded_memory(home, s3, bucket, key, uplo
     print(f"s3-frontend: {before // MIB} MiB before, at most {max(highest) // MIB} MiB meanwhile")
     assert max(highest) < FRONTEND_BYTES_MAX
     # These connections still have to deliver their bytes.
-    assert hashlib.md5(receive(lazy[0]).body).digest() == hashlib.md5(bytes_of(64 * MIB)).digest()
-    for connection in lazy:
+    assert hashlib.md5(receive(readers[0]).body).digest() == hashlib.md5(bytes_of(64 * MIB)).digest()
+    for connection in readers:
         connection.close()
     s3.delete_objects(
         Bucket=bucket, Delete={"Objects": [{"Key": "large"}, *({"Key": f"upload{number}"} for number in range(16))]}
@@ -483,7 +483,7 @@ def test_aborted_connections_leak_no_descriptors(home, s3, bucket, key):
     get = Request("GET", f"/{bucket}/large", headers={"Host": "h"}).sign(key).bytes()
     put = Request("PUT", f"/{bucket}/never", headers={"Host": "h"}, body=bytes_of(9 * MIB)).sign(key)
 
-    def vanish(count):
+    def abort_connections(count):
         for number in range(count):
             connection = connect(home.address)
             connection.sendall(get if number % 2 else put.head() + put.body[:5 * MIB])
@@ -492,15 +492,15 @@ def test_aborted_connections_leak_no_descriptors(home, s3, bucket, key):
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1, 0, 0, 0, 0, 0, 0, 0]))
             connection.close()
 
-    vanish(20)  # Descriptors that are opened once and kept are open now.
+    abort_connections(20)  # Descriptors that are opened once and kept are open now.
     before = wait_until(descriptors, 10, "descriptors")
-    vanish(200)
+    abort_connections(200)
 
-    def as_before():
+    def is_back_to_baseline():
         now = descriptors()
         return all(now[name] <= before[name] + 4 for name in now)
 
-    wait_until(as_before, 60, f"as many descriptors as before: {before}, now {descriptors()}")
+    wait_until(is_back_to_baseline, 60, f"as many descriptors as before: {before}, now {descriptors()}")
     s3.delete_object(Bucket=bucket, Key="large")
 
 

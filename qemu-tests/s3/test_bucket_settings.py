@@ -26,8 +26,8 @@ def test_missing_settings_are_not_found(s3, bucket, call, code):
         getattr(s3, call)(Bucket=f"{bucket}-none")
 
 
-def fields(answer):
-    return {name: value for name, value in answer.items() if name != "ResponseMetadata"}
+def fields(response):
+    return {name: value for name, value in response.items() if name != "ResponseMetadata"}
 
 
 def test_fixed_settings_have_aws_default_values(s3, bucket):

@@ -16,7 +16,7 @@ def name():
 
 
 @pytest.fixture
-def stranger(home):
+def new_key(home):
     """A key without permissions."""
     return home.ask("key", "create", f"stranger-{uuid.uuid4().hex[:8]}")
 
@@ -61,7 +61,7 @@ def test_recreated_bucket_is_empty(s3, name):
         s3.get_object(Bucket=name, Key="k")
 
 
-def test_existing_bucket_is_not_created_again(home, s3, name, stranger):
+def test_existing_bucket_is_not_created_again(home, s3, name, new_key):
     s3.create_bucket(Bucket=name)
     s3.put_object(Bucket=name, Key="k", Body=b"x")
     try:
@@ -69,12 +69,12 @@ def test_existing_bucket_is_not_created_again(home, s3, name, stranger):
     except ClientError as error:
         assert error.response["Error"]["Code"] == "BucketAlreadyOwnedByYou"
     assert s3.get_object(Bucket=name, Key="k")["Body"].read() == b"x"
-    maker = home.ask("key", "create", f"maker-{name}", "--create-buckets")
+    creator = home.ask("key", "create", f"maker-{name}", "--create-buckets")
     with refused("BucketAlreadyExists", 409):
-        home.client(maker).create_bucket(Bucket=name)
+        home.client(creator).create_bucket(Bucket=name)
 
 
-WRONG_NAMES = [
+INVALID_NAMES = [
     "ab",
     "x" * 64,
     "Upper", "under_score", "-dash", "dash-", ".dot", "two..dots", "192.168.1.1", "xn--a",
@@ -82,12 +82,12 @@ WRONG_NAMES = [
 ]
 
 
-@pytest.mark.parametrize("wrong", WRONG_NAMES)
-def test_invalid_bucket_names_are_refused(home, wrong):
+@pytest.mark.parametrize("invalid_name", INVALID_NAMES)
+def test_invalid_bucket_names_are_refused(home, invalid_name):
     s3 = home.client()
     s3.meta.events.unregister("before-parameter-build.s3", validate_bucket_name)
     with refused("InvalidBucketName", 400):
-        s3.create_bucket(Bucket=wrong)
+        s3.create_bucket(Bucket=invalid_name)
 
 
 def test_bucket_reports_its_region(home, s3, name):
@@ -116,7 +116,7 @@ def test_bucket_is_deleted_with_its_unfinished_uploads(s3, name):
 
 # Keys.
 
-def calls_of_operations(s3, bucket):
+def operations(s3, bucket):
     """Name → the required right and a call of one operation, on a bucket that contains `k`."""
     return {
         "get": ("read", lambda: s3.get_object(Bucket=bucket, Key="k")),
@@ -145,12 +145,12 @@ def outcome(call):
 @pytest.mark.parametrize(
     "rights", [(), ("read",), ("write",), ("read", "write"), ("read", "write", "owner")], ids=" ".join
 )
-def test_key_has_exactly_its_granted_rights(home, s3, bucket, stranger, rights):
+def test_key_has_exactly_its_granted_rights(home, s3, bucket, new_key, rights):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     if rights:
-        home.ask("key", "allow", stranger["access_key"], "--bucket", bucket, *[f"--{right}" for right in rights])
-    client = home.client(stranger)
-    for name, (needed, call) in calls_of_operations(client, bucket).items():
+        home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, *[f"--{right}" for right in rights])
+    client = home.client(new_key)
+    for name, (needed, call) in operations(client, bucket).items():
         result = outcome(call)
         if needed in rights:
             assert result not in {"AccessDenied", "403"}, name
@@ -162,32 +162,32 @@ def test_key_has_exactly_its_granted_rights(home, s3, bucket, stranger, rights):
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"x"
 
 
-def test_refused_put_stores_nothing(home, s3, bucket, stranger):
+def test_refused_put_stores_nothing(home, s3, bucket, new_key):
     for size in (10, 100_000, 6_000_000):
         with refused("AccessDenied", 403):
-            home.client(stranger).put_object(Bucket=bucket, Key="k", Body=b"x" * size)
+            home.client(new_key).put_object(Bucket=bucket, Key="k", Body=b"x" * size)
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
 
 
-def test_key_without_the_right_creates_no_bucket(home, s3, name, stranger):
+def test_key_without_the_right_creates_no_bucket(home, s3, name, new_key):
     with refused("AccessDenied", 403):
-        home.client(stranger).create_bucket(Bucket=name)
+        home.client(new_key).create_bucket(Bucket=name)
     assert name not in names(s3)
-    maker = home.ask("key", "create", f"maker-{name}", "--create-buckets")
-    client = home.client(maker)
+    creator = home.ask("key", "create", f"maker-{name}", "--create-buckets")
+    client = home.client(creator)
     client.create_bucket(Bucket=name)
     client.put_object(Bucket=name, Key="k", Body=b"mine")
     assert names(client) == {name}
     with refused("AccessDenied", 403):
-        home.client(stranger).get_object(Bucket=name, Key="k")
+        home.client(new_key).get_object(Bucket=name, Key="k")
 
 
-def test_copy_needs_read_at_source_and_write_at_target(home, s3, bucket, stranger):
+def test_copy_needs_read_at_source_and_write_at_target(home, s3, bucket, new_key):
     s3.put_object(Bucket=bucket, Key="secret", Body=b"x")
     own = f"{bucket}-own"
     home.ask("bucket", "create", own)
-    home.ask("key", "allow", stranger["access_key"], "--bucket", own, "--read", "--write")
-    client = home.client(stranger)
+    home.ask("key", "allow", new_key["access_key"], "--bucket", own, "--read", "--write")
+    client = home.client(new_key)
     with refused("AccessDenied", 403):
         client.copy_object(Bucket=own, Key="stolen", CopySource={"Bucket": bucket, "Key": "secret"})
     upload = client.create_multipart_upload(Bucket=own, Key="stolen")["UploadId"]
@@ -195,41 +195,41 @@ def test_copy_needs_read_at_source_and_write_at_target(home, s3, bucket, strange
         client.upload_part_copy(
             Bucket=own, Key="stolen", UploadId=upload, PartNumber=1, CopySource={"Bucket": bucket, "Key": "secret"}
         )
-    home.ask("key", "allow", stranger["access_key"], "--bucket", bucket, "--read")
+    home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, "--read")
     client.copy_object(Bucket=own, Key="copied", CopySource={"Bucket": bucket, "Key": "secret"})
     with refused("AccessDenied", 403):
         client.copy_object(Bucket=bucket, Key="planted", CopySource={"Bucket": own, "Key": "copied"})
 
 
-def test_revoked_right_is_lost_immediately(home, bucket, stranger):
-    client = home.client(stranger)
+def test_revoked_permission_takes_effect_immediately(home, bucket, new_key):
+    client = home.client(new_key)
     for _ in range(5):
-        home.ask("key", "allow", stranger["access_key"], "--bucket", bucket, "--read", "--write")
+        home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, "--read", "--write")
         client.put_object(Bucket=bucket, Key="k", Body=b"x")
-        home.ask("key", "deny", stranger["access_key"], "--bucket", bucket, "--write")
+        home.ask("key", "deny", new_key["access_key"], "--bucket", bucket, "--write")
         with refused("AccessDenied", 403):
             client.put_object(Bucket=bucket, Key="k", Body=b"x")
         client.get_object(Bucket=bucket, Key="k")
-        home.ask("key", "deny", stranger["access_key"], "--bucket", bucket, "--read")
+        home.ask("key", "deny", new_key["access_key"], "--bucket", bucket, "--read")
         with refused("AccessDenied", 403):
             client.get_object(Bucket=bucket, Key="k")
 
 
-def test_deleted_key_is_refused_immediately(home, bucket, stranger):
-    home.ask("key", "allow", stranger["access_key"], "--bucket", bucket, "--read")
-    client = home.client(stranger)
+def test_deleted_key_is_refused_immediately(home, bucket, new_key):
+    home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, "--read")
+    client = home.client(new_key)
     client.list_objects_v2(Bucket=bucket)
-    home.ask("key", "delete", stranger["access_key"])
+    home.ask("key", "delete", new_key["access_key"])
     with refused("InvalidAccessKeyId", 403):
         client.list_objects_v2(Bucket=bucket)
-    assert stranger["access_key"] not in {key["access_key"] for key in home.ask("key", "list")}
+    assert new_key["access_key"] not in {key["access_key"] for key in home.ask("key", "list")}
 
 
-def test_keys_are_listed_without_their_secrets(home, stranger):
+def test_keys_are_listed_without_their_secrets(home, new_key):
     listed = {key["access_key"]: key for key in home.ask("key", "list")}
-    assert {stranger["access_key"], home.ready["access_key"]} <= set(listed)
-    assert stranger["secret_key"] not in home.trousseau("key", "list").stdout
-    assert stranger["secret_key"] not in home.log()
+    assert {new_key["access_key"], home.ready["access_key"]} <= set(listed)
+    assert new_key["secret_key"] not in home.trousseau("key", "list").stdout
+    assert new_key["secret_key"] not in home.log()
     assert home.ready["secret_key"] not in home.log()
 
 
@@ -248,7 +248,7 @@ def test_command_line_manages_buckets(home, s3, name):
 
 
 @pytest.mark.parametrize(
-    "words, status",
+    "args, status",
     [
         (["bucket", "create", "Not A Bucket"], 1),
         (["bucket", "delete", "nobody-made-this"], 1),
@@ -262,11 +262,11 @@ def test_command_line_manages_buckets(home, s3, name):
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else None,
 )
-def test_errors_of_the_command_line_have_a_reason(home, words, status):
-    done = home.trousseau(*words)
-    assert done.returncode == status, done
-    assert done.stderr.strip(), "a refusal has a reason"
-    assert "panicked" not in done.stderr
+def test_command_line_errors_have_a_reason(home, args, status):
+    result = home.trousseau(*args)
+    assert result.returncode == status, result
+    assert result.stderr.strip(), "a refusal has a reason"
+    assert "panicked" not in result.stderr
 
 
 def test_first_key_cannot_be_deleted(home, s3):

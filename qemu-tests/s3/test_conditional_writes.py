@@ -11,7 +11,7 @@ from wire import Request, md5_base64, send
 
 WRITERS = 32
 NO_ETAG = '"00000000000000000000000000000000"'
-LOST = {"PreconditionFailed", "ConditionalRequestConflict"}
+CONFLICT_CODES = {"PreconditionFailed", "ConditionalRequestConflict"}
 """The errors that AWS sends to the losing writers: 412, or 409 while the first write is still in
 progress."""
 
@@ -20,13 +20,13 @@ def race(write):
     """Calls `write(number)` in 32 threads at once; returns the numbers of those that succeeded. All
     others must fail with one of CONFLICT_CODES."""
     start = threading.Barrier(WRITERS)
-    won, codes, failures = [], [], []
+    winners, codes, failures = [], [], []
 
     def runner(number):
         start.wait()
         try:
             write(number)
-            won.append(number)
+            winners.append(number)
         except ClientError as error:
             codes.append(error.response["Error"]["Code"])
         except Exception as error:  # reported by the assertion below
@@ -38,17 +38,19 @@ def race(write):
     for thread in threads:
         thread.join()
     assert not failures, failures
-    assert set(codes) <= LOST, codes
-    return won
+    assert set(codes) <= CONFLICT_CODES, codes
+    return winners
 
 
 @pytest.mark.parametrize("size", [10, INLINE_MAX + 1, MIB])
 def test_one_of_32_first_puts_succeeds(s3, bucket, size):
     for round in range(5):
         key = f"k{round}"
-        won = race(lambda number: s3.put_object(Bucket=bucket, Key=key, Body=bytes_of(size, number), IfNoneMatch="*"))
-        assert len(won) == 1, won
-        assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == bytes_of(size, won[0])
+        winners = race(
+            lambda number: s3.put_object(Bucket=bucket, Key=key, Body=bytes_of(size, number), IfNoneMatch="*")
+        )
+        assert len(winners) == 1, winners
+        assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == bytes_of(size, winners[0])
 
 
 @pytest.mark.parametrize("size", [10, INLINE_MAX + 1, MIB])
@@ -56,13 +58,13 @@ def test_one_of_32_replacements_succeeds(s3, bucket, size):
     etag = s3.put_object(Bucket=bucket, Key="k", Body=b"first")["ETag"]
     for round in range(5):
         seen = etag
-        won = race(lambda number: s3.put_object(
+        winners = race(lambda number: s3.put_object(
             Bucket=bucket, Key="k", Body=bytes_of(size, f"{round} {number}"), IfMatch=seen,
         ))
-        assert len(won) == 1, won
-        got = s3.get_object(Bucket=bucket, Key="k")
-        assert got["Body"].read() == bytes_of(size, f"{round} {won[0]}")
-        etag = got["ETag"]
+        assert len(winners) == 1, winners
+        response = s3.get_object(Bucket=bucket, Key="k")
+        assert response["Body"].read() == bytes_of(size, f"{round} {winners[0]}")
+        etag = response["ETag"]
 
 
 def test_one_of_32_completed_uploads_succeeds(s3, bucket):
@@ -71,11 +73,11 @@ def test_one_of_32_completed_uploads_succeeds(s3, bucket):
         upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
         part = s3.upload_part(Bucket=bucket, Key="k", UploadId=upload, PartNumber=1, Body=bytes_of(20_000, number))
         uploads.append((upload, {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}))
-    won = race(lambda number: s3.complete_multipart_upload(
+    winners = race(lambda number: s3.complete_multipart_upload(
         Bucket=bucket, Key="k", UploadId=uploads[number][0], MultipartUpload=uploads[number][1], IfNoneMatch="*",
     ))
-    assert len(won) == 1, won
-    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == bytes_of(20_000, won[0])
+    assert len(winners) == 1, winners
+    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == bytes_of(20_000, winners[0])
 
 
 def test_compare_and_swap_counter_loses_no_step(s3, bucket):
@@ -86,13 +88,13 @@ def test_compare_and_swap_counter_loses_no_step(s3, bucket):
     def count():
         for _ in range(steps):
             while True:
-                got = s3.get_object(Bucket=bucket, Key="counter")
-                value = int(got["Body"].read())
+                response = s3.get_object(Bucket=bucket, Key="counter")
+                value = int(response["Body"].read())
                 try:
-                    s3.put_object(Bucket=bucket, Key="counter", Body=str(value + 1).encode(), IfMatch=got["ETag"])
+                    s3.put_object(Bucket=bucket, Key="counter", Body=str(value + 1).encode(), IfMatch=response["ETag"])
                     break
                 except ClientError as error:
-                    assert error.response["Error"]["Code"] in LOST
+                    assert error.response["Error"]["Code"] in CONFLICT_CODES
 
     threads = [threading.Thread(target=count) for _ in range(threads_count)]
     for thread in threads:
@@ -147,8 +149,8 @@ def test_conditions_of_a_delete(s3, bucket):
     etag = s3.put_object(Bucket=bucket, Key="k", Body=b"1")["ETag"]
     with refused("PreconditionFailed", 412):
         s3.delete_object(Bucket=bucket, Key="k", IfMatch=NO_ETAG)
-    done = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k", "ETag": NO_ETAG}]})
-    assert [entry["Code"] for entry in done["Errors"]] == ["PreconditionFailed"]
+    result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k", "ETag": NO_ETAG}]})
+    assert [entry["Code"] for entry in result["Errors"]] == ["PreconditionFailed"]
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"1"
     s3.delete_object(Bucket=bucket, Key="k", IfMatch=etag)
     with refused("NoSuchKey", 404):
@@ -182,11 +184,11 @@ def test_one_of_32_deletions_succeeds(s3, bucket):
 def test_one_of_32_conditional_copies_succeeds(s3, bucket):
     for number in range(WRITERS):
         s3.put_object(Bucket=bucket, Key=f"source{number}", Body=bytes_of(200_000, number))
-    won = race(lambda number: s3.copy_object(
+    winners = race(lambda number: s3.copy_object(
         Bucket=bucket, Key="k", CopySource={"Bucket": bucket, "Key": f"source{number}"}, IfNoneMatch="*",
     ))
-    assert len(won) == 1, won
-    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == bytes_of(200_000, won[0])
+    assert len(winners) == 1, winners
+    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == bytes_of(200_000, winners[0])
 
 
 def test_conditions_of_a_copy_on_both_sides(s3, bucket):
@@ -209,14 +211,14 @@ def test_delete_objects_requires_a_digest(home, s3, bucket, key):
     body = b"<Delete><Object><Key>k</Key></Object></Delete>"
     s3.put_object(Bucket=bucket, Key="k", Body=b"1")
 
-    def ask(headers):
+    def delete(headers):
         request = Request("POST", f"/{bucket}", [("delete", "")], {"Host": "h", **headers}, body).sign(key)
         return send(home.address, request.bytes())
 
-    answer = ask({})
-    assert (answer.status, answer.code) == (400, "InvalidRequest")
-    assert ask({"Content-MD5": md5_base64(b"other")}).code == "BadDigest"
+    response = delete({})
+    assert (response.status, response.code) == (400, "InvalidRequest")
+    assert delete({"Content-MD5": md5_base64(b"other")}).code == "BadDigest"
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"1"
-    assert ask({"Content-MD5": md5_base64(body)}).status == 200
+    assert delete({"Content-MD5": md5_base64(body)}).status == 200
     with refused("404"):
         s3.head_object(Bucket=bucket, Key="k")

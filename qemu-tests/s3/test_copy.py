@@ -18,12 +18,12 @@ def other_bucket(s3, bucket):
 def test_copy_outlives_its_source(s3, bucket, other_bucket, size):
     body = bytes_of(size)
     etag = s3.put_object(Bucket=bucket, Key="source", Body=body)["ETag"]
-    for where in (bucket, other_bucket):
-        done = s3.copy_object(Bucket=where, Key="copy", CopySource={"Bucket": bucket, "Key": "source"})
-        assert done["CopyObjectResult"]["ETag"] == etag
+    for target_bucket in (bucket, other_bucket):
+        result = s3.copy_object(Bucket=target_bucket, Key="copy", CopySource={"Bucket": bucket, "Key": "source"})
+        assert result["CopyObjectResult"]["ETag"] == etag
     s3.delete_object(Bucket=bucket, Key="source")
-    for where in (bucket, other_bucket):
-        assert s3.get_object(Bucket=where, Key="copy")["Body"].read() == body
+    for target_bucket in (bucket, other_bucket):
+        assert s3.get_object(Bucket=target_bucket, Key="copy")["Body"].read() == body
 
 
 def test_copy_of_a_multipart_object(s3, bucket, other_bucket):
@@ -37,13 +37,13 @@ def test_copy_of_a_multipart_object(s3, bucket, other_bucket):
         for number, body in enumerate(bodies, 1)
     ]
     s3.complete_multipart_upload(Bucket=bucket, Key="source", UploadId=upload, MultipartUpload={"Parts": parts})
-    for where in (bucket, other_bucket):
-        s3.copy_object(Bucket=where, Key="copy", CopySource={"Bucket": bucket, "Key": "source"})
+    for target_bucket in (bucket, other_bucket):
+        s3.copy_object(Bucket=target_bucket, Key="copy", CopySource={"Bucket": bucket, "Key": "source"})
     s3.delete_object(Bucket=bucket, Key="source")
-    for where in (bucket, other_bucket):
-        assert s3.get_object(Bucket=where, Key="copy")["Body"].read() == b"".join(bodies)
+    for target_bucket in (bucket, other_bucket):
+        assert s3.get_object(Bucket=target_bucket, Key="copy")["Body"].read() == b"".join(bodies)
         assert (
-            s3.get_object(Bucket=where, Key="copy", Range="bytes=5242870-5242890")["Body"].read()
+            s3.get_object(Bucket=target_bucket, Key="copy", Range="bytes=5242870-5242890")["Body"].read()
             == b"".join(bodies)[5242870:5242891]
         )
 
@@ -52,8 +52,8 @@ def test_metadata_is_copied_or_replaced(s3, bucket):
     source = {"Bucket": bucket, "Key": "source"}
     s3.put_object(**source, Body=b"x", ContentType="text/old", CacheControl="no-cache", Metadata={"old": "1"})
     s3.copy_object(Bucket=bucket, Key="kept", CopySource=source)
-    kept = s3.head_object(Bucket=bucket, Key="kept")
-    assert (kept["ContentType"], kept["CacheControl"], kept["Metadata"]) == ("text/old", "no-cache", {"old": "1"})
+    copied = s3.head_object(Bucket=bucket, Key="kept")
+    assert (copied["ContentType"], copied["CacheControl"], copied["Metadata"]) == ("text/old", "no-cache", {"old": "1"})
     # New headers have no effect with COPY.
     s3.copy_object(
         Bucket=bucket,
@@ -63,8 +63,8 @@ def test_metadata_is_copied_or_replaced(s3, bucket):
         ContentType="text/new",
         Metadata={"new": "2"},
     )
-    kept = s3.head_object(Bucket=bucket, Key="kept")
-    assert (kept["ContentType"], kept["Metadata"]) == ("text/old", {"old": "1"})
+    copied = s3.head_object(Bucket=bucket, Key="kept")
+    assert (copied["ContentType"], copied["Metadata"]) == ("text/old", {"old": "1"})
 
     s3.copy_object(
         Bucket=bucket,
@@ -87,8 +87,8 @@ def test_copy_onto_itself_needs_a_change(s3, bucket):
     with refused("InvalidRequest", 400):
         s3.copy_object(**source, CopySource=source)
     s3.copy_object(**source, CopySource=source, MetadataDirective="REPLACE", Metadata={"new": "2"})
-    got = s3.get_object(**source)
-    assert (got["Body"].read(), got["Metadata"]) == (bytes_of(100_000), {"new": "2"})
+    response = s3.get_object(**source)
+    assert (response["Body"].read(), response["Metadata"]) == (bytes_of(100_000), {"new": "2"})
 
 
 @pytest.mark.parametrize("key", ODD_KEYS, ids=ascii)
@@ -107,8 +107,8 @@ def test_every_encoding_of_the_source_is_accepted(home, s3, bucket, key):
         f"/{bucket}/a b/%c3%bc",
     ):
         request = Request("PUT", f"/{bucket}/copy", headers={"Host": "h", "x-amz-copy-source": source}).sign(key)
-        answer = send(home.address, request.bytes())
-        assert answer.status == 200, (source, answer.body)
+        response = send(home.address, request.bytes())
+        assert response.status == 200, (source, response.body)
 
 
 def test_missing_sources_are_refused(s3, bucket):
@@ -129,24 +129,24 @@ def test_conditions_on_the_source(s3, bucket):
     modified = s3.head_object(**source)["LastModified"]
     before, after = modified - timedelta(hours=1), modified + timedelta(seconds=1)
     copy = {"Bucket": bucket, "Key": "copy", "CopySource": source}
-    for wrong in (
+    for failing in (
         {"CopySourceIfMatch": '"00"'}, {"CopySourceIfNoneMatch": etag}, {"CopySourceIfModifiedSince": modified},
         {"CopySourceIfUnmodifiedSince": before},
     ):
         with refused("PreconditionFailed", 412):
-            s3.copy_object(**copy, **wrong)
+            s3.copy_object(**copy, **failing)
     with refused("404"):
         s3.head_object(Bucket=bucket, Key="copy")
-    for right in (
+    for passing in (
         {"CopySourceIfMatch": etag}, {"CopySourceIfNoneMatch": '"00"'}, {"CopySourceIfModifiedSince": before},
         {"CopySourceIfUnmodifiedSince": after}, {"CopySourceIfMatch": etag, "CopySourceIfUnmodifiedSince": before},
     ):
-        s3.copy_object(**copy, **right)
+        s3.copy_object(**copy, **passing)
 
 
 def test_checksum_is_copied(s3, bucket):
     source = {"Bucket": bucket, "Key": "source"}
     put = s3.put_object(**source, Body=bytes_of(50_000), ChecksumAlgorithm="SHA256")
-    done = s3.copy_object(Bucket=bucket, Key="copy", CopySource=source)
-    assert done["CopyObjectResult"]["ChecksumSHA256"] == put["ChecksumSHA256"]
+    result = s3.copy_object(Bucket=bucket, Key="copy", CopySource=source)
+    assert result["CopyObjectResult"]["ChecksumSHA256"] == put["ChecksumSHA256"]
     assert s3.head_object(Bucket=bucket, Key="copy", ChecksumMode="ENABLED")["ChecksumSHA256"] == put["ChecksumSHA256"]

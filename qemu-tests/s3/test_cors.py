@@ -21,21 +21,21 @@ RULES = [
 ]
 
 
-def ask(home, method, path, **headers):
+def send_request(home, method, path, **headers):
     """The status and headers of a response."""
     request = urllib.request.Request(
         f"{home.url}{path}", method=method, headers={name.replace("_", "-"): value for name, value in headers.items()}
     )
     try:
-        with urllib.request.urlopen(request, timeout=60) as answer:
-            return answer.status, answer.headers
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return response.status, response.headers
     except urllib.error.HTTPError as error:
         return error.code, error.headers
 
 
 def preflight(home, bucket, origin, method, names=""):
     more = {"Access_Control_Request_Headers": names} if names else {}
-    return ask(home, "OPTIONS", f"/{bucket}/k", Origin=origin, Access_Control_Request_Method=method, **more)
+    return send_request(home, "OPTIONS", f"/{bucket}/k", Origin=origin, Access_Control_Request_Method=method, **more)
 
 
 @pytest.fixture
@@ -80,8 +80,8 @@ def test_preflight_allows_what_the_rules_allow(home, open_bucket):
 def test_preflight_without_rules_or_method_is_refused(home, bucket):
     assert preflight(home, bucket, "http://a", "GET")[0] == 403
     assert preflight(home, f"{bucket}-none", "http://a", "GET")[0] == 403
-    assert ask(home, "OPTIONS", f"/{bucket}/k")[0] == 400
-    assert ask(home, "OPTIONS", f"/{bucket}/k", Origin="http://a")[0] == 400
+    assert send_request(home, "OPTIONS", f"/{bucket}/k")[0] == 400
+    assert send_request(home, "OPTIONS", f"/{bucket}/k", Origin="http://a")[0] == 400
 
 
 def test_changed_rules_apply_immediately(home, s3, bucket):
@@ -92,16 +92,16 @@ def test_changed_rules_apply_immediately(home, s3, bucket):
         assert preflight(home, bucket, "http://a", "GET")[0] == 403
 
 
-def test_other_answers_have_cors_headers(home, s3, open_bucket):
+def test_other_responses_have_cors_headers(home, s3, open_bucket):
     s3.put_object(Bucket=open_bucket, Key="k", Body=b"x")
     url = s3.generate_presigned_url("get_object", Params={"Bucket": open_bucket, "Key": "k"})
     path = url.removeprefix(home.url)
-    status, headers = ask(home, "GET", path, Origin="https://app.example.com")
+    status, headers = send_request(home, "GET", path, Origin="https://app.example.com")
     assert status == 200 and headers["Access-Control-Allow-Origin"] == "https://app.example.com"
     assert headers["Access-Control-Expose-Headers"] == "ETag"
-    status, headers = ask(home, "GET", path)
+    status, headers = send_request(home, "GET", path)
     assert status == 200 and headers["Access-Control-Allow-Origin"] is None
-    status, headers = ask(home, "GET", f"/{open_bucket}/k", Origin="http://elsewhere")
+    status, headers = send_request(home, "GET", f"/{open_bucket}/k", Origin="http://elsewhere")
     assert status == 403 and headers["Access-Control-Allow-Origin"] == "*", "a page can read the reason of the refusal"
-    status, headers = ask(home, "PUT", f"/{open_bucket}/k", Origin="http://elsewhere")
+    status, headers = send_request(home, "PUT", f"/{open_bucket}/k", Origin="http://elsewhere")
     assert status == 403 and headers["Access-Control-Allow-Origin"] is None

@@ -25,7 +25,7 @@ def customer(key, prefix="SSECustomer"):
 
 
 CUSTOMER = customer(KEY)
-STRANGER = customer(OTHER)
+OTHER_CUSTOMER = customer(OTHER)
 SOURCE = customer(KEY, "CopySourceSSECustomer")
 KEY_MD5 = CUSTOMER["SSECustomerKeyMD5"]
 MANAGED = {"ServerSideEncryption": "AES256"}
@@ -39,12 +39,13 @@ KINDS = {"managed": (MANAGED, {}), "kms": (KMS, {}), "customer": (CUSTOMER, CUST
 def upload(s3, bucket, key, parts, part_parameters, **parameters):
     """Creates a multipart object; returns the responses to its creation and its completion."""
     started = s3.create_multipart_upload(Bucket=bucket, Key=key, **parameters)
-    where = {"Bucket": bucket, "Key": key, "UploadId": started["UploadId"]}
-    done = [
-        s3.upload_part(**where, PartNumber=number, Body=body, **part_parameters) for number, body in enumerate(parts, 1)
+    target = {"Bucket": bucket, "Key": key, "UploadId": started["UploadId"]}
+    result = [
+        s3.upload_part(**target, PartNumber=number, Body=body, **part_parameters)
+        for number, body in enumerate(parts, 1)
     ]
-    listed = [{"PartNumber": number, "ETag": answer["ETag"]} for number, answer in enumerate(done, 1)]
-    return started, s3.complete_multipart_upload(**where, MultipartUpload={"Parts": listed})
+    listed = [{"PartNumber": number, "ETag": response["ETag"]} for number, response in enumerate(result, 1)]
+    return started, s3.complete_multipart_upload(**target, MultipartUpload={"Parts": listed})
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -56,16 +57,17 @@ def test_encrypted_objects_are_returned_unchanged(s3, bucket, kind, size):
     found = s3.get_object(Bucket=bucket, Key="k", **get)
     assert found["Body"].read() == body
     head = s3.head_object(Bucket=bucket, Key="k", **get)
-    for answer in (stored, found, head):
+    for response in (stored, found, head):
         if kind != "customer":
-            assert answer["ServerSideEncryption"] == put["ServerSideEncryption"]
-            assert answer["ETag"] == f'"{hashlib.md5(body).hexdigest()}"'
+            assert response["ServerSideEncryption"] == put["ServerSideEncryption"]
+            assert response["ETag"] == f'"{hashlib.md5(body).hexdigest()}"'
         else:
-            assert answer["SSECustomerAlgorithm"] == "AES256" and answer["SSECustomerKeyMD5"] == KEY_MD5
+            assert response["SSECustomerAlgorithm"] == "AES256" and response["SSECustomerKeyMD5"] == KEY_MD5
             assert (
-                re.fullmatch('"[0-9a-f]{32}"', answer["ETag"]) and hashlib.md5(body).hexdigest() not in answer["ETag"]
+                re.fullmatch('"[0-9a-f]{32}"', response["ETag"])
+                and hashlib.md5(body).hexdigest() not in response["ETag"]
             )
-            assert answer["ETag"] == stored["ETag"]
+            assert response["ETag"] == stored["ETag"]
     assert head["ContentLength"] == size
     assert s3.list_objects_v2(Bucket=bucket)["Contents"][0]["Size"] == size
 
@@ -77,8 +79,8 @@ def test_any_range_can_be_read(s3, bucket, kind, rng):
     size = 9 * MIB + 13
     body = bytes_of(size)
     s3.put_object(Bucket=bucket, Key="k", Body=body, **put)
-    borders = [0, 1, 65_519, 65_520, 65_521, 64 * 65_520, 4 * MIB, 8 * MIB, size - 1]
-    ranges = [(first, min(size - 1, first + length)) for first in borders for length in (0, 1, 65_520)]
+    boundaries = [0, 1, 65_519, 65_520, 65_521, 64 * 65_520, 4 * MIB, 8 * MIB, size - 1]
+    ranges = [(first, min(size - 1, first + length)) for first in boundaries for length in (0, 1, 65_520)]
     ranges += [tuple(sorted((rng.randrange(size), rng.randrange(size)))) for _ in range(20)]
     for first, last in ranges:
         part = s3.get_object(Bucket=bucket, Key="k", Range=f"bytes={first}-{last}", **get)
@@ -117,39 +119,41 @@ def test_multipart_objects_are_encrypted_part_by_part(s3, bucket, kind, rng):
 
 
 def test_parts_need_the_key_of_their_upload(s3, bucket):
-    where = {"Bucket": bucket, "Key": "k"}
-    started = s3.create_multipart_upload(**where, **CUSTOMER)["UploadId"]
-    for parameters in ({}, STRANGER):
+    target = {"Bucket": bucket, "Key": "k"}
+    started = s3.create_multipart_upload(**target, **CUSTOMER)["UploadId"]
+    for parameters in ({}, OTHER_CUSTOMER):
         with refused("InvalidRequest", 400):
-            s3.upload_part(**where, UploadId=started, PartNumber=1, Body=b"x", **parameters)
-    plain = s3.create_multipart_upload(**where)["UploadId"]
+            s3.upload_part(**target, UploadId=started, PartNumber=1, Body=b"x", **parameters)
+    plain = s3.create_multipart_upload(**target)["UploadId"]
     with refused("InvalidRequest", 400):
-        s3.upload_part(**where, UploadId=plain, PartNumber=1, Body=b"x", **CUSTOMER)
-    part = s3.upload_part(**where, UploadId=started, PartNumber=1, Body=b"x", **CUSTOMER)
-    assert s3.list_parts(**where, UploadId=started, **CUSTOMER)["Parts"][0]["Size"] == 1
-    done = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
+        s3.upload_part(**target, UploadId=plain, PartNumber=1, Body=b"x", **CUSTOMER)
+    part = s3.upload_part(**target, UploadId=started, PartNumber=1, Body=b"x", **CUSTOMER)
+    assert s3.list_parts(**target, UploadId=started, **CUSTOMER)["Parts"][0]["Size"] == 1
+    result = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
     with refused("InvalidRequest", 400):
-        s3.complete_multipart_upload(**where, UploadId=started, MultipartUpload=done, **STRANGER)
-    s3.complete_multipart_upload(**where, UploadId=started, MultipartUpload=done, **CUSTOMER)
-    assert s3.get_object(**where, **CUSTOMER)["Body"].read() == b"x"
+        s3.complete_multipart_upload(**target, UploadId=started, MultipartUpload=result, **OTHER_CUSTOMER)
+    s3.complete_multipart_upload(**target, UploadId=started, MultipartUpload=result, **CUSTOMER)
+    assert s3.get_object(**target, **CUSTOMER)["Body"].read() == b"x"
 
 
 def test_object_cannot_be_read_without_its_key(s3, bucket):
     s3.put_object(Bucket=bucket, Key="theirs", Body=b"secret", **CUSTOMER)
     s3.put_object(Bucket=bucket, Key="ours", Body=b"plain")
     s3.put_object(Bucket=bucket, Key="managed", Body=b"managed", **MANAGED)
-    asked = ["ObjectSize"]
-    for parameters, code, status in [({}, "InvalidRequest", 400), (STRANGER, "AccessDenied", 403)]:
+    requested = ["ObjectSize"]
+    for parameters, code, status in [({}, "InvalidRequest", 400), (OTHER_CUSTOMER, "AccessDenied", 403)]:
         with refused(code, status):
             s3.get_object(Bucket=bucket, Key="theirs", **parameters)
         with refused(str(status), status):
             s3.head_object(Bucket=bucket, Key="theirs", **parameters)
         with refused(code, status):
-            s3.get_object_attributes(Bucket=bucket, Key="theirs", ObjectAttributes=asked, **parameters)
+            s3.get_object_attributes(Bucket=bucket, Key="theirs", ObjectAttributes=requested, **parameters)
     for key in ("ours", "managed"):
         with refused("InvalidRequest", 400):
             s3.get_object(Bucket=bucket, Key=key, **CUSTOMER)
-    assert s3.get_object_attributes(Bucket=bucket, Key="theirs", ObjectAttributes=asked, **CUSTOMER)["ObjectSize"] == 6
+    assert (
+        s3.get_object_attributes(Bucket=bucket, Key="theirs", ObjectAttributes=requested, **CUSTOMER)["ObjectSize"] == 6
+    )
     s3.delete_object(Bucket=bucket, Key="theirs")
 
 
@@ -157,12 +161,12 @@ def test_object_cannot_be_read_without_its_key(s3, bucket):
 def test_copies_have_the_requested_encryption(s3, bucket, size):
     body = bytes_of(size)
     sources = {"plain": ({}, {}), "managed": (MANAGED, {}), "customer": (CUSTOMER, SOURCE)}
-    copies = {"plain": ({}, {}), "managed": (MANAGED, {}), "customer": (STRANGER, STRANGER)}
+    copies = {"plain": ({}, {}), "managed": (MANAGED, {}), "customer": (OTHER_CUSTOMER, OTHER_CUSTOMER)}
     for source, (put, read) in sources.items():
         s3.put_object(Bucket=bucket, Key=source, Body=body, **put)
-        for name, (asked, get) in copies.items():
+        for name, (requested, get) in copies.items():
             copied = s3.copy_object(
-                Bucket=bucket, Key="copy", CopySource={"Bucket": bucket, "Key": source}, **read, **asked
+                Bucket=bucket, Key="copy", CopySource={"Bucket": bucket, "Key": source}, **read, **requested
             )
             found = s3.get_object(Bucket=bucket, Key="copy", **get)
             assert found["Body"].read() == body, (source, name)
@@ -199,19 +203,25 @@ def test_copy_onto_itself_encrypts_an_object(s3, bucket):
 def test_parts_are_copied_between_keys(s3, bucket):
     body = bytes_of(PART_MIN + 70_000)
     s3.put_object(Bucket=bucket, Key="source", Body=body, **CUSTOMER)
-    where = {"Bucket": bucket, "Key": "k"}
-    started = s3.create_multipart_upload(**where, **STRANGER)["UploadId"]
-    copy = {**where, "UploadId": started, "CopySource": {"Bucket": bucket, "Key": "source"}, **SOURCE, **STRANGER}
+    target = {"Bucket": bucket, "Key": "k"}
+    started = s3.create_multipart_upload(**target, **OTHER_CUSTOMER)["UploadId"]
+    copy = {
+        **target,
+        "UploadId": started,
+        "CopySource": {"Bucket": bucket, "Key": "source"},
+        **SOURCE,
+        **OTHER_CUSTOMER,
+    }
     first = s3.upload_part_copy(**copy, PartNumber=1)
     second = s3.upload_part_copy(**copy, PartNumber=2, CopySourceRange="bytes=65519-65601")
     parts = [
-        {"PartNumber": number, "ETag": done["CopyPartResult"]["ETag"]} for number, done in [(1, first), (2, second)]
+        {"PartNumber": number, "ETag": result["CopyPartResult"]["ETag"]} for number, result in [(1, first), (2, second)]
     ]
-    s3.complete_multipart_upload(**where, UploadId=started, MultipartUpload={"Parts": parts})
-    assert s3.get_object(**where, **STRANGER)["Body"].read() == body + body[65519:65602]
+    s3.complete_multipart_upload(**target, UploadId=started, MultipartUpload={"Parts": parts})
+    assert s3.get_object(**target, **OTHER_CUSTOMER)["Body"].read() == body + body[65519:65602]
 
 
-def test_default_of_a_bucket_encrypts_new_objects(s3, bucket):
+def test_bucket_default_encrypts_new_objects(s3, bucket):
     with refused("ServerSideEncryptionConfigurationNotFoundError", 404):
         s3.get_bucket_encryption(Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="before", Body=b"x")
@@ -237,10 +247,10 @@ def test_default_applies_to_every_later_put(s3, bucket):
         for key in range(16):
             s3.put_object(Bucket=bucket, Key=str(key), Body=b"warm")
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=DEFAULT)
-        answers = []
+        responses = []
         threads = [
             threading.Thread(
-                target=lambda key=key: answers.append(s3.put_object(Bucket=bucket, Key=f"k{key}", Body=b"x"))
+                target=lambda key=key: responses.append(s3.put_object(Bucket=bucket, Key=f"k{key}", Body=b"x"))
             )
             for key in range(16)
         ]
@@ -248,13 +258,13 @@ def test_default_applies_to_every_later_put(s3, bucket):
             thread.start()
         for thread in threads:
             thread.join()
-        assert [answer.get("ServerSideEncryption") for answer in answers] == ["AES256"] * 16
+        assert [response.get("ServerSideEncryption") for response in responses] == ["AES256"] * 16
         s3.delete_bucket_encryption(Bucket=bucket)
 
 
 def test_unsupported_encryption_is_refused(s3, bucket):
-    def rule(**how):
-        return {"Rules": [{"ApplyServerSideEncryptionByDefault": how}]}
+    def rule(**settings):
+        return {"Rules": [{"ApplyServerSideEncryptionByDefault": settings}]}
 
     with refused("NotImplemented", 501):
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rule(SSEAlgorithm="aws:kms:dsse"))
@@ -280,15 +290,15 @@ def test_unsupported_encryption_is_refused(s3, bucket):
 
 def test_kms_keys_are_created_and_rotated(home, s3, bucket):
     name = f"media-{bucket}"
-    made = home.ask("kms", "create", name)
-    assert made["version"] == 1
+    created = home.ask("kms", "create", name)
+    assert created["version"] == 1
     context = base64.b64encode(b'{"project": "a"}').decode()
-    for said in (made["arn"], made["id"], f"alias/{name}"):
-        asked = KMS | {"SSEKMSKeyId": said, "SSEKMSEncryptionContext": context, "BucketKeyEnabled": True}
-        put = s3.put_object(Bucket=bucket, Key=said, Body=b"x", **asked)
-        assert (put["SSEKMSKeyId"], put["SSEKMSEncryptionContext"]) == (made["arn"], context)
-        head = s3.head_object(Bucket=bucket, Key=said)
-        assert (head["SSEKMSKeyId"], head["BucketKeyEnabled"]) == (made["arn"], True)
+    for key_id in (created["arn"], created["id"], f"alias/{name}"):
+        requested = KMS | {"SSEKMSKeyId": key_id, "SSEKMSEncryptionContext": context, "BucketKeyEnabled": True}
+        put = s3.put_object(Bucket=bucket, Key=key_id, Body=b"x", **requested)
+        assert (put["SSEKMSKeyId"], put["SSEKMSEncryptionContext"]) == (created["arn"], context)
+        head = s3.head_object(Bucket=bucket, Key=key_id)
+        assert (head["SSEKMSKeyId"], head["BucketKeyEnabled"]) == (created["arn"], True)
     assert home.ask("kms", "rotate", name)["version"] == 2
     s3.put_object(Bucket=bucket, Key="new", Body=b"x", SSEKMSKeyId=name, **KMS)
     for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]:
@@ -299,11 +309,11 @@ def test_kms_keys_are_created_and_rotated(home, s3, bucket):
     assert home.trousseau("kms", "rotate", "nobody").returncode != 0
 
 
-def test_default_of_a_bucket_can_be_a_kms_key(home, s3, bucket):
-    made = home.ask("kms", "create", f"default-{bucket}")
-    for key, arn in ((made["arn"], made["arn"]), (None, home.ask("kms", "list")[0]["arn"])):
-        how = {"SSEAlgorithm": "aws:kms"} | ({"KMSMasterKeyID": key} if key else {})
-        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": how, "BucketKeyEnabled": True}]}
+def test_bucket_default_can_be_a_kms_key(home, s3, bucket):
+    created = home.ask("kms", "create", f"default-{bucket}")
+    for key, arn in ((created["arn"], created["arn"]), (None, home.ask("kms", "list")[0]["arn"])):
+        settings = {"SSEAlgorithm": "aws:kms"} | ({"KMSMasterKeyID": key} if key else {})
+        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": settings, "BucketKeyEnabled": True}]}
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
         assert s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"] == rules
         s3.put_object(Bucket=bucket, Key="k", Body=b"x")
@@ -317,7 +327,7 @@ def test_default_of_a_bucket_can_be_a_kms_key(home, s3, bucket):
 
 def test_inconsistent_encryption_headers_are_refused(home, s3, bucket, key):
     prefix = "x-amz-server-side-encryption-customer"
-    right = {
+    valid = {
         f"{prefix}-algorithm": "AES256",
         f"{prefix}-key": base64.b64encode(KEY).decode(),
         f"{prefix}-key-MD5": KEY_MD5,
@@ -331,17 +341,17 @@ def test_inconsistent_encryption_headers_are_refused(home, s3, bucket, key):
             .bytes(),
         )
 
-    for name in right:
-        answer = put({other: value for other, value in right.items() if other != name})
-        assert answer.code == "InvalidArgument" and right[f"{prefix}-key"].encode() not in answer.body
+    for name in valid:
+        response = put({other: value for other, value in valid.items() if other != name})
+        assert response.code == "InvalidArgument" and valid[f"{prefix}-key"].encode() not in response.body
     wrong = base64.b64encode(hashlib.md5(OTHER).digest()).decode()
-    assert put(right | {f"{prefix}-key-MD5": wrong}).code == "InvalidArgument"
-    assert put(right | {f"{prefix}-key": base64.b64encode(b"short").decode()}).code == "InvalidArgument"
-    assert put(right | {f"{prefix}-algorithm": "AES128"}).code == "InvalidEncryptionAlgorithmError"
+    assert put(valid | {f"{prefix}-key-MD5": wrong}).code == "InvalidArgument"
+    assert put(valid | {f"{prefix}-key": base64.b64encode(b"short").decode()}).code == "InvalidArgument"
+    assert put(valid | {f"{prefix}-algorithm": "AES128"}).code == "InvalidEncryptionAlgorithmError"
     # A proxy reports that the key was sent without TLS.
-    assert put(right | {"X-Forwarded-Proto": "http"}).code == "InvalidRequest"
-    assert put(right | {"X-Forwarded-Proto": "https"}).status == 200
-    assert put(right, "DELETE").code == "InvalidRequest"
+    assert put(valid | {"X-Forwarded-Proto": "http"}).code == "InvalidRequest"
+    assert put(valid | {"X-Forwarded-Proto": "https"}).status == 200
+    assert put(valid, "DELETE").code == "InvalidRequest"
     assert put({"x-amz-server-side-encryption": "AES256"}, "GET").code == "InvalidArgument"
 
 
@@ -401,7 +411,7 @@ def test_no_plaintext_of_an_encrypted_object_is_on_disk():
         home.s3.create_bucket(Bucket="home")
         for size, body in bodies.items():
             home.s3.put_object(Bucket="home", Key=f"plain-{size}", Body=body)
-        assert found(home, needle), "the search finds what is not encrypted"
+        assert files_containing(home, needle), "the search finds what is not encrypted"
         for size in bodies:
             home.s3.delete_object(Bucket="home", Key=f"plain-{size}")
     with Home.start() as home:
@@ -416,10 +426,10 @@ def test_no_plaintext_of_an_encrypted_object_is_on_disk():
         for size, body in bodies.items():
             assert home.s3.get_object(Bucket="home", Key=f"managed-{size}")["Body"].read() == body
             assert home.s3.get_object(Bucket="home", Key=f"customer-{size}", **CUSTOMER)["Body"].read() == body
-        assert not found(home, needle) and not found(home, KEY) and not found(home, base64.b64encode(KEY))
+        assert not any(files_containing(home, secret) for secret in (needle, KEY, base64.b64encode(KEY)))
         keys = home.data / "metadata" / "encryption-keys"
         assert keys.stat().st_mode & 0o777 == 0o600 and re.fullmatch(r"\d+ [0-9a-f]{64}\n", keys.read_text())
 
 
-def found(home, needle):
+def files_containing(home, needle):
     return [path for path in home.data.rglob("*") if path.is_file() and needle in path.read_bytes()]

@@ -43,9 +43,9 @@ def home(hooks):
 @pytest.fixture
 def notify(s3):
     """Enables event notifications of a bucket."""
-    def notify(bucket, webhook, *events, **more):
+    def notify(bucket, webhook, *events, **kwargs):
         s3.put_bucket_notification_configuration(
-            Bucket=bucket, NotificationConfiguration=notification_to(webhook, *events, **more)
+            Bucket=bucket, NotificationConfiguration=notification_to(webhook, *events, **kwargs)
         )
 
     return notify
@@ -163,7 +163,7 @@ def test_request_follows_the_url_and_password_stays_secret(home, hooks, s3, buck
     assert event.headers["host"] == f"127.0.0.1:{hooks['two'].port}"
     assert event.headers["content-type"] == "application/json"
     assert event.headers["user-agent"].startswith("trousseau/")
-    shown = [json.dumps(home.ask(verb)) for verb in ("status", "caps", "services", "fds", "logs", "metrics")]
+    shown = [json.dumps(home.ask(command)) for command in ("status", "caps", "services", "fds", "logs", "metrics")]
     for text in (*shown, home.log()):
         assert not any(part in text for part in (secret, "aladdin", "same", "/x/y"))
 
@@ -210,14 +210,14 @@ def test_failing_webhook_blocks_neither_s3_nor_others(home, hooks, s3, bucket, n
     notify(bucket, "one", CREATED)
     notify(other, "two", CREATED)
     expected = []
-    for way in (500, HANG):
-        bad.answer_with = way
-        asked = bad.asked
+    for status in (500, HANG):
+        bad.response_status = status
+        request_count = bad.request_count
         for number in range(20):
-            expected.append(f"{way}/{number}")
+            expected.append(f"{status}/{number}")
             for name in (bucket, other):
                 s3.put_object(Bucket=name, Key=expected[-1], Body=b"")
-        wait_until(lambda: bad.asked > asked, DELIVERY_TIMEOUT, "it gets a request")
+        wait_until(lambda: bad.request_count > request_count, DELIVERY_TIMEOUT, "it gets a request")
         wait_until(
             lambda: len(good.events(other)) >= len(expected), DELIVERY_TIMEOUT, "the other webhook gets its events"
         )
@@ -248,18 +248,18 @@ def test_kills_lose_no_event():
         home.s3.put_bucket_notification_configuration(
             Bucket="events", NotificationConfiguration=notification_to("hook", CREATED)
         )
-        keys, ended = [], threading.Event()
+        keys, stopped = [], threading.Event()
 
         def write():
             number = 0
-            while not ended.is_set():
+            while not stopped.is_set():
                 key = f"{number:05}"
                 try:
                     home.put(key, bucket="events")
                     keys.append(key)
                     number += 1
                 except Exception:  # after any client error, the same key is written again
-                    ended.wait(0.05)
+                    stopped.wait(0.05)
 
         writer = threading.Thread(target=write)
         writer.start()
@@ -271,7 +271,7 @@ def test_kills_lose_no_event():
             seen = len(keys)
             wait_until(lambda: len(keys) > seen + 50, 120, "objects are put afterwards")
         finally:
-            ended.set()
+            stopped.set()
             writer.join()
 
         def delivered():
@@ -301,7 +301,7 @@ def test_notifier_does_not_run_without_webhooks(own_home):
 
 
 @pytest.mark.parametrize(
-    "wrong, message",
+    "webhook, message",
     [
         ("hook=ftp://127.0.0.1/", "no other scheme is supported"),
         ("mail=smtps://127.0.0.1/me@example.org", "receives only alerts"),
@@ -311,8 +311,8 @@ def test_notifier_does_not_run_without_webhooks(own_home):
         ("hook=http://user:sesame@127.0.0.1:0/", "from 1 to 65535"),
     ],
 )
-def test_invalid_webhook_url_is_refused_with_a_reason(wrong, message):
+def test_invalid_webhook_url_is_refused_with_a_reason(webhook, message):
     with Home() as home:
-        done = home.trousseau("up", "--webhook", wrong)
-        assert done.returncode == 2 and message in done.stderr.splitlines()[0], done.stderr
-        assert "sesame" not in done.stderr
+        result = home.trousseau("up", "--webhook", webhook)
+        assert result.returncode == 2 and message in result.stderr.splitlines()[0], result.stderr
+        assert "sesame" not in result.stderr

@@ -12,7 +12,7 @@ CONDITIONS = [
 ]
 
 
-def reads(client, key):
+def can_read(client, key):
     try:
         return client.get_object(Bucket="home", Key=key)["Body"].read() == b"x"
     except ClientError as error:
@@ -53,5 +53,5 @@ def test_explanation_agrees_with_requests_under_random_rules(home, s3, rng, tmp_
                 if row["can_read"] == "sometimes":
                     assert "depending on aws:sourceip" in row["because"]
                 else:
-                    assert reads(client, key) == (row["can_read"] == "yes"), (name, key, row, rules, block)
+                    assert can_read(client, key) == (row["can_read"] == "yes"), (name, key, row, rules, block)
     assert seen == {"yes", "no", "sometimes"}

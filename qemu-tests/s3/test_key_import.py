@@ -25,40 +25,40 @@ def garage():
         yield store.api
 
 
-def import_secret(home, secret, *words):
-    command = [home.program, "--data", home.data, "key", "import", *words]
+def import_secret(home, secret, *args):
+    command = [home.program, "--data", home.data, "key", "import", *args]
     return subprocess.run(command, input=secret, capture_output=True, text=True, timeout=60)
 
 
 def test_one_key_keeps_its_secret(home):
     key = {"access_key": "ann@example.org", "secret_key": "with spaces+and/ü"}
-    words = [key["access_key"], "--name", "ann", "--create-buckets"]
-    assert "Would import" in import_secret(home, key["secret_key"], *words, "--dry-run").stdout
-    assert "Imported" in import_secret(home, f"\ufeff{key['secret_key']}\r\n", *words).stdout
-    assert "already exists" in import_secret(home, key["secret_key"], *words).stdout
-    for secret, other_words, why in (
-        ("another secret", words, "another secret"),
+    args = [key["access_key"], "--name", "ann", "--create-buckets"]
+    assert "Would import" in import_secret(home, key["secret_key"], *args, "--dry-run").stdout
+    assert "Imported" in import_secret(home, f"\ufeff{key['secret_key']}\r\n", *args).stdout
+    assert "already exists" in import_secret(home, key["secret_key"], *args).stdout
+    for secret, other_args, message in (
+        ("another secret", args, "another secret"),
         ("12345678", ["other", "--name", "ann"], "another key has this name"),
         ("", ["other", "--name", "other"], "8 to 255 bytes"),
         ("12345678", ["a,b", "--name", "other"], "no spaces or commas"),
     ):
-        done = import_secret(home, secret, *other_words)
-        assert done.returncode == 1 and why in done.stderr, done
+        result = import_secret(home, secret, *other_args)
+        assert result.returncode == 1 and message in result.stderr, result
     home.client(key).create_bucket(Bucket="anns")
     assert key["secret_key"] not in home.trousseau("logs", "--audit").stdout + home.log()
 
 
-def test_garage_moves_in_with_buckets_and_rights(home, garage, tmp_path):
+def test_garage_keys_are_imported_with_buckets_and_rights(home, garage, tmp_path):
     def new_key(name, **fields):
-        made = garage("CreateKey", name=name, **fields)
-        return {"access_key": made["accessKeyId"], "secret_key": made["secretAccessKey"]}
+        created = garage("CreateKey", name=name, **fields)
+        return {"access_key": created["accessKeyId"], "secret_key": created["secretAccessKey"]}
 
-    def rights(call, bucket, key, *names):
+    def set_rights(call, bucket, key, *names):
         garage(call, bucketId=bucket, accessKeyId=key["access_key"], permissions=dict.fromkeys(names, True))
 
     def export():
-        keys = [garage("GetKeyInfo", id=one["id"], showSecretKey=True) for one in garage("ListKeys")]
-        buckets = [garage("GetBucketInfo", id=one["id"]) for one in garage("ListBuckets")]
+        keys = [garage("GetKeyInfo", id=item["id"], showSecretKey=True) for item in garage("ListKeys")]
+        buckets = [garage("GetBucketInfo", id=item["id"]) for item in garage("ListBuckets")]
         (tmp_path / "garage.json").write_text("".join(map(json.dumps, keys + buckets)))
         return ["key", "import", "--from", tmp_path / "garage.json"]
 
@@ -70,9 +70,9 @@ def test_garage_moves_in_with_buckets_and_rights(home, garage, tmp_path):
     site = {"enabled": True, "indexDocument": "start.html", "errorDocument": "404.html"}
     for bucket in (blog, taken):
         garage("UpdateBucket", id=bucket, body={"websiteAccess": site, "quotas": {"maxObjects": 1}})
-        rights("AllowBucketKey", bucket, writer, "read", "write")
+        set_rights("AllowBucketKey", bucket, writer, "read", "write")
     for key in (reader, expired):
-        rights("AllowBucketKey", blog, key, "read")
+        set_rights("AllowBucketKey", blog, key, "read")
     home.s3.create_bucket(Bucket="taken")
     home.s3.put_object(Bucket="taken", Key="start.html", Body=b"private")
 
@@ -88,30 +88,32 @@ def test_garage_moves_in_with_buckets_and_rights(home, garage, tmp_path):
     assert any(expired["access_key"] in note and "expired" in note for note in result["notes"])
     assert json.loads(home.trousseau(*command, "--json").stdout)["changes"] == []
 
-    writes, reads, has_expired = (s3_client(home.url, *key.values(), "garage") for key in (writer, reader, expired))
-    writes.put_object(Bucket="mine", Key="start.html", Body=b"hello")
+    writer_client, reader_client, expired_client = (
+        s3_client(home.url, *key.values(), "garage") for key in (writer, reader, expired)
+    )
+    writer_client.put_object(Bucket="mine", Key="start.html", Body=b"hello")
     assert home.visit("www.example.org")[::2] == (200, b"hello") and home.visit("taken.localhost")[0] == 404
-    assert reads.get_object(Bucket="www.example.org", Key="start.html")["Body"].read() == b"hello"
+    assert reader_client.get_object(Bucket="www.example.org", Key="start.html")["Body"].read() == b"hello"
     for code, call in (
-        ("QuotaExceeded", lambda: writes.put_object(Bucket="blog", Key="second")),
-        ("AccessDenied", lambda: writes.get_object(Bucket="taken", Key="start.html")),
-        ("AccessDenied", lambda: writes.delete_bucket_website(Bucket="blog")),
-        ("AccessDenied", lambda: reads.delete_object(Bucket="blog", Key="start.html")),
-        ("InvalidAccessKeyId", lambda: has_expired.list_objects_v2(Bucket="blog")),
+        ("QuotaExceeded", lambda: writer_client.put_object(Bucket="blog", Key="second")),
+        ("AccessDenied", lambda: writer_client.get_object(Bucket="taken", Key="start.html")),
+        ("AccessDenied", lambda: writer_client.delete_bucket_website(Bucket="blog")),
+        ("AccessDenied", lambda: reader_client.delete_object(Bucket="blog", Key="start.html")),
+        ("InvalidAccessKeyId", lambda: expired_client.list_objects_v2(Bucket="blog")),
     ):
         with refused(code):
             call()
 
     # A later export also revokes rights.
-    rights("DenyBucketKey", blog, writer, "write")
+    set_rights("DenyBucketKey", blog, writer, "write")
     assert len(home.ask(*export(), "--merge")["changes"]) == 2
-    assert writes.get_object(Bucket="taken", Key="start.html")["Body"].read() == b"private"
+    assert writer_client.get_object(Bucket="taken", Key="start.html")["Body"].read() == b"private"
     with refused("AccessDenied"):
-        writes.delete_object(Bucket="blog", Key="start.html")
+        writer_client.delete_object(Bucket="blog", Key="start.html")
 
 
-def statement(effect, actions, resource, **more):
-    return {"Effect": effect, "Action": actions.split(), "Resource": [f"arn:aws:s3:::{resource}"], **more}
+def statement(effect, actions, resource, **kwargs):
+    return {"Effect": effect, "Action": actions.split(), "Resource": [f"arn:aws:s3:::{resource}"], **kwargs}
 
 
 EVERYTHING = statement("Allow", "s3:*", "*")
@@ -151,7 +153,7 @@ def allowed_requests(client, admin):
     return allowed
 
 
-def test_keys_of_minio_may_do_the_same_here(home, tmp_path):
+def test_imported_minio_keys_have_the_same_permissions(home, tmp_path):
     secret, archive = "a+secret/key", tmp_path / "iam.zip"
     with Minio() as minio:
         def admin(line, *more):
@@ -176,8 +178,8 @@ def test_keys_of_minio_may_do_the_same_here(home, tmp_path):
             "of-root": ["admin"],
             "disabled": ["objects"],
         }
-        for name, words in accounts.items():
-            admin("user svcacct add old", *words, "--access-key", name, "--secret-key", secret)
+        for name, args in accounts.items():
+            admin("user svcacct add old", *args, "--access-key", name, "--secret-key", secret)
         admin("user svcacct disable old disabled")
         admin("cluster iam export old --output", archive)
 
@@ -193,8 +195,10 @@ def test_keys_of_minio_may_do_the_same_here(home, tmp_path):
                 client.create_bucket(Bucket=bucket)
             client.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
         for name in (*POLICIES, "member", "banned", *accounts):
-            there, here = (allowed_requests(s3_client(url, name, secret, "us-east-1"), admins[url]) for url in admins)
-            assert here == there and bool(here) == (name not in ("network", "banned", "disabled")), name
+            on_minio, on_node = (
+                allowed_requests(s3_client(url, name, secret, "us-east-1"), admins[url]) for url in admins
+            )
+            assert on_node == on_minio and bool(on_node) == (name not in ("network", "banned", "disabled")), name
     assert home.ask(*command)["changes"] == []
 
     # A policy for all buckets would now open buckets that are in use.

@@ -124,8 +124,8 @@ def test_tags_have_documented_numbers_and_lengths(s3, bucket):
 def test_1000_longest_keys_are_deleted_in_one_request(s3, bucket):
     keys = [{"Key": f"{number:04}" + "&" * 1_020} for number in range(1_001)]
     s3.put_object(Bucket=bucket, Key=keys[999]["Key"], Body=b"")
-    answer = s3.delete_objects(Bucket=bucket, Delete={"Objects": keys[:1_000]})
-    assert len(answer["Deleted"]) == 1_000 and "Errors" not in answer
+    response = s3.delete_objects(Bucket=bucket, Delete={"Objects": keys[:1_000]})
+    assert len(response["Deleted"]) == 1_000 and "Errors" not in response
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == []
     with refused("MalformedXML") as error:
         s3.delete_objects(Bucket=bucket, Delete={"Objects": keys})

@@ -24,20 +24,20 @@ def model(keys, prefix="", delimiter="", after=""):
     for key in sorted(keys, key=lambda key: key.encode()):
         cut = key.find(delimiter, len(prefix)) if delimiter else -1
         line = key if cut < 0 else key[:cut + len(delimiter)]
-        behind = line if delimiter and after.endswith(delimiter) else key
-        if key.startswith(prefix) and behind.encode() > after.encode() and line not in lines[-1:]:
+        sort_key = line if delimiter and after.endswith(delimiter) else key
+        if key.startswith(prefix) and sort_key.encode() > after.encode() and line not in lines[-1:]:
             lines.append(line)
     return lines
 
 
-def lines_of(answer):
+def lines_of(response):
     """The keys and common prefixes of one page, in order."""
-    prefixes = [entry["Prefix"] for entry in answer.get("CommonPrefixes", [])]
-    return sorted(keys_of(answer) + prefixes, key=lambda line: line.encode())
+    prefixes = [entry["Prefix"] for entry in response.get("CommonPrefixes", [])]
+    return sorted(keys_of(response) + prefixes, key=lambda line: line.encode())
 
 
 @pytest.fixture(scope="module")
-def odd(s3):
+def odd_bucket(s3):
     s3.create_bucket(Bucket="odd-keys")
     for key in KEYS:
         s3.put_object(Bucket="odd-keys", Key=key, Body=key.encode())
@@ -56,43 +56,43 @@ PAGINGS = [
 
 @pytest.mark.parametrize("delimiter, page", PAGINGS, ids=ascii)
 @pytest.mark.parametrize("call", ["list_objects", "list_objects_v2"])
-def test_every_page_size_lists_everything_once(s3, odd, call, delimiter, page):
+def test_every_page_size_lists_everything_once(s3, odd_bucket, call, delimiter, page):
     for prefix in ["", "dir/"] if page == 1 else PREFIXES:
         pages = s3.get_paginator(call).paginate(
-            Bucket=odd, Prefix=prefix, Delimiter=delimiter, PaginationConfig={"PageSize": page},
+            Bucket=odd_bucket, Prefix=prefix, Delimiter=delimiter, PaginationConfig={"PageSize": page},
         )
         lines = []
-        for answer in pages:
-            found = lines_of(answer)
+        for response in pages:
+            found = lines_of(response)
             assert len(found) <= page
-            assert answer["MaxKeys"] == page
+            assert response["MaxKeys"] == page
             if call == "list_objects_v2":
-                assert answer["KeyCount"] == len(found)
+                assert response["KeyCount"] == len(found)
             lines += found
         assert lines == model(KEYS, prefix, delimiter), (prefix, page)
 
 
-def test_entries_have_size_class_and_owner(s3, odd):
-    for answer in s3.get_paginator("list_objects_v2").paginate(Bucket=odd, FetchOwner=True):
-        for entry in answer["Contents"]:
+def test_entries_have_size_class_and_owner(s3, odd_bucket):
+    for response in s3.get_paginator("list_objects_v2").paginate(Bucket=odd_bucket, FetchOwner=True):
+        for entry in response["Contents"]:
             assert entry["Size"] == len(entry["Key"].encode())
             assert entry["StorageClass"] == "STANDARD"
             assert entry["Owner"]["ID"]
 
 
 @pytest.mark.parametrize("delimiter", ["", "/"])
-def test_listing_begins_after_any_text(s3, odd, delimiter):
+def test_listing_starts_after_any_marker(s3, odd_bucket, delimiter):
     for after in ["", " ", "a", "a/", "a/b", "dir", "dir/", "dir/a", "dir0", "zzz", "\U0010ffff"]:
         expected = model(KEYS, delimiter=delimiter, after=after)
-        answer = s3.list_objects_v2(Bucket=odd, Delimiter=delimiter, StartAfter=after)
-        assert lines_of(answer) == expected, after
-        answer = s3.list_objects(Bucket=odd, Delimiter=delimiter, Marker=after)
-        assert lines_of(answer) == expected, after
+        response = s3.list_objects_v2(Bucket=odd_bucket, Delimiter=delimiter, StartAfter=after)
+        assert lines_of(response) == expected, after
+        response = s3.list_objects(Bucket=odd_bucket, Delimiter=delimiter, Marker=after)
+        assert lines_of(response) == expected, after
 
 
-def test_page_size_of_0_lists_nothing(s3, odd):
-    answer = s3.list_objects_v2(Bucket=odd, MaxKeys=0)
-    assert (answer["KeyCount"], answer["IsTruncated"], lines_of(answer)) == (0, False, [])
+def test_page_size_of_0_lists_nothing(s3, odd_bucket):
+    response = s3.list_objects_v2(Bucket=odd_bucket, MaxKeys=0)
+    assert (response["KeyCount"], response["IsTruncated"], lines_of(response)) == (0, False, [])
 
 
 def test_pages_have_at_most_1000_entries(s3, bucket):
@@ -100,38 +100,39 @@ def test_pages_have_at_most_1000_entries(s3, bucket):
     for key in keys:
         s3.put_object(Bucket=bucket, Key=key, Body=b"")
     for call in (s3.list_objects, s3.list_objects_v2):
-        for asked in ({}, {"MaxKeys": 1000}, {"MaxKeys": 5000}):
-            answer = call(Bucket=bucket, **asked)
-            assert (answer["MaxKeys"], answer["IsTruncated"], len(keys_of(answer))) == (1000, True, 1000)
+        for parameters in ({}, {"MaxKeys": 1000}, {"MaxKeys": 5000}):
+            response = call(Bucket=bucket, **parameters)
+            assert (response["MaxKeys"], response["IsTruncated"], len(keys_of(response))) == (1000, True, 1000)
     pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
-    assert [key for answer in pages for key in keys_of(answer)] == keys
+    assert [key for response in pages for key in keys_of(response)] == keys
 
 
-def test_next_marker_comes_only_with_a_delimiter(s3, odd):
-    assert "NextMarker" not in s3.list_objects(Bucket=odd, MaxKeys=1)
-    assert s3.list_objects(Bucket=odd, MaxKeys=1, Delimiter="/")["NextMarker"]
+def test_next_marker_comes_only_with_a_delimiter(s3, odd_bucket):
+    assert "NextMarker" not in s3.list_objects(Bucket=odd_bucket, MaxKeys=1)
+    assert s3.list_objects(Bucket=odd_bucket, MaxKeys=1, Delimiter="/")["NextMarker"]
 
 
-def test_wrong_parameters_are_refused(home, s3, odd, key):
+def test_wrong_parameters_are_refused(home, s3, odd_bucket, key):
 
-    def ask(*query):
-        return send(home.address, Request("GET", f"/{odd}", list(query), {"Host": "h"}).sign(key).bytes())
+    def list_with(*query):
+        return send(home.address, Request("GET", f"/{odd_bucket}", list(query), {"Host": "h"}).sign(key).bytes())
 
     for wrong in ("-1", "x", "2147483648", "1.5"):
         for version in ([], [("list-type", "2")]):
-            assert ask(*version, ("max-keys", wrong)).code == "InvalidArgument", wrong
-    assert ask(("encoding-type", "base64")).code == "InvalidArgument"
-    assert ask(("list-type", "3")).code == "InvalidArgument"
+            assert list_with(*version, ("max-keys", wrong)).code == "InvalidArgument", wrong
+    assert list_with(("encoding-type", "base64")).code == "InvalidArgument"
+    assert list_with(("list-type", "3")).code == "InvalidArgument"
     with refused("InvalidArgument", 400):
-        s3.list_objects_v2(Bucket=odd, ContinuationToken="nonsense")
+        s3.list_objects_v2(Bucket=odd_bucket, ContinuationToken="nonsense")
 
 
-def test_names_are_url_encoded_on_request_only(home, s3, odd, key):
+def test_names_are_url_encoded_on_request_only(home, s3, odd_bucket, key):
     query = [("list-type", "2"), ("prefix", "a+"), ("delimiter", "+"), ("start-after", "a b")]
-    plain = send(home.address, Request("GET", f"/{odd}", query, {"Host": "h"}).sign(key).bytes()).xml()
+    plain = send(home.address, Request("GET", f"/{odd_bucket}", query, {"Host": "h"}).sign(key).bytes()).xml()
     assert plain.findtext("Prefix") == "a+"
     encoded = send(
-        home.address, Request("GET", f"/{odd}", [*query, ("encoding-type", "url")], {"Host": "h"}).sign(key).bytes(),
+        home.address,
+        Request("GET", f"/{odd_bucket}", [*query, ("encoding-type", "url")], {"Host": "h"}).sign(key).bytes(),
     ).xml()
     assert encoded.findtext("EncodingType") == "url"
     assert (encoded.findtext("Prefix"), encoded.findtext("Delimiter")) == ("a%2B", "%2B")
@@ -141,8 +142,8 @@ def test_names_are_url_encoded_on_request_only(home, s3, odd, key):
 def test_listing_is_exact_during_writes(s3, bucket):
     """Keys that remain are in each listing, while many others are created and deleted between the
     pages."""
-    stay = [f"stay/{number:03}" for number in range(100)]
-    for key in stay:
+    permanent = [f"stay/{number:03}" for number in range(100)]
+    for key in permanent:
         s3.put_object(Bucket=bucket, Key=key, Body=b"")
     done = threading.Event()
 
@@ -160,9 +161,9 @@ def test_listing_is_exact_during_writes(s3, bucket):
     try:
         for _ in range(20):
             pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket, PaginationConfig={"PageSize": 9})
-            keys = [key for answer in pages for key in keys_of(answer)]
+            keys = [key for response in pages for key in keys_of(response)]
             assert keys == sorted(set(keys))
-            assert [key for key in keys if "+" not in key] == stay
+            assert [key for key in keys if "+" not in key] == permanent
     finally:
         done.set()
         for worker in workers:

@@ -9,20 +9,20 @@ import pytest
 from samples import MIB, PART_MIN, bytes_of, refused
 
 
-def begin(s3, bucket, key="k", **more):
-    return s3.create_multipart_upload(Bucket=bucket, Key=key, **more)["UploadId"]
+def create_upload(s3, bucket, key="k", **kwargs):
+    return s3.create_multipart_upload(Bucket=bucket, Key=key, **kwargs)["UploadId"]
 
 
-def add(s3, bucket, upload, number, body, key="k"):
+def upload_part(s3, bucket, upload, number, body, key="k"):
     """Uploads a part and returns its entry in the list for the completion."""
     part = s3.upload_part(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, Body=body)
     assert part["ETag"] == f'"{hashlib.md5(body).hexdigest()}"'
     return {"PartNumber": number, "ETag": part["ETag"]}
 
 
-def finish(s3, bucket, upload, parts, key="k", **more):
+def complete(s3, bucket, upload, parts, key="k", **kwargs):
     return s3.complete_multipart_upload(
-        Bucket=bucket, Key=key, UploadId=upload, MultipartUpload={"Parts": parts}, **more,
+        Bucket=bucket, Key=key, UploadId=upload, MultipartUpload={"Parts": parts}, **kwargs,
     )
 
 
@@ -33,24 +33,24 @@ def etag_of_parts(bodies):
 
 def test_parts_become_one_object(s3, bucket):
     bodies = [bytes_of(PART_MIN), bytes_of(9 * MIB + 1, 1), bytes_of(100, 2)]
-    upload = begin(s3, bucket, ContentType="text/x", Metadata={"a": "b"})
+    upload = create_upload(s3, bucket, ContentType="text/x", Metadata={"a": "b"})
     # In any order, with gaps between the numbers, and one of them twice.
-    add(s3, bucket, upload, 7, b"to be replaced")
+    upload_part(s3, bucket, upload, 7, b"to be replaced")
     parts = {
-        number: add(s3, bucket, upload, number, body)
+        number: upload_part(s3, bucket, upload, number, body)
         for number, body in [(900, bodies[2]), (2, bodies[0]), (7, bodies[1])]
     }
     with refused("NoSuchKey", 404):
         s3.get_object(Bucket=bucket, Key="k")
 
-    done = finish(s3, bucket, upload, [parts[2], parts[7], parts[900]])
+    result = complete(s3, bucket, upload, [parts[2], parts[7], parts[900]])
     whole = b"".join(bodies)
-    assert (done["ETag"], done["Bucket"], done["Key"]) == (etag_of_parts(bodies), bucket, "k")
-    got = s3.get_object(Bucket=bucket, Key="k")
-    assert got["Body"].read() == whole
-    assert (got["ETag"], got["ContentType"], got["Metadata"]) == (done["ETag"], "text/x", {"a": "b"})
+    assert (result["ETag"], result["Bucket"], result["Key"]) == (etag_of_parts(bodies), bucket, "k")
+    response = s3.get_object(Bucket=bucket, Key="k")
+    assert response["Body"].read() == whole
+    assert (response["ETag"], response["ContentType"], response["Metadata"]) == (result["ETag"], "text/x", {"a": "b"})
     (entry,) = s3.list_objects_v2(Bucket=bucket)["Contents"]
-    assert (entry["Size"], entry["ETag"]) == (len(whole), done["ETag"])
+    assert (entry["Size"], entry["ETag"]) == (len(whole), result["ETag"])
 
     for first, last in [(0, 0), (PART_MIN - 1, PART_MIN), (len(whole) - 1, len(whole) - 1), (4 * MIB - 1, 12 * MIB)]:
         part = s3.get_object(Bucket=bucket, Key="k", Range=f"bytes={first}-{last}")
@@ -62,66 +62,68 @@ def test_parts_become_one_object(s3, bucket):
 
 def test_one_part_of_an_object_can_be_read(s3, bucket):
     bodies = [bytes_of(PART_MIN), bytes_of(PART_MIN + 3, 1), bytes_of(17, 2)]
-    upload = begin(s3, bucket)
-    finish(s3, bucket, upload, [add(s3, bucket, upload, number, body) for number, body in enumerate(bodies, 1)])
+    upload = create_upload(s3, bucket)
+    complete(
+        s3, bucket, upload, [upload_part(s3, bucket, upload, number, body) for number, body in enumerate(bodies, 1)]
+    )
     for number, body in enumerate(bodies, 1):
-        got = s3.get_object(Bucket=bucket, Key="k", PartNumber=number)
-        assert (got["Body"].read(), got["PartsCount"]) == (body, 3)
+        response = s3.get_object(Bucket=bucket, Key="k", PartNumber=number)
+        assert (response["Body"].read(), response["PartsCount"]) == (body, 3)
         assert s3.head_object(Bucket=bucket, Key="k", PartNumber=number)["ContentLength"] == len(body)
     with refused("InvalidPartNumber", 416):
         s3.get_object(Bucket=bucket, Key="k", PartNumber=4)
 
 
 def test_object_has_only_the_listed_parts(s3, bucket):
-    upload = begin(s3, bucket)
-    add(s3, bucket, upload, 1, bytes_of(PART_MIN))
-    second = add(s3, bucket, upload, 2, b"only this")
-    finish(s3, bucket, upload, [second])
+    upload = create_upload(s3, bucket)
+    upload_part(s3, bucket, upload, 1, bytes_of(PART_MIN))
+    second = upload_part(s3, bucket, upload, 2, b"only this")
+    complete(s3, bucket, upload, [second])
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"only this"
 
 
 def test_wrong_completions_are_refused_and_change_nothing(s3, bucket):
-    upload = begin(s3, bucket)
-    one = add(s3, bucket, upload, 1, bytes_of(PART_MIN))
-    two = add(s3, bucket, upload, 2, bytes_of(PART_MIN, 1))
-    three = add(s3, bucket, upload, 3, b"small")
-    four = add(s3, bucket, upload, 4, b"end")
+    upload = create_upload(s3, bucket)
+    one = upload_part(s3, bucket, upload, 1, bytes_of(PART_MIN))
+    two = upload_part(s3, bucket, upload, 2, bytes_of(PART_MIN, 1))
+    three = upload_part(s3, bucket, upload, 3, b"small")
+    four = upload_part(s3, bucket, upload, 4, b"end")
     with refused("InvalidPartOrder", 400):
-        finish(s3, bucket, upload, [two, one])
+        complete(s3, bucket, upload, [two, one])
     with refused("InvalidPartOrder", 400):
-        finish(s3, bucket, upload, [one, one])
+        complete(s3, bucket, upload, [one, one])
     with refused("InvalidPart", 400):
-        finish(s3, bucket, upload, [one, two | {"ETag": one["ETag"]}])
+        complete(s3, bucket, upload, [one, two | {"ETag": one["ETag"]}])
     with refused("InvalidPart", 400):
-        finish(s3, bucket, upload, [one, {"PartNumber": 5, "ETag": two["ETag"]}])
+        complete(s3, bucket, upload, [one, {"PartNumber": 5, "ETag": two["ETag"]}])
     with refused("EntityTooSmall", 400):
-        finish(s3, bucket, upload, [one, three, four])
+        complete(s3, bucket, upload, [one, three, four])
     with refused("MalformedXML", 400):
-        finish(s3, bucket, upload, [])
+        complete(s3, bucket, upload, [])
     with refused("NoSuchKey"):
         s3.get_object(Bucket=bucket, Key="k")
-    finish(s3, bucket, upload, [one, two, four])
+    complete(s3, bucket, upload, [one, two, four])
     assert s3.head_object(Bucket=bucket, Key="k")["ContentLength"] == 2 * PART_MIN + 3
 
 
 def test_part_numbers_are_1_to_10000(s3, bucket):
-    upload = begin(s3, bucket)
+    upload = create_upload(s3, bucket)
     for number in (0, 10_001, -1, 2**31):
         with refused("InvalidArgument", 400):
             s3.upload_part(Bucket=bucket, Key="k", UploadId=upload, PartNumber=number, Body=b"x")
-    last = add(s3, bucket, upload, 10_000, b"the last possible part")
-    finish(s3, bucket, upload, [last])
+    last = upload_part(s3, bucket, upload, 10_000, b"the last possible part")
+    complete(s3, bucket, upload, [last])
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"the last possible part"
 
 
 def test_list_of_10001_parts_is_refused(s3, bucket):
-    upload = begin(s3, bucket)
-    etag = add(s3, bucket, upload, 1, b"x")["ETag"]
+    upload = create_upload(s3, bucket)
+    etag = upload_part(s3, bucket, upload, 1, b"x")["ETag"]
     with pytest.raises(s3.exceptions.ClientError) as caught:
-        finish(s3, bucket, upload, [{"PartNumber": number, "ETag": etag} for number in range(1, 10_001)])
+        complete(s3, bucket, upload, [{"PartNumber": number, "ETag": etag} for number in range(1, 10_001)])
     assert caught.value.response["Error"]["Code"] in {"InvalidPart", "EntityTooSmall"}, "both errors apply"
     with pytest.raises(s3.exceptions.ClientError) as caught:
-        finish(s3, bucket, upload, [{"PartNumber": number, "ETag": etag} for number in range(1, 10_002)])
+        complete(s3, bucket, upload, [{"PartNumber": number, "ETag": etag} for number in range(1, 10_002)])
     assert caught.value.response["Error"]["Code"] in {"MalformedXML", "InvalidArgument", "TooManyParts"}
 
 
@@ -136,19 +138,19 @@ def test_unknown_uploads_are_refused(s3, bucket):
     with refused("NoSuchUpload", 404):
         s3.list_parts(**wrong)
     # An upload belongs to its key.
-    upload = begin(s3, bucket, "one-key")
+    upload = create_upload(s3, bucket, "one-key")
     with refused("NoSuchUpload", 404):
         s3.upload_part(Bucket=bucket, Key="other-key", UploadId=upload, PartNumber=1, Body=b"x")
 
 
 def test_aborted_upload_is_gone(s3, bucket):
-    upload = begin(s3, bucket)
-    part = add(s3, bucket, upload, 1, bytes_of(PART_MIN))
+    upload = create_upload(s3, bucket)
+    part = upload_part(s3, bucket, upload, 1, bytes_of(PART_MIN))
     s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
     with refused("NoSuchUpload", 404):
-        add(s3, bucket, upload, 2, b"x")
+        upload_part(s3, bucket, upload, 2, b"x")
     with refused("NoSuchUpload", 404):
-        finish(s3, bucket, upload, [part])
+        complete(s3, bucket, upload, [part])
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
     with refused("NoSuchKey"):
         s3.get_object(Bucket=bucket, Key="k")
@@ -156,22 +158,22 @@ def test_aborted_upload_is_gone(s3, bucket):
 
 def test_completion_can_be_repeated(s3, bucket):
     """A client whose connection failed cannot know whether the first request arrived."""
-    upload = begin(s3, bucket)
-    part = add(s3, bucket, upload, 1, b"x")
-    first = finish(s3, bucket, upload, [part])
-    assert finish(s3, bucket, upload, [part])["ETag"] == first["ETag"]
+    upload = create_upload(s3, bucket)
+    part = upload_part(s3, bucket, upload, 1, b"x")
+    first = complete(s3, bucket, upload, [part])
+    assert complete(s3, bucket, upload, [part])["ETag"] == first["ETag"]
 
 
 def test_parts_are_listed_in_pages(s3, bucket):
-    upload = begin(s3, bucket)
+    upload = create_upload(s3, bucket)
     numbers = [1, 2, 3, 10, 100, 1000, 10_000]
     for number in reversed(numbers):
-        add(s3, bucket, upload, number, b"x" * number)
+        upload_part(s3, bucket, upload, number, b"x" * number)
     for page in (1, 2, 3, 1000):
         pages = s3.get_paginator("list_parts").paginate(
             Bucket=bucket, Key="k", UploadId=upload, PaginationConfig={"PageSize": page},
         )
-        listed = [part for answer in pages for part in answer["Parts"]]
+        listed = [part for response in pages for part in response["Parts"]]
         assert [part["PartNumber"] for part in listed] == numbers
         assert [part["Size"] for part in listed] == numbers
         assert {part["ETag"] for part in listed} == {
@@ -181,50 +183,52 @@ def test_parts_are_listed_in_pages(s3, bucket):
 
 def test_uploads_are_listed_in_pages(s3, bucket):
     keys = ["a", "a", "a", "b/1", "b/2", "c d", "ü"]
-    uploads = sorted((key, begin(s3, bucket, key)) for key in keys)
+    uploads = sorted((key, create_upload(s3, bucket, key)) for key in keys)
     for page in (1, 2, 1000):
         pages = s3.get_paginator("list_multipart_uploads").paginate(Bucket=bucket, PaginationConfig={"PageSize": page})
-        listed = [(entry["Key"], entry["UploadId"]) for answer in pages for entry in answer.get("Uploads", [])]
+        listed = [(entry["Key"], entry["UploadId"]) for response in pages for entry in response.get("Uploads", [])]
         assert [key for key, _ in listed] == sorted(keys)
         assert sorted(listed) == uploads
-    answer = s3.list_multipart_uploads(Bucket=bucket, Prefix="b/")
-    assert [entry["Key"] for entry in answer["Uploads"]] == ["b/1", "b/2"]
-    answer = s3.list_multipart_uploads(Bucket=bucket, Delimiter="/")
-    assert [entry["Prefix"] for entry in answer["CommonPrefixes"]] == ["b/"]
-    assert [entry["Key"] for entry in answer["Uploads"]] == ["a", "a", "a", "c d", "ü"]
+    response = s3.list_multipart_uploads(Bucket=bucket, Prefix="b/")
+    assert [entry["Key"] for entry in response["Uploads"]] == ["b/1", "b/2"]
+    response = s3.list_multipart_uploads(Bucket=bucket, Delimiter="/")
+    assert [entry["Prefix"] for entry in response["CommonPrefixes"]] == ["b/"]
+    assert [entry["Key"] for entry in response["Uploads"]] == ["a", "a", "a", "c d", "ü"]
 
 
 def test_parts_can_be_copied_from_objects(s3, bucket):
     source = bytes_of(11 * MIB)
     s3.put_object(Bucket=bucket, Key="source / ü", Body=source)
     s3.put_object(Bucket=bucket, Key="small", Body=b"small source")
-    upload = begin(s3, bucket)
+    upload = create_upload(s3, bucket)
     copy = {"Bucket": bucket, "Key": "k", "UploadId": upload}
-    pieces = [
+    sources = [
         ({"Bucket": bucket, "Key": "source / ü"}, f"bytes=0-{PART_MIN - 1}", source[:PART_MIN]),
         ({"Bucket": bucket, "Key": "source / ü"}, f"bytes=3-{6 * MIB}", source[3:6 * MIB + 1]),
         ({"Bucket": bucket, "Key": "source / ü"}, None, source),
         ({"Bucket": bucket, "Key": "small"}, "bytes=6-11", b"source"),
     ]
     parts = []
-    for number, (where, piece, expected) in enumerate(pieces, 1):
-        bounds = {"CopySourceRange": piece} if piece else {}
-        done = s3.upload_part_copy(**copy, PartNumber=number, CopySource=where, **bounds)["CopyPartResult"]
-        assert done["ETag"] == f'"{hashlib.md5(expected).hexdigest()}"'
-        parts.append({"PartNumber": number, "ETag": done["ETag"]})
-    finish(s3, bucket, upload, parts)
+    for number, (target, byte_range, expected) in enumerate(sources, 1):
+        bounds = {"CopySourceRange": byte_range} if byte_range else {}
+        result = s3.upload_part_copy(**copy, PartNumber=number, CopySource=target, **bounds)["CopyPartResult"]
+        assert result["ETag"] == f'"{hashlib.md5(expected).hexdigest()}"'
+        parts.append({"PartNumber": number, "ETag": result["ETag"]})
+    complete(s3, bucket, upload, parts)
     s3.delete_object(Bucket=bucket, Key="source / ü")
-    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"".join(expected for _, _, expected in pieces)
+    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"".join(expected for _, _, expected in sources)
 
 
 def test_wrong_part_copies_are_refused(s3, bucket):
     s3.put_object(Bucket=bucket, Key="source", Body=b"12345")
-    upload = begin(s3, bucket)
+    upload = create_upload(s3, bucket)
     copy = {"Bucket": bucket, "Key": "k", "UploadId": upload, "PartNumber": 1}
-    for piece in ("bytes=0-5", "bytes=5-9", "bytes=3-1", "bytes=-2", "bytes=0-", "0-1", "nonsense"):
+    for byte_range in ("bytes=0-5", "bytes=5-9", "bytes=3-1", "bytes=-2", "bytes=0-", "0-1", "nonsense"):
         with pytest.raises(s3.exceptions.ClientError) as caught:
-            s3.upload_part_copy(**copy, CopySource={"Bucket": bucket, "Key": "source"}, CopySourceRange=piece)
-        assert caught.value.response["Error"]["Code"] in {"InvalidArgument", "InvalidRange", "InvalidRequest"}, piece
+            s3.upload_part_copy(**copy, CopySource={"Bucket": bucket, "Key": "source"}, CopySourceRange=byte_range)
+        assert caught.value.response["Error"]["Code"] in {"InvalidArgument", "InvalidRange", "InvalidRequest"}, (
+            byte_range
+        )
     with refused("NoSuchKey", 404):
         s3.upload_part_copy(**copy, CopySource={"Bucket": bucket, "Key": "missing"})
     with refused("PreconditionFailed", 412):
@@ -235,9 +239,11 @@ def test_wrong_part_copies_are_refused(s3, bucket):
 def test_overwrite_during_a_read_mixes_no_versions(s3, bucket):
     """A reader gets one version or the other, never a mixture, also across parts."""
     def put(seed):
-        upload = begin(s3, bucket)
+        upload = create_upload(s3, bucket)
         bodies = [bytes_of(PART_MIN, seed), bytes_of(PART_MIN, seed + 1000)]
-        finish(s3, bucket, upload, [add(s3, bucket, upload, number, body) for number, body in enumerate(bodies, 1)])
+        complete(
+            s3, bucket, upload, [upload_part(s3, bucket, upload, number, body) for number, body in enumerate(bodies, 1)]
+        )
 
     versions = {hashlib.md5(bytes_of(PART_MIN, seed) + bytes_of(PART_MIN, seed + 1000)).digest() for seed in range(6)}
     put(0)

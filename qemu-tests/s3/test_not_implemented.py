@@ -6,7 +6,7 @@ import pytest
 from samples import refused
 from wire import Request, send
 
-MEANINGFUL = {
+UNSUPPORTED_HEADERS = {
     "x-amz-server-side-encryption": ["aws:kms:dsse"],
     "x-amz-server-side-encryption-aws-kms-key-id": ["a"],
     "x-amz-acl": ["public-read", "public-read-write", "authenticated-read", "nonsense"],
@@ -29,20 +29,20 @@ OTHER_CODES = {
 """Headers for which AWS has an error that fits as well as NotImplemented."""
 
 
-@pytest.mark.parametrize("header", MEANINGFUL)
+@pytest.mark.parametrize("header", UNSUPPORTED_HEADERS)
 def test_header_that_changes_the_meaning_is_refused(home, s3, bucket, key, header):
     s3.put_object(Bucket=bucket, Key="source", Body=b"x")
-    for value in MEANINGFUL[header]:
+    for value in UNSUPPORTED_HEADERS[header]:
         for more in ({}, {"x-amz-copy-source": f"/{bucket}/source"}):
             request = Request(
                 "PUT", f"/{bucket}/k", headers={"Host": "h", header: value, **more}, body=b"" if more else b"x"
             )
-            answer = send(home.address, request.sign(key).bytes())
-            assert answer.code in {"NotImplemented"} | OTHER_CODES.get(header, set()), (
+            response = send(home.address, request.sign(key).bytes())
+            assert response.code in {"NotImplemented"} | OTHER_CODES.get(header, set()), (
                 value,
                 more,
-                answer.status,
-                answer.body,
+                response.status,
+                response.body,
             )
         upload = Request("POST", f"/{bucket}/k", [("uploads", "")], {"Host": "h", header: value})
         if header != "x-amz-write-offset-bytes":
@@ -68,7 +68,7 @@ BUCKET_SETTINGS = [
 OBJECT_SETTINGS = ["acl", "torrent", "restore", "select", "encryption", "annotation", "invented-tomorrow"]
 
 
-DELETED = [
+DELETABLE_SETTINGS = [
     "cors", "encryption", "lifecycle", "ownershipControls", "policy", "publicAccessBlock", "replication", "tagging",
     "website",
 ]
@@ -82,19 +82,19 @@ def test_bucket_settings_are_not_mistaken_for_other_calls(home, s3, bucket, key,
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     for method in ("GET", "PUT", "DELETE", "POST"):
         request = Request(method, f"/{bucket}", [(setting, "")], {"Host": "h"})
-        answer = send(home.address, request.sign(key).bytes())
-        fine = (501, "NotImplemented"), (405, "MethodNotAllowed")
+        response = send(home.address, request.sign(key).bytes())
+        refusals = (501, "NotImplemented"), (405, "MethodNotAllowed")
         if method == "GET":
             # AWS's response for "was never set", or the value that every bucket has.
-            accepted = answer.status in (200, 404) or (answer.status, answer.code) in fine
-        elif method == "DELETE" and setting in DELETED:
-            accepted = answer.status == 204
+            accepted = response.status in (200, 404) or (response.status, response.code) in refusals
+        elif method == "DELETE" and setting in DELETABLE_SETTINGS:
+            accepted = response.status == 204
         elif method == "PUT":
             # A setting without a document is invalid.
-            accepted = 400 <= answer.status < 500 or (answer.status, answer.code) in fine
+            accepted = 400 <= response.status < 500 or (response.status, response.code) in refusals
         else:
-            accepted = (answer.status, answer.code) in fine
-        assert accepted, (method, answer.status, answer.body)
+            accepted = (response.status, response.code) in refusals
+        assert accepted, (method, response.status, response.body)
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"x"
 
 
@@ -105,15 +105,15 @@ def test_object_settings_are_not_mistaken_for_other_calls(home, s3, bucket, key,
         request = Request(
             method, f"/{bucket}/k", [(setting, "")], {"Host": "h"}, b"x" if method in ("PUT", "POST") else b""
         )
-        answer = send(home.address, request.sign(key).bytes())
-        fine = (setting, method) == ("acl", "GET") and answer.status == 200
-        fine |= setting == "acl" and answer.code == "MalformedXML"
+        response = send(home.address, request.sign(key).bytes())
+        accepted = (setting, method) == ("acl", "GET") and response.status == 200
+        accepted |= setting == "acl" and response.code == "MalformedXML"
         # A read ignores unknown parameters: some proxies and browsers add their own.
-        fine |= (setting, method) == ("invented-tomorrow", "GET") and answer.body == b"body"
-        assert fine or (answer.status, answer.code) in ((501, "NotImplemented"), (405, "MethodNotAllowed")), (
+        accepted |= (setting, method) == ("invented-tomorrow", "GET") and response.body == b"body"
+        assert accepted or (response.status, response.code) in ((501, "NotImplemented"), (405, "MethodNotAllowed")), (
             method,
-            answer.status,
-            answer.body,
+            response.status,
+            response.body,
         )
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"body"
 
@@ -131,10 +131,10 @@ def test_version_ids_of_an_object_are_not_ignored(s3, bucket):
 def test_version_ids_in_delete_objects_are_not_ignored(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"body")
     try:
-        done = s3.delete_objects(
+        result = s3.delete_objects(
             Bucket=bucket, Delete={"Objects": [{"Key": "k", "VersionId": "3sL4kqtJlcpXroDTDmJ.rmSpXd3dIbrHY"}]}
         )
-        assert [entry["Code"] for entry in done["Errors"]] in (
+        assert [entry["Code"] for entry in result["Errors"]] in (
             ["NoSuchVersion"],
             ["NotImplemented"],
             ["InvalidArgument"],
@@ -148,5 +148,5 @@ def test_unknown_methods_are_refused(home, bucket, key):
     for method in ("PATCH", "OPTIONS", "TRACE", "CONNECT", "BREW"):
         target = f"/{bucket}/k" if method != "CONNECT" else "h:1"
         request = Request(method, target, headers={"Host": "h"}).sign(key)
-        answer = send(home.address, request.bytes())
-        assert 400 <= answer.status <= 501, (method, answer.status)
+        response = send(home.address, request.bytes())
+        assert 400 <= response.status <= 501, (method, response.status)

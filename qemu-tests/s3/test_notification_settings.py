@@ -15,9 +15,9 @@ def home():
         yield home
 
 
-def rule(kind, webhook, *events, **more):
+def rule(kind, webhook, *events, **kwargs):
     service = {"Queue": "sqs", "Topic": "sns", "LambdaFunction": "lambda"}[kind]
-    return {f"{kind}Arn": f"arn:trousseau:{service}::{webhook}:webhook", "Events": list(events), **more}
+    return {f"{kind}Arn": f"arn:trousseau:{service}::{webhook}:webhook", "Events": list(events), **kwargs}
 
 
 def keys(**filters):
@@ -29,16 +29,16 @@ def put(s3, bucket, skip=None, **configurations):
     s3.put_bucket_notification_configuration(Bucket=bucket, NotificationConfiguration=configurations, **more)
 
 
-def shown(s3, bucket):
-    answer = s3.get_bucket_notification_configuration(Bucket=bucket)
-    return {name: value for name, value in answer.items() if name != "ResponseMetadata"}
+def get_configuration(s3, bucket):
+    response = s3.get_bucket_notification_configuration(Bucket=bucket)
+    return {name: value for name, value in response.items() if name != "ResponseMetadata"}
 
 
 CREATED = "s3:ObjectCreated:*"
 
 
 def test_notification_configuration_is_returned_unchanged(s3, bucket):
-    assert shown(s3, bucket) == {}
+    assert get_configuration(s3, bucket) == {}
     configuration = {
         "QueueConfigurations": [
             rule(
@@ -55,13 +55,13 @@ def test_notification_configuration_is_returned_unchanged(s3, bucket):
         "LambdaFunctionConfigurations": [rule("LambdaFunction", "hook", "s3:LifecycleExpiration:*", Id="l")],
     }
     put(s3, bucket, **configuration)
-    assert shown(s3, bucket) == configuration
+    assert get_configuration(s3, bucket) == configuration
     unnamed = rule("Queue", "hook", "s3:ObjectCreated:Put")
     put(s3, bucket, QueueConfigurations=[unnamed])
-    (only,) = shown(s3, bucket)["QueueConfigurations"]
+    (only,) = get_configuration(s3, bucket)["QueueConfigurations"]
     assert only.pop("Id") and only == unnamed
     put(s3, bucket)
-    assert shown(s3, bucket) == {}
+    assert get_configuration(s3, bucket) == {}
 
 
 REFUSED = {
@@ -79,13 +79,13 @@ REFUSED = {
 }
 
 
-@pytest.mark.parametrize("why", REFUSED)
-def test_invalid_configuration_is_refused_and_changes_nothing(s3, bucket, why):
+@pytest.mark.parametrize("case", REFUSED)
+def test_invalid_configuration_is_refused_and_changes_nothing(s3, bucket, case):
     before = rule("Queue", "hook", CREATED, Id="before")
     put(s3, bucket, QueueConfigurations=[before])
     with refused("InvalidArgument", 400):
-        put(s3, bucket, QueueConfigurations=REFUSED[why])
-    assert shown(s3, bucket) == {"QueueConfigurations": [before]}
+        put(s3, bucket, QueueConfigurations=REFUSED[case])
+    assert get_configuration(s3, bucket) == {"QueueConfigurations": [before]}
 
 
 def test_validation_of_destinations_can_be_skipped(s3, bucket):
@@ -93,7 +93,7 @@ def test_validation_of_destinations_can_be_skipped(s3, bucket):
     with refused("InvalidArgument", 400):
         put(s3, bucket, skip=False, QueueConfigurations=later)
     put(s3, bucket, skip=True, QueueConfigurations=later)
-    assert shown(s3, bucket) == {"QueueConfigurations": later}
+    assert get_configuration(s3, bucket) == {"QueueConfigurations": later}
     with refused("InvalidArgument", 400):
         put(s3, bucket, skip=True, QueueConfigurations=REFUSED["foreign ARN"])
 
@@ -107,18 +107,18 @@ def test_configuration_is_deleted_with_its_bucket(s3, bucket):
     put(s3, bucket, QueueConfigurations=[rule("Queue", "hook", CREATED)])
     s3.delete_bucket(Bucket=bucket)
     with refused("NoSuchBucket", 404):
-        shown(s3, bucket)
+        get_configuration(s3, bucket)
     s3.create_bucket(Bucket=bucket)
-    assert shown(s3, bucket) == {}
+    assert get_configuration(s3, bucket) == {}
 
 
 def test_configuration_needs_ownership_or_a_policy(home, s3, bucket):
     key = home.ask("key", "create", f"guest-{bucket}")
     guest = home.client(key)
     with refused("AccessDenied", 403):
-        shown(guest, bucket)
+        get_configuration(guest, bucket)
     home.ask("key", "allow", key["access_key"], "--bucket", bucket, "--read", "--write")
-    assert shown(guest, bucket) == {}
+    assert get_configuration(guest, bucket) == {}
     with refused("AccessDenied", 403):
         put(guest, bucket)
     policy = (
@@ -127,17 +127,17 @@ def test_configuration_needs_ownership_or_a_policy(home, s3, bucket):
     )
     s3.put_bucket_policy(Bucket=bucket, Policy=policy)
     put(guest, bucket, QueueConfigurations=[rule("Queue", "hook", CREATED)])
-    assert len(shown(guest, bucket)["QueueConfigurations"]) == 1
+    assert len(get_configuration(guest, bucket)["QueueConfigurations"]) == 1
 
 
 def test_configuration_survives_a_restart_without_the_webhook(home, s3, bucket):
     put(s3, bucket, QueueConfigurations=[rule("Queue", "hook", CREATED, Id="kept")])
-    before = shown(s3, bucket)
+    before = get_configuration(s3, bucket)
     assert home.stop() == 0
     arguments, home.arguments = home.arguments, []
     home.run()
     try:
-        assert shown(home.s3, bucket) == before
+        assert get_configuration(home.s3, bucket) == before
         with refused("InvalidArgument", 400):
             put(home.s3, bucket, QueueConfigurations=before["QueueConfigurations"])
     finally:

@@ -7,29 +7,35 @@ from samples import MIB, bytes_of, refused
 ALL = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
 
 
-def upload_parts(s3, bucket, key, bodies, **more):
+def upload_parts(s3, bucket, key, bodies, **kwargs):
     """Creates a multipart object from `bodies`; returns the responses to its completion and to its
     parts."""
-    upload = s3.create_multipart_upload(Bucket=bucket, Key=key, **more)["UploadId"]
-    algorithm = {"ChecksumAlgorithm": more["ChecksumAlgorithm"]} if "ChecksumAlgorithm" in more else {}
-    answers, parts = [], []
+    upload = s3.create_multipart_upload(Bucket=bucket, Key=key, **kwargs)["UploadId"]
+    algorithm = {"ChecksumAlgorithm": kwargs["ChecksumAlgorithm"]} if "ChecksumAlgorithm" in kwargs else {}
+    responses, parts = [], []
     for number, body in bodies.items():
-        answer = s3.upload_part(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, Body=body, **algorithm)
-        answers.append(answer)
-        sums = {name: value for name, value in answer.items() if name.startswith("Checksum") and name != "ChecksumType"}
-        parts.append({"PartNumber": number, "ETag": answer["ETag"], **(sums if algorithm else {})})
-    done = s3.complete_multipart_upload(Bucket=bucket, Key=key, UploadId=upload, MultipartUpload={"Parts": parts})
-    return done, answers
+        response = s3.upload_part(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, Body=body, **algorithm)
+        responses.append(response)
+        sums = {
+            name: value for name, value in response.items() if name.startswith("Checksum") and name != "ChecksumType"
+        }
+        parts.append({"PartNumber": number, "ETag": response["ETag"], **(sums if algorithm else {})})
+    result = s3.complete_multipart_upload(Bucket=bucket, Key=key, UploadId=upload, MultipartUpload={"Parts": parts})
+    return result, responses
 
 
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "SHA1", "SHA256", "CRC64NVME"])
 def test_attributes_of_an_object_without_parts(s3, bucket, algorithm):
     put = s3.put_object(Bucket=bucket, Key="k", Body=b"12345", ChecksumAlgorithm=algorithm)
-    got = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=ALL)
-    assert (got["ETag"], got["ObjectSize"], got["StorageClass"]) == (put["ETag"].strip('"'), 5, "STANDARD")
-    assert got["Checksum"] == {f"Checksum{algorithm}": put[f"Checksum{algorithm}"], "ChecksumType": "FULL_OBJECT"}
-    assert "ObjectParts" not in got
-    assert got["LastModified"] == s3.head_object(Bucket=bucket, Key="k")["LastModified"]
+    response = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=ALL)
+    assert (response["ETag"], response["ObjectSize"], response["StorageClass"]) == (
+        put["ETag"].strip('"'),
+        5,
+        "STANDARD",
+    )
+    assert response["Checksum"] == {f"Checksum{algorithm}": put[f"Checksum{algorithm}"], "ChecksumType": "FULL_OBJECT"}
+    assert "ObjectParts" not in response
+    assert response["LastModified"] == s3.head_object(Bucket=bucket, Key="k")["LastModified"]
 
 
 @pytest.mark.parametrize(
@@ -46,16 +52,16 @@ def test_attributes_of_an_object_without_parts(s3, bucket, algorithm):
 )
 def test_attributes_of_a_multipart_object(s3, bucket, algorithm, kind):
     bodies = {1: bytes_of(5 * MIB), 4: bytes_of(5 * MIB, 1), 9: b"end"}
-    done, answers = upload_parts(s3, bucket, "k", bodies, ChecksumAlgorithm=algorithm, ChecksumType=kind)
+    result, responses = upload_parts(s3, bucket, "k", bodies, ChecksumAlgorithm=algorithm, ChecksumType=kind)
     got = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=ALL)
     name = f"Checksum{algorithm}"
-    assert got["Checksum"] == {name: done[name], "ChecksumType": kind}
+    assert got["Checksum"] == {name: result[name], "ChecksumType": kind}
     assert got["ObjectSize"] == 10 * MIB + 3
     parts = got["ObjectParts"]
     assert (parts["TotalPartsCount"], parts["IsTruncated"]) == (3, False)
     expected = [
-        {"PartNumber": number, "Size": len(body), name: answer[name]}
-        for (number, body), answer in zip(bodies.items(), answers, strict=True)
+        {"PartNumber": number, "Size": len(body), name: response[name]}
+        for (number, body), response in zip(bodies.items(), responses, strict=True)
     ]
     assert parts["Parts"] == expected
 
@@ -64,8 +70,8 @@ def test_only_requested_attributes_are_returned(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"12345")
     available = set(ALL) - {"ObjectParts"}
     for name in available:
-        got = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=[name])
-        assert set(got) & set(ALL) == {name}
+        response = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=[name])
+        assert set(response) & set(ALL) == {name}
     with refused("InvalidArgument", 400):
         s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=["Colour"])
     with refused("NoSuchKey", 404):
@@ -101,8 +107,8 @@ def test_attributes_of_versions(s3, bucket):
     second = s3.put_object(Bucket=bucket, Key="k", Body=b"22")["VersionId"]
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
     for version, size in ((first, 1), (second, 2)):
-        got = s3.get_object_attributes(Bucket=bucket, Key="k", VersionId=version, ObjectAttributes=["ObjectSize"])
-        assert (got["VersionId"], got["ObjectSize"]) == (version, size)
+        response = s3.get_object_attributes(Bucket=bucket, Key="k", VersionId=version, ObjectAttributes=["ObjectSize"])
+        assert (response["VersionId"], response["ObjectSize"]) == (version, size)
     with refused("MethodNotAllowed", 405) as caught:
         s3.get_object_attributes(Bucket=bucket, Key="k", VersionId=marker, ObjectAttributes=ALL)
     assert caught.value.response["ResponseMetadata"]["HTTPHeaders"]["x-amz-delete-marker"] == "true"

@@ -10,9 +10,9 @@ from samples import bytes_of, refused
 from wire import Request, send
 
 
-def from_now(**more):
+def from_now(**kwargs):
     """The current time plus this offset, in whole seconds."""
-    return (datetime.now(UTC) + timedelta(**more)).replace(microsecond=0)
+    return (datetime.now(UTC) + timedelta(**kwargs)).replace(microsecond=0)
 
 
 @pytest.fixture
@@ -23,8 +23,8 @@ def locked(s3, bucket):
     return name
 
 
-def put(s3, bucket, key="k", **more):
-    return s3.put_object(Bucket=bucket, Key=key, Body=b"x", **more)["VersionId"]
+def put(s3, bucket, key="k", **kwargs):
+    return s3.put_object(Bucket=bucket, Key=key, Body=b"x", **kwargs)["VersionId"]
 
 
 def test_versioning_of_a_locked_bucket_cannot_be_suspended(s3, locked):
@@ -92,28 +92,30 @@ def test_governance_retention_can_be_bypassed(s3, locked):
     version = put(s3, locked, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=from_now(days=1))
     with refused("AccessDenied", 403):
         s3.delete_object(Bucket=locked, Key="k", VersionId=version)
-    done = s3.delete_objects(Bucket=locked, Delete={"Objects": [{"Key": "k", "VersionId": version}]})
-    assert [entry["Code"] for entry in done["Errors"]] == ["AccessDenied"]
+    result = s3.delete_objects(Bucket=locked, Delete={"Objects": [{"Key": "k", "VersionId": version}]})
+    assert [entry["Code"] for entry in result["Errors"]] == ["AccessDenied"]
     s3.head_object(Bucket=locked, Key="k", VersionId=version)
     s3.delete_object(Bucket=locked, Key="k", VersionId=version, BypassGovernanceRetention=True)
     with refused("404"):
         s3.head_object(Bucket=locked, Key="k", VersionId=version)
     version = put(s3, locked, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=from_now(days=1))
-    done = s3.delete_objects(
+    result = s3.delete_objects(
         Bucket=locked, Delete={"Objects": [{"Key": "k", "VersionId": version}]}, BypassGovernanceRetention=True,
     )
-    assert "Errors" not in done
+    assert "Errors" not in result
 
 
 def test_only_bucket_owners_can_bypass_governance(home, s3, locked):
     writer = home.ask("key", "create", f"writer-{locked}")
     home.ask("key", "allow", writer["access_key"], "--bucket", locked, "--read", "--write")
-    theirs = home.client(writer)
-    version = put(theirs, locked, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=from_now(days=1))
+    writer_client = home.client(writer)
+    version = put(writer_client, locked, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=from_now(days=1))
     with refused("AccessDenied", 403):
-        theirs.delete_object(Bucket=locked, Key="k", VersionId=version, BypassGovernanceRetention=True)
+        writer_client.delete_object(Bucket=locked, Key="k", VersionId=version, BypassGovernanceRetention=True)
     with refused("AccessDenied", 403):
-        theirs.put_object_lock_configuration(Bucket=locked, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+        writer_client.put_object_lock_configuration(
+            Bucket=locked, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"}
+        )
     s3.head_object(Bucket=locked, Key="k", VersionId=version)
 
 
@@ -142,9 +144,9 @@ def test_governance_retention_is_shortened_only_by_bypass(s3, locked):
     with refused("NoSuchObjectLockConfiguration", 404):
         s3.get_object_retention(Bucket=locked, Key="k")
 
-    def retain(mode, when, **more):
+    def retain(mode, when, **kwargs):
         s3.put_object_retention(
-            Bucket=locked, Key="k", VersionId=version, Retention={"Mode": mode, "RetainUntilDate": when}, **more
+            Bucket=locked, Key="k", VersionId=version, Retention={"Mode": mode, "RetainUntilDate": when}, **kwargs
         )
 
     retain("GOVERNANCE", from_now(days=1))
@@ -189,12 +191,16 @@ def test_legal_hold_prevents_deletion_until_it_is_released(s3, locked):
 
 def test_lock_headers_apply_to_copies_and_uploads(s3, locked):
     later = from_now(days=5)
-    protect = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": later, "ObjectLockLegalHoldStatus": "ON"}
-    put(s3, locked, "source", **protect)
+    lock_options = {
+        "ObjectLockMode": "GOVERNANCE",
+        "ObjectLockRetainUntilDate": later,
+        "ObjectLockLegalHoldStatus": "ON",
+    }
+    put(s3, locked, "source", **lock_options)
     s3.copy_object(Bucket=locked, Key="plain", CopySource={"Bucket": locked, "Key": "source"})
     assert "ObjectLockMode" not in s3.head_object(Bucket=locked, Key="plain"), "protection is not copied"
-    s3.copy_object(Bucket=locked, Key="copy", CopySource={"Bucket": locked, "Key": "source"}, **protect)
-    upload = s3.create_multipart_upload(Bucket=locked, Key="parts", **protect)["UploadId"]
+    s3.copy_object(Bucket=locked, Key="copy", CopySource={"Bucket": locked, "Key": "source"}, **lock_options)
+    upload = s3.create_multipart_upload(Bucket=locked, Key="parts", **lock_options)["UploadId"]
     part = s3.upload_part(Bucket=locked, Key="parts", UploadId=upload, PartNumber=1, Body=b"x")
     s3.complete_multipart_upload(
         Bucket=locked,
@@ -227,16 +233,16 @@ def test_overwrite_keeps_the_protected_version(s3, locked):
 def test_bucket_without_object_lock_refuses_lock_headers(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     later = from_now(days=1)
-    for protect in (
+    for lock_options in (
         {"ObjectLockLegalHoldStatus": "ON"},
         {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": later},
     ):
         with refused("InvalidRequest", 400):
-            s3.put_object(Bucket=bucket, Key="new", Body=b"x", **protect)
+            s3.put_object(Bucket=bucket, Key="new", Body=b"x", **lock_options)
         with refused("InvalidRequest", 400):
-            s3.copy_object(Bucket=bucket, Key="new", CopySource={"Bucket": bucket, "Key": "k"}, **protect)
+            s3.copy_object(Bucket=bucket, Key="new", CopySource={"Bucket": bucket, "Key": "k"}, **lock_options)
         with refused("InvalidRequest", 400):
-            s3.create_multipart_upload(Bucket=bucket, Key="new", **protect)
+            s3.create_multipart_upload(Bucket=bucket, Key="new", **lock_options)
     for call in (
         lambda: s3.put_object_legal_hold(Bucket=bucket, Key="k", LegalHold={"Status": "ON"}),
         lambda: s3.get_object_legal_hold(Bucket=bucket, Key="k"),
@@ -258,8 +264,8 @@ def test_lock_headers_are_checked(home, locked, key):
 
     def check(headers, code):
         request = Request("PUT", f"/{locked}/k", headers={"Host": "h", **headers}, body=b"x").sign(key)
-        answer = send(home.address, request.bytes())
-        assert (answer.status, answer.code) == ((400, code) if code else (200, None)), (headers, answer.body)
+        response = send(home.address, request.bytes())
+        assert (response.status, response.code) == ((400, code) if code else (200, None)), (headers, response.body)
 
     check({mode: "GOVERNANCE", **digest}, "InvalidArgument")
     check({date: later, **digest}, "InvalidArgument")

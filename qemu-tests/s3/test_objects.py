@@ -17,11 +17,11 @@ def test_objects_are_returned_unchanged(s3, bucket, size):
     put = s3.put_object(Bucket=bucket, Key="k", Body=body)
     assert put["ETag"] == f'"{hashlib.md5(body).hexdigest()}"'
 
-    got = s3.get_object(Bucket=bucket, Key="k")
-    assert got["Body"].read() == body
-    assert got["ContentLength"] == size
-    assert got["ETag"] == put["ETag"]
-    assert got["AcceptRanges"] == "bytes"
+    response = s3.get_object(Bucket=bucket, Key="k")
+    assert response["Body"].read() == body
+    assert response["ContentLength"] == size
+    assert response["ETag"] == put["ETag"]
+    assert response["AcceptRanges"] == "bytes"
 
     head = s3.head_object(Bucket=bucket, Key="k")
     assert (head["ContentLength"], head["ETag"]) == (size, put["ETag"])
@@ -46,8 +46,8 @@ def test_key_of_1025_bytes_is_too_long(s3, bucket):
 def test_overwriting_replaces_bytes_and_metadata(s3, bucket):
     for size in (PACKED_MAX + 1, 10, 5 * MIB, 0, 20_000):
         s3.put_object(Bucket=bucket, Key="k", Body=bytes_of(size), Metadata={"size": str(size)})
-        got = s3.get_object(Bucket=bucket, Key="k")
-        assert (got["Body"].read(), got["Metadata"]) == (bytes_of(size), {"size": str(size)})
+        response = s3.get_object(Bucket=bucket, Key="k")
+        assert (response["Body"].read(), response["Metadata"]) == (bytes_of(size), {"size": str(size)})
 
 
 def test_deletion_is_final_and_repeatable(s3, bucket):
@@ -92,11 +92,11 @@ def test_ranges_return_exactly_their_bytes(s3, bucket, size):
         if first >= size:
             continue
         expected = body[first:] if last is None else body[first:last + 1]
-        got = s3.get_object(Bucket=bucket, Key="k", Range=text)
-        assert got["Body"].read() == expected, text
+        response = s3.get_object(Bucket=bucket, Key="k", Range=text)
+        assert response["Body"].read() == expected, text
         begin = size - len(expected) if first < 0 else first
-        assert got["ContentRange"] == f"bytes {begin}-{begin + len(expected) - 1}/{size}"
-        assert got["ResponseMetadata"]["HTTPStatusCode"] == 206
+        assert response["ContentRange"] == f"bytes {begin}-{begin + len(expected) - 1}/{size}"
+        assert response["ResponseMetadata"]["HTTPStatusCode"] == 206
         assert s3.head_object(Bucket=bucket, Key="k", Range=text)["ContentLength"] == len(expected)
 
 
@@ -111,8 +111,8 @@ def test_range_after_the_end_is_refused(s3, bucket):
 def test_invalid_range_is_ignored(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"12345")
     for text in ("bytes=3-1", "lines=0-1", "bytes=a-b", "bytes="):
-        got = s3.get_object(Bucket=bucket, Key="k", Range=text)
-        assert (got["ResponseMetadata"]["HTTPStatusCode"], got["Body"].read()) == (200, b"12345"), text
+        response = s3.get_object(Bucket=bucket, Key="k", Range=text)
+        assert (response["ResponseMetadata"]["HTTPStatusCode"], response["Body"].read()) == (200, b"12345"), text
 
 
 # Conditional reads.
@@ -124,14 +124,14 @@ def test_conditional_reads(s3, bucket):
     other = '"0123456789abcdef0123456789abcdef"'
 
     def status(**conditions):
-        answers = []
+        responses = []
         for call in (s3.get_object, s3.head_object):
             try:
-                answers.append(call(Bucket=bucket, Key="k", **conditions)["ResponseMetadata"]["HTTPStatusCode"])
+                responses.append(call(Bucket=bucket, Key="k", **conditions)["ResponseMetadata"]["HTTPStatusCode"])
             except ClientError as error:
-                answers.append(error.response["ResponseMetadata"]["HTTPStatusCode"])
-        assert answers[0] == answers[1], "GET and HEAD differ"
-        return answers[0]
+                responses.append(error.response["ResponseMetadata"]["HTTPStatusCode"])
+        assert responses[0] == responses[1], "GET and HEAD differ"
+        return responses[0]
 
     assert status(IfMatch=etag) == 200
     assert status(IfMatch="*") == 200
@@ -161,10 +161,10 @@ def test_headers_and_metadata_are_returned(s3, bucket):
     metadata = {"one": "1", "with-dash": "a  b", "empty": "", "long": "x" * 1000}
     expires = datetime(2031, 1, 2, 3, 4, 5, tzinfo=UTC)
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", Metadata=metadata, Expires=expires, **STANDARD_HEADERS)
-    for answer in (s3.head_object(Bucket=bucket, Key="k"), s3.get_object(Bucket=bucket, Key="k")):
-        assert {name: answer[name] for name in STANDARD_HEADERS} == STANDARD_HEADERS
-        assert answer["ExpiresString"] == "Thu, 02 Jan 2031 03:04:05 GMT"
-        assert {name: " ".join(value.split()) for name, value in answer["Metadata"].items()} == metadata | {
+    for response in (s3.head_object(Bucket=bucket, Key="k"), s3.get_object(Bucket=bucket, Key="k")):
+        assert {name: response[name] for name in STANDARD_HEADERS} == STANDARD_HEADERS
+        assert response["ExpiresString"] == "Thu, 02 Jan 2031 03:04:05 GMT"
+        assert {name: " ".join(value.split()) for name, value in response["Metadata"].items()} == metadata | {
             "with-dash": "a b"
         }
 
@@ -184,12 +184,16 @@ def test_metadata_is_at_most_2_kib(s3, bucket):
 
 def test_response_headers_can_be_chosen(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", ContentType="text/plain")
-    got = s3.get_object(
+    response = s3.get_object(
         Bucket=bucket, Key="k", ResponseContentType="image/png", ResponseCacheControl="no-cache",
         ResponseContentDisposition="inline", ResponseContentEncoding="br", ResponseContentLanguage="fr",
     )
-    assert (got["ContentType"], got["CacheControl"], got["ContentDisposition"]) == ("image/png", "no-cache", "inline")
-    assert (got["ContentEncoding"], got["ContentLanguage"]) == ("br", "fr")
+    assert (response["ContentType"], response["CacheControl"], response["ContentDisposition"]) == (
+        "image/png",
+        "no-cache",
+        "inline",
+    )
+    assert (response["ContentEncoding"], response["ContentLanguage"]) == ("br", "fr")
     assert s3.head_object(Bucket=bucket, Key="k")["ContentType"] == "text/plain"
 
 
@@ -200,10 +204,10 @@ def test_delete_objects_deletes_only_the_listed_keys(s3, bucket):
     for key in keys[::100]:
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
     s3.put_object(Bucket=bucket, Key="stays", Body=b"x")
-    done = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in keys]})
+    result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in keys]})
     # Objects that never existed are reported as deleted, too.
-    assert sorted(entry["Key"] for entry in done["Deleted"]) == keys
-    assert "Errors" not in done
+    assert sorted(entry["Key"] for entry in result["Deleted"]) == keys
+    assert "Errors" not in result
     assert [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]] == ["stays"]
 
 
@@ -211,8 +215,8 @@ def test_delete_objects_in_quiet_mode_with_odd_keys(s3, bucket):
     keys = [key for key in ODD_KEYS if "\r" not in key]  # boto3 writes a bare CR into its XML, and XML reads it as LF.
     for key in keys:
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
-    done = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in keys], "Quiet": True})
-    assert "Deleted" not in done and "Errors" not in done
+    result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in keys], "Quiet": True})
+    assert "Deleted" not in result and "Errors" not in result
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
 
 
@@ -228,8 +232,8 @@ def test_upload_of_unknown_length_is_refused(home, s3, bucket):
     request instead of storing nothing."""
     key = Key(home.ready["access_key"], home.ready["secret_key"])
     request = Request("PUT", f"/{bucket}/k", headers={"Host": "h", "Transfer-Encoding": "chunked"}).sign(key, UNSIGNED)
-    answer = send(home.address, request.head() + b"5\r\nhello\r\n0\r\n\r\n")
-    assert (answer.status, answer.code) == (411, "MissingContentLength")
+    response = send(home.address, request.head() + b"5\r\nhello\r\n0\r\n\r\n")
+    assert (response.status, response.code) == (411, "MissingContentLength")
 
 
 def test_listing_shows_the_latest_write(s3, bucket):

@@ -37,7 +37,7 @@ def app(home, bucket):
 
 
 @pytest.fixture
-def nobody(home):
+def anonymous(home):
     """A client without a key."""
     return home.client(signature_version=UNSIGNED)
 
@@ -46,8 +46,8 @@ def status(home, path, method="GET", body=None):
     try:
         with urllib.request.urlopen(
             urllib.request.Request(f"{home.url}{path}", method=method, data=body), timeout=60
-        ) as answer:
-            return answer.status
+        ) as response:
+            return response.status
     except urllib.error.HTTPError as error:
         return error.code
 
@@ -100,47 +100,47 @@ def test_anonymous_clients_have_no_access_without_a_policy(home, s3, bucket):
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["k"]
 
 
-def test_public_read_allows_only_reads(home, s3, bucket, put, nobody):
+def test_public_read_allows_only_reads(home, s3, bucket, put, anonymous):
     s3.put_object(Bucket=bucket, Key="pub/k", Body=b"public")
     s3.put_object(Bucket=bucket, Key="secret", Body=b"x")
     put(statement(bucket, "s3:GetObject", resources=["/pub/*"]))
-    assert nobody.get_object(Bucket=bucket, Key="pub/k")["Body"].read() == b"public"
-    assert nobody.head_object(Bucket=bucket, Key="pub/k")["ContentLength"] == 6
+    assert anonymous.get_object(Bucket=bucket, Key="pub/k")["Body"].read() == b"public"
+    assert anonymous.head_object(Bucket=bucket, Key="pub/k")["ContentLength"] == 6
     for call in (
-        lambda: nobody.get_object(Bucket=bucket, Key="secret"),
-        lambda: nobody.list_objects_v2(Bucket=bucket),
-        lambda: nobody.put_object(Bucket=bucket, Key="pub/k", Body=b""),
-        lambda: nobody.delete_object(Bucket=bucket, Key="pub/k"),
-        lambda: nobody.get_bucket_policy(Bucket=bucket),
+        lambda: anonymous.get_object(Bucket=bucket, Key="secret"),
+        lambda: anonymous.list_objects_v2(Bucket=bucket),
+        lambda: anonymous.put_object(Bucket=bucket, Key="pub/k", Body=b""),
+        lambda: anonymous.delete_object(Bucket=bucket, Key="pub/k"),
+        lambda: anonymous.get_bucket_policy(Bucket=bucket),
         # A client that cannot list does not learn which objects exist.
-        lambda: nobody.get_object(Bucket=bucket, Key="pub/none"),
+        lambda: anonymous.get_object(Bucket=bucket, Key="pub/none"),
     ):
         with refused("AccessDenied", 403):
             call()
     assert status(home, f"/{bucket}/pub/k?response-content-type=text/html") == 400
     put(statement(bucket, ["s3:GetObject", "s3:ListBucket"]))
     with refused("NoSuchKey", 404):
-        nobody.get_object(Bucket=bucket, Key="pub/none")
+        anonymous.get_object(Bucket=bucket, Key="pub/none")
     s3.delete_bucket_policy(Bucket=bucket)
     with refused("AccessDenied", 403):
-        nobody.get_object(Bucket=bucket, Key="pub/k")
+        anonymous.get_object(Bucket=bucket, Key="pub/k")
 
 
-def test_public_write_allows_only_uploads_to_its_prefix(s3, bucket, put, nobody):
+def test_public_write_allows_only_uploads_to_its_prefix(s3, bucket, put, anonymous):
     put(statement(bucket, ["s3:PutObject", "s3:AbortMultipartUpload"], resources=["/in/*"]))
-    nobody.put_object(Bucket=bucket, Key="in/small", Body=b"x")
-    nobody.put_object(Bucket=bucket, Key="in/large", Body=b"x" * 9_000_000)
-    upload = nobody.create_multipart_upload(Bucket=bucket, Key="in/parts")["UploadId"]
-    tag = nobody.upload_part(Bucket=bucket, Key="in/parts", UploadId=upload, PartNumber=1, Body=b"part")["ETag"]
-    nobody.complete_multipart_upload(
+    anonymous.put_object(Bucket=bucket, Key="in/small", Body=b"x")
+    anonymous.put_object(Bucket=bucket, Key="in/large", Body=b"x" * 9_000_000)
+    upload = anonymous.create_multipart_upload(Bucket=bucket, Key="in/parts")["UploadId"]
+    tag = anonymous.upload_part(Bucket=bucket, Key="in/parts", UploadId=upload, PartNumber=1, Body=b"part")["ETag"]
+    anonymous.complete_multipart_upload(
         Bucket=bucket, Key="in/parts", UploadId=upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tag}]}
     )
     with refused("AccessDenied", 403):
-        nobody.put_object(Bucket=bucket, Key="elsewhere", Body=b"x")
+        anonymous.put_object(Bucket=bucket, Key="elsewhere", Body=b"x")
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["in/large", "in/parts", "in/small"]
 
 
-def test_public_access_block_overrides_public_policies(s3, bucket, put, nobody):
+def test_public_access_block_overrides_public_policies(s3, bucket, put, anonymous):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     public = statement(bucket, "s3:GetObject", resources=["/*"])
     put(public)
@@ -153,15 +153,15 @@ def test_public_access_block_overrides_public_policies(s3, bucket, put, nobody):
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
     assert s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"] == block
     with refused("AccessDenied", 403):
-        nobody.get_object(Bucket=bucket, Key="k")
+        anonymous.get_object(Bucket=bucket, Key="k")
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"BlockPublicPolicy": True})
-    nobody.get_object(Bucket=bucket, Key="k")
+    anonymous.get_object(Bucket=bucket, Key="k")
     with refused("AccessDenied", 403):
         put(public)
     put(statement(bucket, "s3:GetObject", principal={"AWS": "TRSOMEBODY"}, resources=["/*"]))
     s3.delete_public_access_block(Bucket=bucket)
     put(public)
-    nobody.get_object(Bucket=bucket, Key="k")
+    anonymous.get_object(Bucket=bucket, Key="k")
 
 
 # Keys.
@@ -184,9 +184,9 @@ def test_deny_overrides_rights_and_the_root_key(home, s3, bucket, put, app):
     client = home.client(app)
     client.put_object(Bucket=bucket, Key="keep/k", Body=b"x")
     put(statement(bucket, "s3:DeleteObject", effect="Deny", resources=["/keep/*"]))
-    for one in (client, s3):
+    for item in (client, s3):
         with refused("AccessDenied", 403):
-            one.delete_object(Bucket=bucket, Key="keep/k")
+            item.delete_object(Bucket=bucket, Key="keep/k")
     client.put_object(Bucket=bucket, Key="other", Body=b"x")
     client.delete_object(Bucket=bucket, Key="other")
     # The policy itself can always be deleted.
@@ -203,19 +203,19 @@ def test_each_key_of_a_batch_is_authorized(home, s3, bucket, put, app):
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
     put(statement(bucket, "s3:DeleteObject", principal={"AWS": app["access_key"]}, resources=["/b/*"]))
     objects = [{"Key": key} for key in ("a/1", "b/1", "b/2")]
-    done = home.client(app).delete_objects(Bucket=bucket, Delete={"Objects": objects})
-    assert [entry["Key"] for entry in done["Deleted"]] == ["b/1", "b/2"]
-    assert [(entry["Key"], entry["Code"]) for entry in done["Errors"]] == [("a/1", "AccessDenied")]
+    result = home.client(app).delete_objects(Bucket=bucket, Delete={"Objects": objects})
+    assert [entry["Key"] for entry in result["Deleted"]] == ["b/1", "b/2"]
+    assert [(entry["Key"], entry["Code"]) for entry in result["Errors"]] == [("a/1", "AccessDenied")]
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["a/1"]
 
 
 def test_copy_is_authorized_at_source_and_target(home, s3, bucket, put, app):
     s3.put_object(Bucket=bucket, Key="a/1", Body=b"x")
     s3.put_object(Bucket=bucket, Key="b/1", Body=b"x")
-    who = {"AWS": app["access_key"]}
+    principal = {"AWS": app["access_key"]}
     put(
-        statement(bucket, "s3:GetObject", principal=who, resources=["/a/*"]),
-        statement(bucket, "s3:PutObject", principal=who, resources=["/c/*"]),
+        statement(bucket, "s3:GetObject", principal=principal, resources=["/a/*"]),
+        statement(bucket, "s3:PutObject", principal=principal, resources=["/c/*"]),
     )
     client = home.client(app)
     client.copy_object(Bucket=bucket, Key="c/1", CopySource={"Bucket": bucket, "Key": "a/1"})
@@ -288,11 +288,11 @@ def test_conditions_on_user_time_and_address(home, s3, bucket, put, app, conditi
 # Policies of keys.
 
 @pytest.fixture
-def policy_of(home, tmp_path):
+def set_key_policy(home, tmp_path):
     def set_policy(key, *statements):
         file = tmp_path / "policy.json"
         file.write_text(
-            document(*[{name: value for name, value in one.items() if name != "Principal"} for one in statements])
+            document(*[{name: value for name, value in item.items() if name != "Principal"} for item in statements])
         )
         tmp_path.chmod(0o755)
         return home.ask("key", "policy", key["access_key"], "--file", file)
@@ -300,11 +300,11 @@ def policy_of(home, tmp_path):
     return set_policy
 
 
-def test_key_is_limited_by_its_policy(home, s3, bucket, app, policy_of):
+def test_key_is_limited_by_its_policy(home, s3, bucket, app, set_key_policy):
     home.ask("key", "allow", app["access_key"], "--bucket", bucket, "--read", "--write", "--owner")
     client = home.client(app)
     client.put_object(Bucket=bucket, Key="other", Body=b"x")
-    policy_of(
+    set_key_policy(
         app,
         statement(bucket, ["s3:GetObject", "s3:PutObject"], resources=["/app/*"]),
         statement(bucket, "s3:ListBucket", resources=[""]),
@@ -327,12 +327,14 @@ def test_key_is_limited_by_its_policy(home, s3, bucket, app, policy_of):
     client.get_object(Bucket=bucket, Key="other")
 
 
-def test_key_policy_grants_access(home, s3, bucket, app, policy_of):
+def test_key_policy_grants_access(home, s3, bucket, app, set_key_policy):
     everything = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
-    policy_of(app, everything, {"Effect": "Deny", "Action": "s3:DeleteBucket", "Resource": f"arn:aws:s3:::{bucket}"})
+    set_key_policy(
+        app, everything, {"Effect": "Deny", "Action": "s3:DeleteBucket", "Resource": f"arn:aws:s3:::{bucket}"}
+    )
     client = home.client(app)
     client.put_object(Bucket=bucket, Key="k", Body=b"x")
-    assert bucket in {one["Name"] for one in client.list_buckets()["Buckets"]}
+    assert bucket in {item["Name"] for item in client.list_buckets()["Buckets"]}
     client.create_bucket(Bucket=f"{bucket}-new")
     client.delete_bucket(Bucket=f"{bucket}-new")
     client.delete_object(Bucket=bucket, Key="k")
@@ -340,22 +342,22 @@ def test_key_policy_grants_access(home, s3, bucket, app, policy_of):
         client.delete_bucket(Bucket=bucket)
 
 
-def test_key_policy_applies_immediately(home, s3, bucket, app, policy_of):
+def test_key_policy_applies_immediately(home, s3, bucket, app, set_key_policy):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     client = home.client(app)
     for _ in range(5):
-        policy_of(app, statement(bucket, "s3:GetObject", resources=["/*"]))
+        set_key_policy(app, statement(bucket, "s3:GetObject", resources=["/*"]))
         client.get_object(Bucket=bucket, Key="k")
         home.ask("key", "policy", app["access_key"], "--none")
         with refused("AccessDenied", 403):
             client.get_object(Bucket=bucket, Key="k")
 
 
-def test_errors_of_key_policy_have_a_reason(home, app, tmp_path):
+def test_key_policy_errors_have_a_reason(home, app, tmp_path):
     wrong = tmp_path / "wrong.json"
     wrong.write_text('{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":"*"}]}')
     tmp_path.chmod(0o755)
-    for words, code in [
+    for args, code in [
         ([app["access_key"], "--file", str(wrong)], 1),
         ([app["access_key"], "--file", "/nowhere/p.json"], 1),
         (["TRNOSUCHKEY"], 1),
@@ -363,12 +365,12 @@ def test_errors_of_key_policy_have_a_reason(home, app, tmp_path):
         ([], 2),
         ([app["access_key"], "--what"], 2),
     ]:
-        done = home.trousseau("key", "policy", *words)
-        assert done.returncode == code and done.stderr.strip(), (words, done)
+        result = home.trousseau("key", "policy", *args)
+        assert result.returncode == code and result.stderr.strip(), (args, result)
     root = tmp_path / "root.json"
     root.write_text('{"Statement":[{"Effect":"Allow","Action":"s3:*","Resource":"*"}]}')
-    done = home.trousseau("key", "policy", home.ready["access_key"], "--file", str(root))
-    assert done.returncode == 1 and "root" in done.stderr
+    result = home.trousseau("key", "policy", home.ready["access_key"], "--file", str(root))
+    assert result.returncode == 1 and "root" in result.stderr
 
 
 # Tags.
@@ -377,19 +379,19 @@ def test_conditions_on_tags(home, s3, bucket, put, app):
     s3.put_object(Bucket=bucket, Key="red", Body=b"x", Tagging="team=red")
     s3.put_object(Bucket=bucket, Key="blue", Body=b"x", Tagging="team=blue")
     s3.put_object(Bucket=bucket, Key="none", Body=b"x")
-    who = {"AWS": app["access_key"]}
+    principal = {"AWS": app["access_key"]}
     put(
         statement(
             bucket,
             ["s3:GetObject", "s3:DeleteObject"],
-            principal=who,
+            principal=principal,
             resources=["/*"],
             StringEquals={"s3:ExistingObjectTag/team": "red"},
         ),
         statement(
             bucket,
             ["s3:PutObject", "s3:PutObjectTagging"],
-            principal=who,
+            principal=principal,
             resources=["/*"],
             StringEquals={"s3:RequestObjectTag/team": "red"},
         ),
@@ -424,7 +426,7 @@ def test_conditions_on_tags(home, s3, bucket, put, app):
     s3.put_object_tagging(Bucket=bucket, Key="red", Tagging=tagging["blue"])
     with refused("AccessDenied", 403):
         client.get_object(Bucket=bucket, Key="red")
-    done = client.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "red"}, {"Key": "new"}]})
-    assert [entry["Key"] for entry in done["Deleted"]] == ["new"] and [entry["Key"] for entry in done["Errors"]] == [
-        "red"
-    ]
+    result = client.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "red"}, {"Key": "new"}]})
+    assert [entry["Key"] for entry in result["Deleted"]] == ["new"] and [
+        entry["Key"] for entry in result["Errors"]
+    ] == ["red"]

@@ -31,14 +31,14 @@ def post(home, bucket, fields, body, filename="my file.txt", after=()):
     connection.request(
         "POST", f"/{bucket}", b"".join(parts), {"Content-Type": f"multipart/form-data; boundary={boundary}"}
     )
-    answer = connection.getresponse()
-    text = answer.read().decode()
+    response = connection.getresponse()
+    text = response.read().decode()
     connection.close()
-    return answer.status, answer.headers, text
+    return response.status, response.headers, text
 
 
 @pytest.mark.parametrize("size", [0, 1, 5_000, 8192, 8193, 65_536, 65_537, 300_000, 4 * MIB, 9 * MIB + 7, 13 * MIB])
-def test_file_of_a_form_is_stored_unchanged(home, s3, bucket, size):
+def test_form_upload_is_stored_unchanged(home, s3, bucket, size):
     body = bytes_of(size)
     form = s3.generate_presigned_post(
         bucket,
@@ -60,18 +60,18 @@ def test_file_of_a_form_is_stored_unchanged(home, s3, bucket, size):
     assert headers["Location"].endswith(f"/{bucket}/user/my%20file.txt")
 
 
-def test_form_selects_the_kind_of_answer(home, s3, bucket):
-    def ask(**more):
+def test_form_selects_the_response_status(home, s3, bucket):
+    def submit(**kwargs):
         form = s3.generate_presigned_post(
-            bucket, "k", Fields=dict(more), Conditions=[{name: value} for name, value in more.items()]
+            bucket, "k", Fields=dict(kwargs), Conditions=[{name: value} for name, value in kwargs.items()]
         )
         return post(home, bucket, form["fields"], b"x")
 
-    assert ask(success_action_status="200")[0] == 200
-    assert ask(success_action_status="999")[0] == 204
-    status, _, text = ask(success_action_status="201")
+    assert submit(success_action_status="200")[0] == 200
+    assert submit(success_action_status="999")[0] == 204
+    status, _, text = submit(success_action_status="201")
     assert status == 201 and f"<Bucket>{bucket}</Bucket><Key>k</Key><ETag>" in text
-    status, headers, _ = ask(success_action_redirect="http://example.com/done?x=1")
+    status, headers, _ = submit(success_action_redirect="http://example.com/done?x=1")
     assert status == 303
     target = urlsplit(headers["Location"])
     assert target.netloc == "example.com"
@@ -83,7 +83,7 @@ def test_form_selects_the_kind_of_answer(home, s3, bucket):
     }
 
 
-def test_type_of_the_file_is_the_default_content_type(home, s3, bucket):
+def test_file_type_is_the_default_content_type(home, s3, bucket):
     form = s3.generate_presigned_post(bucket, "k")
     assert post(home, bucket, form["fields"], b"x", after=[("submit", "Upload")])[0] == 204
     assert s3.head_object(Bucket=bucket, Key="k")["ContentType"] == "text/x-guess"
@@ -112,9 +112,9 @@ def test_form_that_violates_its_policy_stores_nothing(home, s3, bucket):
         ({}, b"xxx", 400, "InvalidArgument"),
         (fields | {"x-amz-meta-long": "x" * 30_000}, b"xxx", 400, "MaxPostPreDataLengthExceededError"),
     ]
-    for wrong, body, expected, word in cases:
-        status, _, text = post(home, bucket, wrong, body)
-        assert status == expected and word in text, (expected, word, status, text)
+    for invalid_fields, body, expected, message in cases:
+        status, _, text = post(home, bucket, invalid_fields, body)
+        assert status == expected and message in text, (expected, message, status, text)
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
     assert post(home, bucket, fields, b"xxx")[0] == 204
 
@@ -126,7 +126,7 @@ def test_form_for_another_bucket_is_refused(home, s3, bucket):
     assert post(home, f"{bucket}-none", form["fields"], b"x")[0] == 404
 
 
-def test_form_of_a_key_without_the_right_is_refused(home, s3, bucket):
+def test_form_signed_by_an_unauthorized_key_is_refused(home, s3, bucket):
     key = home.ask("key", "create", f"poster-{bucket}")
     fields = home.client(key).generate_presigned_post(bucket, "k")["fields"]
     assert post(home, bucket, fields, b"x")[0] == 403
@@ -151,6 +151,6 @@ def test_invalid_forms_are_refused(home, bucket):
     ]:
         connection = http.client.HTTPConnection(*home.address, timeout=60)
         connection.request("POST", f"/{bucket}", body, {"Content-Type": kind})
-        answer = connection.getresponse()
-        assert answer.status == status, (kind, body, answer.read())
+        response = connection.getresponse()
+        assert response.status == status, (kind, body, response.read())
         connection.close()

@@ -17,11 +17,11 @@ def test_renamed_object_exists_only_under_its_new_key(s3, bucket, size):
     s3.put_object(Bucket=bucket, Key="old", Body=body, Metadata={"m": "1"}, Tagging="t=1", ContentType="text/x")
     before = s3.head_object(Bucket=bucket, Key="old")
     s3.rename_object(Bucket=bucket, Key="new", RenameSource="old")
-    answer = s3.get_object(Bucket=bucket, Key="new")
-    assert answer["Body"].read() == body
+    response = s3.get_object(Bucket=bucket, Key="new")
+    assert response["Body"].read() == body
     for name in ("ETag", "LastModified", "Metadata", "ContentType"):
-        assert answer[name] == before[name]
-    assert answer["TagCount"] == 1
+        assert response[name] == before[name]
+    assert response["TagCount"] == 1
     with refused("404"):
         s3.head_object(Bucket=bucket, Key="old")
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["new"]
@@ -61,8 +61,8 @@ def test_sources_are_url_encoded_keys(home, s3, bucket, key):
         assert s3.get_object(Bucket=bucket, Key=f"new{number}")["Body"].read() == name.encode()
     for header in ("", "%zz", "/", f"/{bucket}/"):
         request = Request("PUT", f"/{bucket}/x", [("renameObject", "")], {"Host": "h", "x-amz-rename-source": header})
-        answer = send(home.address, request.sign(key).bytes())
-        assert (answer.status, answer.code) in ((400, "InvalidArgument"), (404, "NoSuchKey")), header
+        response = send(home.address, request.sign(key).bytes())
+        assert (response.status, response.code) in ((400, "InvalidArgument"), (404, "NoSuchKey")), header
 
 
 def test_conditions_of_a_rename(s3, bucket):
@@ -107,13 +107,13 @@ def test_rename_can_be_repeated_with_its_token(s3, bucket):
 def test_one_of_32_renames_to_one_key_succeeds(s3, bucket):
     for number in range(32):
         s3.put_object(Bucket=bucket, Key=f"old{number}", Body=str(number).encode())
-    start, won, codes = threading.Barrier(32), [], []
+    start, winners, codes = threading.Barrier(32), [], []
 
     def rename(number):
         start.wait()
         try:
             s3.rename_object(Bucket=bucket, Key="new", RenameSource=f"old{number}", DestinationIfNoneMatch="*")
-            won.append(number)
+            winners.append(number)
         except ClientError as error:
             codes.append(error.response["Error"]["Code"])
 
@@ -122,8 +122,8 @@ def test_one_of_32_renames_to_one_key_succeeds(s3, bucket):
         thread.start()
     for thread in threads:
         thread.join()
-    assert len(won) == 1 and codes == ["PreconditionFailed"] * 31
-    assert s3.get_object(Bucket=bucket, Key="new")["Body"].read() == str(won[0]).encode()
+    assert len(winners) == 1 and codes == ["PreconditionFailed"] * 31
+    assert s3.get_object(Bucket=bucket, Key="new")["Body"].read() == str(winners[0]).encode()
     assert len(keys_of(s3.list_objects_v2(Bucket=bucket))) == 32
 
 
@@ -133,11 +133,11 @@ def test_rename_is_atomic_for_listings(s3, bucket):
     stop = threading.Event()
     seen = []
 
-    def look():
+    def list_keys():
         while not stop.is_set():
             seen.append(tuple(keys_of(s3.list_objects_v2(Bucket=bucket))))
 
-    threads = [threading.Thread(target=look) for _ in range(4)]
+    threads = [threading.Thread(target=list_keys) for _ in range(4)]
     for thread in threads:
         thread.start()
     for number in range(60):

@@ -9,7 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from home import Home, program, wait_until
-from mixture import Mixture
+from mixed_cluster import MixedCluster
 from samples import MIB, keys_of, refused
 from stored import released_program
 
@@ -32,8 +32,8 @@ def unfinished(home, bucket):
     return info["unfinished_uploads"], info["unfinished_upload_bytes"]
 
 
-def findings(home, word):
-    return [one for one in home.ask("status").get("findings", []) if word in one["what"]]
+def findings(home, text):
+    return [item for item in home.ask("status").get("findings", []) if text in item["what"]]
 
 
 def key_policy(path, resource):
@@ -73,7 +73,7 @@ def test_unfinished_uploads_count_towards_the_quota(home, s3, bucket):
 
 
 def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
-    with Mixture([program(), release_0_2]) as cluster:
+    with MixedCluster([program(), release_0_2]) as cluster:
         new, old = cluster.add("z0"), cluster.add("z1")
         cluster.apply_layout(2)
         new.s3.create_bucket(Bucket="home")
@@ -124,8 +124,8 @@ def test_new_policy_with_a_mistake_is_refused(home, s3, bucket, tmp_path):
     home.ask("bucket", "alias", "add", bucket, "nickname")
     key = home.ask("key", "create", "limited")["access_key"]
     for resource in ("arn:aws:s3::x/*", "arn:aws:s3:::My_Photos/*", "arn:aws:s3:::nickname/*"):
-        done = home.trousseau("key", "policy", key, "--file", key_policy(tmp_path / "policy", resource))
-        assert done.returncode == 1 and "Statement 2" in done.stderr, resource
+        result = home.trousseau("key", "policy", key, "--file", key_policy(tmp_path / "policy", resource))
+        assert result.returncode == 1 and "Statement 2" in result.stderr, resource
 
 
 def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_path):
@@ -141,26 +141,34 @@ def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_pat
             restored.ask("restore", tmp_path / "backup")
             for node in (home, restored):
                 assert node.client(key).get_object(Bucket="home", Key="k")["Body"].read() == b"data"
-                of_bucket, of_key = wait_until(lambda: findings(node, "policy"), 30, "the policies are reported")
-                assert "Duplicate member" in of_bucket["what"] and "put-bucket-policy --bucket home" in of_bucket["do"]
-                assert "arn:aws:s3::home/*" in of_key["what"] and f"key policy {key['access_key']}" in of_key["do"]
+                bucket_finding, key_finding = wait_until(
+                    lambda: findings(node, "policy"), 30, "the policies are reported"
+                )
+                assert (
+                    "Duplicate member" in bucket_finding["what"]
+                    and "put-bucket-policy --bucket home" in bucket_finding["do"]
+                )
+                assert (
+                    "arn:aws:s3::home/*" in key_finding["what"]
+                    and f"key policy {key['access_key']}" in key_finding["do"]
+                )
         home.ask("key", "policy", key["access_key"], "--file", key_policy(file, "arn:aws:s3:::home/*"))
         home.s3.delete_bucket_policy(Bucket="home")
         wait_until(lambda: not findings(home, "policy"), 30, "the findings are cleared")
 
 
-@pytest.mark.parametrize("words", [
+@pytest.mark.parametrize("args", [
     ["--data", "/nonexistent", "status"],
     ["logs", "--lines", "1", "--lines=2"],
     ["bucket", "quota", "none", "--max-size", "1G", "--max-size", "2G"],
     ["restore", "/nonexistent", "--backup", "2026", "--backup", "2027"],
 ])
-def test_option_with_two_values_is_a_usage_error(home, words):
-    done = home.trousseau(*words)
-    assert done.returncode == 2 and "is given twice" in done.stderr, done.stderr
+def test_option_with_two_values_is_a_usage_error(home, args):
+    result = home.trousseau(*args)
+    assert result.returncode == 2 and "is given twice" in result.stderr, result.stderr
 
 
-def test_clock_far_from_the_stored_time_is_reported_and_deletes_nothing():
+def test_clock_jump_is_reported_and_deletes_nothing():
     def restart_after(days):
         assert home.stop() == 0
         stored = json.loads(file.read_text())

@@ -8,8 +8,8 @@ from wire import Request, send
 TAGS = [{"Key": "colour", "Value": "red"}, {"Key": "a b", "Value": ""}, {"Key": "ü", "Value": "+-=._:/@"}]
 
 
-def tags_of(s3, bucket, key, **more):
-    return s3.get_object_tagging(Bucket=bucket, Key=key, **more)["TagSet"]
+def tags_of(s3, bucket, key, **kwargs):
+    return s3.get_object_tagging(Bucket=bucket, Key=key, **kwargs)["TagSet"]
 
 
 def test_tags_are_returned_replaced_and_removed(s3, bucket):
@@ -18,10 +18,10 @@ def test_tags_are_returned_replaced_and_removed(s3, bucket):
     assert tags_of(s3, bucket, "k") == [] and "TagCount" not in s3.get_object(Bucket=bucket, Key="k")
     s3.put_object_tagging(Bucket=bucket, Key="k", Tagging={"TagSet": TAGS})
     assert tags_of(s3, bucket, "k") == TAGS
-    answer = s3.get_object(Bucket=bucket, Key="k")
-    assert answer["TagCount"] == 3
+    response = s3.get_object(Bucket=bucket, Key="k")
+    assert response["TagCount"] == 3
     for name in ("ETag", "LastModified", "Metadata", "ContentLength"):
-        assert answer[name] == before[name]
+        assert response[name] == before[name]
     s3.put_object_tagging(Bucket=bucket, Key="k", Tagging={"TagSet": TAGS[:1]})
     assert tags_of(s3, bucket, "k") == TAGS[:1]
     s3.delete_object_tagging(Bucket=bucket, Key="k")
@@ -68,10 +68,10 @@ def test_each_version_has_its_own_tags(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     first = s3.put_object(Bucket=bucket, Key="k", Body=b"1", Tagging="n=1")["VersionId"]
     second = s3.put_object(Bucket=bucket, Key="k", Body=b"2", Tagging="n=2")["VersionId"]
-    done = s3.put_object_tagging(Bucket=bucket, Key="k", VersionId=first, Tagging={"TagSet": TAGS})
-    assert done["VersionId"] == first
-    answer = s3.get_object_tagging(Bucket=bucket, Key="k", VersionId=first)
-    assert (answer["VersionId"], answer["TagSet"]) == (first, TAGS)
+    result = s3.put_object_tagging(Bucket=bucket, Key="k", VersionId=first, Tagging={"TagSet": TAGS})
+    assert result["VersionId"] == first
+    response = s3.get_object_tagging(Bucket=bucket, Key="k", VersionId=first)
+    assert (response["VersionId"], response["TagSet"]) == (first, TAGS)
     assert tags_of(s3, bucket, "k") == [{"Key": "n", "Value": "2"}]
     assert s3.delete_object_tagging(Bucket=bucket, Key="k", VersionId=second)["VersionId"] == second
     assert (tags_of(s3, bucket, "k"), tags_of(s3, bucket, "k", VersionId=first)) == ([], TAGS)
@@ -113,5 +113,5 @@ def test_invalid_tagging_headers_are_refused(home, bucket, key):
         ("a=%3C", "InvalidTag"),
     ):
         request = Request("PUT", f"/{bucket}/k", headers={"Host": "h", "x-amz-tagging": header}, body=b"x").sign(key)
-        answer = send(home.address, request.bytes())
-        assert (answer.status, answer.code) == (400, code), header
+        response = send(home.address, request.bytes())
+        assert (response.status, response.code) == (400, code), header

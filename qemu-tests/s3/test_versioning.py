@@ -16,21 +16,21 @@ def versioned(s3, bucket):
     return bucket
 
 
-def put(s3, bucket, key, body=b"x", **more):
+def put(s3, bucket, key, body=b"x", **kwargs):
     """Puts an object and returns its version."""
-    return s3.put_object(Bucket=bucket, Key=key, Body=body, **more).get("VersionId")
+    return s3.put_object(Bucket=bucket, Key=key, Body=body, **kwargs).get("VersionId")
 
 
 def get(s3, bucket, key, version=None):
-    named = {"VersionId": version} if version else {}
-    return s3.get_object(Bucket=bucket, Key=key, **named)["Body"].read()
+    version_option = {"VersionId": version} if version else {}
+    return s3.get_object(Bucket=bucket, Key=key, **version_option)["Body"].read()
 
 
-def versions_of(s3, bucket, **more):
+def versions_of(s3, bucket, **kwargs):
     """All versions and delete markers of all pages: (key, version, is latest, is marker), in the
     order of the listing."""
     found = []
-    for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket, **more):
+    for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket, **kwargs):
         lines = [(entry, False) for entry in page.get("Versions", [])] + [
             (entry, True) for entry in page.get("DeleteMarkers", [])
         ]
@@ -61,8 +61,8 @@ def test_every_version_can_be_read_by_its_id(s3, versioned, size):
         assert get(s3, versioned, "k", version) == body
         head = s3.head_object(Bucket=versioned, Key="k", VersionId=version)
         assert (head["VersionId"], head["ContentLength"]) == (version, size)
-    answer = s3.get_object(Bucket=versioned, Key="k")
-    assert (answer["VersionId"], answer["Body"].read()) == (versions[3], bodies[3])
+    response = s3.get_object(Bucket=versioned, Key="k")
+    assert (response["VersionId"], response["Body"].read()) == (versions[3], bodies[3])
     assert (
         s3.get_object(Bucket=versioned, Key="k", VersionId=versions[1], Range="bytes=2-5")["Body"].read()
         == bodies[1][2:6]
@@ -82,9 +82,9 @@ def test_object_from_before_versioning_is_version_null(s3, bucket):
 
 def test_delete_marker_hides_an_object_and_can_be_removed(s3, versioned):
     version = put(s3, versioned, "k", b"kept")
-    done = s3.delete_object(Bucket=versioned, Key="k")
-    marker = done["VersionId"]
-    assert done["DeleteMarker"] is True and marker != version
+    result = s3.delete_object(Bucket=versioned, Key="k")
+    marker = result["VersionId"]
+    assert result["DeleteMarker"] is True and marker != version
     with refused("NoSuchKey", 404) as caught:
         s3.get_object(Bucket=versioned, Key="k")
     headers = caught.value.response["ResponseMetadata"]["HTTPHeaders"]
@@ -100,8 +100,8 @@ def test_delete_marker_hides_an_object_and_can_be_removed(s3, versioned):
         assert "last-modified" in headers
     assert get(s3, versioned, "k", version) == b"kept"
     assert versions_of(s3, versioned) == [("k", version, False, False), ("k", marker, True, True)]
-    done = s3.delete_object(Bucket=versioned, Key="k", VersionId=marker)
-    assert (done["DeleteMarker"], done["VersionId"]) == (True, marker)
+    result = s3.delete_object(Bucket=versioned, Key="k", VersionId=marker)
+    assert (result["DeleteMarker"], result["VersionId"]) == (True, marker)
     assert get(s3, versioned, "k") == b"kept"
     assert keys_of(s3.list_objects_v2(Bucket=versioned)) == ["k"]
 
@@ -120,8 +120,8 @@ def test_previous_version_is_current_after_a_deletion(s3, versioned):
     versions = [put(s3, versioned, "k", bytes_of(100_000, number)) for number in range(3)]
     for number in (2, 1, 0):
         assert get(s3, versioned, "k") == bytes_of(100_000, number)
-        done = s3.delete_object(Bucket=versioned, Key="k", VersionId=versions[number])
-        assert done["VersionId"] == versions[number] and "DeleteMarker" not in done
+        result = s3.delete_object(Bucket=versioned, Key="k", VersionId=versions[number])
+        assert result["VersionId"] == versions[number] and "DeleteMarker" not in result
     with refused("NoSuchKey", 404):
         get(s3, versioned, "k")
     assert versions_of(s3, versioned) == []
@@ -135,8 +135,8 @@ def test_suspended_versioning_replaces_only_version_null(s3, versioned):
     assert put(s3, versioned, "k", b"3") is None
     assert s3.head_object(Bucket=versioned, Key="k")["VersionId"] == "null"
     assert (get(s3, versioned, "k"), get(s3, versioned, "k", first)) == (b"3", b"1")
-    done = s3.delete_object(Bucket=versioned, Key="k")
-    assert (done["DeleteMarker"], done["VersionId"]) == (True, "null")
+    result = s3.delete_object(Bucket=versioned, Key="k")
+    assert (result["DeleteMarker"], result["VersionId"]) == (True, "null")
     assert versions_of(s3, versioned) == [("k", first, False, False), ("k", "null", True, True)]
     s3.put_bucket_versioning(Bucket=versioned, VersioningConfiguration={"Status": "Enabled"})
     fourth = put(s3, versioned, "k", b"4")
@@ -187,8 +187,8 @@ def test_pages_of_versions_are_complete(s3, versioned):
     assert prefixes == ["a/", "b/", "c/"]
     plain = [entry["Key"] for page in pages for entry in page.get("Versions", [])]
     assert sorted(set(plain)) == ["\x01", "b", "ä ü"] and len(plain) == 12
-    behind = s3.list_object_versions(Bucket=versioned, KeyMarker="b", VersionIdMarker=written["b"][1])
-    assert [(entry["Key"], entry["VersionId"]) for entry in behind["Versions"]][:2] == [
+    page_after = s3.list_object_versions(Bucket=versioned, KeyMarker="b", VersionIdMarker=written["b"][1])
+    assert [(entry["Key"], entry["VersionId"]) for entry in page_after["Versions"]][:2] == [
         ("b", written["b"][2]),
         ("b", written["b"][3]),
     ]
@@ -230,11 +230,11 @@ def test_version_can_be_copied_and_restored(s3, versioned):
     old = put(s3, versioned, "k", bytes_of(MIB, 1))
     put(s3, versioned, "k", b"new")
     source = {"Bucket": versioned, "Key": "k", "VersionId": old}
-    done = s3.copy_object(Bucket=versioned, Key="copy", CopySource=source)
-    assert done["CopySourceVersionId"] == old and done["VersionId"] != old
+    result = s3.copy_object(Bucket=versioned, Key="copy", CopySource=source)
+    assert result["CopySourceVersionId"] == old and result["VersionId"] != old
     assert get(s3, versioned, "copy") == bytes_of(MIB, 1)
-    back = s3.copy_object(Bucket=versioned, Key="k", CopySource=source)["VersionId"]
-    assert (get(s3, versioned, "k"), get(s3, versioned, "k", back)) == (bytes_of(MIB, 1),) * 2
+    restored = s3.copy_object(Bucket=versioned, Key="k", CopySource=source)["VersionId"]
+    assert (get(s3, versioned, "k"), get(s3, versioned, "k", restored)) == (bytes_of(MIB, 1),) * 2
     marker = s3.delete_object(Bucket=versioned, Key="k")["VersionId"]
     with refused("NoSuchKey", 404):
         s3.copy_object(Bucket=versioned, Key="copy", CopySource={"Bucket": versioned, "Key": "k"})
@@ -270,16 +270,16 @@ def test_delete_objects_accepts_version_ids(s3, versioned):
     first, second = put(s3, versioned, "k", b"1"), put(s3, versioned, "k", b"2")
     hidden = put(s3, versioned, "hidden")
     wanted = [{"Key": "k", "VersionId": second}, {"Key": "hidden"}, {"Key": "k", "VersionId": "nonsense"}]
-    done = s3.delete_objects(Bucket=versioned, Delete={"Objects": wanted})
-    gone = {entry["Key"]: entry for entry in done["Deleted"]}
-    assert gone["k"]["VersionId"] == second and "DeleteMarker" not in gone["k"]
-    assert gone["hidden"]["DeleteMarker"] is True
-    marker = gone["hidden"]["DeleteMarkerVersionId"]
-    error, = done["Errors"]
+    result = s3.delete_objects(Bucket=versioned, Delete={"Objects": wanted})
+    deleted = {entry["Key"]: entry for entry in result["Deleted"]}
+    assert deleted["k"]["VersionId"] == second and "DeleteMarker" not in deleted["k"]
+    assert deleted["hidden"]["DeleteMarker"] is True
+    marker = deleted["hidden"]["DeleteMarkerVersionId"]
+    error, = result["Errors"]
     assert (error["Code"], error["VersionId"]) == ("InvalidArgument", "nonsense")
     assert get(s3, versioned, "k") == b"1"
-    done = s3.delete_objects(Bucket=versioned, Delete={"Objects": [{"Key": "hidden", "VersionId": marker}]})
-    assert done["Deleted"] == [
+    result = s3.delete_objects(Bucket=versioned, Delete={"Objects": [{"Key": "hidden", "VersionId": marker}]})
+    assert result["Deleted"] == [
         {"Key": "hidden", "VersionId": marker, "DeleteMarker": True, "DeleteMarkerVersionId": marker}
     ]
     assert get(s3, versioned, "hidden", hidden) == b"x" == get(s3, versioned, "hidden")
@@ -303,11 +303,11 @@ def test_conditions_apply_to_the_current_version(s3, versioned):
 
 def test_put_with_a_version_id_is_refused(home, s3, versioned, key):
     request = Request("PUT", f"/{versioned}/k", [("versionId", "null")], {"Host": "h"}, b"x").sign(key)
-    answer = send(home.address, request.bytes())
-    assert (answer.status, answer.code) == (400, "InvalidArgument")
+    response = send(home.address, request.bytes())
+    assert (response.status, response.code) == (400, "InvalidArgument")
     empty = Request("GET", f"/{versioned}/k", [("versionId", "")], {"Host": "h"}).sign(key)
-    answer = send(home.address, empty.bytes())
-    assert (answer.status, answer.code) == (400, "InvalidArgument")
+    response = send(home.address, empty.bytes())
+    assert (response.status, response.code) == (400, "InvalidArgument")
 
 
 def test_versions_survive_a_restart(own_home):

@@ -25,17 +25,17 @@ def test_table_has_each_operation_once():
 
 # DeleteBucket comes last, because the others need the bucket.
 @pytest.mark.parametrize(
-    "operation, method, target, copies, done", sorted(TABLE, key=lambda row: row[0] == "DeleteBucket")
+    "operation, method, target, is_copy, supported", sorted(TABLE, key=lambda row: row[0] == "DeleteBucket")
 )
-def test_operation_matches_the_table(home, s3, bucket, key, operation, method, target, copies, done):
+def test_operation_matches_the_table(home, s3, bucket, key, operation, method, target, is_copy, supported):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     path, _, query = target.replace("{Bucket}", bucket).replace("{Key}", "k").partition("?")
     pairs = [tuple(pair.partition("=")[::2]) for pair in query.split("&") if pair]
-    headers = {"Host": "h"} | ({"x-amz-copy-source": f"/{bucket}/k"} if copies else {})
-    answer = send(home.address, Request(method, path, pairs, headers).sign(key).bytes(), method)
+    headers = {"Host": "h"} | ({"x-amz-copy-source": f"/{bucket}/k"} if is_copy else {})
+    response = send(home.address, Request(method, path, pairs, headers).sign(key).bytes(), method)
     if method == "HEAD":
-        assert (answer.status == 501) == (done == "no"), answer.status
+        assert (response.status == 501) == (supported == "no"), response.status
     else:
-        named = answer.code == "NotImplemented" and operation.encode() in answer.body
-        assert named == (done == "no"), (answer.status, answer.body)
+        is_unimplemented = response.code == "NotImplemented" and operation.encode() in response.body
+        assert is_unimplemented == (supported == "no"), (response.status, response.body)
     s3.delete_object(Bucket=bucket, Key="k")

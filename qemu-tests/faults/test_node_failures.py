@@ -18,7 +18,7 @@ from samples import MIB, bytes_of, keys_of, refused
 from small_disk import small_disk
 
 RECOVERY_TIMEOUT = 120
-LOG_KEPT = 2_048
+LOG_ENTRIES_RETAINED = 2_048
 """The entries of a shard's log that are kept for offline nodes
 (services/store/libraries/metadata-raft/src/group.rs)."""
 
@@ -42,7 +42,7 @@ def test_cluster_survives_the_kill_of_each_process(cluster, name):
     )
 
 
-def test_node_has_everything_after_a_long_absence(cluster, report):
+def test_node_catches_up_after_a_long_outage(cluster, report):
     """The other nodes do not keep the log that long, so the node receives a snapshot."""
     cluster[0].put("kept/before", b"before")
     cluster[0].put("gone/before", b"before")
@@ -55,29 +55,29 @@ def test_node_has_everything_after_a_long_absence(cluster, report):
         if number % 100 == 0:
             home.put(f"large/{number:05}", bytes_of(100_000, number))
 
-    count = LOG_KEPT * 3 // 2
-    begin = time.monotonic()
+    count = LOG_ENTRIES_RETAINED * 3 // 2
+    start = time.monotonic()
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(write, range(count)))
-    report(f"{count} puts without it: {time.monotonic() - begin:.1f} s")
-    begin = time.monotonic()
-    back = cluster.restart(2)
-    back.wait_until_serving()
-    report(f"it serves again after {time.monotonic() - begin:.1f} s")
+    report(f"{count} puts without it: {time.monotonic() - start:.1f} s")
+    start = time.monotonic()
+    restarted = cluster.restart(2)
+    restarted.wait_until_serving()
+    report(f"it serves again after {time.monotonic() - start:.1f} s")
     # The node is a voter again and has all rows, so either of the others can fail.
     for other in (1, 0):
         cluster.wait_until_replicas_match(RECOVERY_TIMEOUT)
         cluster[other].kill_tree()
         listed = [
             key
-            for page in back.s3.get_paginator("list_objects_v2").paginate(Bucket="home", Prefix="kept/")
+            for page in restarted.s3.get_paginator("list_objects_v2").paginate(Bucket="home", Prefix="kept/")
             for key in keys_of(page)
         ]
         assert listed == [*(f"kept/{number:05}" for number in range(count)), "kept/before"]
-        assert keys_of(back.s3.list_objects_v2(Bucket="home", Prefix="gone/")) == []
-        assert back.get("kept/01234") == b"1234"
+        assert keys_of(restarted.s3.list_objects_v2(Bucket="home", Prefix="gone/")) == []
+        assert restarted.get("kept/01234") == b"1234"
         for number in range(0, count, 100):
-            assert back.get(f"large/{number:05}") == bytes_of(100_000, number)
+            assert restarted.get(f"large/{number:05}") == bytes_of(100_000, number)
         cluster.restart(other).wait_until_serving()
 
 
@@ -92,43 +92,43 @@ def test_damaged_blocks_are_repaired_from_other_nodes(cluster, rng, report):
     cluster.wait_until_replicas_match(RECOVERY_TIMEOUT)
     damaged = cluster[1]
     damaged.kill_tree()
-    harm = {}
+    damages = {}
     files = [(name, path) for name, path in sorted(damaged.blocks().items()) if name not in before]
     for number, (name, path) in enumerate(files):
         kind = ["a changed byte", "a shorter file", "no bytes", "no file"][number % 4]
-        harm[name] = kind
+        damages[name] = kind
         size = path.stat().st_size
         if kind == "a changed byte":
             with path.open("r+b") as file:
-                at = rng.randrange(size)
-                file.seek(at)
+                offset = rng.randrange(size)
+                file.seek(offset)
                 byte = file.read(1)[0]
-                file.seek(at)
+                file.seek(offset)
                 file.write(bytes([byte ^ 1 << rng.randrange(8)]))
         elif kind == "no file":
             path.unlink()
         else:
             os.truncate(path, size // 2 if kind == "a shorter file" else 0)
-    report(f"{len(harm)} blocks were damaged")
-    back = cluster.restart(1)
+    report(f"{len(damages)} blocks were damaged")
+    restarted = cluster.restart(1)
     for key, body in objects.items():
-        assert back.get(key) == body, key
+        assert restarted.get(key) == body, key
 
-    def is_right(name):
+    def is_repaired(name):
         try:
-            return back.blocks()[name].read_bytes() == cluster[0].blocks()[name].read_bytes()
+            return restarted.blocks()[name].read_bytes() == cluster[0].blocks()[name].read_bytes()
         except (KeyError, FileNotFoundError):
             return False
 
-    wait_until(lambda: all(map(is_right, harm)), RECOVERY_TIMEOUT, "the blocks on disk are repaired")
+    wait_until(lambda: all(map(is_repaired, damages)), RECOVERY_TIMEOUT, "the blocks on disk are repaired")
 
 
 def test_node_with_a_destroyed_database_serves_nothing(rng):
     """The node cannot even tell whether other nodes have the same data, so they cannot repair
     it."""
     with Cluster.of(3) as cluster:
-        kept = {f"kept/{number}": bytes_of(3_000, number) for number in range(200)}
-        for number, (key, body) in enumerate(kept.items()):
+        expected = {f"kept/{number}": bytes_of(3_000, number) for number in range(200)}
+        for number, (key, body) in enumerate(expected.items()):
             cluster[number % 3].put(key, body)
         damaged = cluster[1]
         damaged.kill_tree()
@@ -137,8 +137,8 @@ def test_node_with_a_destroyed_database_serves_nothing(rng):
         ]
         for path in files:
             with path.open("r+b") as file:
-                for at in range(500, path.stat().st_size, 1_500):
-                    file.seek(at)
+                for offset in range(500, path.stat().st_size, 1_500):
+                    file.seek(offset)
                     file.write(rng.randbytes(4))
         memory = damaged.data / "metadata" / "memory"
         memory.write_bytes(rng.randbytes(memory.stat().st_size))
@@ -151,15 +151,15 @@ def test_node_with_a_destroyed_database_serves_nothing(rng):
         with pytest.raises((ClientError, BotoCoreError)):
             damaged.client(read_timeout=5).get_object(Bucket="home", Key="kept/0")
         for home in (cluster[0], cluster[2]):
-            assert all(home.get(key) == body for key, body in kept.items())
+            assert all(home.get(key) == body for key, body in expected.items())
         # This follows the advice in the message.
         damaged.kill_tree()
         assert cluster[0].trousseau("node", "revoke", "n1").returncode == 0
         replacement = cluster.add(zone="z1")
         cluster.assign(replacement, RECOVERY_TIMEOUT)
-        for words in (("remove", "n1"), ("apply",)):
+        for args in (("remove", "n1"), ("apply",)):
             wait_until(
-                lambda: cluster[0].trousseau("layout", *words).returncode == 0, RECOVERY_TIMEOUT, f"layout {words}"
+                lambda: cluster[0].trousseau("layout", *args).returncode == 0, RECOVERY_TIMEOUT, f"layout {args}"
             )
         voters = re.compile(rf"shard (\d): the voters are .*\b{replacement.name}\b")
         wait_until(
@@ -168,23 +168,23 @@ def test_node_with_a_destroyed_database_serves_nothing(rng):
             "it has a vote in each shard",
         )
         cluster[2].kill_tree()
-        for key, body in kept.items():
+        for key, body in expected.items():
             assert replacement.get(key) == body
 
 
-def test_older_copy_of_a_disk_is_completed_without_loss(report):
+def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
     """The copy is made while the node runs or is stopped, and a sweep may follow. Writes that only
     this node and one other have acknowledged remain, whichever node fails next."""
 
-    def is_whole():
+    def is_healthy():
         status = cluster[0].ask("status")["cluster"]
         return status["safe"] and status["done"]
 
     with Cluster.of(3) as cluster:
-        first, away, old = cluster
+        first, offline, old = cluster
         for running, swept in [(True, False), (False, True)]:
             case = f"running-{running}-swept-{swept}"
-            wait_until(is_whole, RECOVERY_TIMEOUT, "the cluster is healthy")
+            wait_until(is_healthy, RECOVERY_TIMEOUT, "the cluster is healthy")
             copy = old.own / "copy"
             if running:
                 with old.paused():
@@ -193,39 +193,41 @@ def test_older_copy_of_a_disk_is_completed_without_loss(report):
                 old.stop()
                 old.copy_data(copy)
                 cluster.restart(2).wait_until_serving()
-                wait_until(is_whole, RECOVERY_TIMEOUT, "the cluster is healthy again")
+                wait_until(is_healthy, RECOVERY_TIMEOUT, "the cluster is healthy again")
             if swept:
                 assert old.trousseau("sweep").returncode == 0
-            away.kill_tree()
-            kept = {f"{case}/{number}": bytes_of(size, number) for number, size in enumerate([10, 9_000, 70_000, MIB])}
-            for key, body in kept.items():
+            offline.kill_tree()
+            expected = {
+                f"{case}/{number}": bytes_of(size, number) for number, size in enumerate([10, 9_000, 70_000, MIB])
+            }
+            for key, body in expected.items():
                 first.put(key, body)
             old.kill_tree()
             shutil.rmtree(old.data)
             copy.rename(old.data)
             before = len(old.log())
-            begin = time.monotonic()
+            start = time.monotonic()
             old.run(await_ready=False)
             wait_until(
                 lambda: "disk is older than what the cluster has seen" in old.log()[before:],
                 START_TIMEOUT,
                 "the rollback is detected",
             )
-            report(f"{case}: detected after {time.monotonic() - begin:.1f} s")
+            report(f"{case}: detected after {time.monotonic() - start:.1f} s")
             # Stops the node that has the missing writes, and starts the node that never had them.
             # The two remaining nodes must not form a quorum.
             first.kill_tree()
-            away.run(await_ready=False)
+            offline.run(await_ready=False)
             time.sleep(5)
             with pytest.raises((ClientError, BotoCoreError)) as failure:
-                away.client(first.ready, url=away.url, read_timeout=5).get_object(Bucket="home", Key=f"{case}/0")
+                offline.client(first.ready, url=offline.url, read_timeout=5).get_object(Bucket="home", Key=f"{case}/0")
             assert "NoSuchKey" not in str(failure.value)
-            begin = time.monotonic()
+            start = time.monotonic()
             cluster.restart(0).wait_until_serving()
-            wait_until(is_whole, RECOVERY_TIMEOUT, "it has its votes and its blocks again")
-            report(f"{case}: healthy again after {time.monotonic() - begin:.1f} s")
+            wait_until(is_healthy, RECOVERY_TIMEOUT, "it has its votes and its blocks again")
+            report(f"{case}: healthy again after {time.monotonic() - start:.1f} s")
             first.kill_tree()
-            assert all(old.get(key) == body for key, body in kept.items())
+            assert all(old.get(key) == body for key, body in expected.items())
             cluster.restart(0).wait_until_serving()
 
 
@@ -235,11 +237,11 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
     with small_disk() as disk, Cluster.of(2) as cluster:
         full = cluster.add(zone="z2", data=disk / "data")
         cluster.apply_layout(3)
-        kept = {}
+        expected = {}
 
         def put(home, key, size):
-            home.put(key, bytes_of(size, len(kept)))
-            kept[key] = bytes_of(size, len(kept))
+            home.put(key, bytes_of(size, len(expected)))
+            expected[key] = bytes_of(size, len(expected))
 
         for number in range(6):
             put(cluster[number % 3], f"before/{number}", 300_000)
@@ -251,12 +253,12 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         def free():
             return shutil.disk_usage(disk).free
 
-        def fill_up_to(left):
+        def fill_until_free(free_bytes):
             """Fills the disk until only this number of bytes is free."""
             filler.touch()
-            subprocess.run(["fallocate", "-l", str(filler.stat().st_size + free() - left), filler], check=True)
+            subprocess.run(["fallocate", "-l", str(filler.stat().st_size + free() - free_bytes), filler], check=True)
 
-        fill_up_to(reserve * 3 // 4)
+        fill_until_free(reserve * 3 // 4)
         for number in range(30):
             put(cluster[number % 2], f"during/{number}", [2_000, 40_000, MIB, 5 * MIB][number % 4])
         for size in (40_000, MIB):
@@ -266,25 +268,25 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         free_before = free()
         report(f"{free_before >> 10} KiB are free on the full disk, {reserve >> 11} KiB are reserved for metadata")
         for home in cluster:
-            assert all(home.get(key) == body for key, body in kept.items()), home.name
+            assert all(home.get(key) == body for key, body in expected.items()), home.name
         # Several readers at a time, which wait for space that others use.
-        large = [key for key, body in kept.items() if len(body) == 5 * MIB]
+        large = [key for key, body in expected.items() if len(body) == 5 * MIB]
         with ThreadPoolExecutor(4) as threads:
-            assert all(threads.map(lambda key: full.get(key) == kept[key], large))
+            assert all(threads.map(lambda key: full.get(key) == expected[key], large))
         assert full.blocks().keys() == blocks_before, "the full node stores none of these blocks"
         assert free() > reserve // 2, "blocks do not use the metadata reserve"
         # A block that is read twice in a short time is kept for a third read.
         wait_until(lambda: free() > free_before - 4 * MIB, RECOVERY_TIMEOUT, "its space is free again")
         # If that part of the reserve is used up, too, the other nodes serve the reads.
-        fill_up_to(8 * MIB)
+        fill_until_free(8 * MIB)
         put(cluster[0], "during/last", MIB)
         with refused("ServiceUnavailable", 503):
             full.get("during/last")
         for home in (cluster[0], cluster[1]):
-            assert all(home.get(key) == body for key, body in kept.items()), home.name
+            assert all(home.get(key) == body for key, body in expected.items()), home.name
         filler.unlink()
         cluster.wait_until_replicas_match(RECOVERY_TIMEOUT)
-        assert all(full.get(key) == body for key, body in kept.items())
+        assert all(full.get(key) == body for key, body in expected.items())
         assert full.restarts()["metadata"] == 0
         full.put("after", b"room again")
         for home in cluster:

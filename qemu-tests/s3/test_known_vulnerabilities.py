@@ -14,9 +14,9 @@ from wire import Key, Request, send
 @pytest.fixture
 def app(home, bucket):
     """An access key that may read and write `bucket` and nothing else."""
-    made = home.ask("key", "create", f"app-{uuid.uuid4().hex[:8]}")
-    home.ask("key", "allow", made["access_key"], "--bucket", bucket, "--read", "--write")
-    return made
+    created = home.ask("key", "create", f"app-{uuid.uuid4().hex[:8]}")
+    home.ask("key", "allow", created["access_key"], "--bucket", bucket, "--read", "--write")
+    return created
 
 
 @pytest.fixture
@@ -27,25 +27,25 @@ def secret(s3, bucket):
     return f"{bucket}-private/secret"
 
 
-def key_of(home, made, **more):
-    return Key(made["access_key"], made["secret_key"], home.ready["region"], **more)
+def key_of(home, created, **kwargs):
+    return Key(created["access_key"], created["secret_key"], home.ready["region"], **kwargs)
 
 
 def test_dots_in_a_copy_source_stay_in_its_bucket(home, s3, bucket, app, secret):
     """CVE-2026-55874."""
-    for between in ("..", "%2e%2e", "%2E%2E%2F..", "a/../..", "..%2f..", "./.."):
-        headers = {"Host": "h", "x-amz-copy-source": f"/{bucket}/{between}/{secret}"}
-        answer = send(home.address, Request("PUT", f"/{bucket}/copy", [], headers).sign(key_of(home, app)).bytes())
-        assert (answer.status, answer.code) == (404, "NoSuchKey"), between
+    for segment in ("..", "%2e%2e", "%2E%2E%2F..", "a/../..", "..%2f..", "./.."):
+        headers = {"Host": "h", "x-amz-copy-source": f"/{bucket}/{segment}/{secret}"}
+        response = send(home.address, Request("PUT", f"/{bucket}/copy", [], headers).sign(key_of(home, app)).bytes())
+        assert (response.status, response.code) == (404, "NoSuchKey"), segment
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
 
 
-def test_presigned_upload_takes_no_unsigned_copy_source(home, s3, bucket, app, secret):
+def test_presigned_upload_refuses_an_unsigned_copy_source(home, s3, bucket, app, secret):
     """GHSA-xm99-m3gq-83g8. The signer may read the secret, the sender of the request may not."""
     url = urlsplit(s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "upload"}))
     head = f"PUT {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\nContent-Length: 0\r\n"
-    answer = send(home.address, f"{head}x-amz-copy-source: /{secret}\r\n\r\n".encode())
-    assert (answer.status, answer.code) == (403, "AccessDenied")
+    response = send(home.address, f"{head}x-amz-copy-source: /{secret}\r\n\r\n".encode())
+    assert (response.status, response.code) == (403, "AccessDenied")
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
 
 
@@ -60,8 +60,8 @@ def test_bucket_with_locked_objects_cannot_be_deleted(home, s3, bucket, key):
     s3.delete_object(Bucket=locked, Key="k")
     for name in ("x-minio-force-delete", "x-rustfs-force-delete", "x-amz-bypass-governance-retention"):
         request = Request("DELETE", f"/{locked}", [], {"Host": "h", name: "true"}).sign(key)
-        answer = send(home.address, request.bytes())
-        assert answer.status >= 400, name
+        response = send(home.address, request.bytes())
+        assert response.status >= 400, name
     assert home.trousseau("bucket", "delete", locked).returncode != 0
     assert s3.get_object(Bucket=locked, Key="k", VersionId=version)["Body"].read() == b"x"
 
@@ -76,12 +76,12 @@ def test_dots_in_a_batch_deletion_stay_below_the_prefix(home, s3, bucket, app, t
     home.ask("key", "policy", app["access_key"], "--file", policy)
     client = home.client(app)
     names = ["mine/a", "mine/../private", "private", "./private"]
-    done = client.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": name} for name in names]})
-    assert sorted(entry["Key"] for entry in done["Deleted"]) == ["mine/../private", "mine/a"]
+    result = client.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": name} for name in names]})
+    assert sorted(entry["Key"] for entry in result["Deleted"]) == ["mine/../private", "mine/a"]
     assert [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]] == ["private"]
 
 
-def test_etag_under_a_customer_key_says_nothing_of_the_content(s3, bucket):
+def test_etag_with_a_customer_key_does_not_reveal_the_content(s3, bucket):
     """GHSA-wqmc-vjgv-jrpw."""
     secret = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
     tags = {s3.put_object(Bucket=bucket, Key="k", Body=b"same", **secret)["ETag"] for _ in range(3)}
@@ -92,12 +92,12 @@ def test_signature_for_another_service_is_refused(home, bucket, app):
     """CVE-2026-55873."""
     for service in ("iam", "sts", "s3express", "execute-api", ""):
         signed = Request("GET", f"/{bucket}", [], {"Host": "h"}).sign(key_of(home, app, service=service))
-        answer = send(home.address, signed.bytes())
-        assert answer.status in (400, 403), service
-        assert b"<Contents>" not in answer.body
+        response = send(home.address, signed.bytes())
+        assert response.status in (400, 403), service
+        assert b"<Contents>" not in response.body
 
 
-def test_key_of_an_application_cannot_make_keys(home, app):
+def test_application_key_cannot_create_keys(home, app):
     """CVE-2026-72920: no request to the S3 port reaches an admin API."""
     before = home.ask("key", "list")
     for path in ("/", "/minio/admin/v3/add-user", "/rustfs/admin/v3/add-user", "/v1/key", "/iam/"):
@@ -108,7 +108,7 @@ def test_key_of_an_application_cannot_make_keys(home, app):
     assert home.ask("key", "list") == before
 
 
-def test_policy_of_a_bucket_applies_to_listings_and_copies(home, s3, bucket, app):
+def test_bucket_policy_applies_to_listings_and_copies(home, s3, bucket, app):
     """GHSA-rhg6-jrf2-29c4: a policy's denial cannot be bypassed."""
     s3.put_object(Bucket=bucket, Key="private/a", Body=b"x")
     deny = {

@@ -14,7 +14,7 @@ from samples import refused
 from wire import Request, send
 
 
-def ask(home, key, method, path, query=(), headers=(), body=b""):
+def send_request(home, key, method, path, query=(), headers=(), body=b""):
     request = Request(method, path, list(query), {"Host": "127.0.0.1", **dict(headers)}, body)
     return send(home.address, (request.sign(key) if key else request).bytes(), method)
 
@@ -35,9 +35,9 @@ def test_listed_regions_are_accepted(home, key):
         client = s3_client(home.url, key.access_key, key.secret_key, region)
         client.create_bucket(Bucket=region, CreateBucketConfiguration={"LocationConstraint": region})
         for signer in (replace(key, region=region), key):
-            assert ask(home, signer, "GET", f"/{region}").status == 200
-    answer = ask(home, replace(key, region="eu-west-1"), "GET", "/garage")
-    assert (answer.status, answer.xml().findtext("Region")) == (400, key.region)
+            assert send_request(home, signer, "GET", f"/{region}").status == 200
+    response = send_request(home, replace(key, region="eu-west-1"), "GET", "/garage")
+    assert (response.status, response.xml().findtext("Region")) == (400, key.region)
 
 
 def test_star_accepts_every_region(tmp_path, key):
@@ -45,33 +45,33 @@ def test_star_accepts_every_region(tmp_path, key):
     config.write_text('[s3]\nother_regions = ["*"]\n')
     with Home.start(options=["--config", config]) as home:
         signer = replace(key, access_key=home.ready["access_key"], secret_key=home.ready["secret_key"], region="mars")
-        assert ask(home, signer, "GET", "/").status == 200
+        assert send_request(home, signer, "GET", "/").status == 200
 
 
 def test_dates_may_have_an_offset(home, s3, key):
     s3.create_bucket(Bucket="dates", ObjectLockEnabledForBucket=True)
     lock = {"x-amz-object-lock-mode": "GOVERNANCE", "x-amz-object-lock-retain-until-date": "2099-01-01T08:30:00+02:00"}
     lock["x-amz-checksum-crc32"] = "AAAAAA=="
-    assert ask(home, key, "PUT", "/dates/k", headers=lock).status == 200
+    assert send_request(home, key, "PUT", "/dates/k", headers=lock).status == 200
     assert s3.head_object(Bucket="dates", Key="k")["ObjectLockRetainUntilDate"] == datetime(
         2099, 1, 1, 6, 30, tzinfo=UTC
     )
     body = (
         b"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2099-01-01T22:00:00.5-03:00</RetainUntilDate></Retention>"
     )
-    assert ask(home, key, "PUT", "/dates/k", [("retention", "")], body=body).status == 200
+    assert send_request(home, key, "PUT", "/dates/k", [("retention", "")], body=body).status == 200
     assert s3.head_object(Bucket="dates", Key="k")["ObjectLockRetainUntilDate"] == datetime(2099, 1, 2, 1, tzinfo=UTC)
     rule = (
         "<Rule><Status>Enabled</Status><Filter/><Expiration><Date>2099-01-01T02:00:00+02:00</Date></Expiration></Rule>"
     )
     body = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>".encode()
-    assert ask(home, key, "PUT", "/dates", [("lifecycle", "")], body=body).status == 200
+    assert send_request(home, key, "PUT", "/dates", [("lifecycle", "")], body=body).status == 200
     (rule,) = s3.get_bucket_lifecycle_configuration(Bucket="dates")["Rules"]
     assert rule["Expiration"]["Date"] == datetime(2099, 1, 1, tzinfo=UTC)
     soon = (datetime.now(UTC) + timedelta(hours=1)).strftime("%Y-%m-%dT%H:%M:%S")
     for offset, status in (("+02:00", 403), ("-02:00", 200)):
         deny(s3, "dates", "s3:GetObject", {"DateGreaterThan": {"aws:CurrentTime": soon + offset}})
-        assert ask(home, key, "GET", "/dates/k").status == status
+        assert send_request(home, key, "GET", "/dates/k").status == status
 
 
 def test_empty_optional_header_counts_as_absent(home, s3, bucket, key):
@@ -87,17 +87,17 @@ def test_empty_optional_header_counts_as_absent(home, s3, bucket, key):
         ("GET", "/k", [], {}),
         ("GET", "", [], {}),
     ):
-        answer = ask(home, key, method, f"/{bucket}{path}", query, empty | more)
-        assert answer.status == 200, (method, path, answer.body)
+        response = send_request(home, key, method, f"/{bucket}{path}", query, empty | more)
+        assert response.status == 200, (method, path, response.body)
     assert s3.head_object(Bucket=bucket, Key="copy")["Metadata"] == {"kept": ""}
 
 
 @pytest.mark.parametrize(
     "name", ["If-Match", "x-amz-server-side-encryption", "x-amz-object-lock-mode", "x-amz-copy-source"]
 )
-def test_empty_protection_is_refused(home, s3, bucket, key, name):
+def test_empty_safety_header_is_refused(home, s3, bucket, key, name):
     s3.put_object(Bucket=bucket, Key="k", Body=b"kept")
-    assert ask(home, key, "PUT", f"/{bucket}/k", headers={name: ""}).status >= 400
+    assert send_request(home, key, "PUT", f"/{bucket}/k", headers={name: ""}).status >= 400
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"kept"
 
 
@@ -106,7 +106,7 @@ def test_signature_version_2_in_the_header(home, bucket):
     target = {"Bucket": bucket, "Key": "a b/ü+"}
     old.put_object(**target, Body=b"x", ContentType="text/plain", Metadata={"by": "nas"})
     assert old.get_object(**target, ResponseContentType="a/b")["ContentType"] == "a/b"
-    assert bucket in [one["Name"] for one in old.list_buckets()["Buckets"]]
+    assert bucket in [item["Name"] for item in old.list_buckets()["Buckets"]]
     assert len(old.list_objects(Bucket=bucket, Prefix="a", MaxKeys=5)["Contents"]) == 1
     assert old.get_bucket_acl(Bucket=bucket)["Grants"]
     target["UploadId"] = old.create_multipart_upload(**target)["UploadId"]
@@ -139,14 +139,17 @@ def test_policy_limits_the_retention(s3):
 
 def test_health_needs_no_key(home, s3):
     for path in ("/_health", "/minio/health/live", "/minio/health/ready", "/minio/health/cluster"):
-        assert [ask(home, None, method, path).status for method in ("GET", "HEAD")] == [200, 200], path
+        assert [send_request(home, None, method, path).status for method in ("GET", "HEAD")] == [200, 200], path
     s3.create_bucket(Bucket="minio")
     s3.put_object(Bucket="minio", Key="health/live", Body=b"mine")
     assert s3.get_object(Bucket="minio", Key="health/live")["Body"].read() == b"mine"
     metadata = home.pid("metadata")
     os.kill(metadata, signal.SIGSTOP)
     try:
-        assert [ask(home, None, "GET", path).status for path in ("/_health", "/minio/health/live")] == [503, 200]
+        assert [send_request(home, None, "GET", path).status for path in ("/_health", "/minio/health/live")] == [
+            503,
+            200,
+        ]
     finally:
         os.kill(metadata, signal.SIGCONT)
 

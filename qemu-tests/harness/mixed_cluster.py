@@ -8,13 +8,13 @@ from home import Home, wait_until
 RECOVERY_TIMEOUT = 180
 
 
-class Mixture(Cluster):
+class MixedCluster(Cluster):
     """A cluster whose nodes run the programs `builds`, in this order."""
 
     def __init__(self, builds):
         super().__init__()
         self.builds = builds
-        self.away = set()
+        self.restarting = set()
 
     def new_home(self):
         return Home(built=self.builds[len(self.homes)])
@@ -22,22 +22,22 @@ class Mixture(Cluster):
     @contextmanager
     def without(self, home):
         """During the `with` block, clients avoid this node, which is about to restart."""
-        self.away.add(home)
+        self.restarting.add(home)
         try:
             yield
         finally:
-            self.away.discard(home)
+            self.restarting.discard(home)
 
-    def wait_until_each_reports(self, **wanted):
-        """Waits until the `status` of every node shows the values `wanted` for all nodes."""
-        def shown(home):
-            return [{name: node[name] for name in wanted} for node in home.ask("status")["cluster"]["nodes"]]
+    def wait_until_each_reports(self, **expected):
+        """Waits until the `status` of every node shows the values `expected` for all nodes."""
+        def reported(home):
+            return [{name: node[name] for name in expected} for node in home.ask("status")["cluster"]["nodes"]]
 
         for home in self:
             wait_until(
-                lambda: shown(home) == [wanted] * len(self),
+                lambda: reported(home) == [expected] * len(self),
                 RECOVERY_TIMEOUT,
-                lambda: f"{home.name} reports {wanted} for all nodes, instead of {shown(home)}",
+                lambda: f"{home.name} reports {expected} for all nodes, instead of {reported(home)}",
             )
 
     def wait_until_caught_up(self):

@@ -20,7 +20,7 @@ MOVE_TIMEOUT = 60
 client has found it, which takes at most one more refused call (20 s)."""
 RESPONSE_TIMEOUT = 60
 """Seconds until a request that involves two nodes is done, on a busy machine."""
-BEHAVES = "A well-behaved test service."
+ABOUT = "A well-behaved test service."
 
 
 def greeter(directory, *clients, across="across = true"):
@@ -37,7 +37,7 @@ to = [{", ".join(f'"{client}"' for client in clients)}]
 why = "Sends each client its location."
 """
     path, top = directory / f"greeter-of-{len(clients)}.toml", 'placement = { count = 1, zones = "distinct" }'
-    return guest_manifest(path, "greeter", 90, "console", tables, BEHAVES, top, part="greeter")
+    return guest_manifest(path, "greeter", 90, "console", tables, ABOUT, top, part="greeter")
 
 
 def caller(directory, name="caller", rank=91, across="across = true"):
@@ -53,56 +53,60 @@ conversation = "greeting"
 {across}
 why = "Requests its location."
 """
-    return guest_manifest(directory / f"{name}.toml", name, rank, "console", tables, BEHAVES, part="caller")
+    return guest_manifest(directory / f"{name}.toml", name, rank, "console", tables, ABOUT, part="caller")
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("neighbours")
-    known = [greeter(directory, "caller"), caller(directory)]
-    more = [greeter(directory, "caller", "intruder"), caller(directory), caller(directory, "intruder", 92)]
+    common = [greeter(directory, "caller"), caller(directory)]
+    with_intruder = [greeter(directory, "caller", "intruder"), caller(directory), caller(directory, "intruder", 92)]
     with Cluster() as cluster:
-        for number, manifests in enumerate([known, known, more]):
+        for number, manifests in enumerate([common, common, with_intruder]):
             cluster.add(zone=f"z{number}", service=manifests)
         cluster.apply_layout(3)
-        cluster.words = [word for path in known for word in ("--service", path)]
+        cluster.service_args = [word for path in common for word in ("--service", path)]
         yield cluster
 
 
-def last_answer(home, client="caller"):
+def last_response(home, client="caller"):
     """The last response that this node's client got: the responder's pid, and the client's location
     as the responder saw it. If the call failed, the third field is the reason."""
     lines = re.findall(rf"{client}\b.*?(?:greeted by (\d+): you are (.*)|not greeted: (.*))", home.log())
     return lines[-1] if lines else None
 
 
-def host(cluster, among):
+def hosting_node(cluster, nodes):
     """The number of the node that runs the service, if the same process has responded to the
     clients on all these nodes."""
-    answers = {number: last_answer(cluster[number]) for number in among}
+    responses = {number: last_response(cluster[number]) for number in nodes}
     if (
-        not all(answer and answer[0] for answer in answers.values())
-        or len({answer[0] for answer in answers.values()}) > 1
+        not all(response and response[0] for response in responses.values())
+        or len({response[0] for response in responses.values()}) > 1
     ):
         return None
-    here = [number for number, answer in answers.items() if answer[1] == "here"]
-    others = {number: answer[1] for number, answer in answers.items() if answer[1] != "here"}
-    return here[0] if len(here) == 1 and all(place == f"on n{number}" for number, place in others.items()) else None
+    local = [number for number, response in responses.items() if response[1] == "here"]
+    others = {number: response[1] for number, response in responses.items() if response[1] != "here"}
+    return (
+        local[0]
+        if len(local) == 1 and all(location == f"on n{number}" for number, location in others.items())
+        else None
+    )
 
 
-def answered_from(cluster, among=range(3), but=None, within=MOVE_TIMEOUT):
+def wait_for_host(cluster, nodes=range(3), excluding=None, within=MOVE_TIMEOUT):
     """Waits until one process responds to the clients on all these nodes. It must run on one of
-    them other than `but`. Returns that node's number."""
+    them other than `excluding`. Returns that node's number."""
     found = wait_until(
-        lambda: (at := host(cluster, among)) not in (None, but) and [at],
+        lambda: (index := hosting_node(cluster, nodes)) not in (None, excluding) and [index],
         within,
-        "each client is answered by the same process",
+        "one process serves all clients",
     )
     return found[0]
 
 
-def process(cluster, at):
-    return last_answer(cluster[at])[0]
+def responder_pid(cluster, index):
+    return last_response(cluster[index])[0]
 
 
 def alarms(home):
@@ -110,16 +114,16 @@ def alarms(home):
 
 
 def test_one_service_answers_clients_on_every_node(cluster):
-    at = answered_from(cluster)
+    index = wait_for_host(cluster)
     for home in cluster:
-        assert home.services()["greeter"]["runs_on"] == [f"n{at}"]
+        assert home.services()["greeter"]["runs_on"] == [f"n{index}"]
         # This includes the processes of these services, and their streams to other nodes.
         wait_until(lambda: alarms(home) == [], RESPONSE_TIMEOUT, "no process holds an unexplained descriptor")
 
 
 def test_manifests_show_who_can_reach_the_service(cluster):
     def can(one, other):
-        return cluster[0].ask(*cluster.words, "caps", "--can", one, other)["can"]
+        return cluster[0].ask(*cluster.service_args, "caps", "--can", one, other)["can"]
 
     assert can("caller", "elsewhere:greeter") and can("caller", "greeter")
     assert (
@@ -134,50 +138,54 @@ def test_manifests_show_who_can_reach_the_service(cluster):
 
 
 def test_clients_find_the_service_after_its_node_dies(cluster):
-    at = answered_from(cluster)
-    before = process(cluster, at)
-    left = [number for number in range(3) if number != at]
-    cluster[at].kill_tree()
-    died = time.monotonic()
-    now = answered_from(cluster, left, but=at)
-    print(f"answered from n{now} on {len(left)} nodes {time.monotonic() - died:.1f} s after n{at} was killed")
-    assert process(cluster, now) != before
-    cluster.restart(at)
-    assert answered_from(cluster) == now
+    index = wait_for_host(cluster)
+    before = responder_pid(cluster, index)
+    survivors = [number for number in range(3) if number != index]
+    cluster[index].kill_tree()
+    killed_at = time.monotonic()
+    new_host = wait_for_host(cluster, survivors, excluding=index)
+    print(f"served from n{new_host} to {len(survivors)} nodes {time.monotonic() - killed_at:.1f} s after the kill")
+    assert responder_pid(cluster, new_host) != before
+    cluster.restart(index)
+    assert wait_for_host(cluster) == new_host
 
 
 def test_clients_find_the_next_process_after_a_kill(cluster):
-    at = answered_from(cluster)
-    before = process(cluster, at)
-    cluster[at].kill("greeter")
-    died = time.monotonic()
+    index = wait_for_host(cluster)
+    before = responder_pid(cluster, index)
+    cluster[index].kill("greeter")
+    killed_at = time.monotonic()
     wait_until(
-        lambda: (now := host(cluster, range(3))) is not None and process(cluster, now) != before,
+        lambda: (
+            (new_host := hosting_node(cluster, range(3))) is not None and responder_pid(cluster, new_host) != before
+        ),
         MOVE_TIMEOUT,
-        "all are answered by another process",
+        "a new process serves all clients",
     )
-    print(f"answered again on all nodes {time.monotonic() - died:.1f} s after it was killed")
+    print(f"served again on all nodes {time.monotonic() - killed_at:.1f} s after it was killed")
 
 
 def test_serving_node_applies_its_own_manifests(cluster):
     drained = cluster[2]
     assert cluster[0].trousseau("node", "drain", drained.name).returncode == 0
-    at = wait_until(
-        lambda: {host(cluster, range(3))} - {None, 2}, MOVE_TIMEOUT, "it has moved, and its clients have found it"
+    index = wait_until(
+        lambda: {hosting_node(cluster, range(3))} - {None, 2},
+        MOVE_TIMEOUT,
+        "it has moved, and its clients have found it",
     ).pop()
     denied = f'node {drained.name}: its "intruder" asked for "greeting" of "greeter": denied by the manifests'
     wait_until(
-        lambda: (last_answer(drained, "intruder") or "???")[2] == "denied by the manifests",
+        lambda: (last_response(drained, "intruder") or "???")[2] == "denied by the manifests",
         RESPONSE_TIMEOUT,
         "the intruder is refused",
     )
-    wait_until(lambda: denied in cluster[at].log(), RESPONSE_TIMEOUT, "the node that refused it has logged it")
-    assert last_answer(drained)[1] == f"on {drained.name}", "the caller of the same node is answered"
+    wait_until(lambda: denied in cluster[index].log(), RESPONSE_TIMEOUT, "the node that refused it has logged it")
+    assert last_response(drained)[1] == f"on {drained.name}", "the caller on the same node is served"
     assert cluster[0].trousseau("node", "undrain", drained.name).returncode == 0
 
 
 def test_placed_service_requires_calls_across_nodes(tmp_path):
-    for calls, serves, why in (
+    for calls, serves, message in (
         (
             "",
             "",
@@ -189,4 +197,4 @@ def test_placed_service_requires_calls_across_nodes(tmp_path):
         manifests = [greeter(tmp_path, "caller", across=serves), caller(tmp_path, across=calls)]
         with pytest.raises(DidNotStart) as refused:
             Home.start(services=manifests).end()
-        assert why in refused.value.log
+        assert message in refused.value.log

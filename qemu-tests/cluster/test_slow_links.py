@@ -16,7 +16,7 @@ TIMEOUT = 180
 
 
 @pytest.mark.parametrize("mebibytes", [4, long(160)])
-def test_upload_with_default_settings_leaves_room_for_small_writes(mebibytes):
+def test_default_upload_does_not_starve_small_writes(mebibytes):
     """The long variant has ten parts in flight, whose responses take longer than the client's read
     timeout."""
     with Homes.of(3) as homes, ThreadPoolExecutor() as pool:
@@ -28,9 +28,9 @@ def test_upload_with_default_settings_leaves_room_for_small_writes(mebibytes):
         upload = pool.submit(client.upload_fileobj, io.BytesIO(body), "home", "film")
         times = []
         while not upload.done():
-            begin = time.monotonic()
+            start = time.monotonic()
             writer.put("small", bytes_of(30_000, len(times)))
-            times.append(time.monotonic() - begin)
+            times.append(time.monotonic() - start)
             time.sleep(0.5)
         upload.result()
         print(f"{len(times)} small writes, median {sorted(times)[len(times) // 2]:.2f} s, slowest {max(times):.2f} s")
@@ -71,15 +71,17 @@ def test_move_sends_each_block_once_at_the_configured_rate(tmp_path):
         homes.wait_until_replicas_match()
         new = homes.add("z2")
         homes.assign(new)
-        before, begin = sum(homes.traffic()["sent"]), time.monotonic()
-        for words in (("layout", "copies", "3"), ("layout", "apply")):
-            assert first.trousseau(*words).returncode == 0
+        before, start = sum(homes.traffic()["sent"]), time.monotonic()
+        for args in (("layout", "copies", "3"), ("layout", "apply")):
+            assert first.trousseau(*args).returncode == 0
 
         def shows_time_left():
             findings = first.ask("status")["cluster"]["findings"]
-            return any(one["what"].startswith("n2 is missing") and one["what"].endswith(" left.") for one in findings)
+            return any(
+                item["what"].startswith("n2 is missing") and item["what"].endswith(" left.") for item in findings
+            )
 
         wait_until(shows_time_left, TIMEOUT, lambda: first.trousseau("status").stdout)
         wait_until(lambda: len(new.blocks()) == 12, TIMEOUT, "the new node has all blocks")
-        assert time.monotonic() - begin > 11, "two zones send 12 MiB at 4 Mbit/s each"
+        assert time.monotonic() - start > 11, "two zones send 12 MiB at 4 Mbit/s each"
         assert sum(homes.traffic()["sent"]) - before < 18 * MIB
