@@ -42,7 +42,7 @@ pub struct Devices {
 pub(crate) struct Appliance {
     buttons: Buttons,
     watchdog: Option<Watchdog>,
-    healthy: Instant,
+    last_healthy: Instant,
     systems: Systems,
     started: Instant,
     /// The kernel's boot time, up to the start of PID 1.
@@ -54,7 +54,7 @@ impl Appliance {
         let machine = Self {
             buttons: devices.buttons,
             watchdog: devices.watchdog,
-            healthy: Instant::now(),
+            last_healthy: Instant::now(),
             systems: devices.systems,
             started: Instant::now(),
             begun: devices.begun,
@@ -88,11 +88,11 @@ impl Appliance {
     }
 
     /// Pings the watchdog, unless the node has been unhealthy for [`UNHEALTHY_TIMEOUT`].
-    pub(crate) fn ping_watchdog(&mut self, now: Instant, healthy: bool) {
-        if healthy {
-            self.healthy = now;
+    pub(crate) fn ping_watchdog(&mut self, now: Instant, last_healthy: bool) {
+        if last_healthy {
+            self.last_healthy = now;
         }
-        if now - self.healthy < UNHEALTHY_TIMEOUT
+        if now - self.last_healthy < UNHEALTHY_TIMEOUT
             && let Some(watchdog) = &mut self.watchdog
         {
             watchdog.ping(now);

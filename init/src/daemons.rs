@@ -265,11 +265,11 @@ impl Daemons {
             .into_iter()
             .map(|(grant, end)| (grant, end.into_socket()));
         let mut grants: Vec<_> = ends.collect();
-        grants.extend(self.resources.opened_for(daemon)?);
+        grants.extend(self.resources.descriptors_for(daemon)?);
         Ok(grants)
     }
 
-    /// The descriptors that become readable when [`Daemons::turn`] or init's door has
+    /// The descriptors that become readable when [`Daemons::handle_events`] or init's door has
     /// something to do.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let door = self.door.iter().flat_map(PollServer::descriptors);
@@ -277,7 +277,7 @@ impl Daemons {
         daemons.flat_map(SupervisedProcess::descriptors).chain(door)
     }
 
-    /// When [`Daemons::turn`] must next run, even if no descriptor becomes readable.
+    /// When [`Daemons::handle_events`] must next run, even if no descriptor becomes readable.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let daemons = self.daemons.iter();
         daemons
@@ -288,7 +288,7 @@ impl Daemons {
 
     /// Handles the events of all daemons since the last turn: collects their logs, and logs their
     /// starts and exits.
-    pub(crate) fn turn(&mut self, log: &mut Log, buffer: &mut ReceiveBuffer) -> Events {
+    pub(crate) fn handle_events(&mut self, log: &mut Log, buffer: &mut ReceiveBuffer) -> Events {
         let mut events = Events::default();
         let mut bus_has_exited = false;
         for daemon in &mut self.daemons {

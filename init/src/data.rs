@@ -349,7 +349,7 @@ mod tests {
     use protocol::cluster::ClusterId;
     use protocol::token::Token;
 
-    fn configured(text: &str, join: bool) -> NodeConfig {
+    fn node_config(text: &str, join: bool) -> NodeConfig {
         let mut node = NodeConfig::parse(text).unwrap();
         node.cluster.join = join.then(|| {
             Invitation(Token {
@@ -368,7 +368,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(directory.path()).unwrap();
         let first = data
-            .identity(&configured(
+            .identity(&node_config(
                 "name = \"attic\"\ncluster.capacity = \"5GB\"",
                 true,
             ))
@@ -382,7 +382,7 @@ mod tests {
         assert_eq!(first, expected);
         assert_eq!(data.identity(&NodeConfig::default()).unwrap(), expected);
         let later = "name = \"cellar\"\nzone = \"lille\"\ncluster.capacity = \"0\"";
-        let later = data.identity(&configured(later, false));
+        let later = data.identity(&node_config(later, false));
         let moved = Identity {
             zone: "lille".into(),
             capacity_bytes: Some(0),
@@ -397,7 +397,7 @@ mod tests {
         std::fs::write(directory.path().join(IDENTITY), "name=old\nzone=home\n").unwrap();
         let data = DataDir::open(directory.path()).unwrap();
         for join in [true, false] {
-            let identity = data.identity(&configured("", join)).unwrap();
+            let identity = data.identity(&node_config("", join)).unwrap();
             assert_eq!((identity.name.as_str(), identity.founder), ("old", true));
         }
         std::fs::write(directory.path().join(IDENTITY), "name=old\ncapacity=1\n").unwrap();

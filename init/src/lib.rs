@@ -215,7 +215,7 @@ impl Init {
             missing.push("socket peer information: this kernel has no UNIX_DIAG, so `caps` cannot compare sockets with the manifests".into());
         }
         let (appliance, console) = config.devices.take().map(Appliance::new).unzip();
-        let mut log = log::Log::on(console);
+        let mut log = log::Log::new(console);
         let ignored = ignored_settings(&config.node, &identity, config.data.disk_bytes());
         for warning in ignored
             .iter()
@@ -259,7 +259,7 @@ impl Init {
             && let Some(disk) = host::disk_of(&self.config.data)
             && let Err(error) = host::enable_io_weights(&disk)
         {
-            self.note_missing(vec![format!("disk I/O weights: {}", os_error(&error))]);
+            self.log_missing_features(vec![format!("disk I/O weights: {}", os_error(&error))]);
         }
     }
 
@@ -271,13 +271,13 @@ impl Init {
             self.wait()?;
             self.read_signals();
             self.serve_devices();
-            self.follow_name_files();
-            let events = self.daemons.turn(&mut self.log, &mut buffer);
+            self.reload_name_files();
+            let events = self.daemons.handle_events(&mut self.log, &mut buffer);
             self.daemons.reap_orphans();
             if let Some(reason) = events.failed {
                 return Err(Error::Failed(reason));
             }
-            self.note_missing(events.missing);
+            self.log_missing_features(events.missing);
             if let Some(number) = events.renew {
                 match upgrade(&self.config, self.appliance.as_ref()) {
                     Some(_) => self.renew(number),
@@ -375,7 +375,7 @@ impl Init {
     }
 
     /// Logs each missing feature of the host once.
-    fn note_missing(&mut self, missing: Vec<String>) {
+    fn log_missing_features(&mut self, missing: Vec<String>) {
         for what in missing {
             if !self.missing.contains(&what) {
                 self.log.warn(format!("this host lacks: {what}"));

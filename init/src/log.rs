@@ -25,7 +25,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(crate) fn on(console: Option<Console>) -> Self {
+    pub(crate) fn new(console: Option<Console>) -> Self {
         Self {
             console,
             ..Self::default()

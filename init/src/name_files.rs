@@ -86,7 +86,7 @@ impl NameFiles {
 
 impl Init {
     /// Applies a change of the files. The orchestrator then restarts the resolver, if it runs.
-    pub(crate) fn follow_name_files(&mut self) {
+    pub(crate) fn reload_name_files(&mut self) {
         let config = &mut self.config;
         let files = config.name_files.as_mut();
         let due = files.filter(|files| files.next_check <= Instant::now());
@@ -107,13 +107,13 @@ fn parse_hosts(lines: impl Iterator<Item = impl AsRef<str>>) -> Vec<(String, IpA
     let (mut hosts, mut bytes) = (Vec::new(), 0);
     for line in lines {
         let entry = line.as_ref().split('#').next().unwrap_or_default();
-        let mut words = entry.split_whitespace();
-        let address = words.next().and_then(|word| word.parse::<IpAddr>().ok());
+        let mut fields = entry.split_whitespace();
+        let address = fields.next().and_then(|word| word.parse::<IpAddr>().ok());
         let Some(address) = address.filter(|address| !address.is_unspecified()) else {
             continue;
         };
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-        for name in words.filter(|name| name.bytes().all(is_plain)) {
+        for name in fields.filter(|name| name.bytes().all(is_plain)) {
             bytes += name.len() + address.to_string().len() + ENTRY_OVERHEAD_BYTES;
             if bytes > HOSTS_BYTES_MAX {
                 return hosts;
@@ -127,9 +127,9 @@ fn parse_hosts(lines: impl Iterator<Item = impl AsRef<str>>) -> Vec<(String, IpA
 /// If the file lists no server, the host queries localhost.
 fn parse_servers(lines: impl Iterator<Item = impl AsRef<str>>) -> Vec<NameServer> {
     let servers = lines.filter_map(|line| {
-        let mut words = line.as_ref().split_whitespace();
-        let is_server = words.next() == Some("nameserver");
-        let address: Option<IpAddr> = words.next().and_then(|word| word.parse().ok());
+        let mut fields = line.as_ref().split_whitespace();
+        let is_server = fields.next() == Some("nameserver");
+        let address: Option<IpAddr> = fields.next().and_then(|word| word.parse().ok());
         address.filter(|_| is_server)
     });
     let servers: Vec<NameServer> = servers.take(LIST_MAX).map(NameServer::from).collect();

@@ -42,7 +42,7 @@ pub(crate) fn fill_peers(processes: &mut [Process], net: impl Fn(&str) -> Option
     for process in processes {
         let sockets = process.descriptors.iter();
         process.sockets = sockets
-            .filter_map(|(number, what)| Some((*number, inode(what)?)))
+            .filter_map(|(number, link_target)| Some((*number, inode(link_target)?)))
             .map(|(number, inode)| {
                 let end = match known.as_ref().map(|known| known.get(&inode)) {
                     Err(_) => SocketEnd::Unknown,
@@ -81,8 +81,9 @@ fn holders(processes: &[Process]) -> BTreeMap<u64, BTreeSet<String>> {
 }
 
 /// The number in `socket:[123]`.
-fn inode(what: &str) -> Option<u64> {
-    what.strip_prefix("socket:[")?
+fn inode(link_target: &str) -> Option<u64> {
+    link_target
+        .strip_prefix("socket:[")?
         .strip_suffix(']')?
         .parse()
         .ok()

@@ -108,7 +108,10 @@ impl DaemonResources {
     }
 
     /// The files and sockets that are reopened for each start of `daemon`, by grant name.
-    pub(super) fn opened_for(&self, daemon: &str) -> Result<Vec<(&'static str, OwnedFd)>, String> {
+    pub(super) fn descriptors_for(
+        &self,
+        daemon: &str,
+    ) -> Result<Vec<(&'static str, OwnedFd)>, String> {
         let context = |what: &str, errno: Errno| format!("{what}: {errno}");
         let sockets = appliance::daemon_sockets(daemon);
         let mut opened = sockets.map_err(|errno| errno.to_string())?;

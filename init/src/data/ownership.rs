@@ -235,9 +235,9 @@ mod tests {
             checked.map_err(|error| error.to_string())
         }
 
-        fn assert_refused(&self, confirmation: Option<&str>, words: &str) {
+        fn assert_refused(&self, confirmation: Option<&str>, fragment: &str) {
             let why = self.start(confirmation).unwrap_err();
-            assert!(why.contains(words), "{why}");
+            assert!(why.contains(fragment), "{why}");
         }
     }
 

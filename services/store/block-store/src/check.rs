@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 /// Bytes that are read and hashed at a time. Hashing a piece takes well below a millisecond, even
 /// on a slow CPU.
-pub(crate) const PIECE_BYTES: usize = 128 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 128 * 1024;
 
 /// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// At most `permits` checks at a time, each with a buffer of [`PIECE_BYTES`].
+    /// At most `permits` checks at a time, each with a buffer of [`CHUNK_BYTES`].
     pub(crate) fn new(permits: usize) -> Self {
         Self {
             permits: Semaphore::new(permits),
@@ -115,20 +115,20 @@ async fn check(
     let mut hasher = blake3::Hasher::new_keyed(&footer.key.0);
     let mut offset = 0;
     while offset < length {
-        let piece = usize::try_from(length - offset)
-            .map_or(PIECE_BYTES, |remaining| remaining.min(PIECE_BYTES));
+        let chunk = usize::try_from(length - offset)
+            .map_or(CHUNK_BYTES, |remaining| remaining.min(CHUNK_BYTES));
         let read;
-        (read, buffer) = file.read_at(buffer, offset, piece).await;
+        (read, buffer) = file.read_at(buffer, offset, chunk).await;
         match read {
             Err(errno) => return (Verdict::Unreadable(errno), buffer),
-            Ok(()) if buffer.len() != piece => {
+            Ok(()) if buffer.len() != chunk => {
                 return (Verdict::Damaged("its file is truncated"), buffer);
             }
             Ok(()) => {}
         }
         hasher.update(&buffer);
-        offset += piece as u64;
-        throttle.after_read(piece).await;
+        offset += chunk as u64;
+        throttle.after_read(chunk).await;
     }
     if hasher.finalize().as_bytes() != &id.0 {
         return (Verdict::Damaged("checksum mismatch"), buffer);

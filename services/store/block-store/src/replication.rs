@@ -251,7 +251,7 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Replaces the placement. It is on disk when this returns.
-    pub(crate) async fn place(&self, placement: Placement) -> Result<(), BlockError> {
+    pub(crate) async fn set_placement(&self, placement: Placement) -> Result<(), BlockError> {
         if !placement.is_valid() {
             let reason = "invalid placement";
             return Err(BlockError::Refused(reason.into()));

@@ -422,7 +422,7 @@ impl<D: Disk> Store<D> {
                 BlockAnswer::Done
             }
             BlockCall::Place { placement } => {
-                self.replication.place(placement).await?;
+                self.replication.set_placement(placement).await?;
                 BlockAnswer::Done
             }
         };

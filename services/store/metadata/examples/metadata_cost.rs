@@ -18,7 +18,7 @@
 #[path = "../tests/harness/mod.rs"]
 mod harness;
 
-use harness::{Client, Home};
+use harness::{Client, TestNode};
 
 use protocol::metadata::{
     Attributes, BucketId, Change, Content, EventKind, NewObject, Operation, Precondition,
@@ -110,9 +110,9 @@ fn main() {
         .map_or(temporary.path().to_owned(), Into::into);
     println!("before: {}", memory());
     let start = Instant::now();
-    let home = Home::start(&directory);
+    let test_node = TestNode::start(&directory);
     println!("first start {:?}; empty: {}", start.elapsed(), memory());
-    let mut client = home.connect();
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
     let get = |number| Operation::GetObject {
         bucket,
@@ -153,15 +153,15 @@ fn main() {
     let cpu = service_cpu_us();
     std::thread::sleep(std::time::Duration::from_secs(10));
     println!("idle: {:.3} % of a core", (service_cpu_us() - cpu) / 1e5);
-    home.stop();
+    test_node.stop();
     let start = Instant::now();
-    let home = Home::start(&directory);
+    let test_node = TestNode::start(&directory);
     println!(
         "restart with 100,000 objects {:?}; {}",
         start.elapsed(),
         memory()
     );
-    let mut client = home.connect();
+    let mut client = test_node.connect();
     measure(&mut client, "get of 4 KiB, cold", 5_000, 1, get);
-    home.stop();
+    test_node.stop();
 }

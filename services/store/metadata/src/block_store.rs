@@ -5,13 +5,13 @@ use protocol::block::{BlockAnswer, BlockCall, Blocks, Usage};
 use runtime::Link;
 
 /// The error for a response of the wrong type.
-pub(crate) const WRONG_ANSWER: &str = "block-store: unexpected response";
+pub(crate) const UNEXPECTED_RESPONSE: &str = "block-store: unexpected response";
 
 /// The used and free space and the missing copies, or the reason why they are unknown.
 pub(crate) async fn usage(blocks: &Link<Blocks>) -> Result<Usage, String> {
     match ask(blocks, &BlockCall::Usage).await? {
         BlockAnswer::Usage(usage) => Ok(usage),
-        _ => Err(WRONG_ANSWER.into()),
+        _ => Err(UNEXPECTED_RESPONSE.into()),
     }
 }
 

@@ -132,16 +132,16 @@ async fn serve(
 ) -> Result<(), Error> {
     let (roster_sender, roster) = watch::channel(None);
     let context = NodeContext {
-        me: metadata_raft::LocalNode {
+        local_node: metadata_raft::LocalNode {
             name: settings.node,
-            number: Some(metadata_raft::number_of(&settings.node_key)),
-            founding: settings.is_founder,
+            raft_id: Some(metadata_raft::raft_id_of(&settings.node_key)),
+            is_founder: settings.is_founder,
             peer_links: Rc::new(PeerLinks::new(
                 FRAME_BYTES_MAX,
                 roster,
                 metadata_raft::BusTransport::new(bus.clone()),
             )),
-            accepted: settings.accept_loss.unwrap_or_default(),
+            accept_loss_token: settings.accept_loss.unwrap_or_default(),
         },
         key: settings.node_key,
         initial_copies: settings.copies,
@@ -174,7 +174,7 @@ async fn serve(
 /// The identity of this node in the cluster.
 pub(crate) struct NodeContext {
     /// This node as a member of the Raft groups.
-    pub(crate) me: metadata_raft::LocalNode,
+    pub(crate) local_node: metadata_raft::LocalNode,
     /// Its public key.
     pub(crate) key: NodeKey,
     /// The initial replication factor for blocks and shards, if this node creates the cluster.
@@ -199,13 +199,13 @@ impl Parts {
         bus: Bus,
     ) -> Result<(Self, mpsc::Receiver<sweep::PassRequest>), Error> {
         let NodeContext {
-            me,
+            local_node,
             key,
             initial_copies,
         } = context;
-        let is_founder = me.founding;
-        let peer_links = me.peer_links.clone();
-        let store = metadata_raft::Store::open(home, shards, me).await?;
+        let is_founder = local_node.is_founder;
+        let peer_links = local_node.peer_links.clone();
+        let store = metadata_raft::Store::open(home, shards, local_node).await?;
         let keyring = Keyring::open(home)?;
         let store = Rc::new(store);
         let proposer = Rc::new(Proposer::new(store.clone(), home, clock, peer_links));

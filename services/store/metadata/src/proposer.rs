@@ -5,7 +5,7 @@ use crate::clock::{Clock, StoreClock};
 use crate::error::{refused, unavailable};
 use crate::releases::Releases;
 use metadata_raft::Error;
-use metadata_raft::{Consensus, Group, Shard, Store, number_of};
+use metadata_raft::{Consensus, Group, Shard, Store, raft_id_of};
 use metadata_raft::{PeerLinkError, PeerLinks};
 use metadata_state::{AnyChange, Command, Outcome};
 use protocol::cluster::Roster;
@@ -150,22 +150,22 @@ impl Proposer {
     /// The release that all members understand ([`protocol::release`]). The service uses later
     /// commands and messages only when every node is upgraded.
     pub(crate) fn release(&self) -> u32 {
-        self.peer_links.lowest_peer_release(self.store.number())
+        self.peer_links.lowest_peer_release(self.store.raft_id())
     }
 
     /// Whether every member supports `release`. An offline member is judged by its last known
     /// release.
     pub(crate) fn all_support(&self, release: u32) -> bool {
         let knows_members = self.roster().borrow().is_some() || self.is_alone();
-        knows_members && self.others_with(release).len() == self.others().len()
+        knows_members && self.peers_supporting(release).len() == self.others().len()
     }
 
     /// Stores the releases of the members for the next start.
     pub(crate) async fn save_releases(&self) {
-        let numbers: Vec<u64> = self.other_members().iter().map(|one| one.0).collect();
+        let raft_ids: Vec<u64> = self.other_members().iter().map(|one| one.0).collect();
         // The roster is not known in the first moments after a start.
-        if !numbers.is_empty() {
-            self.releases.save(&self.peer_links, &numbers).await;
+        if !raft_ids.is_empty() {
+            self.releases.save(&self.peer_links, &raft_ids).await;
         }
     }
 
@@ -175,7 +175,7 @@ impl Proposer {
     }
 
     /// The names of the other members that know the messages of `release`.
-    pub(crate) fn others_with(&self, release: u32) -> Vec<String> {
+    pub(crate) fn peers_supporting(&self, release: u32) -> Vec<String> {
         let others = self.other_members().into_iter();
         let supporting =
             others.filter(|one| self.releases.of(&self.peer_links, one.0) >= Some(release));
@@ -186,8 +186,10 @@ impl Proposer {
     pub(crate) fn other_members(&self) -> Vec<(u64, String)> {
         let roster = self.roster().borrow();
         let members = roster.iter().flat_map(Roster::members);
-        let members = members.map(|node| (number_of(&node.key), node.name.clone()));
-        members.filter(|one| one.0 != self.store.number()).collect()
+        let members = members.map(|node| (raft_id_of(&node.key), node.name.clone()));
+        members
+            .filter(|one| one.0 != self.store.raft_id())
+            .collect()
     }
 
     pub(crate) fn groups(&self) -> &[Rc<Group>] {
@@ -219,7 +221,7 @@ impl Proposer {
 
     /// Commits a change of a shard that this node leads, stamped with the time.
     /// [`MetadataError::Unavailable`]: the change may have taken effect.
-    pub(crate) async fn propose_here(
+    pub(crate) async fn propose_locally(
         &self,
         group: &Rc<Group>,
         change: impl Into<AnyChange>,
@@ -254,7 +256,7 @@ impl Proposer {
     pub(crate) async fn propose(&self, group: &Rc<Group>, change: impl Into<AnyChange>) -> Outcome {
         let change = change.into();
         if group.is_alone() {
-            return Ok(self.propose_here(group, change).await?);
+            return Ok(self.propose_locally(group, change).await?);
         }
         let bytes =
             postcard::to_allocvec(&change).map_err(|_| refused("cannot encode the change"))?;
@@ -267,7 +269,7 @@ impl Proposer {
             match self.ask_leader(group, &call, false, until).await? {
                 Leader::Answer(PeersAnswer::Proposed(outcome)) => return outcome,
                 Leader::Answer(other) => return Err(unexpected(&other)),
-                Leader::Here => match self.propose_here(group, change.clone()).await {
+                Leader::Here => match self.propose_locally(group, change.clone()).await {
                     Err(Failure::NotLeader(leader)) => self.back_off(group, leader, until).await?,
                     outcome => return Ok(outcome?),
                 },

@@ -14,7 +14,7 @@
 mod harness;
 
 use harness::membership::{FakeMembership, key, node};
-use harness::{FakeBlocks, Home};
+use harness::{FakeBlocks, TestNode};
 use protocol::cluster::{ClusterId, NodeEntry, NodeStatus, Roster};
 use protocol::metadata::{MetadataError, Operation, Reply, request};
 use protocol::token::Token;
@@ -22,31 +22,34 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-fn start(directory: &Path, members: &Arc<FakeMembership>, founder: bool) -> Home {
+fn start(directory: &Path, members: &Arc<FakeMembership>, founder: bool) -> TestNode {
     let blocks = Arc::new(FakeBlocks::default());
-    Home::start_as(directory, blocks, members.clone(), founder)
+    TestNode::start_as(directory, blocks, members.clone(), founder)
 }
 
-fn roster(home: &Home) -> Option<Roster> {
-    home.connect_in("cluster").get(request::Roster).unwrap()
+fn roster(test_node: &TestNode) -> Option<Roster> {
+    test_node
+        .connect_in("cluster")
+        .get(request::Roster)
+        .unwrap()
 }
 
 #[test]
 fn founder_creates_its_cluster_once_and_updates_its_entry() {
     let directory = tempfile::tempdir().unwrap();
     let members = FakeMembership::of(node(1), None);
-    let home = start(directory.path(), &members, true);
-    let first = members.until(|roster| roster.version == 1);
+    let test_node = start(directory.path(), &members, true);
+    let first = members.wait_until(|roster| roster.version == 1);
     assert_eq!(first.nodes, [node(1)]);
-    assert_eq!(roster(&home), Some(first.clone()));
-    home.stop();
+    assert_eq!(roster(&test_node), Some(first.clone()));
+    test_node.stop();
 
     // After a restart the cluster is the same. Membership gets the roster again, even if its disk
     // has lost it.
     let members = FakeMembership::of(node(1), None);
-    let home = start(directory.path(), &members, true);
-    assert_eq!(members.until(|_| true), first);
-    home.stop();
+    let test_node = start(directory.path(), &members, true);
+    assert_eq!(members.wait_until(|_| true), first);
+    test_node.stop();
 
     let moved = NodeEntry {
         zone: "lille".into(),
@@ -54,14 +57,14 @@ fn founder_creates_its_cluster_once_and_updates_its_entry() {
         ..node(1)
     };
     let members = FakeMembership::of(moved.clone(), Some(first.clone()));
-    let home = start(directory.path(), &members, true);
-    let now = members.until(|roster| roster.version == 2);
+    let test_node = start(directory.path(), &members, true);
+    let now = members.wait_until(|roster| roster.version == 2);
     assert_eq!((now.cluster, &now.nodes[..]), (first.cluster, &[moved][..]));
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
-fn joiner_or_node_with_lost_rows_creates_no_cluster() {
+fn joining_node_or_node_with_lost_rows_creates_no_cluster() {
     let remembered = Roster {
         cluster: ClusterId([7; 16]),
         version: 4,
@@ -78,9 +81,9 @@ fn joiner_or_node_with_lost_rows_creates_no_cluster() {
     ] {
         let directory = tempfile::tempdir().unwrap();
         let members = FakeMembership::of(node(1), kept);
-        let home = start(directory.path(), &members, founder);
+        let test_node = start(directory.path(), &members, founder);
         std::thread::sleep(Duration::from_millis(1_500));
-        let answer = home.connect_in("cluster").call(Operation::Roster);
+        let answer = test_node.connect_in("cluster").call(Operation::Roster);
         assert!(
             matches!(
                 answer,
@@ -89,26 +92,26 @@ fn joiner_or_node_with_lost_rows_creates_no_cluster() {
             "there is no cluster here: {answer:?}"
         );
         assert_eq!(members.roster(), expected);
-        home.stop();
+        test_node.stop();
     }
     // A cluster of this node alone keeps its identity.
     let directory = tempfile::tempdir().unwrap();
     let members = FakeMembership::of(node(1), Some(alone.clone()));
-    let home = start(directory.path(), &members, true);
-    let now = members.until(|roster| roster.version == 5);
+    let test_node = start(directory.path(), &members, true);
+    let now = members.wait_until(|roster| roster.version == 5);
     assert_eq!((now.cluster, now.nodes), (alone.cluster, alone.nodes));
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn only_the_operator_creates_invitations_to_this_node() {
     let directory = tempfile::tempdir().unwrap();
     let members = FakeMembership::of(node(1), None);
-    let home = start(directory.path(), &members, true);
-    let cluster = members.until(|_| true).cluster;
+    let test_node = start(directory.path(), &members, true);
+    let cluster = members.wait_until(|_| true).cluster;
     let invite = |for_ms| Operation::Invite { for_ms };
     let hour_ms = 3_600_000;
-    let made = home.connect_in("cluster").call(invite(hour_ms));
+    let made = test_node.connect_in("cluster").call(invite(hour_ms));
     let Ok(Reply::Invited { token, expires_ms }) = made else {
         panic!("{made:?}");
     };
@@ -117,22 +120,26 @@ fn only_the_operator_creates_invitations_to_this_node() {
     assert_eq!(token.mesh.to_string(), node(1).mesh);
     assert_eq!(expires_ms, 1_800_000_000_000 + hour_ms);
     for for_ms in [1, u64::MAX] {
-        let refused = home.connect_in("cluster").call(invite(for_ms));
+        let refused = test_node.connect_in("cluster").call(invite(for_ms));
         assert!(
             matches!(refused, Err(MetadataError::Refused(_))),
             "{for_ms}"
         );
     }
     for granted in ["objects", "keys", "buckets", "events", "node"] {
-        let hung_up = home.connect_in(granted).hangs_up_on(invite(hour_ms));
+        let hung_up = test_node
+            .connect_in(granted)
+            .disconnects_on(invite(hour_ms));
         assert!(hung_up, "{granted}");
     }
-    let last = home.connect_in("cluster").call(Operation::SetStanding {
-        key: key(1),
-        standing: NodeStatus::Revoked,
-    });
+    let last = test_node
+        .connect_in("cluster")
+        .call(Operation::SetStanding {
+            key: key(1),
+            standing: NodeStatus::Revoked,
+        });
     assert!(matches!(last, Err(MetadataError::Refused(_))), "{last:?}");
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
@@ -143,12 +150,12 @@ fn unreachable_node_creates_no_invitation() {
         ..node(1)
     };
     let members = FakeMembership::of(alone, None);
-    let home = start(directory.path(), &members, true);
-    members.until(|_| true);
+    let test_node = start(directory.path(), &members, true);
+    members.wait_until(|_| true);
     let invite = Operation::Invite { for_ms: 3_600_000 };
-    match home.connect_in("cluster").call(invite) {
+    match test_node.connect_in("cluster").call(invite) {
         Err(MetadataError::Refused(why)) => assert!(why.contains("--mesh"), "{why}"),
         other => panic!("{other:?}"),
     }
-    home.stop();
+    test_node.stop();
 }

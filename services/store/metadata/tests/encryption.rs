@@ -12,7 +12,7 @@
 #[allow(dead_code, reason = "the harness serves other tests, too")]
 mod harness;
 
-use harness::{Client, Home};
+use harness::{Client, TestNode};
 
 use protocol::metadata::{
     Attributes, BucketId, Change, Content, DataKey, Encryption, EventKind, KeySource,
@@ -23,7 +23,7 @@ use std::path::Path;
 /// A search through files finds these bytes anywhere.
 const KEY: [u8; 32] = *b"the data key that is never seen.";
 
-fn managed() -> Encryption {
+fn managed_encryption() -> Encryption {
     Encryption {
         salt: Salt([8; 32]),
         source: KeySource::Managed(DataKey(KEY)),
@@ -76,17 +76,17 @@ fn is_in_a_file(directory: &Path, wanted: &[u8]) -> bool {
 #[test]
 fn data_keys_are_returned_but_never_on_disk() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
-    client.call(put(bucket, managed())).unwrap();
+    client.call(put(bucket, managed_encryption())).unwrap();
     let upload = Upload {
         upload: "u".into(),
         key: "k".into(),
         headers: Vec::new(),
         checksum: None,
         attributes: Attributes::default(),
-        encryption: Some(managed()),
+        encryption: Some(managed_encryption()),
         initiated_ms: 0,
     };
     client
@@ -94,60 +94,63 @@ fn data_keys_are_returned_but_never_on_disk() {
         .unwrap();
     assert_eq!(
         object(&mut client, bucket).unwrap().encryption,
-        Some(managed())
+        Some(managed_encryption())
     );
-    home.stop();
+    test_node.stop();
     assert!(
         is_in_a_file(directory.path(), &[8; 32]),
         "the salt is there"
     );
     assert!(!is_in_a_file(directory.path(), &KEY));
 
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     assert_eq!(
         object(&mut client, bucket).unwrap().encryption,
-        Some(managed())
+        Some(managed_encryption())
     );
     let get = request::GetUpload {
         bucket,
         key: "k".into(),
         upload: "u".into(),
     };
-    assert_eq!(client.get(get).unwrap().encryption, Some(managed()));
-    home.stop();
+    assert_eq!(
+        client.get(get).unwrap().encryption,
+        Some(managed_encryption())
+    );
+    test_node.stop();
 }
 
 #[test]
 fn object_without_its_master_key_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
-    client.call(put(bucket, managed())).unwrap();
-    home.stop();
+    client.call(put(bucket, managed_encryption())).unwrap();
+    test_node.stop();
     std::fs::remove_file(directory.path().join("encryption-keys")).unwrap();
 
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let refused = object(&mut client, bucket).unwrap_err();
     assert!(
         matches!(&refused, MetadataError::Refused(why) if why.contains("encryption-keys")),
         "{refused}"
     );
-    client.call(put(bucket, managed())).unwrap();
+    client.call(put(bucket, managed_encryption())).unwrap();
     assert_eq!(
         object(&mut client, bucket).unwrap().encryption,
-        Some(managed())
+        Some(managed_encryption())
     );
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn wrapped_key_or_wrong_length_from_a_caller_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
     let wrapped = Encryption {
         salt: Salt([8; 32]),
@@ -158,11 +161,11 @@ fn wrapped_key_or_wrong_length_from_a_caller_is_refused() {
     };
     let is_refused = |outcome| matches!(outcome, Err(MetadataError::Refused(_)));
     assert!(is_refused(client.call(put(bucket, wrapped))));
-    let mut shorter = put(bucket, managed());
+    let mut shorter = put(bucket, managed_encryption());
     if let Change::PutObject { object, .. } = &mut shorter {
         object.size = 4;
     }
     assert!(is_refused(client.call(shorter)));
-    client.call(put(bucket, managed())).unwrap();
-    home.stop();
+    client.call(put(bucket, managed_encryption())).unwrap();
+    test_node.stop();
 }

@@ -13,7 +13,7 @@
 #[allow(dead_code, reason = "the harness serves other tests, too")]
 mod harness;
 
-use harness::{Client, Home};
+use harness::{Client, TestNode};
 
 use protocol::metadata::{
     Attributes, BucketId, Change, Content, Destination, EVENTS_PAGE_MAX, Event, EventId, EventKind,
@@ -92,8 +92,8 @@ fn ids(events: &[(EventId, Event)]) -> Vec<EventId> {
 #[test]
 fn events_stay_until_removed_even_across_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let buckets: Vec<BucketId> = (0..6)
         .map(|number| create_bucket(&mut client, &format!("bucket-{number}")))
         .collect();
@@ -101,7 +101,7 @@ fn events_stay_until_removed_even_across_a_restart() {
     for (number, key) in all.iter().enumerate() {
         put(&mut client, buckets[number % buckets.len()], key);
     }
-    let mut notifier = home.connect_in("events");
+    let mut notifier = test_node.connect_in("events");
     let first = next(&mut notifier);
     assert_eq!(first.len(), EVENTS_PAGE_MAX);
     assert_eq!(next(&mut notifier), first, "no event was removed yet");
@@ -114,10 +114,10 @@ fn events_stay_until_removed_even_across_a_restart() {
         assert_eq!(numbers, expected, "shard {shard}");
     }
     assert_eq!(forget(&mut notifier, &ids(&first)), Ok(Reply::Done));
-    home.stop();
+    test_node.stop();
 
-    let home = Home::start(directory.path());
-    let mut notifier = home.connect_in("events");
+    let test_node = TestNode::start(directory.path());
+    let mut notifier = test_node.connect_in("events");
     assert_eq!(forget(&mut notifier, &ids(&first)), Ok(Reply::Done));
     let second = next(&mut notifier);
     let delivered = &keys(&first) | &keys(&second);
@@ -125,23 +125,26 @@ fn events_stay_until_removed_even_across_a_restart() {
     assert_eq!(first.len() + second.len(), all.len(), "each event once");
     assert_eq!(forget(&mut notifier, &ids(&second)), Ok(Reply::Done));
     assert_eq!(next(&mut notifier), []);
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn events_are_available_only_in_their_own_scope() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = create_bucket(&mut client, "home");
     put(&mut client, bucket, "k");
-    let mut notifier = home.connect_in("events");
+    let mut notifier = test_node.connect_in("events");
     let id = next(&mut notifier)[0].0;
     let refused = |outcome| assert!(matches!(outcome, Err(MetadataError::Refused(_))));
     for granted in ["objects", "public-objects", "keys", "buckets", "cluster"] {
         let webhook = "hook".into();
         let next = Operation::NextEvents { webhook };
-        assert!(home.connect_in(granted).hangs_up_on(next), "{granted}");
+        assert!(
+            test_node.connect_in(granted).disconnects_on(next),
+            "{granted}"
+        );
     }
     let get = Operation::GetObject {
         bucket,
@@ -153,7 +156,7 @@ fn events_are_available_only_in_their_own_scope() {
         Operation::Shards,
         get,
     ] {
-        assert!(home.connect_in("events").hangs_up_on(other));
+        assert!(test_node.connect_in("events").disconnects_on(other));
     }
     let webhook = "not a name".into();
     refused(notifier.call(Operation::NextEvents { webhook }));
@@ -171,5 +174,5 @@ fn events_are_available_only_in_their_own_scope() {
     );
     assert_eq!(forget(&mut notifier, &[id]), Ok(Reply::Done));
     assert_eq!(next(&mut notifier), []);
-    home.stop();
+    test_node.stop();
 }

@@ -88,7 +88,7 @@ impl Visit for Record {
         while idle < 20_000 {
             let message: T = values.next();
             idle += 1;
-            if values.showed_something_new() {
+            if values.had_new_variant() {
                 idle = 0;
                 let bytes = hex::encode(postcard::to_allocvec(&message).unwrap());
                 writeln!(self.0, "{name}\t{bytes}\t{message:?}").unwrap();

@@ -12,7 +12,7 @@
 #[allow(dead_code, reason = "the harness serves other tests, too")]
 mod harness;
 
-use harness::{Client, FakeBlocks, Home, block};
+use harness::{Client, FakeBlocks, TestNode, block};
 use protocol::block::{BlockRef, HashKey};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{
@@ -95,7 +95,7 @@ fn keys(client: &mut Client, bucket: BucketId) -> Vec<String> {
         .collect()
 }
 
-fn swept(client: &mut Client, grace_ms: u64) -> (u64, u64) {
+fn run_sweep(client: &mut Client, grace_ms: u64) -> (u64, u64) {
     let done = client.get(request::Sweep { grace_ms }).unwrap();
     (done.seen, done.removed)
 }
@@ -103,8 +103,8 @@ fn swept(client: &mut Client, grace_ms: u64) -> (u64, u64) {
 #[test]
 fn acknowledged_changes_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let first = client.call(Change::FirstKey { key: key("A") }).unwrap();
     let buckets: Vec<BucketId> = (0..12)
         .map(|number| client.create_bucket(&format!("bucket-{number}"), "A"))
@@ -113,10 +113,10 @@ fn acknowledged_changes_survive_a_restart() {
         client.call(put(*bucket, "k", &[])).unwrap();
     }
     let revision = client.answer(0, Operation::Shards).revision;
-    home.stop();
+    test_node.stop();
 
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     assert_eq!(
         client.call(Change::FirstKey { key: key("B") }).unwrap(),
         first
@@ -147,14 +147,14 @@ fn acknowledged_changes_survive_a_restart() {
         };
         assert_eq!(object.content, Content::Inline(b"text".to_vec()));
     }
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn call_with_an_outdated_revision_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     client.call(Change::FirstKey { key: key("A") }).unwrap();
     let bucket = client.create_bucket("home", "A");
     let authorize = Operation::Authorize {
@@ -173,14 +173,14 @@ fn call_with_an_outdated_revision_is_refused() {
             .is_ok()
     );
     assert_eq!(keys(&mut client, bucket), ["k"]);
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn no_write_takes_effect_after_its_key_is_deleted() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let (mut writer, mut operator) = (home.connect(), home.connect());
+    let test_node = TestNode::start(directory.path());
+    let (mut writer, mut operator) = (test_node.connect(), test_node.connect());
     operator.call(Change::FirstKey { key: key("A") }).unwrap();
     let bucket = operator.create_bucket("home", "A");
     for round in 0..10 {
@@ -208,14 +208,14 @@ fn no_write_takes_effect_after_its_key_is_deleted() {
             .count();
         assert_eq!(behind - before, written, "round {round}");
     }
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn exactly_one_of_many_conditional_puts_succeeds() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut clients: Vec<Client> = (0..16).map(|_| home.connect()).collect();
+    let test_node = TestNode::start(directory.path());
+    let mut clients: Vec<Client> = (0..16).map(|_| test_node.connect()).collect();
     let bucket = clients[0].create_bucket("home", "");
     for round in 0..20 {
         for client in &mut clients {
@@ -231,14 +231,14 @@ fn exactly_one_of_many_conditional_puts_succeeds() {
             .count();
         assert_eq!(won, 1);
     }
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn only_an_empty_bucket_is_deleted_and_frees_its_name() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
     let again = Operation::CreateBucket {
         name: "home".into(),
@@ -279,7 +279,7 @@ fn only_an_empty_bucket_is_deleted_and_frees_its_name() {
     });
     assert_eq!(refused, Err(MetadataError::NoSuchAccessKey));
     client.create_bucket("other", "");
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
@@ -287,11 +287,11 @@ fn interrupted_deletion_is_finished_at_the_next_start() {
     use metadata_raft::{Consensus, LocalNode, Store};
     use metadata_state::{AnyChange, Command};
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let kept = client.create_bucket("kept", "");
     let closed = client.create_bucket("closed", "");
-    home.stop();
+    test_node.stop();
     // The crash: one bucket is closed and still has its name, and another exists in its shard but
     // never got its name.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -318,59 +318,62 @@ fn interrupted_deletion_is_finished_at_the_next_start() {
             .unwrap();
         store.close().await;
     });
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     // The repair runs before this call, because both take the same lock.
     let next = client.create_bucket("closed", "");
     assert!(next > closed);
     client.call(put(next, "k", &[])).unwrap();
     client.call(put(kept, "k", &[])).unwrap();
     client.create_bucket("half", "");
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn full_sweep_removes_exactly_the_unreferenced_blocks() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
-    let referenced: Vec<BlockRef> = (0..200).map(|number| home.blocks.commit(number)).collect();
+    let referenced: Vec<BlockRef> = (0..200)
+        .map(|number| test_node.blocks.commit(number))
+        .collect();
     client.call(put(bucket, "k", &referenced)).unwrap();
-    let pinned = home.blocks.commit(201);
-    home.blocks
+    let pinned = test_node.blocks.commit(201);
+    test_node
+        .blocks
         .change(|state| assert!(state.pinned.insert(pinned)));
     for orphan in 210..220 {
-        home.blocks.commit(orphan);
+        test_node.blocks.commit(orphan);
     }
     // Unreferenced blocks stay for the grace period, which begins with the first pass that finds
     // them.
-    assert_eq!(swept(&mut client, 60_000), (210, 0));
-    home.pass_time(59_000);
-    assert_eq!(swept(&mut client, 60_000).1, 0);
-    home.pass_time(1_000);
-    home.blocks.commit(230);
-    assert_eq!(swept(&mut client, 60_000).1, 10);
-    assert_eq!(swept(&mut client, 0).1, 1);
-    assert_eq!(home.blocks.numbers().len(), 201);
-    home.stop();
+    assert_eq!(run_sweep(&mut client, 60_000), (210, 0));
+    test_node.advance_clock(59_000);
+    assert_eq!(run_sweep(&mut client, 60_000).1, 0);
+    test_node.advance_clock(1_000);
+    test_node.blocks.commit(230);
+    assert_eq!(run_sweep(&mut client, 60_000).1, 10);
+    assert_eq!(run_sweep(&mut client, 0).1, 1);
+    assert_eq!(test_node.blocks.numbers().len(), 201);
+    test_node.stop();
 }
 
 #[test]
 fn sweep_keeps_the_blocks_of_every_version() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
     let versioning = Operation::PutVersioning {
         name: "home".into(),
         versioning: Versioning::Enabled,
     };
     client
-        .call(put(bucket, "k", &[home.blocks.commit(1)]))
+        .call(put(bucket, "k", &[test_node.blocks.commit(1)]))
         .unwrap();
     client.call(versioning).unwrap();
-    let second = client.call(put(bucket, "k", &[home.blocks.commit(2)]));
+    let second = client.call(put(bucket, "k", &[test_node.blocks.commit(2)]));
     let Ok(Reply::Written {
         version: Some(second),
         ..
@@ -379,11 +382,11 @@ fn sweep_keeps_the_blocks_of_every_version() {
         panic!("{second:?}")
     };
     client
-        .call(put(bucket, "k", &[home.blocks.commit(3)]))
+        .call(put(bucket, "k", &[test_node.blocks.commit(3)]))
         .unwrap();
     client.call(delete(bucket, "k")).unwrap();
-    home.pass_time(3 * 60 * 60 * 1_000);
-    assert_eq!(swept(&mut client, 0), (3, 0));
+    test_node.advance_clock(3 * 60 * 60 * 1_000);
+    assert_eq!(run_sweep(&mut client, 0), (3, 0));
     // The deletion of a named version is permanent.
     let remove = Change::DeleteObject {
         bucket,
@@ -393,17 +396,17 @@ fn sweep_keeps_the_blocks_of_every_version() {
         bypass: false,
     };
     client.call(remove).unwrap();
-    home.pass_time(61_000);
-    home.blocks.wait(|state| state.blocks.len() == 2);
-    assert_eq!(home.blocks.numbers(), [1, 3]);
-    home.stop();
+    test_node.advance_clock(61_000);
+    test_node.blocks.wait(|state| state.blocks.len() == 2);
+    assert_eq!(test_node.blocks.numbers(), [1, 3]);
+    test_node.stop();
 }
 
 #[test]
 fn frontends_learn_at_once_that_a_bucket_has_versions() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     client.call(Change::FirstKey { key: key("A") }).unwrap();
     let bucket = client.create_bucket("home", "A");
     let authorize = || Operation::Authorize {
@@ -435,49 +438,49 @@ fn frontends_learn_at_once_that_a_bucket_has_versions() {
             .result
             .is_ok()
     );
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn blocks_of_removed_objects_are_deleted_after_their_grace() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
-    let (one, two) = (home.blocks.commit(1), home.blocks.commit(2));
+    let (one, two) = (test_node.blocks.commit(1), test_node.blocks.commit(2));
     client.call(put(bucket, "k", &[one, two])).unwrap();
     client.call(put(bucket, "l", &[two])).unwrap();
     client.call(delete(bucket, "k")).unwrap();
-    assert_eq!(swept(&mut client, u64::MAX / 4).1, 0);
-    home.pass_time(61_000);
+    assert_eq!(run_sweep(&mut client, u64::MAX / 4).1, 0);
+    test_node.advance_clock(61_000);
     // The service does this without a request.
-    home.blocks.wait(|state| state.blocks.len() == 1);
-    assert_eq!(home.blocks.numbers(), [2]);
+    test_node.blocks.wait(|state| state.blocks.len() == 1);
+    assert_eq!(test_node.blocks.numbers(), [2]);
     // If the store is nearly full, it does so at once.
     client.call(delete(bucket, "l")).unwrap();
-    home.blocks.change(|state| state.nearly_full = true);
-    home.blocks.wait(|state| state.blocks.is_empty());
-    home.stop();
+    test_node.blocks.change(|state| state.nearly_full = true);
+    test_node.blocks.wait(|state| state.blocks.is_empty());
+    test_node.stop();
 }
 
 #[test]
 fn put_waits_for_a_deletion_and_never_shows_a_lost_block() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let (mut client, mut operator) = (home.connect(), home.connect());
+    let test_node = TestNode::start(directory.path());
+    let (mut client, mut operator) = (test_node.connect(), test_node.connect());
     let bucket = client.create_bucket("home", "");
-    let (lost, kept) = (home.blocks.commit(1), home.blocks.commit(2));
-    home.blocks.change(|state| state.hold_deletes = true);
+    let (lost, kept) = (test_node.blocks.commit(1), test_node.blocks.commit(2));
+    test_node.blocks.change(|state| state.hold_deletes = true);
     operator.send(0, Operation::Sweep { grace_ms: 0 });
-    home.blocks.wait(|state| state.deletes_held > 0);
+    test_node.blocks.wait(|state| state.deletes_held > 0);
     // The sweep is deleting both blocks. The writer of one still runs and commits its block again.
     // The writer of the other is gone.
     client.send(0, put(bucket, "lost", &[lost]));
     client.send(0, put(bucket, "kept", &[kept]));
     let other = client.send(0, put(bucket, "other", &[block(3)]));
-    home.blocks.commit(2);
+    test_node.blocks.commit(2);
     assert_eq!(client.receive().0, other, "only the third put did not wait");
-    home.blocks.change(|state| state.hold_deletes = false);
+    test_node.blocks.change(|state| state.hold_deletes = false);
     let mut outcomes = [client.receive(), client.receive()];
     outcomes.sort_by_key(|(id, _)| *id);
     assert!(matches!(
@@ -490,18 +493,18 @@ fn put_waits_for_a_deletion_and_never_shows_a_lost_block() {
     // It does once it is committed again.
     let late = client.call(put(bucket, "lost", &[lost]));
     assert!(matches!(late, Err(MetadataError::Unavailable(_))));
-    home.blocks.commit(1);
+    test_node.blocks.commit(1);
     client.call(put(bucket, "lost", &[lost])).unwrap();
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn sweep_reports_how_many_blocks_wait_and_until_when() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
-    home.blocks.commit(1);
-    home.blocks.commit(2);
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
+    test_node.blocks.commit(1);
+    test_node.blocks.commit(2);
     let mut sweep = |grace_ms| {
         let done = client.get(request::Sweep { grace_ms }).unwrap();
         (done.removed, done.waiting, done.until_ms)
@@ -512,17 +515,17 @@ fn sweep_reports_how_many_blocks_wait_and_until_when() {
     let (_, _, second_ms) = sweep(60_000);
     assert_eq!(second_ms, first_ms, "the grace period continues");
     assert_eq!(sweep(0), (2, 0, 0));
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn sweep_fails_without_block_store_and_works_again_after() {
     let directory = tempfile::tempdir().unwrap();
     let blocks = Arc::new(FakeBlocks::default());
-    let home = Home::start_with(directory.path(), blocks.clone());
-    let mut client = home.connect();
+    let test_node = TestNode::start_with(directory.path(), blocks.clone());
+    let mut client = test_node.connect();
     blocks.commit(1);
-    assert_eq!(swept(&mut client, u64::MAX / 4), (1, 0));
+    assert_eq!(run_sweep(&mut client, u64::MAX / 4), (1, 0));
     blocks.change(|state| state.offline = true);
     let offline = client.call(Operation::Sweep { grace_ms: 0 });
     assert!(
@@ -530,29 +533,29 @@ fn sweep_fails_without_block_store_and_works_again_after() {
         "{offline:?}"
     );
     blocks.change(|state| state.offline = false);
-    assert_eq!(swept(&mut client, 0), (1, 1));
-    home.stop();
+    assert_eq!(run_sweep(&mut client, 0), (1, 1));
+    test_node.stop();
 }
 
 #[test]
 fn call_that_exceeds_a_bound_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
     let long = client.call(put(bucket, &"k".repeat(1_025), &[]));
     assert!(matches!(long, Err(MetadataError::Refused(_))));
     let nobody = client.call(put(BucketId(99), "k", &[]));
     assert_eq!(nobody, Err(MetadataError::NoSuchBucket));
     client.call(put(bucket, "k", &[])).unwrap();
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn operator_sees_every_shard() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut client = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
     let shards = client.get(request::Shards).unwrap();
     assert_eq!(
         shards.iter().map(|shard| shard.number).collect::<Vec<_>>(),
@@ -563,18 +566,18 @@ fn operator_sees_every_shard() {
             .iter()
             .all(|shard| shard.leader && shard.voters == ["n1"] && shard.applied > 0)
     );
-    home.stop();
+    test_node.stop();
 }
 
 #[test]
 fn web_service_reads_only_public_data() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Home::start(directory.path());
-    let mut operator = home.connect();
+    let test_node = TestNode::start(directory.path());
+    let mut operator = test_node.connect();
     operator.call(Change::FirstKey { key: key("A") }).unwrap();
     let bucket = operator.create_bucket("home", "A");
     operator.call(put(bucket, "k", &[])).unwrap();
-    let public = || home.connect_in("public-objects");
+    let public = || test_node.connect_in("public-objects");
     let authorize = |access_key: Option<&str>| Operation::Authorize {
         access_key: access_key.map(str::to_owned),
         bucket: Some("home".into()),
@@ -603,7 +606,7 @@ fn web_service_reads_only_public_data() {
         delete,
         put(bucket, "l", &[]).into(),
     ] {
-        let hung_up = public().hangs_up_on(may_not.clone());
+        let hung_up = public().disconnects_on(may_not.clone());
         assert!(hung_up, "{may_not:?}");
     }
 }

@@ -112,16 +112,16 @@ impl<D: Disk> Replication<D> {
             let amount = block.amount(uptime);
             by_holders.entry(block.holders).or_default().add(amount);
             for node in missing {
-                if let Some(owed) = by_node.get_mut(usize::from(*node)) {
-                    add_copy(owed, partition, amount);
+                if let Some(pending) = by_node.get_mut(usize::from(*node)) {
+                    add_copy(pending, partition, amount);
                 }
             }
         }
-        for (owed, node) in by_node.iter_mut().zip(&placement.nodes) {
+        for (pending, node) in by_node.iter_mut().zip(&placement.nodes) {
             let accepted = self.transfer_queue(&node.name).last_accepted.get();
             let idle = accepted.map_or(uptime, |at: Instant| at.elapsed());
-            owed.stalled_ms = milliseconds(idle).min(owed.amount.age_ms);
-            owed.node.clone_from(&node.name);
+            pending.stalled_ms = milliseconds(idle).min(pending.amount.age_ms);
+            pending.node.clone_from(&node.name);
         }
         backlog.by_node = by_node;
         backlog.by_holders = by_holders.into_iter().collect();
@@ -129,10 +129,10 @@ impl<D: Disk> Replication<D> {
     }
 }
 
-fn add_copy(owed: &mut OwedCopies, partition: usize, amount: Amount) {
-    owed.amount.add(amount);
-    owed.partitions.resize(PARTITIONS, 0);
-    if let Some(count) = owed.partitions.get_mut(partition) {
+fn add_copy(pending: &mut OwedCopies, partition: usize, amount: Amount) {
+    pending.amount.add(amount);
+    pending.partitions.resize(PARTITIONS, 0);
+    if let Some(count) = pending.partitions.get_mut(partition) {
         *count = count.saturating_add(1);
     }
 }

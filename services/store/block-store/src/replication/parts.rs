@@ -70,7 +70,7 @@ impl<D: Disk> Replication<D> {
         let answers = calls.map(async |(call, slot)| {
             let answer = self.call_peer(node, call?, SEND_TIMEOUT);
             match slot {
-                Some(slot) => slot.carry(&queue.base_delay, answer).await,
+                Some(slot) => slot.measure(&queue.base_delay, answer).await,
                 None => answer.await,
             }
         });
@@ -137,7 +137,7 @@ impl<D: Disk> Replication<D> {
                 repair: lane == Lane::Repair,
             };
             let answer = self.call_peer(node, call, FETCH_TIMEOUT);
-            slot.carry(&queue.base_delay, answer).await
+            slot.measure(&queue.base_delay, answer).await
         });
         let mut answers = pin!(answers.buffered(PARTS_MAX));
         let mut reported = Err(unexpected_response());

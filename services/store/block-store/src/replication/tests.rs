@@ -213,11 +213,14 @@ impl Cluster {
     }
 
     /// Sends the placement to every running node.
-    async fn place(&self, version: u64, now: &[&[u8]], next: Option<&[&[u8]]>) {
+    async fn set_placement(&self, version: u64, now: &[&[u8]], next: Option<&[&[u8]]>) {
         for node in 0..self.nodes.len() {
             if self.nodes[node].is_some() {
                 let placement = placement(self.nodes.len(), version, node, now, next);
-                self.replication(node).place(placement).await.unwrap();
+                self.replication(node)
+                    .set_placement(placement)
+                    .await
+                    .unwrap();
             }
         }
     }
@@ -390,7 +393,7 @@ fn invalid_peer_calls_are_refused() {
 fn damaged_copy_is_repaired_by_read_and_by_scrub() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let bytes = test_bytes(1, 100_000);
         let block = put_file(&cluster.client(0), &bytes).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -412,7 +415,7 @@ fn damaged_copy_is_repaired_by_read_and_by_scrub() {
 fn damaged_block_triggers_a_full_scrub() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let mut blocks = Vec::new();
         for seed in 0..8 {
             let bytes = test_bytes(seed, 100_000);
@@ -442,7 +445,7 @@ fn packed_blocks_are_copied_when_a_node_joins_a_cluster() {
         let bytes = test_bytes(1, 20_000);
         let block = put_small(&cluster.client(0), &bytes).await.unwrap();
         assert!(matches!(block.place, BlockLocation::Packed { .. }));
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         // The block is fetched from the node that has the record, before any audit.
         assert_eq!(get(&cluster.client(1), block).await.unwrap(), bytes);
         assert_eq!(cluster.replication(0).audit().await, Ok(0));
@@ -479,13 +482,13 @@ fn only_metadata_sets_valid_newer_placements() {
             partitions: vec![vec![1]; PARTITIONS],
             ..placement.clone()
         };
-        cluster.replication(0).place(older).await.unwrap();
+        cluster.replication(0).set_placement(older).await.unwrap();
         let invalid = Placement {
             version: 6,
             partitions: vec![],
             ..placement.clone()
         };
-        assert!(cluster.replication(0).place(invalid).await.is_err());
+        assert!(cluster.replication(0).set_placement(invalid).await.is_err());
         assert_eq!(*cluster.replication(0).placement().unwrap(), placement);
         cluster.crash(0).await;
         cluster.start(0).await;
@@ -497,7 +500,11 @@ fn only_metadata_sets_valid_newer_placements() {
         cluster.start(0).await;
         let refused = put_small(&cluster.client(0), b"x").await;
         assert!(matches!(refused, Err(BlockError::Refused(_))));
-        cluster.replication(0).place(placement).await.unwrap();
+        cluster
+            .replication(0)
+            .set_placement(placement)
+            .await
+            .unwrap();
     });
 }
 
@@ -510,7 +517,7 @@ fn tallies_of_standalone_and_indexed_packs_match() {
                 .await
                 .unwrap();
         }
-        cluster.place(1, &[&[0, 1]], None).await;
+        cluster.set_placement(1, &[&[0, 1]], None).await;
         let store = |node: usize| cluster.nodes[node].as_ref().unwrap().store.clone();
         for node in [0, 1] {
             let store = store(node);

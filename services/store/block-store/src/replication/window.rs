@@ -215,7 +215,7 @@ impl Window {
 
 impl Slot<'_> {
     /// Runs the call that carries the part, and measures its round trip time if it succeeds.
-    pub(super) async fn carry<T, E>(
+    pub(super) async fn measure<T, E>(
         self,
         base: &BaseDelay,
         call: impl Future<Output = Result<T, E>>,
@@ -260,7 +260,7 @@ mod tests {
         };
         let parts = repeat(()).then(|()| window.reserve(u32::MAX)).map(|slot| {
             let call = transmit(slot.bytes);
-            slot.carry(&base, call)
+            slot.measure(&base, call)
         });
         let sending = parts.buffer_unordered(PARTS_MAX).count();
         let _ = tokio::time::timeout(Duration::from_secs(seconds), sending).await;

@@ -8,7 +8,7 @@
 //! scrubbed at a higher rate, so that the other damage is repaired while other nodes still have the
 //! blocks.
 
-use crate::check::{Checks, PIECE_BYTES, Throttle};
+use crate::check::{CHUNK_BYTES, Checks, Throttle};
 use crate::disk::{Disk, DiskFile};
 use crate::packs::WalkStep;
 use crate::shared::random_bytes;
@@ -137,7 +137,7 @@ impl<D: Disk> ScrubThrottle<'_, D> {
 impl<D: Disk> Throttle for ScrubThrottle<'_, D> {
     async fn after_read(&self, bytes: usize) {
         let total = self.unthrottled_bytes.get() + bytes as u64;
-        if total < PIECE_BYTES as u64 {
+        if total < CHUNK_BYTES as u64 {
             self.unthrottled_bytes.set(total);
             return;
         }

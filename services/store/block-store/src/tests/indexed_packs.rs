@@ -7,7 +7,10 @@ use std::time::Duration;
 /// A node in a cluster, on a directory that may contain blocks.
 async fn start_clustered(data: &Path) -> Node {
     let node = Node::start(data, TestDisk::default()).await;
-    let placed = node.store.replication.place(single_node_placement());
+    let placed = node
+        .store
+        .replication
+        .set_placement(single_node_placement());
     placed.await.unwrap();
     node
 }

@@ -78,18 +78,18 @@ fn commit_is_answered_after_contents_and_name_are_synced() {
             let client = client.clone();
             async move { commit(&client, writer, id_of(&bytes), 200_000).await }
         });
-        let turns = async |turns: u32| {
-            for _ in 0..turns {
+        let yield_many_times = async |yield_many_times: u32| {
+            for _ in 0..yield_many_times {
                 tokio::task::yield_now().await;
             }
         };
-        turns(200).await;
+        yield_many_times(200).await;
         assert_eq!(disk.0.waiting_syncs.get(), 1);
         assert!(!answer.is_finished());
         let no_name = files_below(&fan_out).is_empty();
         assert!(no_name, "no name before the contents are on disk");
         disk.release_one(); // next, the sync of the directory waits
-        turns(200).await;
+        yield_many_times(200).await;
         assert_eq!(files_below(&fan_out).len(), 1);
         assert!(!answer.is_finished(), "not before the name is on disk");
         disk.release();

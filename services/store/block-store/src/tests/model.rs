@@ -54,7 +54,7 @@ proptest! {
             let data = tempfile::tempdir().unwrap();
             let mut node = Node::start(data.path(), TestDisk::default()).await;
             if is_clustered {
-                node.store.replication.place(single_node_placement()).await.unwrap();
+                node.store.replication.set_placement(single_node_placement()).await.unwrap();
             }
             let mut client = node.connect();
             let mut model: BTreeMap<BlockRef, Expected> = BTreeMap::new();

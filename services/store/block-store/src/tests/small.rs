@@ -7,7 +7,7 @@ use crate::pack_format::{HEAD_PAGES, HEADER_BYTES, PAGE_BYTES};
 use protocol::block::BlockLocation;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
-fn place_of(block: BlockRef) -> (u32, u32) {
+fn location_of(block: BlockRef) -> (u32, u32) {
     match block.place {
         BlockLocation::Packed { pack, page } => (pack, page),
         BlockLocation::File => panic!("not packed"),
@@ -24,7 +24,7 @@ fn small_blocks_of_every_size_read_back() {
         for length in [1, 2, 3_983, 3_984, 3_985, 4_096, 16_384, 65_535, 65_536] {
             let bytes = test_bytes(length as u64, length);
             let block = put_small(&client, &bytes).await.unwrap();
-            assert_eq!(place_of(block), (0, next));
+            assert_eq!(location_of(block), (0, next));
             next += (HEADER_BYTES + length).div_ceil(PAGE_BYTES) as u32;
             assert_eq!(get(&client, block).await.unwrap(), bytes);
         }
@@ -107,7 +107,7 @@ fn record_with_a_flipped_bit_is_never_served() {
             let node = Node::start(data.path(), TestDisk::default()).await;
             let client = node.connect();
             let block = put_small(&client, &test_bytes(1, 5_000)).await.unwrap();
-            let (_, page) = place_of(block);
+            let (_, page) = location_of(block);
             let pack = only_file(data.path(), "packs");
             flip_bit(&pack, u64::from(page) * PAGE_BYTES as u64 + byte);
             assert_eq!(
@@ -133,7 +133,7 @@ fn reference_to_a_wrong_place_finds_no_block() {
         let client = node.connect();
         let block = put_small(&client, &test_bytes(1, 5_000)).await.unwrap();
         let other = put_small(&client, &test_bytes(2, 5_000)).await.unwrap();
-        let (pack, page) = place_of(block);
+        let (pack, page) = location_of(block);
         let wrong = [
             BlockLocation::Packed { pack: 1, page },
             BlockLocation::Packed {
@@ -175,7 +175,7 @@ fn forged_record_inside_a_block_is_ignored() {
         // a page boundary.
         let pack = only_file(data.path(), "packs");
         let mut page = vec![0; PAGE_BYTES];
-        let at = u64::from(place_of(victim).1) * PAGE_BYTES as u64;
+        let at = u64::from(location_of(victim).1) * PAGE_BYTES as u64;
         std::fs::File::open(&pack)
             .unwrap()
             .read_exact_at(&mut page, at)
@@ -196,7 +196,7 @@ fn forged_record_inside_a_block_is_ignored() {
             panic!("{answer:?}")
         };
         assert_eq!(blocks, [victim, forged]);
-        let (pack, page) = place_of(forged);
+        let (pack, page) = location_of(forged);
         let inside = BlockRef {
             place: BlockLocation::Packed {
                 pack,
@@ -244,13 +244,13 @@ fn full_pack_is_truncated_and_a_new_one_begins() {
         let client = node.connect();
         let mut blocks = vec![put_small(&client, b"first").await.unwrap()];
         let pages = only_file(data.path(), "packs").metadata().unwrap().len() / PAGE_BYTES as u64;
-        while place_of(*blocks.last().unwrap()).0 == 0 {
+        while location_of(*blocks.last().unwrap()).0 == 0 {
             assert!((blocks.len() as u64) < pages);
             let bytes = test_bytes(blocks.len() as u64, 61_000);
             blocks.push(put_small(&client, &bytes).await.unwrap());
         }
         let last_of_first = blocks[blocks.len() - 2];
-        let end = place_of(last_of_first).1 + 15;
+        let end = location_of(last_of_first).1 + 15;
         let first = &files_below(&data.path().join("packs"))[0];
         let size = first.metadata().unwrap().len();
         assert_eq!(size, u64::from(end) * PAGE_BYTES as u64);

@@ -26,7 +26,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-const MEMORY: &str = "memory";
+const SUPERBLOCK: &str = "memory";
 const DATABASE: &str = "db";
 const DATABASE_NEW: &str = "db-new";
 /// The file that fjall writes into a database once the database can be opened.
@@ -71,7 +71,7 @@ pub(crate) struct NodeConfig {
     /// random one.
     pub(crate) node: Option<u64>,
     /// The operator's token for accepting data loss; empty if there is none.
-    pub(crate) accepted: String,
+    pub(crate) accept_loss_token: String,
 }
 
 impl DataDir {
@@ -80,7 +80,7 @@ impl DataDir {
     }
 
     pub(crate) fn superblock(&self) -> Result<Superblock, Error> {
-        Superblock::open(&self.path.join(MEMORY))
+        Superblock::open(&self.path.join(SUPERBLOCK))
     }
 
     /// Opens the directory. Creates its contents if it is new, and repairs any damage that needs no
@@ -130,9 +130,9 @@ impl DataDir {
         if needs_verification {
             tables.verify()?;
         }
-        for (number, facts) in log.shards() {
+        for (number, raft_state) in log.shards() {
             let applied = last_applied(&tables, *number)?.map(|applied| applied.index);
-            if applied < facts.purged.as_ref().map(|purged| purged.index) {
+            if applied < raft_state.purged.as_ref().map(|purged| purged.index) {
                 return Err(Error::Lost("metadata/db is older than the log".into()));
             }
         }

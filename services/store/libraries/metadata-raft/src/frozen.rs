@@ -131,7 +131,7 @@ impl Shard {
         let permit = acquire(permits).await?;
         let (frozen, job) = self.disk.freeze(self.state_prefix()).await?;
         let guard = ReadGuard::begin(&self.disk);
-        let task = on_another_thread(permit, move || {
+        let task = run_blocking(permit, move || {
             let result = read(&frozen);
             (result, frozen.empty_ranges.take())
         });
@@ -155,7 +155,7 @@ impl Shard {
 }
 
 /// Runs long work on another thread, so that it does not block this one.
-async fn on_another_thread<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     permit: OwnedSemaphorePermit,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
@@ -183,7 +183,7 @@ impl Disk {
         read: impl FnOnce(&Keyspace) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let (permit, state) = (acquire(&self.permits.reads).await?, self.state().clone());
-        let read = on_another_thread(permit, move || read(&state)).await?;
+        let read = run_blocking(permit, move || read(&state)).await?;
         read.map_err(|error| self.check_damage(error))
     }
 

@@ -92,7 +92,7 @@ impl Group {
         superblock: Rc<Superblock>,
         number: u16,
         node: u64,
-        me: &LocalNode,
+        local_node: &LocalNode,
         others: Rc<OtherMembers>,
     ) -> Result<Rc<Self>, Error> {
         let shard = Rc::new(Shard::open(disk, number)?);
@@ -108,7 +108,7 @@ impl Group {
         );
         let config = Arc::new(config(number)?);
         let network = Network {
-            peer_links: me.peer_links.clone(),
+            peer_links: local_node.peer_links.clone(),
             shard: number,
             node,
             superblock: superblock.clone(),
@@ -122,10 +122,10 @@ impl Group {
         let had_others = superblock
             .contents()
             .is_some_and(|contents| contents.has_peers);
-        let is_founder = me.founding && !is_shard_lost && !had_others;
+        let is_founder = local_node.is_founder && !is_shard_lost && !had_others;
         if !raft.is_initialized().await.map_err(raft_error)? && is_founder {
             let peer = Peer {
-                name: me.name.clone(),
+                name: local_node.name.clone(),
             };
             raft.initialize(BTreeMap::from([(node, peer)]))
                 .await
@@ -159,7 +159,7 @@ impl Group {
             alone,
             others,
             superblock,
-            peer_links: me.peer_links.clone(),
+            peer_links: local_node.peer_links.clone(),
             successor: RefCell::default(),
             gate: Rc::new(gate),
             rejoin_point: Cell::new(None),
@@ -216,9 +216,9 @@ impl Group {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
-        let number = metrics.current_leader?;
-        let leader = members.get_node(&number)?;
-        Some(self.peer_links.name(number, &leader.name))
+        let raft_id = metrics.current_leader?;
+        let leader = members.get_node(&raft_id)?;
+        Some(self.peer_links.name(raft_id, &leader.name))
     }
 
     /// The current term. A node that has lost the leadership of a term never leads that term again.
@@ -226,9 +226,9 @@ impl Group {
         self.raft.metrics().borrow_watched().current_term
     }
 
-    /// Counts a client call for this shard that arrived through node `number`.
-    pub fn record_demand(&self, number: u64) {
-        *self.demand.borrow_mut().entry(number).or_default() += 1;
+    /// Counts a client call for this shard that arrived through node `raft_id`.
+    pub fn record_demand(&self, raft_id: u64) {
+        *self.demand.borrow_mut().entry(raft_id).or_default() += 1;
     }
 
     /// Returns the number of calls since the last call of this method, by the node that received
@@ -311,7 +311,10 @@ async fn become_leader(raft: &Raft<Types, StateMachine>) -> Result<(), Error> {
 async fn trim(shard: Rc<Shard>, raft: Raft<Types, StateMachine>, alone: Rc<Cell<bool>>) {
     loop {
         shard.purge_due().await;
-        let applied = shard.facts().applied.map_or(0, |applied| applied.index);
+        let applied = shard
+            .raft_state()
+            .applied
+            .map_or(0, |applied| applied.index);
         let upto = applied.saturating_sub(LOG_ENTRIES_KEPT);
         if alone.get() && raft.trigger().purge_log(upto).await.is_err() {
             // The group has stopped.

@@ -41,14 +41,14 @@ impl Group {
     /// Transfers the leadership, if this node leads and the other voters form a majority without
     /// it.
     async fn resign(&self) {
-        let Some((number, name)) = self.choose_successor().filter(|_| self.leads()) else {
+        let Some((raft_id, name)) = self.choose_successor().filter(|_| self.leads()) else {
             return;
         };
         let shard = self.number();
         runtime::warn!("shard {shard}: the disk does not respond; {name} becomes the leader");
         self.successor.replace(Some(name));
         // An error means that the group has stopped.
-        let _ = self.transfer(number).await;
+        let _ = self.transfer(raft_id).await;
     }
 
     /// The voter with the longest log, provided that a majority without this node is reachable and
@@ -57,11 +57,11 @@ impl Group {
         let members = self.members()?;
         let metrics = self.raft.metrics();
         let stored = metrics.borrow_watched().replication.clone()?;
-        let stored = |number: &u64| stored.get(number).copied().flatten();
-        let is_healthy = |number: &&u64| {
-            **number != self.node
-                && members.reachable.contains(number)
-                && stored(number) >= self.shard.stored.get()
+        let stored = |raft_id: &u64| stored.get(raft_id).copied().flatten();
+        let is_healthy = |raft_id: &&u64| {
+            **raft_id != self.node
+                && members.reachable.contains(raft_id)
+                && stored(raft_id) >= self.shard.stored.get()
         };
         let mut configurations = members.voters.iter();
         if !configurations.all(|voters| voters.iter().filter(is_healthy).count() > voters.len() / 2)
@@ -69,9 +69,9 @@ impl Group {
             return None;
         }
         let voters = members.voters.last()?.iter().filter(is_healthy);
-        let number = *voters.max_by_key(|number| stored(number))?;
-        let peer = self.peers().remove(&number)?;
-        Some((number, self.peer_links.name(number, &peer.name)))
+        let raft_id = *voters.max_by_key(|raft_id| stored(raft_id))?;
+        let peer = self.peers().remove(&raft_id)?;
+        Some((raft_id, self.peer_links.name(raft_id, &peer.name)))
     }
 
     /// Fails after this node has resigned, until its disk responds again. openraft cannot redirect

@@ -54,7 +54,7 @@ pub use peer_links::{BusTransport, Connect, PeerLinkError, PeerLinks, PeerTransp
 pub use rules::read;
 pub use shard::Shard;
 pub use snapshot::{CHUNK_BYTES_MAX, Snapshot, Staged, View};
-pub use store::{LocalNode, Store, number_of};
+pub use store::{LocalNode, Store, raft_id_of};
 pub use types::Peer;
 
 use metadata_state::{Command, Outcome, Rows};

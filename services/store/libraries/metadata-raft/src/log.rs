@@ -39,7 +39,7 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.shard.facts().vote)
+        Ok(self.shard.raft_state().vote)
     }
 
     async fn limited_get_log_entries(
@@ -57,10 +57,10 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        let facts = self.shard.facts();
+        let raft_state = self.shard.raft_state();
         Ok(LogState {
-            last_purged_log_id: facts.purged,
-            last_log_id: facts.last,
+            last_purged_log_id: raft_state.purged,
+            last_log_id: raft_state.last,
         })
     }
 
@@ -78,7 +78,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.shard.facts().committed)
+        Ok(self.shard.raft_state().committed)
     }
 
     async fn append<I>(&mut self, entries: I, stored: IOFlushed<Types>) -> Result<(), io::Error>

@@ -34,9 +34,9 @@ impl Members {
     /// decision may rely on them.
     pub fn without(mut self, loss_reports: &BTreeSet<u64>) -> Self {
         self.reachable
-            .retain(|number| !loss_reports.contains(number));
+            .retain(|raft_id| !loss_reports.contains(raft_id));
         self.caught_up
-            .retain(|number| !loss_reports.contains(number));
+            .retain(|raft_id| !loss_reports.contains(raft_id));
         self
     }
 }

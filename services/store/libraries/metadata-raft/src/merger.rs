@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 /// This thread starts merging when this many flushed memtables are unmerged. Starting earlier would
 /// rewrite each row more often.
-pub(super) const FILES_LAGGING: usize = 8;
+pub(super) const MERGE_THRESHOLD_FILES: usize = 8;
 /// Writes stall while this many flushed memtables are unmerged.
 pub(super) const FILES_WAITING_MAX: usize = 30;
 /// The timeout for flushing the memtables. After that the merge starts without them.
@@ -80,7 +80,7 @@ impl Merger {
                 return Err(fjall::Error::Poisoned.into());
             }
             let files = tables.state.tree.l0_run_count();
-            if files >= FILES_LAGGING
+            if files >= MERGE_THRESHOLD_FILES
                 && !self
                     .flags
                     .is_merge_next_queued

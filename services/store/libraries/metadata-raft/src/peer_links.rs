@@ -6,7 +6,7 @@
 //! its response, up to its own timeout.
 
 use crate::first_release;
-use crate::number_of;
+use crate::raft_id_of;
 use futures_util::future::LocalBoxFuture;
 use protocol::cluster::Roster;
 use protocol::membership::Member;
@@ -160,17 +160,17 @@ impl PeerLinks {
 
     /// Returns the current name of the node with this number, or `known` if the roster does not
     /// contain it. Names may change, numbers do not.
-    pub fn name(&self, number: u64, known: &str) -> String {
+    pub fn name(&self, raft_id: u64, known: &str) -> String {
         let roster = self.roster.borrow();
         let mut members = roster.iter().flat_map(Roster::members);
-        let node = members.find(|node| number_of(&node.key) == number);
+        let node = members.find(|node| raft_id_of(&node.key) == raft_id);
         node.map_or_else(|| known.to_owned(), |node| node.name.clone())
     }
 
     /// Returns the [`release`] of the node with this number, which determines the messages that it
     /// supports. [`release::FIRST`] until gossip has reported it.
-    pub fn release_of(&self, number: u64) -> u32 {
-        let known = self.releases.borrow().get(&number).copied();
+    pub fn release_of(&self, raft_id: u64) -> u32 {
+        let known = self.releases.borrow().get(&raft_id).copied();
         known.unwrap_or(self.assumed_release.get())
     }
 
@@ -178,12 +178,12 @@ impl PeerLinks {
     fn runs_first_release(&self, node: &str) -> bool {
         let roster = self.roster.borrow();
         let entry = roster.as_ref().and_then(|roster| roster.named(node));
-        entry.is_none_or(|entry| self.release_of(number_of(&entry.key)) == release::FIRST)
+        entry.is_none_or(|entry| self.release_of(raft_id_of(&entry.key)) == release::FIRST)
     }
 
     /// Like [`Self::release_of`], but `None` until gossip has reported the release.
-    pub fn reported_release(&self, number: u64) -> Option<u32> {
-        let known = self.releases.borrow().get(&number).copied();
+    pub fn reported_release(&self, raft_id: u64) -> Option<u32> {
+        let known = self.releases.borrow().get(&raft_id).copied();
         let assumed = self.assumed_release.get();
         known.or((assumed > release::FIRST).then_some(assumed))
     }
@@ -193,9 +193,9 @@ impl PeerLinks {
     pub fn lowest_peer_release(&self, own: u64) -> u32 {
         let roster = self.roster.borrow();
         let members = roster.iter().flat_map(Roster::members);
-        let numbers = members.map(|node| number_of(&node.key));
-        let others = numbers.filter(|number| *number != own);
-        let releases = others.map(|number| self.release_of(number));
+        let raft_ids = members.map(|node| raft_id_of(&node.key));
+        let others = raft_ids.filter(|raft_id| *raft_id != own);
+        let releases = others.map(|raft_id| self.release_of(raft_id));
         releases.min().unwrap_or(release::CURRENT)
     }
 
@@ -205,7 +205,7 @@ impl PeerLinks {
         let reported = members.iter().filter(|member| !member.version.is_empty());
         let release = |member: &Member| {
             let release = release::of_version(&member.version);
-            (number_of(&member.key), release)
+            (raft_id_of(&member.key), release)
         };
         self.releases.borrow_mut().extend(reported.map(release));
     }

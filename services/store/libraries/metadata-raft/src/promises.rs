@@ -58,9 +58,9 @@ impl Group {
     /// Returns the progress of this node, including writes that are not durable yet. At startup all
     /// of it is durable.
     pub fn current_mark(&self) -> Mark {
-        let facts = self.shard.facts();
+        let raft_state = self.shard.raft_state();
         let rejoins = self.superblock.rejoin_count(self.number());
-        Mark::new(rejoins, facts.vote.as_ref(), facts.last.as_ref())
+        Mark::new(rejoins, raft_state.vote.as_ref(), raft_state.last.as_ref())
     }
 
     /// Returns the progress that another member has certainly made. The sources are the member's
@@ -187,12 +187,12 @@ impl Group {
         else {
             return Ok(false);
         };
-        let facts = self.shard.facts();
-        let follows = facts.vote.is_some_and(|vote| vote >= min_vote);
-        if !(follows && facts.applied >= rejoin_point) {
+        let raft_state = self.shard.raft_state();
+        let follows = raft_state.vote.is_some_and(|vote| vote >= min_vote);
+        if !(follows && raft_state.applied >= rejoin_point) {
             return Ok(false);
         }
-        drop(facts);
+        drop(raft_state);
         self.superblock.clear_lost_shard(self.number())?;
         self.gate.clear_min_vote();
         self.enable_elections();
@@ -227,7 +227,7 @@ impl Group {
             let is_member = metrics.membership_config.nodes().any(|(id, _)| *id == node);
             (is_committed && !is_member).then(|| RejoinPoint {
                 leader: metrics.vote,
-                last: self.shard.facts().last,
+                last: self.shard.raft_state().last,
             })
         };
         let mut loss_reports = self.loss_reports.borrow_mut();
@@ -258,7 +258,7 @@ impl Group {
             self.gate.promise_state() == PromiseState::Intact && self.gate.min_vote().is_none();
         (are_two && is_intact).then(|| RejoinPoint {
             leader: metrics.vote,
-            last: self.shard.facts().last,
+            last: self.shard.raft_state().last,
         })
     }
 

@@ -30,8 +30,12 @@ impl Group {
         });
         let (effective, previous) = members.await.map_err(raft_error)?;
         let (vote, committed, last) = {
-            let facts = self.shard.facts();
-            (facts.vote, facts.committed.max(facts.applied), facts.last)
+            let raft_state = self.shard.raft_state();
+            (
+                raft_state.vote,
+                raft_state.committed.max(raft_state.applied),
+                raft_state.last,
+            )
         };
         let (from, end) = (index_after(committed), index_after(last));
         let voters = effective.membership().get_joint_config().iter();
@@ -77,8 +81,8 @@ impl Group {
         known_mark: Mark,
     ) -> Result<(), Error> {
         let (vote, last) = {
-            let facts = self.shard.facts();
-            (facts.vote, facts.last)
+            let raft_state = self.shard.raft_state();
+            (raft_state.vote, raft_state.last)
         };
         if vote != Some(vote_of(ballot)) {
             return Err(superseded());

@@ -36,7 +36,8 @@ pub(super) fn repair(
         data_dir.remove_all()?;
         return migration::create_or_migrate(data_dir, superblock, config);
     }
-    let accepted = !config.accepted.is_empty() && config.accepted != contents.accepted_loss;
+    let is_loss_accepted =
+        !config.accept_loss_token.is_empty() && config.accept_loss_token != contents.accepted_loss;
     let identity = Identity {
         format: metadata_state::FORMAT,
         shards: contents.shards,
@@ -46,14 +47,14 @@ pub(super) fn repair(
         tables.verify()?;
         Ok(tables)
     }) {
-        Ok(tables) => salvage_log(data_dir, tables, &identity, accepted, damage)?,
+        Ok(tables) => salvage_log(data_dir, tables, &identity, is_loss_accepted, damage)?,
         Err(error) if error.is_damage() => rebuild_tables(data_dir, &identity, &error)?,
         Err(error) => return Err(error),
     };
     superblock.change(|contents| {
         (contents.damage, contents.needs_verification) = (None, false);
-        if accepted {
-            contents.accepted_loss.clone_from(&config.accepted);
+        if is_loss_accepted {
+            contents.accepted_loss.clone_from(&config.accept_loss_token);
         }
     })?;
     Ok(opened)
@@ -68,7 +69,7 @@ fn rebuild_tables(
     let log = data_dir
         .open_log()
         .map_err(|error| unrecoverable(damage, &error))?;
-    let purged = |facts: &ShardState| facts.purged.is_some();
+    let purged = |raft_state: &ShardState| raft_state.purged.is_some();
     if log.shards().values().any(purged) {
         return Err(unrecoverable(
             damage,
@@ -114,7 +115,7 @@ fn salvage_log(
     data_dir: &DataDir,
     tables: Tables,
     identity: &Identity,
-    accepted: bool,
+    is_loss_accepted: bool,
     damage: &Error,
 ) -> Result<OpenFiles, Error> {
     let salvaged = Log::read_damaged(&data_dir.log()?)?;
@@ -134,7 +135,7 @@ fn salvage_log(
     log.close()?;
     drop((log, salvaged));
     let lost = loss.entries > 0 || loss.is_open_ended;
-    if lost && !accepted {
+    if lost && !is_loss_accepted {
         return Err(Error::Lost(format!(
             "{damage}. {loss} No other node has a copy. To continue without the lost data, run `trousseau up --accept-loss` (on an appliance, set `accept_loss` in node.toml to a new value). \
              Otherwise, restore the data directory from a backup"
@@ -156,9 +157,9 @@ fn salvage_shard(
     log: &mut Log<OnDisk>,
     loss: &mut Loss,
 ) -> Result<(), Error> {
-    let facts = salvaged.shards.get(&number).cloned().unwrap_or_default();
-    if !facts.vote.is_empty() {
-        log.vote(number, &facts.vote)?;
+    let raft_state = salvaged.shards.get(&number).cloned().unwrap_or_default();
+    if !raft_state.vote.is_empty() {
+        log.vote(number, &raft_state.vote)?;
     }
     let applied = data_dir::last_applied(tables, number)?;
     if let Some(applied) = &applied {
@@ -179,8 +180,8 @@ fn salvage_shard(
         }
     }
     log.commit()?;
-    if next < facts.next {
-        loss.entries += facts.next - next;
+    if next < raft_state.next {
+        loss.entries += raft_state.next - next;
         let time = |index: Option<u64>| -> Result<Option<u64>, Error> {
             let entry = index.map(read).transpose()?.flatten();
             entry.map_or(Ok(None), |entry| time(&entry))

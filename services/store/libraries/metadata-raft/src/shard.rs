@@ -34,7 +34,7 @@ use tokio::sync::Notify;
 pub struct Shard {
     pub(crate) number: u16,
     pub(crate) disk: Rc<Disk>,
-    facts: RefCell<CachedRaftState>,
+    raft_state: RefCell<CachedRaftState>,
     /// The last durable entry.
     pub(super) stored: Rc<Cell<Option<LogId>>>,
     /// The revision of the registry, as applied. Only shard 0 has one.
@@ -82,7 +82,7 @@ impl Shard {
             }
             None => purged,
         };
-        let facts = CachedRaftState {
+        let raft_state = CachedRaftState {
             vote: decode_optional(&log_state.vote, "vote")?,
             // The commit index can be past the end of the log after a live disk snapshot is
             // restored. openraft would read the missing entries at each start and fail. The leader
@@ -102,7 +102,7 @@ impl Shard {
         let shard = Self {
             number,
             disk: disk.clone(),
-            facts: RefCell::new(facts),
+            raft_state: RefCell::new(raft_state),
             stored: Rc::new(Cell::new(last)),
             revision: Cell::new(0),
             revision_changed: Notify::new(),
@@ -112,8 +112,8 @@ impl Shard {
         Ok(shard)
     }
 
-    pub(crate) fn facts(&self) -> Ref<'_, CachedRaftState> {
-        self.facts.borrow()
+    pub(crate) fn raft_state(&self) -> Ref<'_, CachedRaftState> {
+        self.raft_state.borrow()
     }
 
     /// The current revision of the registry (keys, buckets and permissions).
@@ -142,10 +142,10 @@ impl Shard {
     }
 
     /// Builds the write for a bookkeeping row (see [`bookkeeping_key`]); `None` removes the row.
-    fn bookkeeping_write(&self, letter: u8, fact: Option<&impl Serialize>) -> Result<Write, Error> {
+    fn bookkeeping_write(&self, letter: u8, row: Option<&impl Serialize>) -> Result<Write, Error> {
         Ok(Write {
             key: bookkeeping_key(self.number, letter).into(),
-            value: fact.map(encode).transpose()?,
+            value: row.map(encode).transpose()?,
         })
     }
 
@@ -153,7 +153,7 @@ impl Shard {
     pub(crate) async fn save_vote(&self, vote: &Vote) -> Result<(), Error> {
         let record = Record::Vote(encode(vote)?);
         self.disk.log_and_wait(self.number, vec![record]).await?;
-        self.facts.borrow_mut().vote = Some(*vote);
+        self.raft_state.borrow_mut().vote = Some(*vote);
         Ok(())
     }
 
@@ -163,7 +163,7 @@ impl Shard {
         if let Some(committed) = &committed {
             self.disk.set_committed(self.number, encode(committed)?);
         }
-        self.facts.borrow_mut().committed = committed;
+        self.raft_state.borrow_mut().committed = committed;
         Ok(())
     }
 
@@ -175,7 +175,7 @@ impl Shard {
         done: impl FnOnce() + 'static,
     ) -> Result<(), Error> {
         let mut records = Vec::new();
-        let mut facts = self.facts.borrow_mut();
+        let mut raft_state = self.raft_state.borrow_mut();
         for entry in entries {
             if let EntryPayload::Normal(Proposal(command)) = &entry.payload
                 && command.change.format() > metadata_state::FORMAT
@@ -183,15 +183,15 @@ impl Shard {
                 self.disk.raise_format(command.change.format())?;
             }
             let (index, encoded) = (entry.index(), encode_to_vec(&entry)?);
-            facts.last = Some(entry.log_id());
-            facts.tail.push_back((entry, encoded.len()));
+            raft_state.last = Some(entry.log_id());
+            raft_state.tail.push_back((entry, encoded.len()));
             records.push(Record::Entry(index, encoded));
         }
-        let (last, truncations) = (facts.last, facts.truncations);
-        drop(facts);
+        let (last, truncations) = (raft_state.last, raft_state.truncations);
+        drop(raft_state);
         let shard = self.clone();
         let stored = Box::new(move || {
-            if shard.facts.borrow().truncations == truncations {
+            if shard.raft_state.borrow().truncations == truncations {
                 shard.stored.set(last);
             }
             shard.trim();
@@ -203,33 +203,33 @@ impl Shard {
 
     /// Evicts cached entries that are applied and durable.
     fn trim(&self) {
-        let mut facts = self.facts.borrow_mut();
-        let applied = facts.applied.map(|applied| applied.index);
+        let mut raft_state = self.raft_state.borrow_mut();
+        let applied = raft_state.applied.map(|applied| applied.index);
         let done = applied.min(self.stored.get().map(|stored| stored.index));
-        while facts
+        while raft_state
             .tail
             .front()
             .is_some_and(|(entry, _)| Some(entry.index()) <= done)
         {
-            facts.tail.pop_front();
+            raft_state.tail.pop_front();
         }
     }
 
     /// Removes all entries after `last`.
     pub(crate) fn truncate_after(&self, last: Option<LogId>) {
-        let mut facts = self.facts.borrow_mut();
+        let mut raft_state = self.raft_state.borrow_mut();
         let from = last.map_or(0, |last| last.index + 1);
-        while facts
+        while raft_state
             .tail
             .back()
             .is_some_and(|(entry, _)| entry.index() >= from)
         {
-            facts.tail.pop_back();
+            raft_state.tail.pop_back();
         }
-        facts.last = facts.last.min(last).max(facts.purged);
-        facts.truncations += 1;
+        raft_state.last = raft_state.last.min(last).max(raft_state.purged);
+        raft_state.truncations += 1;
         self.stored.set(self.stored.get().min(last));
-        drop(facts);
+        drop(raft_state);
         self.disk
             .log(self.number, vec![Record::Truncate(from)], None);
     }
@@ -238,18 +238,18 @@ impl Shard {
     /// snapshot replaces those entries. Its rows are already in table files
     /// ([`Self::switch_generation`]).
     pub(crate) fn purge(&self, upto: LogId) {
-        let mut facts = self.facts.borrow_mut();
-        let is_beyond_log = facts.last.is_none_or(|last| last.index < upto.index);
-        while facts
+        let mut raft_state = self.raft_state.borrow_mut();
+        let is_beyond_log = raft_state.last.is_none_or(|last| last.index < upto.index);
+        while raft_state
             .tail
             .front()
             .is_some_and(|(entry, _)| entry.index() <= upto.index)
         {
-            facts.tail.pop_front();
+            raft_state.tail.pop_front();
         }
-        facts.purged = Some(upto);
-        facts.last = facts.last.max(Some(upto));
-        drop(facts);
+        raft_state.purged = Some(upto);
+        raft_state.last = raft_state.last.max(Some(upto));
+        drop(raft_state);
         if is_beyond_log {
             self.disk
                 .log(self.number, vec![Record::InstallSnapshot(upto)], None);
@@ -267,11 +267,11 @@ impl Shard {
     ) -> Result<Vec<Entry>, Error> {
         let mut entries = Vec::new();
         let mut bytes = 0;
-        let facts = self.facts.borrow();
+        let raft_state = self.raft_state.borrow();
         // Purged entries stay in the files for a while.
-        let from = from.max(facts.purged.map_or(0, |purged| purged.index + 1));
-        let to = to.min(facts.last.map_or(0, |last| last.index + 1));
-        let tail_from = facts
+        let from = from.max(raft_state.purged.map_or(0, |purged| purged.index + 1));
+        let to = to.min(raft_state.last.map_or(0, |last| last.index + 1));
+        let tail_from = raft_state
             .tail
             .front()
             .map_or(u64::MAX, |(entry, _)| entry.index());
@@ -289,7 +289,7 @@ impl Shard {
             }
         }
         let skipped = usize::try_from(from.saturating_sub(tail_from)).unwrap_or(usize::MAX);
-        for (entry, length) in facts.tail.iter().skip(skipped) {
+        for (entry, length) in raft_state.tail.iter().skip(skipped) {
             bytes += length;
             if entry.index() >= to || (bytes > bytes_max && !entries.is_empty()) {
                 break;
@@ -312,12 +312,12 @@ impl Shard {
             writes.push(self.bookkeeping_write(b'm', Some(membership))?);
         }
         self.disk.write(writes, Urgency::Lazy, None);
-        let mut facts = self.facts.borrow_mut();
-        facts.applied = Some(log_id);
+        let mut raft_state = self.raft_state.borrow_mut();
+        raft_state.applied = Some(log_id);
         if let Some(membership) = membership {
-            facts.membership = membership;
+            raft_state.membership = membership;
         }
-        drop(facts);
+        drop(raft_state);
         self.trim();
         if log_id.index.is_multiple_of(LOG_ENTRIES_KEPT) {
             self.purge_due.notify_one();
@@ -340,18 +340,18 @@ impl Shard {
         ];
         self.disk.write_and_wait(writes).await?;
         self.disk.flush_to_files().await?;
-        let mut facts = self.facts.borrow_mut();
-        facts.generation = generation;
-        facts.applied = applied;
-        facts.membership = membership.clone();
-        drop(facts);
+        let mut raft_state = self.raft_state.borrow_mut();
+        raft_state.generation = generation;
+        raft_state.applied = applied;
+        raft_state.membership = membership.clone();
+        drop(raft_state);
         self.refresh_revision()
     }
 
     /// The prefix of the state's keys in the keyspace: shard and generation.
     pub(super) fn state_prefix(&self) -> [u8; 4] {
         let [a, b] = self.number.to_be_bytes();
-        let [c, d] = self.facts.borrow().generation.to_be_bytes();
+        let [c, d] = self.raft_state.borrow().generation.to_be_bytes();
         [a, b, c, d]
     }
 

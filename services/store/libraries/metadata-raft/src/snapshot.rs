@@ -49,7 +49,7 @@ impl View {
     /// Returns the current state.
     pub(crate) async fn of(shard: &Rc<Shard>) -> Result<Self, Error> {
         let snapshot = shard.disk.snapshot().await?;
-        let generation = shard.facts().generation;
+        let generation = shard.raft_state().generation;
         let prefix = prefix(shard.number, generation);
         Ok(Self {
             snapshot,
@@ -117,7 +117,7 @@ impl Staged {
     /// Starts to receive a snapshot. Removes the rows of an earlier attempt.
     pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<Self, Error> {
         remove_other_generations(shard).await?;
-        let generation = shard.facts().generation.wrapping_add(1);
+        let generation = shard.raft_state().generation.wrapping_add(1);
         Ok(Self {
             shard: shard.clone(),
             generation,
@@ -172,7 +172,7 @@ pub(crate) async fn install(
 
 /// Removes the rows of all generations except the current one.
 pub(crate) async fn remove_other_generations(shard: &Rc<Shard>) -> Result<(), Error> {
-    let current = shard.facts().generation;
+    let current = shard.raft_state().generation;
     let (first, last) = (prefix(shard.number, 0), prefix(shard.number, u16::MAX));
     let current_prefix = prefix(shard.number, current);
     remove_range(shard, first.to_vec(), current_prefix.to_vec()).await?;

@@ -68,8 +68,8 @@ impl RaftStateMachine<Types> for StateMachine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let facts = self.shard.facts();
-        Ok((facts.applied, facts.membership.clone()))
+        let raft_state = self.shard.raft_state();
+        Ok((raft_state.applied, raft_state.membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
@@ -115,7 +115,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     // The state is always on the disk, so "the current snapshot" is the current state.
     async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, io::Error> {
-        if self.shard.facts().applied.is_none() {
+        if self.shard.raft_state().applied.is_none() {
             return Ok(None);
         }
         self.view().await.map(Some)

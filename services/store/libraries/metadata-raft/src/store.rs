@@ -20,17 +20,17 @@ use tokio::time::Instant;
 pub struct LocalNode {
     /// Its name in the cluster.
     pub name: String,
-    /// Its Raft ID in every group ([`number_of`] its key). `None` for a node that will never have
+    /// Its Raft ID in every group ([`raft_id_of`] its key). `None` for a node that will never have
     /// other members in its groups: it uses the number in the directory or a random one.
-    pub number: Option<u64>,
+    pub raft_id: Option<u64>,
     /// Whether this node creates a cluster. If so, and the directory is empty, each group starts
     /// with this node as its only voter. Otherwise the groups wait until a leader adds this node.
-    pub founding: bool,
+    pub is_founder: bool,
     /// The connections to the other nodes.
     pub peer_links: Rc<PeerLinks>,
     /// The operator's token for accepting data loss. Each token is valid once. Empty if there is
     /// none.
-    pub accepted: String,
+    pub accept_loss_token: String,
 }
 
 impl LocalNode {
@@ -38,16 +38,16 @@ impl LocalNode {
     pub fn alone(name: &str) -> Self {
         Self {
             name: name.into(),
-            number: None,
-            founding: true,
+            raft_id: None,
+            is_founder: true,
             peer_links: Rc::new(PeerLinks::none()),
-            accepted: String::new(),
+            accept_loss_token: String::new(),
         }
     }
 }
 
 /// Returns the Raft node ID for this key. It is the same in every group.
-pub fn number_of(key: &NodeKey) -> u64 {
+pub fn raft_id_of(key: &NodeKey) -> u64 {
     key.0
         .first_chunk::<8>()
         .map_or(0, |first| u64::from_be_bytes(*first))
@@ -94,7 +94,7 @@ pub struct Store {
     groups: Vec<Rc<Group>>,
     registry: Rc<Group>,
     name: String,
-    number: u64,
+    raft_id: u64,
     others: Rc<OtherMembers>,
     /// A fatal error that comes from neither the disk nor a Raft group.
     end: watch::Sender<Option<Error>>,
@@ -111,29 +111,27 @@ impl Store {
     /// Opens the service's own directory `data_dir`, or creates its contents. On return, each group
     /// whose only voter is this node has a leader and has applied its whole log. The other groups
     /// find their leaders later. Must run where `spawn_local` is allowed.
-    pub async fn open(data_dir: &Path, shards: u32, me: LocalNode) -> Result<Self, Error> {
+    pub async fn open(data_dir: &Path, shards: u32, local_node: LocalNode) -> Result<Self, Error> {
         let data_dir = DataDir::new(data_dir);
         let superblock = Rc::new(data_dir.superblock()?);
         let config = NodeConfig {
             shards,
-            node: me.number,
-            accepted: me.accepted.clone(),
+            node: local_node.raft_id,
+            accept_loss_token: local_node.accept_loss_token.clone(),
         };
         let opened = data_dir.open(&superblock, &config)?;
         let disk = Disk::start(opened, superblock.clone())?;
-        let node_number = superblock.contents().unwrap_or_default().node;
+        let raft_id = superblock.contents().unwrap_or_default().node;
         let others = Rc::new(OtherMembers::default());
         let opened = async {
-            let starts =
-                (0..shards).map(|number| {
-                    let number =
-                        u16::try_from(number).map_err(|_| Error::Damaged("number of shards"));
-                    let (disk, superblock) = (disk.clone(), superblock.clone());
-                    let (me, others) = (me.clone(), others.clone());
-                    async move {
-                        Group::start(&disk, superblock, number?, node_number, &me, others).await
-                    }
-                });
+            let starts = (0..shards).map(|number| {
+                let number = u16::try_from(number).map_err(|_| Error::Damaged("number of shards"));
+                let (disk, superblock) = (disk.clone(), superblock.clone());
+                let (local_node, others) = (local_node.clone(), others.clone());
+                async move {
+                    Group::start(&disk, superblock, number?, raft_id, &local_node, others).await
+                }
+            });
             // The groups start concurrently, so that they share syncs.
             let groups = futures_util::future::try_join_all(starts).await?;
             superblock.change(|contents| contents.has_peers = others.exist.get())?;
@@ -153,8 +151,8 @@ impl Store {
             disk,
             groups,
             registry,
-            name: me.name,
-            number: node_number,
+            name: local_node.name,
+            raft_id,
             others,
             end: watch::Sender::new(None),
         })
@@ -176,8 +174,8 @@ impl Store {
     }
 
     /// This node's Raft ID in every group.
-    pub fn number(&self) -> u64 {
-        self.number
+    pub fn raft_id(&self) -> u64 {
+        self.raft_id
     }
 
     /// Whether this node is the only member of every group. Then no other node has or changes their
@@ -187,7 +185,7 @@ impl Store {
     }
 
     /// When this node stopped being standalone, if that happened after startup.
-    pub fn alone_until(&self) -> Option<Instant> {
+    pub fn standalone_until(&self) -> Option<Instant> {
         self.others.added_at.get()
     }
 
@@ -204,7 +202,7 @@ impl Store {
     }
 
     /// The last note saved before startup.
-    pub fn noted(&self) -> &[u8] {
+    pub fn last_note(&self) -> &[u8] {
         self.disk.latest_note()
     }
 

@@ -48,7 +48,7 @@ fn open_disk(directory: &Path) -> Rc<Disk> {
     let config = NodeConfig {
         shards: 4,
         node: Some(77),
-        accepted: String::new(),
+        accept_loss_token: String::new(),
     };
     Disk::start(data_dir.open(&superblock, &config).unwrap(), superblock).unwrap()
 }
@@ -139,12 +139,14 @@ fn has(rows: &impl Rows, number: u64) -> bool {
 }
 
 async fn open(directory: &Path) -> Store {
-    Store::open(directory, 4, me(Some(77))).await.unwrap()
+    Store::open(directory, 4, local_node(Some(77)))
+        .await
+        .unwrap()
 }
 
-fn me(number: Option<u64>) -> LocalNode {
+fn local_node(raft_id: Option<u64>) -> LocalNode {
     LocalNode {
-        number,
+        raft_id,
         ..LocalNode::alone("n1")
     }
 }
@@ -233,7 +235,7 @@ fn log_of_a_lone_voter_stays_short() {
         loop {
             let read: &Shard = group.read().await.unwrap();
             let entries = read.disk.entries().count(0);
-            let in_memory = read.facts().tail.len();
+            let in_memory = read.raft_state().tail.len();
             if entries < 520 && in_memory < 8 {
                 break;
             }
@@ -281,7 +283,7 @@ fn different_number_of_shards_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     on_one_thread(async { open(directory.path()).await.close().await });
     on_one_thread(async {
-        let refused = Store::open(directory.path(), 8, me(Some(77))).await;
+        let refused = Store::open(directory.path(), 8, local_node(Some(77))).await;
         assert!(matches!(refused, Err(Error::Shards { set: 8, found: 4 })));
     });
 }
@@ -362,7 +364,7 @@ fn directory_of_another_node_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     for (number, belongs) in [(Some(77), true), (None, true), (Some(78), false)] {
         on_one_thread(async {
-            match Store::open(directory.path(), 4, me(number)).await {
+            match Store::open(directory.path(), 4, local_node(number)).await {
                 Ok(store) => {
                     assert!(belongs && store.number() == 77);
                     store.close().await;
@@ -395,7 +397,7 @@ fn entries_are_readable_before_and_after_they_are_durable() {
         shard.store_applied(Vec::new(), log_id(6), None).unwrap();
         let all_written = shard.disk.snapshot().await.unwrap();
         drop(all_written);
-        assert_eq!(shard.facts().tail.len(), 3);
+        assert_eq!(shard.raft_state().tail.len(), 3);
         assert_eq!(indexes(&shard, 5, 9), [5, 6, 7, 8]);
         shard.truncate_after(Some(log_id(7)));
         assert_eq!(indexes(&shard, 5, 99), [5, 6, 7]);
@@ -410,7 +412,7 @@ fn entries_are_readable_before_and_after_they_are_durable() {
     on_one_thread(async {
         let disk = open_disk(directory.path());
         let reopened = Shard::open(&disk, 0).unwrap();
-        assert_eq!(reopened.facts().last, Some(log_id(11)));
+        assert_eq!(reopened.raft_state().last, Some(log_id(11)));
         assert_eq!(indexes(&reopened, 4, 99), (4..12).collect::<Vec<u64>>());
         disk.close();
     });
@@ -432,8 +434,8 @@ fn committed_index_beyond_the_log_is_ignored_at_the_start() {
         on_one_thread(async {
             let disk = open_disk(directory.path());
             let reopened = Shard::open(&disk, 0).unwrap();
-            assert_eq!(reopened.facts().last, Some(log_id(4)));
-            assert_eq!(reopened.facts().committed, expected);
+            assert_eq!(reopened.raft_state().last, Some(log_id(4)));
+            assert_eq!(reopened.raft_state().committed, expected);
             disk.close();
         });
     }

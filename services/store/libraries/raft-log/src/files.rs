@@ -109,9 +109,9 @@ impl Directory for OnDisk {
         let mut at = 0;
         while at < bytes {
             let rest = usize::try_from(bytes - at).unwrap_or(FILL_BYTES);
-            let piece = zeros.get(..rest.min(FILL_BYTES)).unwrap_or(&zeros);
-            file.write(piece, at)?;
-            at += piece.len() as u64;
+            let chunk = zeros.get(..rest.min(FILL_BYTES)).unwrap_or(&zeros);
+            file.write(chunk, at)?;
+            at += chunk.len() as u64;
         }
         // fsync, not fdatasync: the length and the allocated blocks must be durable, too.
         rustix::fs::fsync(&file.file)?;

@@ -17,12 +17,12 @@ pub(crate) fn overdue(times: Option<BackupTimes>, now_ms: u64) -> Option<Finding
     (age_ms > limit_ms).then(|| Finding {
         level: Level::Note,
         subject: "backup".into(),
-        what: format!(
+        message: format!(
             "A backup is overdue: the last one was {} ago, and the interval was {}.",
             format_duration(age_ms),
             format_duration(interval_ms)
         ),
-        todo: "Check why backups have stopped (with the package's timer: `systemctl status trousseau-backup`), or run `trousseau backup TARGET`.".into(),
+        remedy: "Check why backups have stopped (with the package's timer: `systemctl status trousseau-backup`), or run `trousseau backup TARGET`.".into(),
     })
 }
 

@@ -32,8 +32,8 @@ static LAST: RefCell<Survey> = RefCell::default();
 pub(crate) struct Survey {
     count: usize,
     failing: usize,
-    first_end_ms: Option<u64>,
-    next_try_ms: Option<u64>,
+    earliest_expiry_ms: Option<u64>,
+    next_retry_ms: Option<u64>,
     /// The last error, with its time.
     last_error: Option<(u64, String)>,
     pub(crate) findings: Vec<Finding>,
@@ -72,10 +72,10 @@ impl Survey {
         let earlier = |known: Option<u64>, other| known.into_iter().chain(other).min();
         self.count += 1;
         let until_ms = Some(stored.until_ms).filter(|at_ms| *at_ms > 0);
-        self.first_end_ms = earlier(self.first_end_ms, until_ms);
+        self.earliest_expiry_ms = earlier(self.earliest_expiry_ms, until_ms);
         if let Some(failure) = &stored.failure {
             self.failing += 1;
-            self.next_try_ms = earlier(self.next_try_ms, entry.due_ms);
+            self.next_retry_ms = earlier(self.next_retry_ms, entry.due_ms);
             let error = format!("{}: {}", host_of(entry), failure.why);
             self.last_error = self.last_error.take().max(Some((failure.at_ms, error)));
         }
@@ -90,8 +90,8 @@ impl Survey {
         let all: [(_, Value); 5] = [
             ("certificates", self.count.into()),
             ("certificates_failing", self.failing.into()),
-            ("certificates_first_end_ms", self.first_end_ms.into()),
-            ("certificates_next_try_ms", self.next_try_ms.into()),
+            ("certificates_first_end_ms", self.earliest_expiry_ms.into()),
+            ("certificates_next_try_ms", self.next_retry_ms.into()),
             ("certificates_last_error", last_error.into()),
         ];
         all.into_iter()
@@ -116,7 +116,7 @@ fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Finding> {
             )
         }
     };
-    let (what, todo) = match (&stored.failure, stored.source) {
+    let (message, remedy) = match (&stored.failure, stored.source) {
         (Some(failure), _) if left_ms < EXPIRY_WARNING_MS => {
             let retry_ms = entry.due_ms.unwrap_or(now_ms).saturating_sub(now_ms);
             (
@@ -137,8 +137,8 @@ fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Finding> {
     Some(Finding {
         level: Level::Note,
         subject: format!("certificate {host}"),
-        what,
-        todo,
+        message,
+        remedy,
     })
 }
 
@@ -239,7 +239,7 @@ mod tests {
             };
             let entry = stored.to_entry(entry_name("a.org"), 1, Some(now_ms + 3_600_000), vec![]);
             let found = finding(&(entry.unwrap(), stored), now_ms);
-            let found = found.map_or(String::new(), |found| found.what);
+            let found = found.map_or(String::new(), |found| found.message);
             assert_eq!(found, expected);
         };
         check(Source::Authority, Some(30), None, "");

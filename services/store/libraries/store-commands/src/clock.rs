@@ -8,7 +8,7 @@ use protocol::metadata::{CLOCK_TOLERANCE_MS, ClockReport, request};
 use serde_json::json;
 
 /// How long a clock jump is still reported after its correction, in milliseconds.
-const REPORTED_MS: u64 = 24 * 3_600_000;
+const JUMP_REPORT_MS: u64 = 24 * 3_600_000;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -57,7 +57,7 @@ fn assess(clocks: &[(String, ClockReport)]) -> Vec<Finding> {
     };
     let finding = |(name, clock): &(String, ClockReport)| {
         let skew_ms = clock.clock_ms.abs_diff(own.clock_ms);
-        let (what, todo) = if !clock.is_steady() {
+        let (message, remedy) = if !clock.is_steady() {
             jump(name, clock)
         } else if own.is_steady() && skew_ms > CLOCK_TOLERANCE_MS {
             let skew = format_duration(skew_ms);
@@ -73,8 +73,8 @@ fn assess(clocks: &[(String, ClockReport)]) -> Vec<Finding> {
         Some(Finding {
             level: Level::Note,
             subject: format!("clock of {name}"),
-            what,
-            todo,
+            message,
+            remedy,
         })
     };
     clocks.iter().filter_map(finding).collect()
@@ -88,11 +88,11 @@ fn jump(name: &str, clock: &ClockReport) -> (String, String) {
     let fact =
         format!("The clock of {name} shows {shown}, {offset} {direction} the expected time.");
     if clock.is_confirmed {
-        let what = format!("{fact} The store uses the time of the other nodes.");
-        return (what, format!("Set the clock of {name}."));
+        let message = format!("{fact} The store uses the time of the other nodes.");
+        return (message, format!("Set the clock of {name}."));
     }
-    let what = format!("{fact} Objects, snapshots and retentions expire by the earlier time.");
-    let todo = match is_ahead && clock.may_be_downtime {
+    let message = format!("{fact} Objects, snapshots and retentions expire by the earlier time.");
+    let remedy = match is_ahead && clock.may_be_downtime {
         true => format!(
             "If the clock is wrong, set it. If {name} was switched off for {offset}, run `trousseau clock accept --downtime` there: lifecycle rules then delete what has expired meanwhile. If the clock was wrong before, run `trousseau clock accept`."
         ),
@@ -100,19 +100,19 @@ fn jump(name: &str, clock: &ClockReport) -> (String, String) {
             "If the clock is wrong, set it. If it is right, run `trousseau clock accept` on {name}."
         ),
     };
-    (what, todo)
+    (message, remedy)
 }
 
 fn past_jump(name: &str, clock: &ClockReport) -> Option<Finding> {
-    let is_recent = |until_ms: &u64| clock.expected_ms.abs_diff(*until_ms) < REPORTED_MS;
+    let is_recent = |until_ms: &u64| clock.expected_ms.abs_diff(*until_ms) < JUMP_REPORT_MS;
     let until = format_date(clock.wrong_until_ms.filter(is_recent)?);
     Some(Finding {
         level: Level::Note,
         subject: String::new(),
-        what: format!(
+        message: format!(
             "The clock of {name} was wrong until {until}. Objects that were written meanwhile may show a wrong time."
         ),
-        todo: String::new(),
+        remedy: String::new(),
     })
 }
 
@@ -141,7 +141,7 @@ mod tests {
             let found = assess(&[("n1".into(), clock(NOW, NOW)), ("n2".into(), other)]);
             let text: String = found
                 .iter()
-                .map(|one| one.what.clone() + &one.todo)
+                .map(|one| one.message.clone() + &one.remedy)
                 .collect();
             assert_eq!(found.is_empty(), expected.is_empty(), "{text}");
             assert!(expected.iter().all(|part| text.contains(part)), "{text}");

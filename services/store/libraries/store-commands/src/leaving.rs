@@ -14,14 +14,14 @@ pub(crate) async fn check(console: &Console, name: &str) -> Result<(), CommandEr
         return Ok(());
     }
     let health = status::health(console).await?;
-    match reason_to_stay(&health, &node.key, name) {
+    match blocking_reason(&health, &node.key, name) {
         Some(reason) => Err(CommandError::Failed(reason)),
         None => Ok(()),
     }
 }
 
 /// Why the node called `name` should not leave yet, and what to do first. `None`: it may leave.
-pub(crate) fn reason_to_stay(health: &Health, key: &NodeKey, name: &str) -> Option<String> {
+pub(crate) fn blocking_reason(health: &Health, key: &NodeKey, name: &str) -> Option<String> {
     let force_hint = format!("; `trousseau node leave {name} --force` removes it anyway");
     let has_other_members = health.roster.iter().any(|roster| {
         let mut members = roster.nodes.iter();

@@ -74,7 +74,7 @@ async fn check(
     holder: &PolicyHolder,
     text: &str,
 ) -> Result<Option<Finding>, CommandError> {
-    let (error, name, todo) = match holder {
+    let (error, name, remedy) = match holder {
         PolicyHolder::Bucket(name) => (
             Policy::parse_new(text.as_bytes(), PolicyOwner::Bucket(name))
                 .err()
@@ -97,8 +97,8 @@ async fn check(
         Finding {
             level: Level::Note,
             subject: format!("policy of {name}"),
-            what: format!("A part of the policy of {name} has no effect. {error}."),
-            todo,
+            message: format!("A part of the policy of {name} has no effect. {error}."),
+            remedy,
         }
     }))
 }

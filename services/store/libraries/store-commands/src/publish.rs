@@ -150,7 +150,7 @@ async fn causes(console: &Console, tests: &[Test]) -> Vec<String> {
     let public = ports.iter().find_map(|port| port.public);
     let public = public.map(|public| format!("The router's public address is {public}."));
     findings
-        .flat_map(|finding| [finding.what, finding.todo])
+        .flat_map(|finding| [finding.message, finding.remedy])
         .chain(public)
         .collect()
 }

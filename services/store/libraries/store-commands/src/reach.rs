@@ -74,14 +74,14 @@ pub(crate) fn findings(tests: &[Test]) -> Vec<Finding> {
     let mut found = Vec::new();
     for test in tests {
         for obstacle in &test.obstacles {
-            let (what, todo) = diagnose(&test.host, obstacle);
+            let (message, remedy) = diagnose(&test.host, obstacle);
             // The details after the colon change from one test to the next.
-            let subject = what.split(": ").next().unwrap_or_default().to_owned();
+            let subject = message.split(": ").next().unwrap_or_default().to_owned();
             let finding = Finding {
                 level: Level::Note,
                 subject,
-                what,
-                todo: todo.into(),
+                message,
+                remedy: remedy.into(),
             };
             if !found.contains(&finding) {
                 found.push(finding);

@@ -8,10 +8,10 @@ pub(crate) fn finding(OnlyRelay { zone, between }: OnlyRelay) -> Finding {
     Finding {
         level: Level::Note,
         subject: "only relay".into(),
-        what: format!(
+        message: format!(
             "Zone {zone} is the only way between {one} and {other}. If it fails, they cannot reach each other, and the cluster may become unavailable."
         ),
-        todo: format!(
+        remedy: format!(
             "Make a node in another zone reachable: start {one} or {other} with `--open-ports`, or set up port forwarding for its mesh port (TCP)."
         ),
     }

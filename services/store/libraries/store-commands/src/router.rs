@@ -47,13 +47,13 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
             .filter(|port| port.problem.as_ref() == Some(problem));
         let numbers: Vec<String> = affected_ports.map(|port| port.port.to_string()).collect();
         let numbers = numbers.join(" and ");
-        let what = format!("Cannot forward port {numbers}: {problem}.");
-        if !found.iter().any(|finding| finding.what == what) {
+        let message = format!("Cannot forward port {numbers}: {problem}.");
+        if !found.iter().any(|finding| finding.message == message) {
             found.push(Finding {
                 level: Level::Note,
                 subject: format!("port {numbers}"),
-                what,
-                todo: advice(problem, &numbers),
+                message,
+                remedy: advice(problem, &numbers),
             });
         }
     }
@@ -61,8 +61,8 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
         found.push(Finding {
             level: Level::Note,
             subject: "forgotten ports".into(),
-            what: "The router lost its port forwarding within the last hour, and the node has restored it.".into(),
-            todo: "Each time, visitors wait for up to a minute. If it happens often, forward the ports in the router's settings.".into(),
+            message: "The router lost its port forwarding within the last hour, and the node has restored it.".into(),
+            remedy: "Each time, visitors wait for up to a minute. If it happens often, forward the ports in the router's settings.".into(),
         });
     }
     found
@@ -105,9 +105,11 @@ mod tests {
             .try_into()
             .unwrap_or_else(|all| panic!("{all:?}"));
         assert!(
-            finding.what.starts_with("Cannot forward port 443 and 80"),
+            finding
+                .message
+                .starts_with("Cannot forward port 443 and 80"),
             "{}",
-            finding.what
+            finding.message
         );
         let one = [port(443, None), port(80, Some(PortProblem::Taken))];
         assert_eq!(findings(&one, &[]).len(), 1);

@@ -16,7 +16,7 @@ use protocol::inventory::Received;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-pub(crate) use nodes::lacking_bytes;
+pub(crate) use nodes::missing_bytes;
 
 pub(crate) mod advice;
 mod copies;
@@ -40,7 +40,7 @@ pub(crate) enum Level {
     /// One more loss may lose data.
     AtRisk,
     /// Some data cannot be read or written now.
-    OutOfReach,
+    Unavailable,
 }
 
 impl Level {
@@ -51,7 +51,7 @@ impl Level {
             Self::Unknown => "not known yet",
             Self::Degraded => "degraded",
             Self::AtRisk => "at risk",
-            Self::OutOfReach => "out of reach",
+            Self::Unavailable => "out of reach",
         }
     }
 }
@@ -64,10 +64,10 @@ pub(crate) struct Finding {
     /// finding that triggers no alert.
     pub(crate) subject: String,
     /// The problem, in a sentence.
-    pub(crate) what: String,
+    pub(crate) message: String,
     /// What the operator should do; empty: nothing. Commands are in backticks, and can be run
     /// verbatim.
-    pub(crate) todo: String,
+    pub(crate) remedy: String,
 }
 
 /// The assessment of a cluster.
@@ -107,7 +107,7 @@ impl Assessment {
     pub(crate) fn of(finding: Finding) -> Self {
         Self {
             level: finding.level,
-            summary: finding.what.clone(),
+            summary: finding.message.clone(),
             settled: false,
             findings: vec![finding],
             ..Self::default()
@@ -116,7 +116,12 @@ impl Assessment {
 }
 
 /// Assesses a single node by its disk. `is_capped`: `usage` describes its configured capacity.
-pub(crate) fn assess_one(name: &str, usage: Usage, is_capped: bool, damage: Damage) -> Assessment {
+pub(crate) fn assess_single_node(
+    name: &str,
+    usage: Usage,
+    is_capped: bool,
+    damage: Damage,
+) -> Assessment {
     let key = NodeKey([0; 32]);
     let entry = NodeEntry {
         key,
@@ -172,7 +177,7 @@ pub(crate) fn assess_one(name: &str, usage: Usage, is_capped: bool, damage: Dama
         damage,
     });
     let summary = match assessment.findings.first() {
-        Some(first) => first.what.clone(),
+        Some(first) => first.message.clone(),
         None => "The disk is healthy.".into(),
     };
     Assessment {
@@ -183,12 +188,12 @@ pub(crate) fn assess_one(name: &str, usage: Usage, is_capped: bool, damage: Dama
 
 /// Assesses the state of a cluster whose only data is in the store.
 pub(crate) fn assess(safety: &Safety) -> Assessment {
-    assess_as(safety, "data", None)
+    assess_with(safety, "data", None)
 }
 
 /// Assesses the store. `noun` is what the summary calls its content. `relay_zone`: the only
 /// zone through which some nodes reach each other.
-pub(crate) fn assess_as(safety: &Safety, noun: &str, relay_zone: Option<&str>) -> Assessment {
+pub(crate) fn assess_with(safety: &Safety, noun: &str, relay_zone: Option<&str>) -> Assessment {
     let health = &safety.health;
     let mut assessor = Assessor {
         health,
@@ -204,15 +209,15 @@ pub(crate) fn assess_as(safety: &Safety, noun: &str, relay_zone: Option<&str>) -
     let uploads = assessor.uploads();
     assessor.nodes();
     if let Some(trouble) = &health.trouble {
-        assessor.alarm(Level::Degraded, "trouble", trouble, "");
+        assessor.add_alert(Level::Degraded, "trouble", trouble, "");
     }
     assessor.layout();
     assessor.unreadable(&safety.damage);
     let level = assessor.findings.iter().map(|finding| finding.level).max();
     let level = level.unwrap_or(Level::Note);
     let summary = match (level, assessor.has_offline_node()) {
-        (Level::OutOfReach, true) if health.unreadable == 0 => "Some data cannot be reached now. Everything that was acknowledged is on the disks of offline nodes.".into(),
-        (Level::OutOfReach, _) => "Some data cannot be reached now: see below.".into(),
+        (Level::Unavailable, true) if health.unreadable == 0 => "Some data cannot be reached now. Everything that was acknowledged is on the disks of offline nodes.".into(),
+        (Level::Unavailable, _) => "Some data cannot be reached now: see below.".into(),
         _ => summary(noun, &data, &lag, &service, &uploads),
     };
     service.zones.extend(uploads.zones);
@@ -246,23 +251,23 @@ struct Assessor<'a> {
 
 impl<'a> Assessor<'a> {
     /// Adds a finding that triggers no alert.
-    fn add(&mut self, level: Level, what: impl Into<String>, todo: impl Into<String>) {
-        self.alarm(level, "", what, todo);
+    fn add(&mut self, level: Level, message: impl Into<String>, remedy: impl Into<String>) {
+        self.add_alert(level, "", message, remedy);
     }
 
     /// Adds a finding that triggers an alert. See [`Finding::subject`].
-    fn alarm(
+    fn add_alert(
         &mut self,
         level: Level,
         subject: impl Into<String>,
-        what: impl Into<String>,
-        todo: impl Into<String>,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
     ) {
         self.findings.push(Finding {
             level,
             subject: subject.into(),
-            what: what.into(),
-            todo: todo.into(),
+            message: message.into(),
+            remedy: remedy.into(),
         });
     }
 
@@ -288,7 +293,7 @@ impl<'a> Assessor<'a> {
         }
         self.unknown_copies(&count, all);
         if layout.placed.copies < 2 {
-            self.alarm(
+            self.add_alert(
                 Level::AtRisk,
                 "one copy",
                 "The layout keeps one copy of each block, so the loss of any storage node would lose data.",
@@ -307,7 +312,7 @@ impl<'a> Assessor<'a> {
     fn unreachable(&mut self, count: &Copies, all: usize) {
         let (members, others): (Vec<&NodeKey>, Vec<&NodeKey>) =
             count.offline.iter().partition(|key| self.is_member(key));
-        let todo = match members.is_empty() {
+        let remedy = match members.is_empty() {
             false => format!(
                 "Bring back {}: check `trousseau logs` there, and the network connection.",
                 self.names(members)
@@ -317,15 +322,15 @@ impl<'a> Assessor<'a> {
                 self.names(others)
             ),
         };
-        self.alarm(
-            Level::OutOfReach,
+        self.add_alert(
+            Level::Unavailable,
             "partitions out of reach",
             format!(
                 "{} of {all} partitions have no reachable copy. Requests for objects with blocks in them (about {} % of all blocks) fail with 503.",
                 count.unreachable,
                 (count.unreachable * 100).div_ceil(all.max(1))
             ),
-            todo,
+            remedy,
         );
     }
 
@@ -361,7 +366,7 @@ impl<'a> Assessor<'a> {
     fn few_copies(&mut self, count: &Copies, all: usize) {
         if count.single > 0 {
             let names = self.names(&count.last);
-            self.alarm(
+            self.add_alert(
                 Level::AtRisk,
                 "single copies",
                 format!(
@@ -373,7 +378,7 @@ impl<'a> Assessor<'a> {
         }
         if count.uneven > 0 {
             let names = self.names(&count.differing);
-            self.alarm(
+            self.add_alert(
                 Level::AtRisk,
                 "incomplete copies",
                 format!("{} of {all} partitions are complete on no reachable node: {names} each have some of the blocks.", count.uneven),
@@ -382,7 +387,7 @@ impl<'a> Assessor<'a> {
         }
         let has_offline_node = self.has_offline_node();
         for (zone, partitions) in &count.critical_zones {
-            let (what, todo) = match (count.only_zone.contains(zone), has_offline_node) {
+            let (message, remedy) = match (count.only_zone.contains(zone), has_offline_node) {
                 (true, _) => (
                     format!("all copies of {partitions} of {all} partitions are there"),
                     Advice(self.health).copies_outside(zone),
@@ -396,11 +401,11 @@ impl<'a> Assessor<'a> {
                     "The nodes copy the missing blocks automatically. If this persists, see `trousseau logs block-store` on each node.".into(),
                 ),
             };
-            self.alarm(
+            self.add_alert(
                 Level::AtRisk,
                 format!("loss of {zone}"),
-                format!("Losing zone {zone} would lose data: {what}."),
-                todo,
+                format!("Losing zone {zone} would lose data: {message}."),
+                remedy,
             );
         }
     }
@@ -416,7 +421,7 @@ impl<'a> Assessor<'a> {
         let Some(layout) = &self.health.layout else {
             if has_several_members {
                 self.settled = false;
-                self.alarm(
+                self.add_alert(
                     Level::Degraded,
                     "layout",
                     "This node does not know the layout, and reaches no node that knows it.",

@@ -118,9 +118,10 @@ impl Servers {
                 "The time of its last backup cannot be read now.".into(),
             ),
         };
-        let mut todo = format!("Run this regularly on {node}: `trousseau backup --server {name}`.");
+        let mut remedy =
+            format!("Run this regularly on {node}: `trousseau backup --server {name}`.");
         if self.is_standalone {
-            todo += &format!(
+            remedy += &format!(
                 " It writes to the bucket {BUCKET} on the same node, so run `trousseau backup TARGET` after it."
             );
         }
@@ -130,8 +131,8 @@ impl Servers {
                 Level::Note => String::new(),
                 _ => format!("backup of server {name} on {node}"),
             },
-            what: format!("The data of the server {name} is on {node} only. {backup}"),
-            todo,
+            message: format!("The data of the server {name} is on {node} only. {backup}"),
+            remedy,
         }
     }
 }
@@ -142,18 +143,18 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
     let loopback = server.installed.loopback_clients.then(|| Finding {
         level: Level::Note,
         subject: format!("clients of server {name} on {node}"),
-        what: format!(
+        message: format!(
             "The server {name} on {node} sees all its clients as 127.0.0.1. Many programs trust this address without a password."
         ),
-        todo: format!(
+        remedy: format!(
             "Make sure that the program admits its clients from other addresses, then run on {node}: `trousseau withdraw {name} --loopback-clients`."
         ),
     });
     let folder = server.installed.refused_folder.as_ref().map(|why| Finding {
         level: Level::Note,
         subject: format!("folder of server {name} on {node}"),
-        what: format!("The server {name} on {node} runs without its folder {why}."),
-        todo: format!(
+        message: format!("The server {name} on {node} runs without its folder {why}."),
+        remedy: format!(
             "If it has run with this folder, it may have read these secrets. Install it with another `--folder`, or run on {node}: `trousseau withdraw {name} --folder`."
         ),
     });
@@ -163,11 +164,11 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::safety::{assess_as, tests::cluster};
+    use crate::safety::{assess_with, tests::cluster};
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn amended(zones: &[&str], backup: LastBackup) -> Assessment {
+    fn assess_with_server(zones: &[&str], backup: LastBackup) -> Assessment {
         let server = Server {
             installed: Installed {
                 name: "db".into(),
@@ -182,13 +183,13 @@ mod tests {
             is_standalone: false,
             now_ms: 5 * HOUR_MS,
         };
-        servers.amend(assess_as(&cluster(zones).into(), servers.noun(), None))
+        servers.amend(assess_with(&cluster(zones).into(), servers.noun(), None))
     }
 
     #[test]
     fn summary_guarantees_exclude_server_data() {
         for zones in [&["a", "b", "c"][..], &["a", "b"]] {
-            let Assessment { summary, data, .. } = amended(zones, LastBackup::At(0));
+            let Assessment { summary, data, .. } = assess_with_server(zones, LastBackup::At(0));
             let store = summary.strip_prefix("The server db has its data on one node only. ");
             assert!(
                 store.is_some_and(|store| !store.contains("data")),
@@ -215,11 +216,11 @@ mod tests {
                 three_hours.as_str(),
             ),
         ] {
-            let assessment = amended(&["a", "b", "c"], backup);
+            let assessment = assess_with_server(&["a", "b", "c"], backup);
             let finding = assessment.findings.first().unwrap();
             assert_eq!((assessment.level, finding.level), (level, level));
-            assert!(finding.what.contains(text), "{finding:?}");
-            assert!(finding.todo.contains("`trousseau backup --server db`"));
+            assert!(finding.message.contains(text), "{finding:?}");
+            assert!(finding.remedy.contains("`trousseau backup --server db`"));
             assert_eq!(finding.subject.is_empty(), level == Level::Note, "alerts");
         }
     }

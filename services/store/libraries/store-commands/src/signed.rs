@@ -82,9 +82,9 @@ async fn verify(
     let Some(key) = found.key.filter(has_signed) else {
         return Ok(Err(WRONG_KEY));
     };
-    let spent =
-        CHALLENGES.with_borrow_mut(|all| all.spend(&command.challenge, &key.access_key, signature));
-    if let Err(why) = spent {
+    let used_signatures = CHALLENGES
+        .with_borrow_mut(|all| all.mark_used(&command.challenge, &key.access_key, signature));
+    if let Err(why) = used_signatures {
         return Ok(Err(why));
     }
     let has_policy = found.documents.key_policy.is_some();

@@ -140,7 +140,7 @@ fn time_as_name() -> String {
 
 async fn create(console: &Console, bucket: &str, name: String, for_ms: Option<u64>) -> Answer {
     let bucket = find(console, bucket).await?.0;
-    let snapshot = take(console, &bucket, name, for_ms).await?;
+    let snapshot = create_snapshot(console, &bucket, name, for_ms).await?;
     let mut sentence = format!(
         "Created snapshot {} of bucket {}.",
         snapshot.name, bucket.name
@@ -149,7 +149,7 @@ async fn create(console: &Console, bucket: &str, name: String, for_ms: Option<u6
     done(sentence, to_json(&snapshot))
 }
 
-async fn take(
+async fn create_snapshot(
     console: &Console,
     bucket: &Bucket,
     name: String,
@@ -171,7 +171,7 @@ async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> A
         )));
     }
     let before = format!("before-restore-{}", time_as_name());
-    let before = take(console, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
+    let before = create_snapshot(console, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
     let start = Instant::now();
     let (mut total, mut after) = (0, None);
     loop {

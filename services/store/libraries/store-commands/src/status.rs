@@ -96,7 +96,7 @@ impl Membership {
         }
     }
 
-    /// Assesses the store. `name` is this node's; for the rest see [`safety::assess_as`].
+    /// Assesses the store. `name` is this node's; for the rest see [`safety::assess_with`].
     fn assess(&self, name: &str, noun: &str, relay_zone: Option<&str>) -> Assessment {
         match self {
             Self::Alone {
@@ -109,20 +109,20 @@ impl Membership {
                     return Assessment::default();
                 };
                 let is_capped = backlog.nodes.iter().any(|node| node.is_capped);
-                safety::assess_one(name, *usage, is_capped, damage.clone())
+                safety::assess_single_node(name, *usage, is_capped, damage.clone())
             }
-            Self::Cluster(safety) => safety::assess_as(safety, noun, relay_zone),
+            Self::Cluster(safety) => safety::assess_with(safety, noun, relay_zone),
             Self::Excluded(exclusion) => Assessment::of(Finding {
-                level: Level::OutOfReach,
+                level: Level::Unavailable,
                 subject: "excluded".into(),
-                what: exclusion.what.into(),
-                todo: exclusion.todo.into(),
+                message: exclusion.what.into(),
+                remedy: exclusion.todo.into(),
             }),
             Self::Unknown(reason) => Assessment::of(Finding {
                 level: Level::Degraded,
                 subject: "unknown".into(),
-                what: format!("The state of the cluster is not known: {reason}."),
-                todo: "See `trousseau services` on this node.".into(),
+                message: format!("The state of the cluster is not known: {reason}."),
+                remedy: "See `trousseau services` on this node.".into(),
             }),
         }
     }
@@ -322,7 +322,7 @@ fn cluster(safety: &Safety, members: &[Member], assessment: Assessment) -> (Vec<
         })
     });
     let (data, service) = (&assessment.data, &assessment.service);
-    let is_complete = !data.unknown && !service.unknown && assessment.level != Level::OutOfReach;
+    let is_complete = !data.unknown && !service.unknown && assessment.level != Level::Unavailable;
     let lag = safety.backlog.zones.iter().map(|lag| {
         json!({
             "zone": lag.zone, "blocks": lag.amount.blocks, "bytes": lag.amount.bytes, "age_ms": lag.amount.age_ms,
@@ -341,9 +341,12 @@ fn cluster(safety: &Safety, members: &[Member], assessment: Assessment) -> (Vec<
 
 pub(crate) fn lines(findings: &[Finding]) -> Vec<String> {
     let mut lines = Vec::new();
-    for Finding { what, todo, .. } in findings {
-        lines.extend([String::new(), what.clone()]);
-        lines.extend((!todo.is_empty()).then(|| format!("  -> {todo}")));
+    for Finding {
+        message, remedy, ..
+    } in findings
+    {
+        lines.extend([String::new(), message.clone()]);
+        lines.extend((!remedy.is_empty()).then(|| format!("  -> {remedy}")));
     }
     lines
 }
@@ -353,7 +356,7 @@ pub(crate) fn finding_json(finding: &Finding) -> Value {
         Level::Note => "note",
         level => level.as_str(),
     };
-    json!({"level": level, "what": finding.what, "do": finding.todo})
+    json!({"level": level, "what": finding.message, "do": finding.remedy})
 }
 
 fn name(health: &Health, number: u64) -> String {
@@ -412,7 +415,7 @@ fn row(
         "disk_bytes": usage.map(|usage| usage.capacity_bytes), "used_bytes": used,
         "capacity": match entry.capacity_bytes { 0 => "none".into(), bytes => format_bytes(bytes) }, "capacity_bytes": entry.capacity_bytes,
         "leads": leads.map(|shard| shard.shard).collect::<Vec<u16>>(),
-        "behind": node.lacking_blocks, "behind_bytes": safety::lacking_bytes(node, &safety.backlog), "seconds_left": Progress::of(node, String::new()).seconds_left, "owes": usage.map(|usage| usage.behind),
+        "behind": node.lacking_blocks, "behind_bytes": safety::missing_bytes(node, &safety.backlog), "seconds_left": Progress::of(node, String::new()).seconds_left, "owes": usage.map(|usage| usage.behind),
         "damaged": usage.map(|usage| usage.damaged),
         "last_scrub": time_since(scrubbed_ms), "scrubbed_ms": (scrubbed_ms > 0).then_some(scrubbed_ms), "links": links,
         "version": member.map(|member| member.version.clone()).filter(|version| !version.is_empty()),

@@ -49,10 +49,10 @@ fn every_read_command_has_text_and_json() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
-        for words in READ_COMMANDS {
-            let shown = text(&console, words).await;
+        for args in READ_COMMANDS {
+            let shown = text(&console, args).await;
             assert!(shown.ends_with('\n') && !shown.contains('\t'), "{shown}");
-            json(&console, words).await;
+            json(&console, args).await;
         }
         assert_eq!(mock.changes.borrow().len(), 0);
     });
@@ -167,8 +167,8 @@ fn allow_adds_rights_and_deny_removes_them() {
             (&["deny", key, "--bucket", "b", "--owner"], "rw-"),
             (&["deny", key, "--bucket", "b", "--read", "--write"], "---"),
         ];
-        for (words, expected) in steps {
-            let shown = text(&console, &[&["key"], words].concat()).await;
+        for (args, expected) in steps {
+            let shown = text(&console, &[&["key"], args].concat()).await;
             let rights = match expected {
                 "r--" => "read",
                 "rwo" => "read, write, owner",
@@ -185,11 +185,11 @@ fn allow_adds_rights_and_deny_removes_them() {
                 .map(|(has, letter)| if has { letter } else { '-' })
                 .iter()
                 .collect();
-            assert_eq!(held, expected, "{words:?}");
+            assert_eq!(held, expected, "{args:?}");
         }
         let allow = async |key| {
-            let words = ["key", "allow", key, "--bucket", "b", "--read"];
-            run_command(&console, &words, false).await
+            let args = ["key", "allow", key, "--bucket", "b", "--read"];
+            run_command(&console, &args, false).await
         };
         assert_eq!(allow("TRNONE").await.0, 1);
         assert_eq!(
@@ -329,7 +329,7 @@ fn refused_command_exits_1_with_the_reason() {
 }
 
 #[test]
-fn change_without_an_answer_is_not_repeated() {
+fn change_without_a_response_is_not_repeated() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
@@ -356,13 +356,13 @@ fn error_names_the_service_that_does_not_run() {
             "init",
         ] {
             *mock.missing.borrow_mut() = Some(service);
-            let words: &[&str] = match service {
+            let args: &[&str] = match service {
                 "metadata" => &["bucket", "list"],
                 "membership" => &["members"],
                 "block-store" => &["layout"],
                 _ => &["services"],
             };
-            let (status, why) = run_command(&console(&mock), words, false).await;
+            let (status, why) = run_command(&console(&mock), args, false).await;
             assert_eq!(status, 1);
             assert!(
                 why.contains(service) && why.contains("not running"),
@@ -391,13 +391,13 @@ fn inspect_role_may_run_exactly_these_commands() {
     );
     run(async {
         let mock = MockNode::new();
-        for words in [
+        for args in [
             &["key", "list"][..],
             &["bucket", "create", "b"],
             &["sweep"],
             &["first-key"],
         ] {
-            let (status, error) = run_as(Role::Inspect, &console(&mock), words, false).await;
+            let (status, error) = run_as(Role::Inspect, &console(&mock), args, false).await;
             assert!(
                 status == 1 && error.contains("requires the admin role"),
                 "{error}"
@@ -451,9 +451,9 @@ fn usage_error_exits_2_and_calls_no_service() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
-        for words in cases {
-            let (status, why) = run_command(&console, words, false).await;
-            assert_eq!(status, 2, "{words:?}: {why}");
+        for args in cases {
+            let (status, why) = run_command(&console, args, false).await;
+            assert_eq!(status, 2, "{args:?}: {why}");
             assert!(why.starts_with("trousseau: ") && why.ends_with('\n'));
         }
         let (_, why) = run_command(&console, &["unknown"], false).await;
@@ -472,10 +472,10 @@ fn output_has_no_control_characters_from_services() {
         let hostile = "evil \u{1b}[2J\r\u{7}\u{9b}31m end";
         mock.log.borrow_mut().push(hostile.into());
         mock.add_service(hostile, 0, hostile);
-        for words in READ_COMMANDS {
-            let shown = text(&console, words).await;
+        for args in READ_COMMANDS {
+            let shown = text(&console, args).await;
             let moves = |c: char| c.is_control() && c != '\n';
-            assert!(!shown.contains(moves), "{words:?}: {shown:?}");
+            assert!(!shown.contains(moves), "{args:?}: {shown:?}");
         }
         let (_, why) = run_command(&console, &[hostile], false).await;
         assert!(!why.contains('\u{1b}'), "{why:?}");
@@ -485,7 +485,7 @@ fn output_has_no_control_characters_from_services() {
 }
 
 /// Generates command words and arbitrary words.
-fn word() -> impl Strategy<Value = String> {
+fn argument() -> impl Strategy<Value = String> {
     const KNOWN: &[&str] = &[
         "status",
         "members",
@@ -550,28 +550,28 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn any_words_are_answered_and_only_some_change_state(words in proptest::collection::vec(word(), 0..8), json: bool) {
+    fn any_arguments_get_a_reply_and_only_some_change_state(args in proptest::collection::vec(argument(), 0..8), json: bool) {
         run(async move {
             let mock = MockNode::new();
             let console = console(&mock);
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let (status, text) = run_command(&console, &words, json).await;
+            let args: Vec<&str> = args.iter().map(String::as_str).collect();
+            let (status, text) = run_command(&console, &args, json).await;
             assert!(status <= 2);
             assert!(!text.is_empty() || status == 0);
             if json && status == 0 {
                 serde_json::from_str::<Value>(&text).unwrap();
             }
             let may_change = matches!(
-                words[..],
+                args[..],
                 ["key", "create" | "delete" | "allow" | "deny", ..] | ["kms", "create" | "rotate", _] | ["bucket", "create" | "delete", _] | ["first-key"]
                     | ["bucket", "alias" | "quota" | "website", ..]
                     | ["invite", ..] | ["node", "revoke" | "leave", _] | ["layout", "assign" | "remove" | "copies" | "apply" | "revert", ..]
             );
-            assert!(may_change || mock.changes.borrow().is_empty(), "{words:?}");
-            assert!(matches!(words[..], ["restart", _]) || mock.restarts.get() == 0, "{words:?}");
+            assert!(may_change || mock.changes.borrow().is_empty(), "{args:?}");
+            assert!(matches!(args[..], ["restart", _]) || mock.restarts.get() == 0, "{args:?}");
             let before = (mock.changes.borrow().len(), mock.restarts.get());
-            run_as(Role::Inspect, &console, &words, json).await;
-            assert_eq!(before, (mock.changes.borrow().len(), mock.restarts.get()), "{words:?}");
+            run_as(Role::Inspect, &console, &args, json).await;
+            assert_eq!(before, (mock.changes.borrow().len(), mock.restarts.get()), "{args:?}");
         });
     }
 }

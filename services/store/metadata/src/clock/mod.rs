@@ -94,11 +94,11 @@ impl StoreClock {
     }
 
     /// Translates a deadline that another process has computed from this node's clock.
-    pub(crate) fn deadline_ms(&self, by_clock_ms: u64) -> u64 {
+    pub(crate) fn deadline_ms(&self, clock_deadline_ms: u64) -> u64 {
         let mut timeline = self.timeline();
         match timeline.is_steady() {
-            true => by_clock_ms,
-            false => by_clock_ms
+            true => clock_deadline_ms,
+            false => clock_deadline_ms
                 .saturating_add(timeline.stamp_ms())
                 .saturating_sub(timeline.report().clock_ms),
         }
@@ -138,7 +138,10 @@ impl StoreClock {
                 _ => None,
             }
         };
-        let asked = proposer.others_with(release::V0_3).into_iter().map(ask);
+        let asked = proposer
+            .peers_supporting(release::V0_3)
+            .into_iter()
+            .map(ask);
         let answers = futures_util::future::join_all(asked).await;
         let answers: Vec<_> = answers.into_iter().flatten().collect();
         let reports: Vec<_> = answers.iter().map(|(_, report)| report).collect();

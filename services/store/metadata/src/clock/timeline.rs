@@ -15,7 +15,7 @@ const EARLIEST_MS: u64 = 1_735_689_600_000;
 /// The longest downtime that is accepted without confirmation, in milliseconds.
 const DOWNTIME_MS_MAX: u64 = 24 * 3_600_000;
 /// For this long after a start, a clock step may be the initial time synchronisation.
-const STARTING_MS: u64 = 15 * 60_000;
+const STARTUP_PERIOD_MS: u64 = 15 * 60_000;
 /// The interval at which the expected time is stored, in milliseconds.
 pub(super) const SAVE_INTERVAL_MS: u64 = 5 * 60_000;
 /// Timestamps can be this much later than the expected time after a restart.
@@ -79,7 +79,7 @@ pub(super) struct Timeline {
     /// Whether most steady nodes, including at least one other node, agree with the expected time.
     is_confirmed: bool,
     /// How far the earliest steady node is behind while the nodes disagree, in milliseconds.
-    dissent_ms: u64,
+    disagreement_ms: u64,
     last_stamp_ms: u64,
 }
 
@@ -101,7 +101,7 @@ impl Timeline {
             reading,
             is_starting: true,
             is_confirmed: false,
-            dissent_ms: 0,
+            disagreement_ms: 0,
         };
         timeline.observe(reading);
         timeline
@@ -120,7 +120,7 @@ impl Timeline {
         let since = |then: ClockReading| now.since_boot_ms.saturating_sub(then.since_boot_ms);
         let (elapsed_ms, uptime_ms) = (since(self.reading), since(self.start));
         let has_jumped = !agree(now.unix_ms, self.reading.unix_ms.saturating_add(elapsed_ms));
-        self.is_starting &= uptime_ms < STARTING_MS || !self.is_steady();
+        self.is_starting &= uptime_ms < STARTUP_PERIOD_MS || !self.is_steady();
         self.reading = now;
         self.record.expected_ms = self.record.expected_ms.saturating_add(elapsed_ms);
 
@@ -207,7 +207,7 @@ impl Timeline {
             None => others.iter().copied().min(),
         };
         self.is_confirmed = majority.is_some();
-        self.dissent_ms = match (majority, earliest_ms) {
+        self.disagreement_ms = match (majority, earliest_ms) {
             (None, Some(ms)) => self.record.expected_ms.saturating_sub(ms),
             _ => 0,
         };
@@ -264,7 +264,7 @@ impl Timeline {
 
     /// A lower bound on the current time, plus the recorded clock gaps.
     pub(super) fn expiry_time(&self) -> ExpiryTime {
-        let expected_ms = self.record.expected_ms.saturating_sub(self.dissent_ms);
+        let expected_ms = self.record.expected_ms.saturating_sub(self.disagreement_ms);
         ExpiryTime {
             now_ms: match self.is_confirmed {
                 true => expected_ms,

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The inputs of one round of planning.
 pub(crate) struct Plan<'a> {
     /// The current schedule.
-    pub(crate) present: &'a Services,
+    pub(crate) current_schedule: &'a Services,
     /// The nodes whose lease may be valid. Any other node runs nothing.
     pub(crate) nodes: Vec<(&'a Node, &'a LocalApplications)>,
     /// The node that a rolling restart is about to restart.
@@ -29,7 +29,7 @@ struct Host<'a> {
 
 impl Host<'_> {
     /// The other applications that `schedule` assigns to this node.
-    fn neighbours(&self, schedule: &Services) -> impl Iterator<Item = &ApplicationOffer> {
+    fn colocated_offers(&self, schedule: &Services) -> impl Iterator<Item = &ApplicationOffer> {
         let is_here = |name| {
             schedule
                 .get(name)
@@ -42,7 +42,7 @@ impl Host<'_> {
     }
 
     fn used_mb(&self, schedule: &Services) -> u64 {
-        self.neighbours(schedule)
+        self.colocated_offers(schedule)
             .map(|other| u64::from(other.memory_mb))
             .sum()
     }
@@ -52,7 +52,7 @@ impl Host<'_> {
     }
 
     fn has_partner(&self, schedule: &Services) -> bool {
-        self.neighbours(schedule).any(|other| {
+        self.colocated_offers(schedule).any(|other| {
             other.uses.contains(&self.offer.name) || self.offer.uses.contains(&other.name)
         })
     }
@@ -61,7 +61,7 @@ impl Host<'_> {
 impl<'a> Plan<'a> {
     /// The next node of each application: at most one. `requests` are the operator's moves.
     pub(crate) fn next(&self, requests: &BTreeMap<String, NodeKey>) -> Services {
-        let (names, mut schedule) = (self.names(), self.present.clone());
+        let (names, mut schedule) = (self.names(), self.current_schedule.clone());
         for name in &names {
             let chosen = self.choose(name, requests.get(*name), &schedule);
             schedule.insert((*name).into(), BTreeSet::from_iter(chosen));
@@ -121,14 +121,19 @@ impl<'a> Plan<'a> {
             ApplicationStatus {
                 name: name.into(),
                 node: self
-                    .present
+                    .current_schedule
                     .get(name)
                     .and_then(BTreeSet::first)
                     .map(&name_of),
                 is_serving: running.is_some_and(|host| host.offer.activity == Activity::Serving),
                 serial: running.map_or(0, |host| host.offer.serial),
                 standbys: standbys
-                    .map(|host| (name_of(&host.node.key), host.has_room(self.present)))
+                    .map(|host| {
+                        (
+                            name_of(&host.node.key),
+                            host.has_room(self.current_schedule),
+                        )
+                    })
                     .collect(),
                 last_failover: None,
             }
@@ -153,7 +158,7 @@ impl<'a> Plan<'a> {
     }
 
     fn is_assigned(&self, host: &Host<'_>) -> bool {
-        self.present
+        self.current_schedule
             .get(&host.offer.name)
             .is_some_and(|nodes| nodes.contains(&host.node.key))
     }

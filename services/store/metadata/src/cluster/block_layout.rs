@@ -110,7 +110,7 @@ impl BlockLayout {
     /// because the store may have restarted.
     async fn report_upgraded_peers(&self) {
         if self.shared.get() == Some(true) {
-            let nodes = self.proposer.others_with(protocol::release::V0_3);
+            let nodes = self.proposer.peers_supporting(protocol::release::V0_3);
             // After a failure, the next call follows within the poll interval.
             let _ = block_store::ask(&self.blocks, &BlockCall::UpgradedPeers { nodes }).await;
         }
@@ -165,7 +165,7 @@ impl BlockLayout {
                 self.sent_version.send_replace(Some(version));
                 Ok(())
             }
-            _ => Err(block_store::WRONG_ANSWER.into()),
+            _ => Err(block_store::UNEXPECTED_RESPONSE.into()),
         }
     }
 
@@ -333,7 +333,7 @@ fn placement(layout: &Layout, roster: &Roster, own: &NodeKey) -> Option<Placemen
 }
 
 /// Why the staged changes cannot be applied. `None` if there are none, or if they are valid.
-pub(crate) fn obstacle(layout: &Layout) -> Option<String> {
+pub(crate) fn validation_error(layout: &Layout) -> Option<String> {
     let (roles, copies) = layout.with_staged();
     let nodes: Vec<StorageNode> = roles.iter().map(storage_node).collect();
     let checked = layout
@@ -410,7 +410,7 @@ fn report(layout: &Layout) -> LayoutReport {
 }
 
 fn describe(arrangement: &Arrangement) -> ArrangementReport {
-    let held = |index: usize| {
+    let partition_count = |index: usize| {
         let includes_node = |nodes: &&Vec<u8>| nodes.iter().any(|node| usize::from(*node) == index);
         arrangement.partitions.iter().filter(includes_node).count()
     };
@@ -420,7 +420,7 @@ fn describe(arrangement: &Arrangement) -> ArrangementReport {
         .enumerate()
         .map(|(index, role)| NodeShare {
             role: role.clone(),
-            partitions: u16::try_from(held(index)).unwrap_or(u16::MAX),
+            partitions: u16::try_from(partition_count(index)).unwrap_or(u16::MAX),
         })
         .collect();
     let full = shares.iter().filter(|share| share.partitions > 0);
@@ -453,9 +453,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let tokio = runtime::event_loop().unwrap();
         tokio::task::LocalSet::new().block_on(&tokio, async {
-            let me = LocalNode::alone("node-1");
-            let peer_links = me.peer_links.clone();
-            let store = Store::open(directory.path(), 1, me).await.unwrap();
+            let local_node = LocalNode::alone("node-1");
+            let peer_links = local_node.peer_links.clone();
+            let store = Store::open(directory.path(), 1, local_node).await.unwrap();
             // Each command reads the clock once.
             let commands = Rc::new(Cell::new(0));
             let counted = commands.clone();

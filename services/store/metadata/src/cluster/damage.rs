@@ -203,7 +203,7 @@ impl DamageSearch {
                 Leader::Here => {}
             }
         }
-        Ok(search_here(group, blocks, from).await?)
+        Ok(search_locally(group, blocks, from).await?)
     }
 
     /// A single node looks for every referenced block on its disk, because its scrub reads only the
@@ -273,7 +273,7 @@ impl DamageSearch {
 }
 
 /// See [`PeersCall::FindObjects`]. Searches this node's copy of the shard.
-pub(crate) async fn search_here(
+pub(crate) async fn search_locally(
     group: &Group,
     blocks: Vec<BlockRef>,
     from: Vec<u8>,

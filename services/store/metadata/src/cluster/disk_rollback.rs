@@ -32,7 +32,7 @@
 //! 3. The node rejoins as a learner, and is promoted to voter like any new member.
 //!
 //! If the others have no majority without this node, step 2 is impossible, and
-//! [`RollbackDetector::trouble`] reports it.
+//! [`RollbackDetector::problem`] reports it.
 
 use crate::garbage::sweep::Sweep;
 use crate::proposer::Proposer;
@@ -73,7 +73,7 @@ pub(crate) struct RollbackDetector {
     /// The highest marks that any peer has seen from this node.
     known_marks: RefCell<Marks>,
     /// Why this node is inactive in some shards, for the operator.
-    trouble: RefCell<Option<String>>,
+    problem: RefCell<Option<String>>,
 }
 
 /// The marks that each peer has acknowledged.
@@ -82,7 +82,7 @@ type SentMarks = BTreeMap<u64, Marks>;
 impl RollbackDetector {
     pub(crate) fn new(proposer: Rc<Proposer>, blocks: Link<Blocks>, sweep: Rc<Sweep>) -> Self {
         // Empty until marks are written for the first time.
-        let peer_marks = postcard::from_bytes(proposer.store().noted()).ok();
+        let peer_marks = postcard::from_bytes(proposer.store().last_note()).ok();
         Self {
             proposer,
             blocks: Rc::new(blocks),
@@ -90,7 +90,7 @@ impl RollbackDetector {
             peer_marks: RefCell::new(peer_marks.unwrap_or_default()),
             is_dirty: Cell::new(false),
             known_marks: RefCell::default(),
-            trouble: RefCell::default(),
+            problem: RefCell::default(),
         }
     }
 
@@ -103,7 +103,7 @@ impl RollbackDetector {
         loop {
             let others = self.others();
             self.send_marks(&others, &mut sent).await;
-            let all_answered = others.keys().all(|number| sent.contains_key(number));
+            let all_answered = others.keys().all(|raft_id| sent.contains_key(raft_id));
             if (all_answered && !others.is_empty()) || start.elapsed() >= STARTUP_TIMEOUT {
                 let answered = sent.keys().copied().collect();
                 // After a recovery, a log may list voters that can never answer.
@@ -116,14 +116,14 @@ impl RollbackDetector {
             }
             join_all(self.groups().map(|group| self.rejoin(group, &others))).await;
             self.diagnose(&others, &sent);
-            let trouble = self.trouble();
+            let problem = self.problem();
             if !has_warned
                 && start.elapsed() >= WARNING_DELAY
-                && let Some(trouble) = &trouble
+                && let Some(problem) = &problem
             {
-                runtime::warn!("{trouble}");
+                runtime::warn!("{problem}");
             }
-            has_warned = trouble.is_some() && start.elapsed() >= WARNING_DELAY;
+            has_warned = problem.is_some() && start.elapsed() >= WARNING_DELAY;
             if self.is_dirty.get() {
                 self.save_marks().await;
             }
@@ -150,10 +150,10 @@ impl RollbackDetector {
             // A member of a group that no longer belongs to the cluster is not asked.
             return self.proposer.other_members().into_iter().collect();
         }
-        let own = self.proposer.store().number();
+        let own = self.proposer.store().raft_id();
         let peers = self.groups().flat_map(|group| group.peers());
-        let others = peers.filter(|(number, _)| *number != own);
-        others.map(|(number, peer)| (number, peer.name)).collect()
+        let others = peers.filter(|(raft_id, _)| *raft_id != own);
+        others.map(|(raft_id, peer)| (raft_id, peer.name)).collect()
     }
 
     /// Sends this node's marks to every node that does not have them, and compares the answers.
@@ -168,9 +168,9 @@ impl RollbackDetector {
         let call = PeersCall::Remember { marks: bytes };
         let links = self.proposer.peer_links();
         let mut outdated = others.clone();
-        outdated.retain(|number, _| sent.get(number) != Some(&marks));
-        let calls = outdated.iter().map(async |(number, name)| {
-            let marks_seen = match links.reported_release(*number)? {
+        outdated.retain(|raft_id, _| sent.get(raft_id) != Some(&marks));
+        let calls = outdated.iter().map(async |(raft_id, name)| {
+            let marks_seen = match links.reported_release(*raft_id)? {
                 // A node of the first release remembers no marks.
                 release::FIRST => Marks::new(),
                 _ => match links.call(name, &call, CALL_TIMEOUT).await {
@@ -179,22 +179,22 @@ impl RollbackDetector {
                 },
             };
             self.compare(name, &marks_seen);
-            Some(*number)
+            Some(*raft_id)
         });
-        for number in join_all(calls).await.into_iter().flatten() {
-            sent.insert(number, marks.clone());
+        for raft_id in join_all(calls).await.into_iter().flatten() {
+            sent.insert(raft_id, marks.clone());
         }
     }
 
     /// Compares this node's progress with the marks that the node `peer` knows.
     fn compare(&self, peer: &str, marks_seen: &Marks) {
         for group in self.groups() {
-            let number = group.number();
-            let Some(mark) = marks_seen.get(&number) else {
+            let shard = group.number();
+            let Some(mark) = marks_seen.get(&shard) else {
                 continue;
             };
             let mut known_marks = self.known_marks.borrow_mut();
-            let highest: &mut Mark = known_marks.entry(number).or_default();
+            let highest: &mut Mark = known_marks.entry(shard).or_default();
             *highest = (*highest).max(*mark);
             // Compare with the current mark, because the node may have advanced since it sent its
             // marks.
@@ -203,7 +203,7 @@ impl RollbackDetector {
                 continue;
             }
             runtime::error!(
-                "shard {number}: node {peer} has seen a later state of this node: {ROLLBACK_MESSAGE}"
+                "shard {shard}: node {peer} has seen a later state of this node: {ROLLBACK_MESSAGE}"
             );
             let store = self.proposer.store();
             match group.record_loss(ROLLBACK_MESSAGE) {
@@ -231,7 +231,7 @@ impl RollbackDetector {
         let call = PeersCall::Forgot { shard };
         let asked = others
             .iter()
-            .filter(|(number, _)| peer_links.release_of(**number) > release::FIRST);
+            .filter(|(raft_id, _)| peer_links.release_of(**raft_id) > release::FIRST);
         let asked = asked.map(|(_, name)| peer_links.call(name, &call, CALL_TIMEOUT));
         let mut answers = join_all(asked).await.into_iter();
         let rejoin_point = answers.find_map(|answer| match answer {
@@ -265,16 +265,16 @@ impl RollbackDetector {
         if peer_marks.len() >= NODES_MAX && !peer_marks.contains_key(&node) {
             // Some of the nodes have left the cluster.
             let members = self.proposer.other_members();
-            peer_marks.retain(|number, _| members.iter().any(|(member, _)| member == number));
+            peer_marks.retain(|raft_id, _| members.iter().any(|(member, _)| member == raft_id));
         }
         let known = peer_marks.entry(node).or_default();
         let mut is_behind = false;
         for group in self.groups() {
-            let number = group.number();
-            let Some(reported) = reported.get(&number) else {
+            let shard = group.number();
+            let Some(reported) = reported.get(&shard) else {
                 continue;
             };
-            let mark = known.entry(number).or_default();
+            let mark = known.entry(shard).or_default();
             let before = (*mark).max(group.known_mark_of(node, reported.rejoins));
             is_behind |= *reported < before;
             self.is_dirty
@@ -314,15 +314,15 @@ impl RollbackDetector {
         };
         let unreachable: Vec<&str> = others
             .iter()
-            .filter(|(number, _)| !sent.contains_key(number))
+            .filter(|(raft_id, _)| !sent.contains_key(raft_id))
             .map(|(_, name)| name.as_str())
             .collect();
-        let trouble = if let Some(shards) = shards(PromiseState::PromisesLost) {
+        let problem = if let Some(shards) = shards(PromiseState::PromisesLost) {
             let reason = self.groups().find_map(|group| group.loss_reason());
             let reason = reason.unwrap_or_default();
             let peer_links = self.proposer.peer_links();
             let is_old =
-                |number: &u64| peer_links.reported_release(*number) == Some(release::FIRST);
+                |raft_id: &u64| peer_links.reported_release(*raft_id) == Some(release::FIRST);
             let remedy = match others.keys().any(is_old) {
                 true => "nodes of release 0.1 cannot readmit it: upgrade them",
                 false => "this needs a majority of the other voters: start any that are offline",
@@ -335,16 +335,16 @@ impl RollbackDetector {
                 "this node is inactive in shards {shards} until enough nodes confirm that its disk is current: start {}", unreachable.join(", ")
             ))
         };
-        self.trouble.replace(trouble);
+        self.problem.replace(problem);
     }
 
     /// Why this node is inactive in some shards, and the remedy.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.trouble.borrow().clone()
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.problem.borrow().clone()
     }
 
     /// Whether a disk rollback was detected, and the node has not recovered yet.
-    pub(crate) fn is_on_older_disk(&self) -> bool {
+    pub(crate) fn is_rolled_back(&self) -> bool {
         self.groups()
             .any(|group| group.loss_reason().as_deref() == Some(ROLLBACK_MESSAGE))
     }

@@ -13,13 +13,13 @@ use crate::block_store;
 use crate::cluster::block_layout;
 use crate::cluster::damage::{self, DamageSearch};
 use crate::cluster::disk_rollback::RollbackDetector;
-use crate::cluster::voter_changes::{StorageNodes, Wanted};
+use crate::cluster::voter_changes::{StorageNodes, VoterCandidates};
 use crate::garbage::sweep::{self, Sweep};
 use crate::proposer::Proposer;
 use backlog::{Report, Reports, SlowVoters};
-use comparison::{Comparison, History, Holding};
+use comparison::{Comparison, History, HolderState};
 use futures_util::future::join_all;
-use metadata_raft::{Group, Members, number_of};
+use metadata_raft::{Group, Members, raft_id_of};
 use protocol::backlog::{NodeBacklog, StoreBacklog};
 use protocol::block::{BlockAnswer, BlockCall, Blocks, Usage};
 use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
@@ -121,7 +121,7 @@ impl HealthMonitor {
                 continue;
             }
             let health = self.poll_until_decided().await.health;
-            let differs = needs_audit(&health, self.proposer.store().number());
+            let differs = needs_audit(&health, self.proposer.store().raft_id());
             // Audit only after two consecutive mismatches, because in-flight copies also cause one.
             if self.was_divergent.replace(differs) && differs {
                 let _ = timeout(BLOCKS_TIMEOUT, self.blocks.repeat(&BlockCall::Audit)).await;
@@ -131,18 +131,18 @@ impl HealthMonitor {
 
     /// The other nodes whose disk was full at their last report.
     pub(crate) fn full_nodes(&self) -> BTreeSet<u64> {
-        let own = self.proposer.store().number();
+        let own = self.proposer.store().raft_id();
         let last_reports = self.last_reports.borrow();
         let is_full = |last: &LastReport| matches!(&last.usage, Ok(usage) if usage.free_bytes == 0);
         let full = last_reports.iter().filter(|(_, (_, last))| is_full(last));
-        let full = full.map(|(key, _)| number_of(key));
-        full.filter(|number| *number != own).collect()
+        let full = full.map(|(key, _)| raft_id_of(key));
+        full.filter(|raft_id| *raft_id != own).collect()
     }
 
     /// Whether another node could lead a shard instead of this one, whose disk is full. Also true
     /// if that is unknown because a leader or membership change is in progress.
     pub(crate) fn can_hand_over(&self, group: &Group) -> bool {
-        let own = self.proposer.store().number();
+        let own = self.proposer.store().raft_id();
         group
             .members()
             .is_none_or(|members| has_successor(&members, own, &self.full_nodes()))
@@ -159,9 +159,9 @@ impl HealthMonitor {
             blocks,
             shards: groups.map(|group| group.health()).collect(),
             sealing: self.bus.sealing(),
-            older_disk: self.sweep.is_on_older_disk() || self.rollback.is_on_older_disk(),
+            older_disk: self.sweep.is_rolled_back() || self.rollback.is_rolled_back(),
             layout: match with_layout {
-                true => self.applied_layout().map(|layout| placed(&layout)),
+                true => self.applied_layout().map(|layout| block_placement(&layout)),
                 false => None,
             },
         }
@@ -193,7 +193,7 @@ impl HealthMonitor {
         let usage = block_store::usage(&self.blocks).await?;
         match block_store::ask(&self.blocks, &BlockCall::Inventory).await? {
             BlockAnswer::Inventory(inventory) => Ok((usage, inventory)),
-            _ => Err(block_store::WRONG_ANSWER.into()),
+            _ => Err(block_store::UNEXPECTED_RESPONSE.into()),
         }
     }
 
@@ -234,7 +234,7 @@ impl HealthMonitor {
         let roster = applied.or_else(|| self.proposer.roster().borrow().clone());
         let applied = self.applied_layout();
         let mut answers = self.ask_all(roster.as_ref(), applied.is_none()).await;
-        let placed = applied.as_ref().map(placed).or_else(|| {
+        let placed = applied.as_ref().map(block_placement).or_else(|| {
             let mut reports = answers.reports.values();
             reports.find_map(|report| report.health.layout.clone())
         });
@@ -245,12 +245,12 @@ impl HealthMonitor {
             }
         }
         self.remember(&answers);
-        let present = applied.as_ref().map(present);
+        let current_replicas = applied.as_ref().map(current_replicas);
         let compared = placed.map(|placed| {
             let compared = self.compare(
                 roster.as_ref(),
                 &placed,
-                present.as_deref(),
+                current_replicas.as_deref(),
                 &answers.reports,
             );
             (placed, compared)
@@ -259,7 +259,7 @@ impl HealthMonitor {
         let slow_voters = &mut self.slow_voters.borrow_mut();
         let mut backlog = backlog::combine(&health, &answers.reports, slow_voters, Instant::now());
         if let (Some(layout), Some(applied)) = (&mut health.layout, &applied) {
-            layout.impossible = block_layout::obstacle(applied);
+            layout.impossible = block_layout::validation_error(applied);
             backlog.quorums = backlog::quorums(applied);
         }
         Safety {
@@ -270,10 +270,10 @@ impl HealthMonitor {
     }
 
     async fn ask_all(&self, roster: Option<&Roster>, with_layout: bool) -> Answers {
-        let own = self.proposer.store().number();
+        let own = self.proposer.store().raft_id();
         let members = roster.into_iter().flat_map(Roster::members);
         let asked = members.map(|node| async move {
-            if number_of(&node.key) != own {
+            if raft_id_of(&node.key) != own {
                 return (node.key, self.ask(node, with_layout).await);
             }
             let (health, backlog, _) = self.local_safety(false).await;
@@ -298,7 +298,7 @@ impl HealthMonitor {
 
     async fn ask(&self, node: &NodeEntry, layout: bool) -> Result<(Report, Damage), String> {
         let links = self.proposer.peer_links();
-        let call = match links.release_of(number_of(&node.key)) >= release::V0_3 {
+        let call = match links.release_of(raft_id_of(&node.key)) >= release::V0_3 {
             true => PeersCall::Safety { layout },
             false => PeersCall::Health { layout },
         };
@@ -332,23 +332,23 @@ impl HealthMonitor {
         &self,
         roster: Option<&Roster>,
         placed: &BlockPlacement,
-        present: Option<&[Vec<u8>]>,
+        current_replicas: Option<&[Vec<u8>]>,
         reports: &Reports,
     ) -> Comparison {
-        let holdings = placed.holders.iter().map(|holder| {
+        let holder_states = placed.holders.iter().map(|holder| {
             let name = roster.and_then(|roster| roster.entry(&holder.key));
-            let mut owed = vec![0; PARTITIONS];
+            let mut pending = vec![0; PARTITIONS];
             for report in reports.values() {
-                let counts = report.owed_to(name.map_or("", |node| &node.name));
-                for (sum, count) in owed.iter_mut().zip(counts) {
+                let counts = report.pending_for(name.map_or("", |node| &node.name));
+                for (sum, count) in pending.iter_mut().zip(counts) {
                     *sum += u64::from(*count);
                 }
             }
             let report = reports.get(&holder.key);
             let store = report.and_then(Report::store);
-            Holding {
+            HolderState {
                 tallies: report.and_then(inventory).map_or(&[], |one| &one.tallies),
-                owed,
+                pending,
                 generation: store.map_or(0, |store| store.generation),
             }
         });
@@ -356,10 +356,15 @@ impl HealthMonitor {
         if reports.values().any(|report| report.health.older_disk) {
             history.forget();
         }
-        let answering = reports.iter().filter(|(_, one)| one.health.blocks.is_ok());
+        let responding = reports.iter().filter(|(_, one)| one.health.blocks.is_ok());
         let unreported = reports.values().any(Report::has_unreported_backlog);
-        history.note_members(now, answering.map(|(key, _)| *key).collect(), unreported);
-        history.compare(now, placed, present, &holdings.collect::<Vec<_>>())
+        history.record_members(now, responding.map(|(key, _)| *key).collect(), unreported);
+        history.compare(
+            now,
+            placed,
+            current_replicas,
+            &holder_states.collect::<Vec<_>>(),
+        )
     }
 
     fn assemble(
@@ -376,15 +381,15 @@ impl HealthMonitor {
         let received: Vec<Received> = inventories.map(|one| one.received).collect();
         let keys: BTreeSet<&NodeKey> = reports.keys().chain(unreachable.keys()).collect();
         let nodes = keys.into_iter().map(|key| {
-            let lacking = compared.as_ref().and_then(|(placed, compared)| {
+            let missing_blocks = compared.as_ref().and_then(|(placed, compared)| {
                 let mut holders = placed.holders.iter();
                 let index = holders.position(|holder| holder.key == *key)?;
-                compared.lacking.get(index).copied()
+                compared.missing_blocks.get(index).copied()
             });
-            let lacking_blocks = lacking.flatten();
+            let lacking_blocks = missing_blocks.flatten();
             NodeReport {
                 key: *key,
-                number: number_of(key),
+                number: raft_id_of(key),
                 said: self.last_report(key),
                 silent: unreachable.get(key).cloned(),
                 lacking_blocks,
@@ -393,14 +398,14 @@ impl HealthMonitor {
         });
         let nodes = nodes.collect();
         let parts = reports.iter();
-        let parts = parts.map(|(key, one)| (number_of(key), one.health.shards.as_slice()));
+        let parts = parts.map(|(key, one)| (raft_id_of(key), one.health.shards.as_slice()));
         let wanted = wanted_voters(roster.as_ref(), compared.as_ref().map(|(placed, _)| placed));
         Health {
             roster,
             nodes,
             shards: shards(&parts.collect::<Vec<_>>(), wanted),
             unreadable: 0,
-            trouble: self.rollback.trouble(),
+            trouble: self.rollback.problem(),
             layout: compared.map(|(placed, compared)| Layout {
                 placed,
                 complete: compared.complete,
@@ -444,8 +449,8 @@ fn summarize(health: &NodeHealth) -> LastReport {
 /// Whether a voter other than `own` can become the leader at once, and has space on its disk.
 fn has_successor(members: &Members, own: u64, full: &BTreeSet<u64>) -> bool {
     let mut voters = members.voters.iter().flatten();
-    voters.any(|number| {
-        *number != own && members.caught_up.contains(number) && !full.contains(number)
+    voters.any(|raft_id| {
+        *raft_id != own && members.caught_up.contains(raft_id) && !full.contains(raft_id)
     })
 }
 
@@ -453,7 +458,7 @@ fn has_successor(members: &Members, own: u64, full: &BTreeSet<u64>) -> bool {
 /// calculates it. Works even on a node without a replica.
 fn wanted_voters(roster: Option<&Roster>, layout: Option<&BlockPlacement>) -> u8 {
     let storage = layout.map(StorageNodes::from);
-    let wanted = roster.map(|roster| Wanted::of(roster, storage.as_ref()));
+    let wanted = roster.map(|roster| VoterCandidates::of(roster, storage.as_ref()));
     let count = wanted.map_or(1, |wanted| wanted.count());
     u8::try_from(count).unwrap_or(u8::MAX)
 }
@@ -504,7 +509,7 @@ fn needs_audit(health: &Health, own: u64) -> bool {
     let mut others = health.nodes.iter().filter(|node| node.number != own);
     let differs = |layout: &Layout| {
         let mut holders = layout.placed.holders.iter();
-        let Some(own) = holders.position(|holder| number_of(&holder.key) == own) else {
+        let Some(own) = holders.position(|holder| raft_id_of(&holder.key) == own) else {
             return false;
         };
         let has = |nodes: &[u8]| nodes.iter().any(|node| usize::from(*node) == own);
@@ -516,8 +521,8 @@ fn needs_audit(health: &Health, own: u64) -> bool {
 
 /// The current nodes of each partition, as indexes into [`BlockPlacement::holders`]. Excludes nodes
 /// that are only the target of a move.
-fn present(layout: &metadata_state::Layout) -> Vec<Vec<u8>> {
-    let holders = placed(layout).holders;
+fn current_replicas(layout: &metadata_state::Layout) -> Vec<Vec<u8>> {
+    let holders = block_placement(layout).holders;
     let index_of = |index: &u8| {
         let role = layout.present.roles.get(usize::from(*index))?;
         let index = holders.iter().position(|holder| holder.key == role.key)?;
@@ -530,7 +535,7 @@ fn present(layout: &metadata_state::Layout) -> Vec<Vec<u8>> {
 }
 
 /// The applied layout, with the current and the target nodes of each partition.
-pub(crate) fn placed(layout: &metadata_state::Layout) -> BlockPlacement {
+pub(crate) fn block_placement(layout: &metadata_state::Layout) -> BlockPlacement {
     let newest = layout.newest();
     let mut holders: Vec<Holder> = Vec::new();
     for role in layout.arrangements().flat_map(|one| &one.roles) {
@@ -571,8 +576,8 @@ fn shards(parts: &[(u64, &[ShardHealth])], wanted: u8) -> Vec<ShardReport> {
     let numbers: BTreeSet<u16> = numbers.map(|one| one.shard).collect();
     let report = |shard: u16| {
         let reports = parts.iter().flat_map(|(node, shards)| {
-            let mine = shards.iter().filter(move |one| one.shard == shard);
-            mine.map(|one| (*node, one))
+            let shard_report = shards.iter().filter(move |one| one.shard == shard);
+            shard_report.map(|one| (*node, one))
         });
         let reports: Vec<(u64, &ShardHealth)> = reports.collect();
         // A leader that has lost its majority may not know it yet.
@@ -589,7 +594,7 @@ fn shards(parts: &[(u64, &[ShardHealth])], wanted: u8) -> Vec<ShardReport> {
             .or(newest.copied())
             .map(|(_, one)| one.voters.clone());
         let voters = voters.unwrap_or_default();
-        let is_reachable = |number: &u64| reports.iter().any(|(node, _)| node == number);
+        let is_reachable = |raft_id: &u64| reports.iter().any(|(node, _)| node == raft_id);
         // A leader takes a few seconds to notice that a voter is down.
         let current = leader.and_then(|(_, one)| one.current.as_ref());
         let current = current.unwrap_or(&voters).iter().copied();

@@ -32,7 +32,7 @@ async fn join(
     call: AdmissionCall,
 ) -> Result<Roster, AdmissionError> {
     let AdmissionCall::Join {
-        cluster: wanted,
+        cluster: cluster_id,
         secret,
         node,
     } = call;
@@ -44,7 +44,7 @@ async fn join(
         runtime::warn!("{} is not admitted: {why}", node.key);
         return Err(AdmissionError::Refused(why));
     }
-    let answer = admit(cluster, wanted, Token::secret_hash(&secret), &node).await;
+    let answer = admit(cluster, cluster_id, Token::secret_hash(&secret), &node).await;
     let (name, key) = (&node.name, &node.key);
     match &answer {
         Ok(roster) => runtime::info!(
@@ -58,7 +58,7 @@ async fn join(
 
 async fn admit(
     cluster: &Cluster,
-    wanted: ClusterId,
+    cluster_id: ClusterId,
     secret_hash: [u8; 32],
     node: &NodeEntry,
 ) -> Result<Roster, AdmissionError> {
@@ -73,7 +73,7 @@ async fn admit(
         Err(_) => return Err(AdmissionError::UnknownToken),
     }
     let admitted = cluster.change(ClusterChange::Admit {
-        cluster: wanted,
+        cluster: cluster_id,
         secret_hash,
         node: node.clone(),
     });
@@ -129,10 +129,10 @@ mod tests {
     use std::rc::Rc;
 
     /// A cluster with one node.
-    async fn founded(directory: &Path) -> Cluster {
-        let me = LocalNode::alone("n1");
-        let peer_links = me.peer_links.clone();
-        let store = Store::open(directory, 1, me).await.unwrap();
+    async fn new_cluster(directory: &Path) -> Cluster {
+        let local_node = LocalNode::alone("n1");
+        let peer_links = local_node.peer_links.clone();
+        let store = Store::open(directory, 1, local_node).await.unwrap();
         let clock = Rc::new(|| crate::ClockReading::STOPPED);
         let proposer = Proposer::new(Rc::new(store), directory, clock, peer_links);
         let (bus, _) = Channel::pair().unwrap();
@@ -156,7 +156,7 @@ mod tests {
         }
     }
 
-    async fn invited(cluster: &Cluster) -> Token {
+    async fn create_invitation(cluster: &Cluster) -> Token {
         match cluster.invite(60_000).await {
             Ok(Reply::Invited { token, .. }) => token.parse().unwrap(),
             other => panic!("{other:?}"),
@@ -168,8 +168,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let tokio = runtime::event_loop().unwrap();
         tokio::task::LocalSet::new().block_on(&tokio, async {
-            let cluster = founded(directory.path()).await;
-            let token = invited(&cluster).await;
+            let cluster = new_cluster(directory.path()).await;
+            let token = create_invitation(&cluster).await;
             assert_eq!((token.key, token.mesh.port()), (node(1).key, 4_100));
             let ask = |caller: u8, token: &Token, entry: NodeEntry| {
                 let (caller, call) = (Some(NodeKey([caller; 32])), call(token, entry));
@@ -199,10 +199,10 @@ mod tests {
             let used = ask(3, &token, node(3)).await;
             assert_eq!(used, Err(AdmissionError::UsedToken));
             cluster
-                .set_standing(node(2).key, NodeStatus::Revoked)
+                .set_status(node(2).key, NodeStatus::Revoked)
                 .await
                 .unwrap();
-            let token = invited(&cluster).await;
+            let token = create_invitation(&cluster).await;
             let revoked = ask(2, &token, node(2)).await;
             assert_eq!(revoked, Err(AdmissionError::Revoked));
         });

@@ -20,7 +20,7 @@ use crate::cluster::block_layout::recovery::roles_of;
 use crate::error::{refused, unavailable};
 use crate::serving::service::Service;
 use futures_util::future::{join_all, try_join_all};
-use metadata_raft::number_of;
+use metadata_raft::raft_id_of;
 use plan::Choice;
 use protocol::cluster::{NodeEntry, NodeKey, NodeStatus, Roster};
 use protocol::metadata::{MetadataError, Reply};
@@ -46,7 +46,7 @@ pub(crate) async fn recover(
     confirmed: bool,
 ) -> Result<Reply, MetadataError> {
     let roster = stored_roster(service).await?;
-    let named = plan::resolve(&roster, names, service.proposer.store().number())?;
+    let named = plan::resolve(&roster, names, service.proposer.store().raft_id())?;
     // An interrupted recovery may have excluded further nodes.
     let is_lost =
         |node: &&NodeEntry| named.contains(&node.key) || node.standing == NodeStatus::Revoked;
@@ -75,7 +75,7 @@ pub(crate) async fn recover(
 
 /// Carries out a step that another node coordinates.
 pub(crate) async fn answer(service: &Service, step: RecoveryStep) -> PeersAnswer {
-    match steps::take(service, step).await {
+    match steps::run_step(service, step).await {
         Ok(result) => PeersAnswer::Recovery(Box::new(result)),
         Err(why) => PeersAnswer::Refused(why),
     }
@@ -96,14 +96,14 @@ pub(crate) struct Coordinator<'a> {
 
 impl Coordinator<'_> {
     fn is_own(&self, node: &NodeEntry) -> bool {
-        number_of(&node.key) == self.service.proposer.store().number()
+        raft_id_of(&node.key) == self.service.proposer.store().raft_id()
     }
 
     async fn check_releases(&self) -> Result<(), MetadataError> {
         let links = self.service.proposer.peer_links();
         links.learn_releases(&self.service.cluster.members().await.unwrap_or_default());
         for node in self.survivors.iter().filter(|node| !self.is_own(node)) {
-            let why = match links.reported_release(number_of(&node.key)) {
+            let why = match links.reported_release(raft_id_of(&node.key)) {
                 Some(release::V0_3..) => continue,
                 Some(_) => format!("{} runs a release before 0.3: upgrade it", node.name),
                 None => not_responding(node, "no contact since this node's start"),

@@ -9,7 +9,7 @@
 //!
 //! Then the next node has its turn.
 
-use metadata_raft::number_of;
+use metadata_raft::raft_id_of;
 use metadata_state::{RollingRestart, Schedule};
 use protocol::cluster::{NodeEntry, NodeKey};
 use protocol::schedule::{LedShard, Report};
@@ -30,7 +30,7 @@ pub(crate) struct Member<'a> {
 
 /// The cluster state as the leader of shard 0 sees it.
 #[derive(Debug, Clone)]
-pub(crate) struct Situation<'a> {
+pub(crate) struct ClusterView<'a> {
     pub(crate) schedule: &'a Schedule,
     pub(crate) members: Vec<Member<'a>>,
     /// The number of shards.
@@ -48,7 +48,7 @@ pub(crate) enum Step {
     Finish,
 }
 
-impl<'a> Situation<'a> {
+impl<'a> ClusterView<'a> {
     /// Computes the next step from the restart's current progress.
     pub(crate) fn next(&self, rolling: &RollingRestart) -> Step {
         match rolling.now.map(|key| self.member(&key)) {
@@ -58,8 +58,10 @@ impl<'a> Situation<'a> {
                 is_ordered: false,
                 ..rolling.clone()
             }),
-            Some(Some(member)) => self.turn(rolling, member).unwrap_or_else(Step::Wait),
-            None => self.begin_turn(rolling).unwrap_or_else(Step::Wait),
+            Some(Some(member)) => self
+                .next_node_step(rolling, member)
+                .unwrap_or_else(Step::Wait),
+            None => self.begin_next_node(rolling).unwrap_or_else(Step::Wait),
         }
     }
 
@@ -78,7 +80,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Begins the turn of the next node, or returns the reason to wait.
-    fn begin_turn(&self, rolling: &RollingRestart) -> Result<Step, String> {
+    fn begin_next_node(&self, rolling: &RollingRestart) -> Result<Step, String> {
         let Some(next) = self.remaining(rolling).first().copied() else {
             return Ok(Step::Finish);
         };
@@ -91,7 +93,11 @@ impl<'a> Situation<'a> {
     }
 
     /// The next step in the turn of `member`, or the reason to wait.
-    fn turn(&self, rolling: &RollingRestart, member: &Member<'_>) -> Result<Step, String> {
+    fn next_node_step(
+        &self,
+        rolling: &RollingRestart,
+        member: &Member<'_>,
+    ) -> Result<Step, String> {
         let name = &member.entry.name;
         let report = member
             .report
@@ -119,11 +125,11 @@ impl<'a> Situation<'a> {
     /// Checks that every shard has a majority without this node. The error names the shard that has
     /// none.
     pub(crate) fn check_quorum_without(&self, node: &NodeEntry) -> Result<(), String> {
-        let (name, number) = (&node.name, number_of(&node.key));
+        let (name, raft_id) = (&node.name, raft_id_of(&node.key));
         self.shards().try_for_each(|(shard, led)| {
             let led = led?;
             let voters: BTreeSet<u64> = led.voters.iter().copied().collect();
-            let others = led.caught_up.iter().filter(|voter| **voter != number);
+            let others = led.caught_up.iter().filter(|voter| **voter != raft_id);
             let others = others.filter(|voter| voters.contains(voter)).count();
             match others > voters.len() / 2 {
                 true => Ok(()),
@@ -138,10 +144,10 @@ impl<'a> Situation<'a> {
     /// Checks that the node has caught up wherever it votes, and that blocks are fully replicated.
     /// The error says what is still pending.
     fn check_caught_up(&self, node: &NodeEntry, report: &Report) -> Result<(), String> {
-        let (name, number) = (&node.name, number_of(&node.key));
+        let (name, raft_id) = (&node.name, raft_id_of(&node.key));
         self.shards().try_for_each(|(shard, led)| {
             let led = led?;
-            match led.voters.contains(&number) && !led.caught_up.contains(&number) {
+            match led.voters.contains(&raft_id) && !led.caught_up.contains(&raft_id) {
                 true => Err(format!("{name} has not caught up in shard {shard} yet")),
                 false => Ok(()),
             }

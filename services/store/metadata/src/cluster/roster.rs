@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// See [`protocol::metadata::Operation::SetStanding`].
-    pub(crate) async fn set_standing(&self, key: NodeKey, standing: NodeStatus) -> Outcome {
+    pub(crate) async fn set_status(&self, key: NodeKey, standing: NodeStatus) -> Outcome {
         let outcome = self.change(ClusterChange::SetStanding { key, standing });
         let outcome = outcome.await;
         match &outcome {

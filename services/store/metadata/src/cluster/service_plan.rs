@@ -35,27 +35,27 @@ impl Node {
     }
 }
 
-/// Computes the next assignment of services to nodes from the current one, `present`. A node
+/// Computes the next assignment of services to nodes from the current one, `current`. A node
 /// missing from `nodes` is assumed to run nothing.
-pub(crate) fn next(present: &Services, nodes: &[Node]) -> Services {
+pub(crate) fn next(current: &Services, nodes: &[Node]) -> Services {
     let targets = targets(nodes);
     let mut load: BTreeMap<NodeKey, usize> = BTreeMap::new();
-    for key in present.values().flatten() {
+    for key in current.values().flatten() {
         *load.entry(*key).or_default() += 1;
     }
     let no_nodes = BTreeSet::new();
     let placed = targets.into_values().take(PLACED_MAX).map(|target| {
-        let present = present.get(&target.service).unwrap_or(&no_nodes);
+        let current = current.get(&target.service).unwrap_or(&no_nodes);
         let choice = Choice {
             target: &target,
             nodes,
             load: &load,
         };
-        let chosen = choice.next(present);
-        for key in present.difference(&chosen) {
+        let chosen = choice.next(current);
+        for key in current.difference(&chosen) {
             load.entry(*key).and_modify(|load| *load -= 1);
         }
-        for key in chosen.difference(present) {
+        for key in chosen.difference(current) {
             *load.entry(*key).or_default() += 1;
         }
         (target.service, chosen)
@@ -87,16 +87,16 @@ struct Choice<'a> {
 }
 
 impl<'a> Choice<'a> {
-    fn next(&self, present: &BTreeSet<NodeKey>) -> BTreeSet<NodeKey> {
+    fn next(&self, current: &BTreeSet<NodeKey>) -> BTreeSet<NodeKey> {
         let count = usize::from(self.target.count);
         let is_eligible = |node: &&Node| !node.draining && node.offers(&self.target.service);
         let eligible: Vec<&Node> = self.nodes.iter().filter(is_eligible).collect();
-        let is_present = |node: &&&Node| present.contains(&node.key);
-        let mut chosen: Vec<&Node> = eligible.iter().filter(is_present).copied().collect();
+        let is_current = |node: &&&Node| current.contains(&node.key);
+        let mut chosen: Vec<&Node> = eligible.iter().filter(is_current).copied().collect();
         while chosen.len() > count {
             self.remove_worst(&mut chosen);
         }
-        let is_free = |node: &&&Node| node.alive && !present.contains(&node.key);
+        let is_free = |node: &&&Node| node.alive && !current.contains(&node.key);
         let mut free: Vec<&Node> = eligible.iter().filter(is_free).copied().collect();
         let is_crowded = chosen.iter().any(|node| self.zone_count(node, &chosen) > 1);
         let is_full = chosen.len() == count;

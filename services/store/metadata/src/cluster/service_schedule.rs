@@ -12,12 +12,12 @@
 //! no other node.
 
 use crate::block_store;
-use crate::cluster::rolling_restart::{Situation, Step};
+use crate::cluster::rolling_restart::{ClusterView, Step};
 use crate::cluster::service_plan;
 use crate::proposer::{Failure, Leader, Proposer};
 use board::NodeTable;
 use metadata_raft::Error;
-use metadata_raft::{Consensus, Group, number_of};
+use metadata_raft::{Consensus, Group, raft_id_of};
 use metadata_state::{ABORT_REASON_BYTES_MAX, AnyChange, RollingRestart, ScheduleChange};
 use protocol::applications::{Assignment, LocalApplications};
 use protocol::block::Blocks;
@@ -60,7 +60,7 @@ const FAILURES_TO_WARN: u32 = 5;
 /// The maximum number of attempts to update the schedule when concurrent changes conflict.
 const ATTEMPTS_MAX: usize = 8;
 
-type Stored = metadata_state::Schedule;
+type StoredSchedule = metadata_state::Schedule;
 
 /// This node's part of the scheduler.
 pub(crate) struct ServiceSchedule {
@@ -74,7 +74,7 @@ pub(crate) struct ServiceSchedule {
     life: u64,
     reports: Cell<u64>,
     /// Node reports and leases, tracked while this node is the leader.
-    board: RefCell<NodeTable>,
+    node_table: RefCell<NodeTable>,
 }
 
 impl ServiceSchedule {
@@ -92,7 +92,7 @@ impl ServiceSchedule {
             assignment: RefCell::default(),
             life: metadata_raft::random_number()?,
             reports: Cell::new(0),
-            board: RefCell::default(),
+            node_table: RefCell::default(),
         })
     }
 
@@ -134,7 +134,7 @@ impl ServiceSchedule {
         }
     }
 
-    fn note_assignment(&self, new: &ServiceAssignment) {
+    fn record_assignment(&self, new: &ServiceAssignment) {
         let mut last = self.assignment.borrow_mut();
         let has_services = !new.services.is_empty() || !new.elsewhere.is_empty();
         if last.as_ref().map_or(has_services, |(old, _)| old != new) {
@@ -145,17 +145,17 @@ impl ServiceSchedule {
     /// Sends one report, and passes the answer to the orchestrator and to `app-spawner`.
     async fn report(&self) -> Result<LocalServices, String> {
         let requested_ms = runtime::since_boot_ms();
-        let here = self.orchestrate(&ScheduleCall::Look).await?;
+        let here = self.call_orchestrator(&ScheduleCall::Look).await?;
         let report = Report {
             life: self.life,
             number: self.reports.replace(self.reports.get() + 1),
             here: here.clone(),
             leads: self.leads(),
-            behind: self.behind().await,
+            behind: self.under_replicated_blocks().await,
         };
         let applications = self.app_spawner.call(None).await?;
         let assignment = self.ask(report, applications).await?;
-        self.note_assignment(&assignment);
+        self.record_assignment(&assignment);
         self.app_spawner
             .call(Some(Assignment {
                 here: assignment.services.clone(),
@@ -168,14 +168,15 @@ impl ServiceSchedule {
             elsewhere: assignment.elsewhere,
             until_ms: requested_ms + LEASE_MS,
         };
-        self.orchestrate(&call).await?;
+        self.call_orchestrator(&call).await?;
         if let Some(number) = assignment.restart {
-            self.orchestrate(&ScheduleCall::Restart { number }).await?;
+            self.call_orchestrator(&ScheduleCall::Restart { number })
+                .await?;
         }
         Ok(here)
     }
 
-    async fn orchestrate(&self, call: &ScheduleCall) -> Result<LocalServices, String> {
+    async fn call_orchestrator(&self, call: &ScheduleCall) -> Result<LocalServices, String> {
         match timeout(LOCAL_TIMEOUT, self.orchestrator.repeat(call)).await {
             Ok(Ok((ScheduleAnswer::Here(here), _))) => Ok(here),
             Ok(Err(error)) => Err(format!("orchestrator: {error}")),
@@ -199,7 +200,7 @@ impl ServiceSchedule {
         let found = self.proposer.ask_leader(registry, &call, true, until);
         let answer = match timeout(2 * SEARCH_TIMEOUT, found).await {
             Ok(Ok(Leader::Here)) => {
-                let own = self.proposer.store().number();
+                let own = self.proposer.store().raft_id();
                 self.handle_report(own, report, applications).await
             }
             Ok(Ok(Leader::Answer(answer))) => answer,
@@ -223,7 +224,7 @@ impl ServiceSchedule {
 
     /// The number of under-replicated blocks. The block-store is asked only during a rolling
     /// restart.
-    async fn behind(&self) -> u64 {
+    async fn under_replicated_blocks(&self) -> u64 {
         let stored = metadata_state::schedule(self.proposer.registry().rows());
         if stored.is_ok_and(|stored| stored.rolling.is_none()) {
             return 0;
@@ -258,11 +259,11 @@ impl ServiceSchedule {
             (Err(error), _) | (_, Err(error)) => return refused(&error.to_string()),
         };
         let mut members = roster.members();
-        let Some(entry) = members.find(|entry| number_of(&entry.key) == node) else {
+        let Some(entry) = members.find(|entry| raft_id_of(&entry.key) == node) else {
             return refused("this node is not a member of the cluster");
         };
-        let mut board = self.board.borrow_mut();
-        board.observe(registry.term(), self.proposer.is_alone());
+        let mut node_table = self.node_table.borrow_mut();
+        node_table.observe(registry.term(), self.proposer.is_alone());
         let own = BTreeSet::from([entry.key]);
         let (mut services, mut elsewhere) = (Vec::new(), Vec::new());
         for (service, nodes) in &stored.services {
@@ -277,7 +278,7 @@ impl ServiceSchedule {
             }
         }
         let restarted = report.here.restarted;
-        if !board.record_report(entry.key, report, applications, &services) {
+        if !node_table.record_report(entry.key, report, applications, &services) {
             return refused("a later report has already arrived");
         }
         PeersAnswer::Orders(ServiceAssignment {
@@ -298,9 +299,9 @@ impl ServiceSchedule {
             return Ok(());
         };
         let next = {
-            let mut board = self.board.borrow_mut();
-            board.observe(registry.term(), self.proposer.is_alone());
-            self.next_schedule(&mut board, &stored, &roster)
+            let mut node_table = self.node_table.borrow_mut();
+            node_table.observe(registry.term(), self.proposer.is_alone());
+            self.next_schedule(&mut node_table, &stored, &roster)
         };
         if next == stored {
             return Ok(());
@@ -314,33 +315,38 @@ impl ServiceSchedule {
         Ok(())
     }
 
-    fn next_schedule(&self, board: &mut NodeTable, stored: &Stored, roster: &Roster) -> Stored {
+    fn next_schedule(
+        &self,
+        node_table: &mut NodeTable,
+        stored: &StoredSchedule,
+        roster: &Roster,
+    ) -> StoredSchedule {
         let mut next = stored.clone();
         next.draining
             .retain(|key| roster.members().any(|node| node.key == *key));
-        if let Some(nodes) = board.nodes(roster, &next.draining) {
+        if let Some(nodes) = node_table.nodes(roster, &next.draining) {
             next.services = service_plan::next(&stored.services, &nodes);
             let leaving = stored.rolling.as_ref().and_then(|rolling| rolling.now);
-            board.plan_applications(&stored.services, &nodes, leaving, &mut next.services);
+            node_table.plan_applications(&stored.services, &nodes, leaving, &mut next.services);
         }
         let Some(rolling) = &stored.rolling else {
-            board.record_wait(None, "");
+            node_table.record_wait(None, "");
             return next;
         };
         let must_hand_over =
-            |key: &NodeKey| !rolling.is_ordered && board.can_hand_over(key, &stored.draining);
+            |key: &NodeKey| !rolling.is_ordered && node_table.can_hand_over(key, &stored.draining);
         let step = match rolling.now.filter(must_hand_over) {
             Some(key) => Step::Wait(format!(
                 "the applications of {} are moving",
                 roster.name_of(&key)
             )),
-            None => self.situation(board, stored, roster).next(rolling),
+            None => self.cluster_view(node_table, stored, roster).next(rolling),
         };
         match step {
             Step::Advance(rolling) => next.rolling = Some(rolling),
             Step::Finish => next.rolling = None,
             Step::Wait(why) => {
-                if board.record_wait(Some(rolling), &why) >= STEP_TIMEOUT {
+                if node_table.record_wait(Some(rolling), &why) >= STEP_TIMEOUT {
                     next.rolling = None;
                     let mut why = format!("the rolling restart has stopped: {why}");
                     why.truncate(why.floor_char_boundary(ABORT_REASON_BYTES_MAX));
@@ -351,36 +357,36 @@ impl ServiceSchedule {
         next
     }
 
-    fn situation<'a>(
+    fn cluster_view<'a>(
         &self,
-        board: &'a NodeTable,
-        stored: &'a Stored,
+        node_table: &'a NodeTable,
+        stored: &'a StoredSchedule,
         roster: &'a Roster,
-    ) -> Situation<'a> {
+    ) -> ClusterView<'a> {
         let shards = self.proposer.groups().len();
-        Situation {
+        ClusterView {
             schedule: stored,
-            members: board.members(roster),
+            members: node_table.members(roster),
             shards: u16::try_from(shards).unwrap_or(u16::MAX),
         }
     }
 
     /// Commits a schedule that was derived from the current version.
-    async fn put(&self, next: &Stored) -> Result<(), Failure> {
-        let next = Stored {
+    async fn put(&self, next: &StoredSchedule) -> Result<(), Failure> {
+        let next = StoredSchedule {
             version: next.version.saturating_add(1),
             ..next.clone()
         };
         let change = AnyChange::Schedule(ScheduleChange { next });
         let registry = self.proposer.registry();
-        self.proposer.propose_here(registry, change).await?;
+        self.proposer.propose_locally(registry, change).await?;
         Ok(())
     }
 
     /// Applies `change` to the schedule, and tries again if another change was committed first.
     async fn change(
         &self,
-        change: impl Fn(&mut Stored, &Roster) -> Result<(), MetadataError>,
+        change: impl Fn(&mut StoredSchedule, &Roster) -> Result<(), MetadataError>,
     ) -> Result<Reply, Failure> {
         let registry = self.proposer.registry();
         let mut attempts = 0;
@@ -427,10 +433,10 @@ impl ServiceSchedule {
             if stored.rolling.is_some() {
                 return Ok(());
             }
-            let board = self.board.borrow();
-            let situation = self.situation(&board, stored, roster);
+            let node_table = self.node_table.borrow();
+            let cluster_view = self.cluster_view(&node_table, stored, roster);
             for node in roster.members() {
-                situation
+                cluster_view
                     .check_quorum_without(node)
                     .map_err(MetadataError::Refused)?;
             }
@@ -449,17 +455,17 @@ impl ServiceSchedule {
         let Some(roster) = metadata_state::roster(rows)? else {
             return Ok(Reply::Schedule(ScheduleReport::default()));
         };
-        let board = self.board.borrow();
-        let situation = self.situation(&board, &stored, &roster);
+        let node_table = self.node_table.borrow();
+        let cluster_view = self.cluster_view(&node_table, &stored, &roster);
         let rolling = stored.rolling.as_ref().map(|rolling| RollingReport {
             done: names_of(&roster, &rolling.done),
             now: rolling.now.map(|key| roster.name_of(&key)),
-            next: situation
+            next: cluster_view
                 .remaining(rolling)
                 .iter()
                 .map(|node| node.name.clone())
                 .collect(),
-            waits: board.wait_reason().to_owned(),
+            waits: node_table.wait_reason().to_owned(),
         });
         let services = stored.services.iter();
         Ok(Reply::Schedule(ScheduleReport {
@@ -497,7 +503,7 @@ fn names_of(roster: &Roster, keys: &BTreeSet<NodeKey>) -> Vec<String> {
 }
 
 /// Logs a change of the schedule.
-fn log_changes(stored: &Stored, next: &Stored, roster: &Roster) {
+fn log_changes(stored: &StoredSchedule, next: &StoredSchedule, roster: &Roster) {
     for (service, nodes) in &next.services {
         if stored.services.get(service) != Some(nodes) {
             match names_of(roster, nodes).as_slice() {

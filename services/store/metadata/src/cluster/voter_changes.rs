@@ -4,10 +4,10 @@
 //! If the process dies in the middle of a step, or loses the leadership, the next leader finds the
 //! result of the step and continues from there.
 
-use crate::cluster::voter_plan::{self, Node, Situation, Step};
+use crate::cluster::voter_plan::{self, Node, ShardView, Step};
 use crate::serving::service::Service;
 use metadata_raft::Error;
-use metadata_raft::{Group, Members, Peer, number_of};
+use metadata_raft::{Group, Members, Peer, raft_id_of};
 use metadata_state::Layout;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
 use protocol::health::BlockPlacement;
@@ -45,20 +45,20 @@ struct ShardState {
     /// The number of calls that arrived through each node. Decays with [`DEMAND_HALF_LIFE`].
     demand: BTreeMap<u64, f64>,
     /// When a check first found this node leading the shard.
-    leads_since: Option<Instant>,
+    leader_since: Option<Instant>,
     /// Whether this node already led the shard when it was the only voter.
-    founded: bool,
+    was_sole_voter: bool,
 }
 
 impl ShardState {
     /// Adds the calls since the last check.
     fn count(&mut self, new_calls: BTreeMap<u64, u64>) {
-        let kept = 0.5_f64.powf(CHECK_INTERVAL.as_secs_f64() / DEMAND_HALF_LIFE.as_secs_f64());
+        let decay = 0.5_f64.powf(CHECK_INTERVAL.as_secs_f64() / DEMAND_HALF_LIFE.as_secs_f64());
         for calls in self.demand.values_mut() {
-            *calls *= kept;
+            *calls *= decay;
         }
-        for (number, calls) in new_calls {
-            *self.demand.entry(number).or_default() += calls as f64;
+        for (raft_id, calls) in new_calls {
+            *self.demand.entry(raft_id).or_default() += calls as f64;
         }
         self.demand.retain(|_, calls| *calls >= 0.5);
     }
@@ -93,24 +93,24 @@ impl From<&BlockPlacement> for StorageNodes {
 }
 
 /// The nodes that may vote, and the wanted number of voters.
-pub(crate) struct Wanted {
+pub(crate) struct VoterCandidates {
     nodes: Vec<Node>,
     copies: Option<usize>,
 }
 
-impl Wanted {
+impl VoterCandidates {
     /// Voters are chosen from the storage nodes, and their count is the replication factor. Before
     /// there is a layout, all nodes with capacity may vote. So a node that is being removed is no
     /// longer a voter once its blocks have moved, and can leave.
     pub(crate) fn of(roster: &Roster, storage: Option<&StorageNodes>) -> Self {
         let node = |node: &NodeEntry| {
-            let stores = node.capacity_bytes > 0;
+            let has_capacity = node.capacity_bytes > 0;
             let keeps = storage.is_none_or(|storage| storage.keys.contains(&node.key));
             Node {
-                number: number_of(&node.key),
+                raft_id: raft_id_of(&node.key),
                 zone: node.zone.clone(),
-                stores,
-                votes: stores && keeps,
+                has_capacity,
+                may_vote: has_capacity && keeps,
             }
         };
         Self {
@@ -128,9 +128,9 @@ impl Wanted {
 /// Inputs shared by all shards during one check.
 struct Plan {
     roster: Roster,
-    wanted: Wanted,
-    /// See [`Situation::avoided`].
-    avoided: BTreeSet<u64>,
+    wanted: VoterCandidates,
+    /// See [`ShardView::avoided_leaders`].
+    avoided_leaders: BTreeSet<u64>,
 }
 
 /// Carries out the steps on this node.
@@ -171,7 +171,7 @@ impl Executor {
         }
         let plan = Plan {
             wanted: self.wanted(&roster),
-            avoided: self.avoided(),
+            avoided_leaders: self.avoided_leaders(),
             roster,
         };
         let checks = groups.iter().zip(states);
@@ -179,14 +179,14 @@ impl Executor {
         futures_util::future::join_all(checks).await;
     }
 
-    fn wanted(&self, roster: &Roster) -> Wanted {
+    fn wanted(&self, roster: &Roster) -> VoterCandidates {
         let layout = metadata_state::layout(self.service.proposer.registry().rows());
         let layout = layout.unwrap_or_else(|error| {
             runtime::error!("cannot read the layout: {error}");
             None
         });
         let storage = layout.as_ref().map(StorageNodes::from);
-        Wanted::of(roster, storage.as_ref())
+        VoterCandidates::of(roster, storage.as_ref())
     }
 
     /// Whether there is no other node.
@@ -209,26 +209,26 @@ impl Executor {
         members = members.without(&lost);
         let nodes = plan.wanted.nodes.iter();
         let nodes: Vec<Node> = nodes
-            .filter(|node| !lost.contains(&node.number))
+            .filter(|node| !lost.contains(&node.raft_id))
             .cloned()
             .collect();
         state.count(group.take_demand());
-        let leads_since = *state.leads_since.get_or_insert_with(Instant::now);
-        state.founded |= members.voters.iter().map(BTreeSet::len).eq([1]);
-        let rounded = |(number, calls): (&u64, &f64)| (*number, calls.round() as u64);
+        let leader_since = *state.leader_since.get_or_insert_with(Instant::now);
+        state.was_sole_voter |= members.voters.iter().map(BTreeSet::len).eq([1]);
+        let rounded = |(raft_id, calls): (&u64, &f64)| (*raft_id, calls.round() as u64);
         let demand = state.demand.iter().map(rounded).collect();
-        let situation = Situation {
+        let view = ShardView {
             shard: group.number(),
-            leader: self.service.proposer.store().number(),
+            leader: self.service.proposer.store().raft_id(),
             nodes: &nodes,
             copies: plan.wanted.copies,
             members: &members,
-            avoided: &plan.avoided,
+            avoided_leaders: &plan.avoided_leaders,
             demand: &demand,
             // A new leader does not know yet where the shard's traffic comes from.
-            knows_demand: state.founded || leads_since.elapsed() >= DEMAND_HALF_LIFE,
+            is_demand_known: state.was_sole_voter || leader_since.elapsed() >= DEMAND_HALF_LIFE,
         };
-        let Some(step) = voter_plan::next(&situation) else {
+        let Some(step) = voter_plan::next(&view) else {
             return;
         };
         match self.execute(group, &plan.roster, &step, state).await {
@@ -238,8 +238,8 @@ impl Executor {
                     .warned_at
                     .is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL)
                 {
-                    let number = group.number();
-                    runtime::warn!("shard {number}: {step:?} failed, retrying: {error}");
+                    let shard = group.number();
+                    runtime::warn!("shard {shard}: {step:?} failed, retrying: {error}");
                     state.warned_at = Some(Instant::now());
                 }
             }
@@ -248,16 +248,16 @@ impl Executor {
 
     /// The nodes that should not lead, as far as this node knows: nodes that are being drained or
     /// are about to restart, and nodes that can accept no write because their disk is full.
-    fn avoided(&self) -> BTreeSet<u64> {
+    fn avoided_leaders(&self) -> BTreeSet<u64> {
         let proposer = &self.service.proposer;
         let stored = metadata_state::schedule(proposer.registry().rows());
         let keys = stored.map_or_else(|_| BTreeSet::new(), |stored| stored.excluded_leaders());
-        let mut avoided = self.service.health.full_nodes();
+        let mut avoided_leaders = self.service.health.full_nodes();
         if self.service.space.is_full() {
-            avoided.insert(proposer.store().number());
+            avoided_leaders.insert(proposer.store().raft_id());
         }
-        avoided.extend(keys.iter().map(number_of));
-        avoided
+        avoided_leaders.extend(keys.iter().map(raft_id_of));
+        avoided_leaders
     }
 
     async fn execute(
@@ -269,36 +269,36 @@ impl Executor {
     ) -> Result<(), Error> {
         let shard = group.number();
         match step {
-            Step::AddLearner(number) => {
-                let name = name_of(roster, *number)?;
+            Step::AddLearner(raft_id) => {
+                let name = name_of(roster, *raft_id)?;
                 self.send_keys(&name).await?;
                 if shard == 0 {
-                    self.service.registry_lease.reinstate(*number);
+                    self.service.registry_lease.reinstate(*raft_id);
                 }
                 group
-                    .add_learner(*number, Peer { name: name.clone() })
+                    .add_learner(*raft_id, Peer { name: name.clone() })
                     .await?;
                 runtime::info!("shard {shard}: replicating to {name}");
             }
-            Step::RemoveLearner(number) => {
-                if shard == 0 && !self.service.registry_lease.retire(*number) {
+            Step::RemoveLearner(raft_id) => {
+                if shard == 0 && !self.service.registry_lease.retire(*raft_id) {
                     // Its lease is still valid for some seconds.
                     return Ok(());
                 }
-                group.remove_learner(*number).await?;
+                group.remove_learner(*raft_id).await?;
             }
             Step::SetVoters(voters) => {
                 group.set_voters(voters.clone()).await?;
                 let names = names_of(group, voters);
                 runtime::info!("shard {shard}: the voters are {}", names.join(", "));
             }
-            Step::Transfer(number) => {
+            Step::Transfer(raft_id) => {
                 let due = state
                     .transfer
                     .is_none_or(|last| last.elapsed() >= TRANSFER_INTERVAL);
                 if due {
                     state.transfer = Some(Instant::now());
-                    group.transfer(*number).await?;
+                    group.transfer(*raft_id).await?;
                 }
             }
         }
@@ -326,39 +326,42 @@ impl Executor {
 fn apply_timeouts(members: &mut Members, state: &mut ShardState) {
     let voters = members.voters.iter().flatten();
     let all: BTreeSet<u64> = voters.chain(&members.learners).copied().collect();
-    let unresponsive = |number: &u64| all.contains(number) && !members.reachable.contains(number);
-    state.unresponsive.retain(|number, _| unresponsive(number));
-    for number in all.difference(&members.reachable) {
+    let unresponsive =
+        |raft_id: &u64| all.contains(raft_id) && !members.reachable.contains(raft_id);
+    state
+        .unresponsive
+        .retain(|raft_id, _| unresponsive(raft_id));
+    for raft_id in all.difference(&members.reachable) {
         state
             .unresponsive
-            .entry(*number)
+            .entry(*raft_id)
             .or_insert_with(Instant::now);
     }
     members.presumed_lost.clear();
-    for (number, since) in &state.unresponsive {
-        if members.learners.contains(number) && since.elapsed() < LEARNER_TIMEOUT {
-            members.reachable.insert(*number);
+    for (raft_id, since) in &state.unresponsive {
+        if members.learners.contains(raft_id) && since.elapsed() < LEARNER_TIMEOUT {
+            members.reachable.insert(*raft_id);
         }
         if since.elapsed() >= VOTER_TIMEOUT {
-            members.presumed_lost.insert(*number);
+            members.presumed_lost.insert(*raft_id);
         }
     }
 }
 
-fn name_of(roster: &Roster, number: u64) -> Result<String, Error> {
+fn name_of(roster: &Roster, raft_id: u64) -> Result<String, Error> {
     let mut members = roster.members();
-    let node = members.find(|node| number_of(&node.key) == number);
+    let node = members.find(|node| raft_id_of(&node.key) == raft_id);
     node.map(|node| node.name.clone())
         .ok_or(Error::Damaged("roster: unknown node"))
 }
 
-fn names_of(group: &Group, numbers: &BTreeSet<u64>) -> Vec<String> {
+fn names_of(group: &Group, raft_ids: &BTreeSet<u64>) -> Vec<String> {
     let peers = group.peers();
-    let name = |number: &u64| match peers.get(number) {
+    let name = |raft_id: &u64| match peers.get(raft_id) {
         Some(peer) => peer.name.clone(),
-        None => number.to_string(),
+        None => raft_id.to_string(),
     };
-    numbers.iter().map(name).collect()
+    raft_ids.iter().map(name).collect()
 }
 
 #[cfg(test)]
@@ -396,20 +399,25 @@ mod tests {
             staged_roles: Vec::new(),
             staged_copies: None,
         };
-        let check = |layout: Option<Layout>, votes: [bool; 3], copies: Option<usize>| {
+        let check = |layout: Option<Layout>, may_vote: [bool; 3], copies: Option<usize>| {
             let storage = layout.as_ref().map(StorageNodes::from);
-            let wanted = Wanted::of(&roster, storage.as_ref());
-            let reported = layout.as_ref().map(crate::cluster::health::placed);
+            let wanted = VoterCandidates::of(&roster, storage.as_ref());
+            let reported = layout.as_ref().map(crate::cluster::health::block_placement);
             let reported = reported.as_ref().map(StorageNodes::from);
-            let reported = Wanted::of(&roster, reported.as_ref());
+            let reported = VoterCandidates::of(&roster, reported.as_ref());
             assert_eq!(
                 (&reported.nodes, reported.copies),
                 (&wanted.nodes, wanted.copies)
             );
-            let found: Vec<bool> = wanted.nodes.iter().map(|node| node.votes).collect();
-            assert_eq!((found, wanted.copies), (votes.to_vec(), copies));
-            let stores: Vec<bool> = wanted.nodes.iter().map(|node| node.stores).collect();
-            assert_eq!(stores, [true, true, false], "nodes that store the registry");
+            let found: Vec<bool> = wanted.nodes.iter().map(|node| node.may_vote).collect();
+            assert_eq!((found, wanted.copies), (may_vote.to_vec(), copies));
+            let has_capacity: Vec<bool> =
+                wanted.nodes.iter().map(|node| node.has_capacity).collect();
+            assert_eq!(
+                has_capacity,
+                [true, true, false],
+                "nodes that store the registry"
+            );
         };
         check(None, [true, true, false], None);
         check(Some(layout(&[2])), [false, true, false], Some(2));

@@ -22,18 +22,18 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
     /// Its number in every Raft group.
-    pub number: u64,
+    pub raft_id: u64,
     /// Its zone.
     pub zone: String,
     /// Whether it has capacity, and so stores the registry. A gateway has none.
-    pub stores: bool,
+    pub has_capacity: bool,
     /// Whether it may vote: it has capacity and a role in the layout.
-    pub votes: bool,
+    pub may_vote: bool,
 }
 
 /// What a shard's leader knows.
 #[derive(Debug, Clone)]
-pub(crate) struct Situation<'a> {
+pub(crate) struct ShardView<'a> {
     /// The shard.
     pub shard: u16,
     /// The number of the leader.
@@ -46,11 +46,11 @@ pub(crate) struct Situation<'a> {
     pub members: &'a Members,
     /// The nodes that should not lead if another one can: they are being drained, are about to
     /// restart, or have a full disk.
-    pub avoided: &'a BTreeSet<u64>,
+    pub avoided_leaders: &'a BTreeSet<u64>,
     /// The number of recent calls for this shard that arrived through each node, by its number.
     pub demand: &'a BTreeMap<u64, u64>,
     /// Whether `demand` is reliable: this node has been leader long enough, or from the start.
-    pub knows_demand: bool,
+    pub is_demand_known: bool,
 }
 
 /// The minimum number of recent calls for moving the leadership towards the demand.
@@ -73,69 +73,71 @@ pub(crate) enum Step {
 
 /// The default number of copies: three, or the number of zones with capacity if that is smaller.
 pub(crate) fn copies_by_default(nodes: &[Node]) -> usize {
-    const USUAL: usize = 3;
-    let zones: BTreeSet<&str> = voting(nodes).map(|node| node.zone.as_str()).collect();
-    zones.len().clamp(1, USUAL)
+    const DEFAULT_COPIES: usize = 3;
+    let zones: BTreeSet<&str> = eligible_voters(nodes)
+        .map(|node| node.zone.as_str())
+        .collect();
+    zones.len().clamp(1, DEFAULT_COPIES)
 }
 
 /// The number of voters that each shard should have, with these nodes.
 pub(crate) fn wanted_count(nodes: &[Node], copies: Option<usize>) -> usize {
     let copies = copies.unwrap_or_else(|| copies_by_default(nodes));
-    copies.min(voting(nodes).count()).max(1)
+    copies.min(eligible_voters(nodes).count()).max(1)
 }
 
 /// The next step. `None` if nothing is left to do, or if no step is safe now.
-pub(crate) fn next(situation: &Situation<'_>) -> Option<Step> {
+pub(crate) fn next(view: &ShardView<'_>) -> Option<Step> {
     let Members {
         voters,
         learners,
         reachable,
         caught_up,
         ..
-    } = situation.members;
+    } = view.members;
     let [voters] = voters.as_slice() else {
         // A change was interrupted when its leader stepped down or was replaced. It is finished
         // first.
         let last = voters.last()?;
         return Some(Step::SetVoters(last.clone()));
     };
-    let wanted = wanted(situation, voters);
+    let wanted = wanted(view, voters);
     if wanted != *voters {
-        let missing = wanted.iter().find(|number| {
-            reachable_or_unknown(situation, **number)
-                && !voters.contains(number)
-                && !learners.contains(number)
+        let missing = wanted.iter().find(|raft_id| {
+            reachable_or_unknown(view, **raft_id)
+                && !voters.contains(raft_id)
+                && !learners.contains(raft_id)
         });
-        if let Some(number) = missing {
-            return Some(Step::AddLearner(*number));
+        if let Some(raft_id) = missing {
+            return Some(Step::AddLearner(*raft_id));
         }
-        let ready = |number: &u64| voters.contains(number) || caught_up.contains(number);
+        let ready = |raft_id: &u64| voters.contains(raft_id) || caught_up.contains(raft_id);
         // If some nodes are not ready yet, the others become voters if that is an improvement.
         // Otherwise the change waits for all.
         let ready_nodes: BTreeSet<u64> = wanted.iter().copied().filter(ready).collect();
         if let Some(step) = change_voters(voters, &wanted, &ready_nodes, reachable) {
             return Some(step);
         }
-        if let Some(step) = remove_former_members(situation, voters) {
+        if let Some(step) = remove_former_members(view, voters) {
             return Some(step);
         }
     }
-    let keeps = |number: u64| {
+    let keeps = |raft_id: u64| {
         // Every storage node replicates the registry, to serve reads under a lease.
-        let everywhere = situation.shard == 0 && is_storage_node(situation.nodes, number);
-        everywhere || wanted.contains(&number)
+        let everywhere = view.shard == 0 && is_storage_node(view.nodes, raft_id);
+        everywhere || wanted.contains(&raft_id)
     };
-    if let Some(number) = learners.iter().find(|number| !keeps(**number)) {
-        return Some(Step::RemoveLearner(*number));
+    if let Some(raft_id) = learners.iter().find(|raft_id| !keeps(**raft_id)) {
+        return Some(Step::RemoveLearner(*raft_id));
     }
     let absent = |node: &&Node| {
-        keeps(node.number) && !voters.contains(&node.number) && !learners.contains(&node.number)
+        keeps(node.raft_id) && !voters.contains(&node.raft_id) && !learners.contains(&node.raft_id)
     };
-    if let Some(node) = situation.nodes.iter().find(absent) {
-        return Some(Step::AddLearner(node.number));
+    if let Some(node) = view.nodes.iter().find(absent) {
+        return Some(Step::AddLearner(node.raft_id));
     }
     if wanted == *voters {
-        return transfer(situation, voters);
+        return transfer(view, voters);
     }
     None
 }
@@ -157,10 +159,10 @@ fn change_voters(
 
 /// Removes the vote of nodes that no longer belong to the cluster, before other nodes are ready to
 /// take their place. They do not answer, so they only make a majority harder to reach.
-fn remove_former_members(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
-    let belongs = |number: &&u64| situation.nodes.iter().any(|node| node.number == **number);
+fn remove_former_members(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
+    let belongs = |raft_id: &&u64| view.nodes.iter().any(|node| node.raft_id == **raft_id);
     let rest: BTreeSet<u64> = voters.iter().filter(belongs).copied().collect();
-    let reachable = &situation.members.reachable;
+    let reachable = &view.members.reachable;
     let safe =
         !rest.is_empty() && has_majority(voters, reachable) && has_majority(&rest, reachable);
     (rest != *voters && safe).then_some(Step::SetVoters(rest))
@@ -172,27 +174,27 @@ fn has_majority(voters: &BTreeSet<u64>, reachable: &BTreeSet<u64>) -> bool {
 }
 
 /// The nodes that should vote.
-fn wanted(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
-    let Situation { shard, nodes, .. } = situation;
-    let copies = situation.copies.unwrap_or_else(|| copies_by_default(nodes));
+fn wanted(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
+    let ShardView { shard, nodes, .. } = view;
+    let copies = view.copies.unwrap_or_else(|| copies_by_default(nodes));
     let mut zones: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for node in voting(nodes) {
-        zones.entry(&node.zone).or_default().push(node.number);
+    for node in eligible_voters(nodes) {
+        zones.entry(&node.zone).or_default().push(node.raft_id);
     }
     if zones.is_empty() {
         // No node can take over, so the current voters stay.
         return voters.clone();
     }
-    for numbers in zones.values_mut() {
-        numbers.sort_unstable();
-        let turn = usize::from(*shard) % numbers.len();
-        numbers.rotate_left(turn);
+    for raft_ids in zones.values_mut() {
+        raft_ids.sort_unstable();
+        let rotation = usize::from(*shard) % raft_ids.len();
+        raft_ids.rotate_left(rotation);
         // The sort is stable, so the per-shard rotation breaks ties.
-        numbers.sort_by_key(|number| rank(situation, voters, *number));
+        raft_ids.sort_by_key(|raft_id| rank(view, voters, *raft_id));
     }
     let mut by_rank: Vec<Vec<u64>> = zones.into_values().collect();
-    let turn = usize::from(*shard) % by_rank.len();
-    by_rank.rotate_left(turn);
+    let rotation = usize::from(*shard) % by_rank.len();
+    by_rank.rotate_left(rotation);
     let mut chosen = BTreeSet::new();
     // In rounds: a zone gets a second voter only when every zone has one.
     while chosen.len() < copies {
@@ -200,7 +202,7 @@ fn wanted(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
         if by_rank.is_empty() {
             break;
         }
-        by_rank.sort_by_key(|zone| zone.first().map(|number| rank(situation, voters, *number)));
+        by_rank.sort_by_key(|zone| zone.first().map(|raft_id| rank(view, voters, *raft_id)));
         for zone in &mut by_rank {
             if chosen.len() < copies {
                 chosen.insert(zone.remove(0));
@@ -212,13 +214,13 @@ fn wanted(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
 
 /// Ranks a node as a voter candidate, best (lowest) first: a voter that is not considered lost,
 /// another reachable node, a voter that is considered lost, any other node.
-fn rank(situation: &Situation<'_>, voters: &BTreeSet<u64>, number: u64) -> u8 {
-    let is_voter = voters.contains(&number);
-    let answers = match is_voter {
-        true => !situation.members.presumed_lost.contains(&number),
-        false => reachable_or_unknown(situation, number),
+fn rank(view: &ShardView<'_>, voters: &BTreeSet<u64>, raft_id: u64) -> u8 {
+    let is_voter = voters.contains(&raft_id);
+    let is_reachable = match is_voter {
+        true => !view.members.presumed_lost.contains(&raft_id),
+        false => reachable_or_unknown(view, raft_id),
     };
-    match (is_voter, answers) {
+    match (is_voter, is_reachable) {
         (true, true) => 0,
         (false, true) => 1,
         (true, false) => 2,
@@ -228,97 +230,104 @@ fn rank(situation: &Situation<'_>, voters: &BTreeSet<u64>, number: u64) -> u8 {
 
 /// Whether a node is reachable. A node that is not a member counts as reachable, because only
 /// members are checked.
-fn reachable_or_unknown(situation: &Situation<'_>, number: u64) -> bool {
-    let members = situation.members;
-    let is_member = members.learners.contains(&number)
-        || members.voters.iter().any(|voters| voters.contains(&number));
-    !is_member || members.reachable.contains(&number)
+fn reachable_or_unknown(view: &ShardView<'_>, raft_id: u64) -> bool {
+    let members = view.members;
+    let is_member = members.learners.contains(&raft_id)
+        || members
+            .voters
+            .iter()
+            .any(|voters| voters.contains(&raft_id));
+    !is_member || members.reachable.contains(&raft_id)
 }
 
 /// Hands the leadership to the zone that sends a clear majority of the calls. Otherwise it is
 /// assigned round-robin, so that shards with the same voters are spread evenly among them.
-fn transfer(situation: &Situation<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
-    let members = situation.members;
-    let turn = usize::from(situation.shard).checked_rem(voters.len())?;
-    let in_turn = voters.iter().cycle().skip(turn).take(voters.len());
-    let eligible: Vec<u64> = in_turn
-        .filter(|number| members.reachable.contains(number) && members.caught_up.contains(number))
+fn transfer(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
+    let members = view.members;
+    let rotation = usize::from(view.shard).checked_rem(voters.len())?;
+    let round_robin_leader = voters.iter().cycle().skip(rotation).take(voters.len());
+    let eligible: Vec<u64> = round_robin_leader
+        .filter(|raft_id| {
+            members.reachable.contains(raft_id) && members.caught_up.contains(raft_id)
+        })
         .copied()
         .collect();
-    // A node in `avoided` leads only if all candidates are in `avoided`.
-    let (avoided, preferred): (Vec<u64>, Vec<u64>) = eligible
+    // A node in `avoided_leaders` leads only if all candidates are in `avoided_leaders`.
+    let (avoided_leaders, preferred): (Vec<u64>, Vec<u64>) = eligible
         .into_iter()
-        .partition(|number| situation.avoided.contains(number));
+        .partition(|raft_id| view.avoided_leaders.contains(raft_id));
     let eligible = if preferred.is_empty() {
-        avoided
+        avoided_leaders
     } else {
         preferred
     };
-    let leader = match pull(situation, &eligible) {
-        Pull::Towards(number) => number,
-        Pull::Stay if eligible.contains(&situation.leader) => return None,
-        Pull::None if !situation.knows_demand && eligible.contains(&situation.leader) => {
+    let leader = match leader_preference(view, &eligible) {
+        LeaderPreference::MoveTo(raft_id) => raft_id,
+        LeaderPreference::Stay if eligible.contains(&view.leader) => return None,
+        LeaderPreference::None if !view.is_demand_known && eligible.contains(&view.leader) => {
             return None;
         }
-        Pull::Stay | Pull::None => *eligible.first()?,
+        LeaderPreference::Stay | LeaderPreference::None => *eligible.first()?,
     };
-    (leader != situation.leader).then_some(Step::Transfer(leader))
+    (leader != view.leader).then_some(Step::Transfer(leader))
 }
 
 /// The effect of recent calls on the leadership.
-enum Pull {
+enum LeaderPreference {
     /// The calls have no effect.
     None,
     /// The calls keep the leadership where it is.
     Stay,
     /// The calls attract the leadership to this node.
-    Towards(u64),
+    MoveTo(u64),
 }
 
 /// Two thirds of the calls pull the leadership into their zone, and a third holds it there. This
 /// hysteresis prevents flapping between zones.
-fn pull(situation: &Situation<'_>, eligible: &[u64]) -> Pull {
-    let zone_of = |number: u64| {
-        let node = situation.nodes.iter().find(|node| node.number == number);
+fn leader_preference(view: &ShardView<'_>, eligible: &[u64]) -> LeaderPreference {
+    let zone_of = |raft_id: u64| {
+        let node = view.nodes.iter().find(|node| node.raft_id == raft_id);
         node.map(|node| node.zone.as_str())
     };
     let mut zones: BTreeMap<&str, u64> = BTreeMap::new();
-    for (number, calls) in situation.demand {
-        if let Some(zone) = zone_of(*number) {
+    for (raft_id, calls) in view.demand {
+        if let Some(zone) = zone_of(*raft_id) {
             *zones.entry(zone).or_default() += calls;
         }
     }
     let all: u64 = zones.values().sum();
     if all < DEMAND_STAY_MIN {
-        return Pull::None;
+        return LeaderPreference::None;
     }
-    let here = zone_of(situation.leader);
+    let here = zone_of(view.leader);
     let dominant = zones
         .iter()
         .find(|(zone, calls)| *calls * 3 >= all * 2 && Some(**zone) != here)
         .filter(|_| all >= DEMAND_MIN);
     if let Some((zone, _)) = dominant
-        && let Some(number) = eligible
+        && let Some(raft_id) = eligible
             .iter()
-            .find(|number| zone_of(**number) == Some(zone))
+            .find(|raft_id| zone_of(**raft_id) == Some(zone))
     {
-        return Pull::Towards(*number);
+        return LeaderPreference::MoveTo(*raft_id);
     }
     let calls_here = here.and_then(|here| zones.get(here)).copied();
     match calls_here.unwrap_or(0) * 3 >= all {
-        true => Pull::Stay,
-        false => Pull::None,
+        true => LeaderPreference::Stay,
+        false => LeaderPreference::None,
     }
 }
 
-fn voting(nodes: &[Node]) -> impl Iterator<Item = &Node> {
-    nodes.iter().filter(|node| node.stores && node.votes)
-}
-
-fn is_storage_node(nodes: &[Node], number: u64) -> bool {
+fn eligible_voters(nodes: &[Node]) -> impl Iterator<Item = &Node> {
     nodes
         .iter()
-        .any(|node| node.stores && node.number == number)
+        .filter(|node| node.has_capacity && node.may_vote)
+}
+
+fn is_storage_node(nodes: &[Node], raft_id: u64) -> bool {
+    nodes
+        .iter()
+        .any(|node| node.has_capacity && node.raft_id == raft_id)
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ impl Worker {
                 // The worker on the leader's node handles this bucket.
                 continue;
             }
-            let result = match self.bucket(bucket.id, Arc::new(lifecycle)).await {
+            let result = match self.process_bucket(bucket.id, Arc::new(lifecycle)).await {
                 // Another node has become the leader.
                 Err(_) if !self.proposer.shard(bucket.id).leads() => continue,
                 result => result?,
@@ -104,7 +104,7 @@ impl Worker {
         })
     }
 
-    async fn bucket(
+    async fn process_bucket(
         &self,
         bucket: BucketId,
         lifecycle: Arc<Lifecycle>,

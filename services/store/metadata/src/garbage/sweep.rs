@@ -128,7 +128,7 @@ pub(crate) struct Sweep {
     reported: RefCell<BTreeSet<BlockRef>>,
     /// Whether this node's disk was rolled back, and the block-store has not taken a new identity
     /// yet.
-    on_older_disk: Cell<bool>,
+    is_rolled_back: Cell<bool>,
     /// The number of blocks to report in the next log message; see `inquiries.rs`.
     leftovers: Cell<usize>,
 }
@@ -181,7 +181,7 @@ impl Sweep {
             space,
             blocks,
             reported: RefCell::default(),
-            on_older_disk: Cell::new(false),
+            is_rolled_back: Cell::new(false),
             leftovers: Cell::new(0),
         }
     }
@@ -224,7 +224,7 @@ impl Sweep {
         deadlines: &mut Deadlines,
         orphans: &mut HashMap<BlockRef, u64>,
     ) -> Result<(), MetadataError> {
-        if self.on_older_disk.get() {
+        if self.is_rolled_back.get() {
             self.reset_identity().await?;
         }
         let now = Instant::now();
@@ -326,7 +326,7 @@ impl Sweep {
                 .map_err(failed)?
         } {
             self.proposer
-                .propose_here(group, AnyChange::Reclaim)
+                .propose_locally(group, AnyChange::Reclaim)
                 .await?;
         }
         loop {
@@ -396,7 +396,7 @@ impl Sweep {
     ) -> Result<PassResult, MetadataError> {
         let mut swept = PassResult::default();
         let mut found = HashMap::new();
-        let mut gathered = Vec::new();
+        let mut candidates = Vec::new();
         let mut after = None;
         // If several nodes share blocks, every shard has a barrier of this epoch. So this node can
         // use its own replicas to select the blocks for a closer check.
@@ -424,9 +424,9 @@ impl Sweep {
                 }
             }
             if since.is_some() {
-                gathered.extend(due);
-                if gathered.len() >= LIST_MAX || next.is_none() {
-                    let garbage = std::mem::take(&mut gathered);
+                candidates.extend(due);
+                if candidates.len() >= LIST_MAX || next.is_none() {
+                    let garbage = std::mem::take(&mut candidates);
                     swept.removed += self.remove_garbage(&garbage).await?;
                 }
             } else {
@@ -638,7 +638,7 @@ fn failed(error: impl std::fmt::Display) -> MetadataError {
 
 fn unexpected(answer: Result<BlockAnswer, BlockError>) -> MetadataError {
     MetadataError::Unavailable(match answer {
-        Ok(_) => block_store::WRONG_ANSWER.into(),
+        Ok(_) => block_store::UNEXPECTED_RESPONSE.into(),
         Err(error) => format!("block-store: {error}"),
     })
 }

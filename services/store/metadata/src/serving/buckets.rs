@@ -138,7 +138,7 @@ impl Buckets {
     /// Commits a change of shard 0, which this node must lead.
     async fn register(&self, change: AnyChange) -> Outcome {
         let registry = self.proposer.registry();
-        Ok(self.proposer.propose_here(registry, change).await?)
+        Ok(self.proposer.propose_locally(registry, change).await?)
     }
 
     /// Finishes interrupted changes until the service ends: whenever this node becomes the leader

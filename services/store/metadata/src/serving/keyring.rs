@@ -71,21 +71,21 @@ impl Keyring {
     /// [`Error::Keys`] if `lines` has no keys, or reuses a local key number for a different key.
     /// [`Error::Shards`] if the file cannot be read or written. In both cases nothing has changed.
     pub(crate) fn import(&self, lines: &[u8]) -> Result<(), Error> {
-        let theirs = Keys::parse(lines)?;
+        let imported = Keys::parse(lines)?;
         let mut older = self.keys.borrow().all();
         let conflicts = |(number, key): &&(u32, Secret)| {
-            theirs.secret(*number).is_some_and(|other| other != key)
+            imported.secret(*number).is_some_and(|other| other != key)
         };
         if let Some((number, _)) = older.iter().find(conflicts) {
             return Err(Error::Keys(format!(
                 "key {number} differs from that of another node"
             )));
         }
-        older.retain(|(number, _)| theirs.secret(*number).is_none());
-        older.extend(theirs.older);
+        older.retain(|(number, _)| imported.secret(*number).is_none());
+        older.extend(imported.older);
         let merged = Keys {
             older,
-            newest: theirs.newest,
+            newest: imported.newest,
         };
         if merged.all() != self.keys.borrow().all() {
             state_file::replace(&self.home, FILE, merged.lines().as_bytes())?;
@@ -132,7 +132,7 @@ impl Keyring {
         };
         let keys = self.keys.borrow();
         let (master, secret) = &keys.newest;
-        let wrapped = wrapping(secret, kms.as_ref()).and_then(|(secret, context)| {
+        let wrapped = wrapping_key(secret, kms.as_ref()).and_then(|(secret, context)| {
             object_encryption::wrap(&secret, &salt.0, bucket.0, context, &key)
         });
         let split = wrapped.ok().and_then(|wrapped| {
@@ -240,7 +240,7 @@ impl Keyring {
         };
         let wrapped = [&key.0[..], &key.1[..]].concat();
         let opened = self.decrypt(master, |secret| {
-            let (secret, context) = wrapping(secret, kms.as_ref())?;
+            let (secret, context) = wrapping_key(secret, kms.as_ref())?;
             object_encryption::unwrap(&secret, &salt.0, bucket.0, context, &wrapped)
         });
         let opened = opened
@@ -256,7 +256,10 @@ impl Keyring {
 }
 
 /// The secret that wraps a data key, and the encryption context.
-fn wrapping<'a>(master: &Secret, kms: Option<&'a KmsUse>) -> Result<(Secret, &'a [u8]), Damaged> {
+fn wrapping_key<'a>(
+    master: &Secret,
+    kms: Option<&'a KmsUse>,
+) -> Result<(Secret, &'a [u8]), Damaged> {
     Ok(match kms {
         None => (master.clone(), &[]),
         Some(kms) => (
@@ -337,7 +340,7 @@ mod tests {
         }
     }
 
-    fn parsed(text: &[u8]) -> Result<Keyring, Error> {
+    fn parse_keyring(text: &[u8]) -> Result<Keyring, Error> {
         Ok(Keyring {
             home: PathBuf::new(),
             keys: RefCell::new(Keys::parse(text)?),
@@ -348,17 +351,17 @@ mod tests {
     fn cluster_keys_wrap_new_data_keys_and_own_keys_stay() {
         let (home, founder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let founder = Keyring::open(founder.path()).unwrap();
-        let newcomer = Keyring::open(home.path()).unwrap();
-        let own = newcomer.lines();
+        let new_node = Keyring::open(home.path()).unwrap();
+        let own = new_node.lines();
         for _ in 0..2 {
-            newcomer.import(&founder.lines().0).unwrap();
+            new_node.import(&founder.lines().0).unwrap();
             let expected = [own.0.clone(), founder.lines().0].concat();
-            assert_eq!(newcomer.lines().0, expected);
+            assert_eq!(new_node.lines().0, expected);
             let read = Keyring::open(home.path()).unwrap();
             assert_eq!(read.lines().0, expected);
         }
         let mut stored = upload(KeySource::Managed(DataKey([9; 32])));
-        newcomer.wrap(&mut stored).unwrap();
+        new_node.wrap(&mut stored).unwrap();
         let mut shown = reply_of(stored);
         founder.unwrap(BucketId(1), &mut shown).unwrap();
         assert_eq!(*source_of(&shown), KeySource::Managed(DataKey([9; 32])));
@@ -404,9 +407,9 @@ mod tests {
     #[test]
     fn last_key_wraps_and_every_key_unwraps() {
         let line = |number: u32, byte: u8| format!("{number} {}\n", hex::encode([byte; 32]));
-        let old = parsed(line(7, 1).as_bytes()).unwrap();
-        let both = parsed((line(7, 1) + &line(3, 2)).as_bytes()).unwrap();
-        let new = parsed(line(3, 2).as_bytes()).unwrap();
+        let old = parse_keyring(line(7, 1).as_bytes()).unwrap();
+        let both = parse_keyring((line(7, 1) + &line(3, 2)).as_bytes()).unwrap();
+        let new = parse_keyring(line(3, 2).as_bytes()).unwrap();
         let mut stored = upload(KeySource::Managed(DataKey([9; 32])));
         old.wrap(&mut stored).unwrap();
         let stored = reply_of(stored);
@@ -458,7 +461,7 @@ mod tests {
 
     #[test]
     fn proof_of_a_customer_key_stays_unchanged() {
-        let keys = parsed(format!("1 {}", hex::encode([1; 32])).as_bytes()).unwrap();
+        let keys = parse_keyring(format!("1 {}", hex::encode([1; 32])).as_bytes()).unwrap();
         let mut kept = upload(KeySource::Customer { proof: [4; 32] });
         keys.wrap(&mut kept).unwrap();
         let mut kept = reply_of(kept);
@@ -477,12 +480,12 @@ mod tests {
             (format!("1 {digits}\n\n1 {digits}"), "line 3"),
             ("\n".repeat(FILE_BYTES_MAX + 1), "longer"),
         ] {
-            let error = parsed(text.as_bytes()).err().unwrap().to_string();
+            let error = parse_keyring(text.as_bytes()).err().unwrap().to_string();
             assert!(
                 error.contains(expected) && !error.contains("abab"),
                 "{error}"
             );
         }
-        assert!(parsed(&[0xff]).is_err());
+        assert!(parse_keyring(&[0xff]).is_err());
     }
 }

@@ -10,7 +10,7 @@ use crate::garbage::sweep;
 use crate::proposer::Failure;
 use crate::serving::buckets;
 use crate::serving::service::{BlockGuard, Service};
-use metadata_raft::{Group, number_of};
+use metadata_raft::{Group, raft_id_of};
 use metadata_state::AnyChange;
 use protocol::bus::{Accept, Origin};
 use protocol::peers::{Peers, PeersAnswer, PeersCall, REFERENCED_MAX, WITNESS_MAX};
@@ -21,7 +21,7 @@ use std::rc::Rc;
 /// The calling node.
 pub(crate) struct Member {
     pub(crate) name: String,
-    pub(crate) number: u64,
+    pub(crate) raft_id: u64,
 }
 
 /// The service for other nodes.
@@ -37,7 +37,7 @@ impl Serve<Peers> for PeerService {
         match accept.origin {
             Origin::Member { name, key } => Some(Member {
                 name,
-                number: number_of(&key),
+                raft_id: raft_id_of(&key),
             }),
             Origin::Here | Origin::Stranger { .. } => None,
         }
@@ -59,7 +59,7 @@ impl Serve<Peers> for PeerService {
 
 impl PeerService {
     pub(crate) async fn answer_to(&self, member: &Member, call: PeersCall) -> PeersAnswer {
-        if self.service.exclusions.contains(member.number) {
+        if self.service.exclusions.contains(member.raft_id) {
             return refused("a recovery has excluded the calling node");
         }
         let why = "no such shard: do both nodes have the same number of shards?";
@@ -85,7 +85,7 @@ impl PeerService {
                 answer.unwrap_or_else(refused)
             }
             PeersCall::Ask { client, call } => {
-                let (sender, guard) = (member.number, BlockGuard::Unwitnessed);
+                let (sender, guard) = (member.raft_id, BlockGuard::Unwitnessed);
                 self.service
                     .answer_forwarded(sender, &client, call, guard)
                     .await
@@ -98,7 +98,7 @@ impl PeerService {
                 call,
                 witness,
             } => {
-                let (sender, guard) = (member.number, BlockGuard::Witnessed(witness));
+                let (sender, guard) = (member.raft_id, BlockGuard::Witnessed(witness));
                 self.service
                     .answer_forwarded(sender, &client, call, guard)
                     .await
@@ -130,18 +130,18 @@ impl PeerService {
             PeersCall::Renew { revision } => {
                 let name = Some(member.name.clone());
                 let registry_lease = &self.service.registry_lease;
-                registry_lease.lease(member.number, name, revision).await
+                registry_lease.lease(member.raft_id, name, revision).await
             }
             PeersCall::Report(report) => {
                 let service_schedule = &self.service.service_schedule;
                 service_schedule
-                    .handle_report(member.number, report, Default::default())
+                    .handle_report(member.raft_id, report, Default::default())
                     .await
             }
             PeersCall::ReportApplications(report, applications) => {
                 let service_schedule = &self.service.service_schedule;
                 service_schedule
-                    .handle_report(member.number, report, applications)
+                    .handle_report(member.raft_id, report, applications)
                     .await
             }
             PeersCall::Health { layout } => {
@@ -160,15 +160,15 @@ impl PeerService {
                     leader: group.leader(),
                 },
                 group => to_answer(
-                    damage::search_here(group, blocks, from).await,
+                    damage::search_locally(group, blocks, from).await,
                     PeersAnswer::Objects,
                 ),
             },
             PeersCall::Remember { marks } => {
-                self.service.rollback.receive_marks(member.number, &marks)
+                self.service.rollback.receive_marks(member.raft_id, &marks)
             }
             PeersCall::Forgot { shard } => {
-                let rejoin_point = group(shard)?.handle_loss_report(member.number).await;
+                let rejoin_point = group(shard)?.handle_loss_report(member.raft_id).await;
                 to_answer(rejoin_point.map_err(Failure::from), |rejoin_point| {
                     rejoin_point.map_or(PeersAnswer::Done, PeersAnswer::Parted)
                 })
@@ -190,7 +190,7 @@ impl PeerService {
         let Ok((change, [])) = postcard::take_from_bytes::<AnyChange>(change) else {
             return refused("this release cannot decode the change");
         };
-        match self.service.proposer.propose_here(group, change).await {
+        match self.service.proposer.propose_locally(group, change).await {
             Err(Failure::NotLeader(leader)) => PeersAnswer::NotLeader { leader },
             outcome => PeersAnswer::Proposed(outcome.map_err(Into::into)),
         }

@@ -77,7 +77,7 @@ struct Leases {
     /// Until this moment, leases of an earlier leader may be valid.
     unknown_until: Option<Instant>,
     /// Whether the holder of an earlier leader's lease may have left writes in the logs.
-    unsettled: bool,
+    may_have_pending_writes: bool,
     holders: BTreeMap<u64, Holder>,
     /// The nodes that get no lease, because they are about to lose their copy.
     retired: BTreeSet<u64>,
@@ -107,7 +107,7 @@ impl RegistryLease {
         let store = self.proposer.store();
         // A node that has just joined a cluster has an implicit first lease, which starts at the
         // last moment when it was standalone.
-        let first = || store.alone_until().map(|alone| alone + LEASE);
+        let first = || store.standalone_until().map(|alone| alone + LEASE);
         let until = || self.until.get().or_else(first);
         store.is_alone() || until().is_some_and(|until| Instant::now() < until)
     }
@@ -176,7 +176,7 @@ impl RegistryLease {
             self.drained_revision.set(Some(revision));
         }
         let answer = if registry.leads() {
-            self.lease(self.proposer.store().number(), None, revision)
+            self.lease(self.proposer.store().raft_id(), None, revision)
                 .await
         } else {
             let Some(leader) = registry.leader() else {
@@ -256,7 +256,7 @@ impl RegistryLease {
             *leases = Leases {
                 term,
                 unknown_until: Some(Instant::now() + LEASE_WITH_MARGIN),
-                unsettled: true,
+                may_have_pending_writes: true,
                 ..Leases::default()
             };
         }
@@ -294,11 +294,11 @@ impl RegistryLease {
             tokio::time::sleep_until(until).await;
         }
         let unconfirmed = self.collect_confirmations(revision).await;
-        let unsettled = self.leases.borrow().unsettled;
-        if unsettled || !unconfirmed.is_empty() {
+        let may_have_pending_writes = self.leases.borrow().may_have_pending_writes;
+        if may_have_pending_writes || !unconfirmed.is_empty() {
             self.settle().await?;
             let mut leases = self.leases.borrow_mut();
-            leases.unsettled = false;
+            leases.may_have_pending_writes = false;
             let now = Instant::now();
             leases
                 .holders

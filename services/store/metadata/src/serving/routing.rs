@@ -142,7 +142,7 @@ impl Service {
             match found {
                 Ok(Leader::Here) => {
                     if !is_local_read {
-                        group.record_demand(self.proposer.store().number());
+                        group.record_demand(self.proposer.store().raft_id());
                     }
                     self.registry_lease.wait_for_revision(call.revision).await;
                     let guard = witness.map_or(BlockGuard::Unwitnessed, |witness| {

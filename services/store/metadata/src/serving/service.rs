@@ -211,7 +211,7 @@ impl Service {
             }
             Operation::Invite { for_ms } => self.cluster.invite(for_ms).await?,
             Operation::SetStanding { key, standing } => {
-                self.cluster.set_standing(key, standing).await?
+                self.cluster.set_status(key, standing).await?
             }
             Operation::Recover { lost, confirmed } => {
                 recovery::recover(self, &lost, confirmed).await?
@@ -340,13 +340,13 @@ impl Service {
         let group = self.proposer.shard(bucket);
         let blocks = metadata_state::new_blocks(&change);
         if blocks.is_empty() {
-            return self.proposer.propose_here(group, change).await;
+            return self.proposer.propose_locally(group, change).await;
         }
         match guard {
             BlockGuard::Here => {}
             BlockGuard::Witnessed(witness) => {
                 let witnessed = AnyChange::Witnessed { change, witness };
-                return self.proposer.propose_here(group, witnessed).await;
+                return self.proposer.propose_locally(group, witnessed).await;
             }
             BlockGuard::Unwitnessed => return Err(MetadataError::BlocksStale(Vec::new()).into()),
         }
@@ -360,7 +360,7 @@ impl Service {
             let why = "this node has just joined a cluster; try again";
             return Err(unavailable(why).into());
         }
-        let outcome = self.proposer.propose_here(group, change).await;
+        let outcome = self.proposer.propose_locally(group, change).await;
         if let Err(Failure::Failed(MetadataError::Unavailable(_))) = outcome {
             entry.keep();
         }
@@ -373,7 +373,7 @@ impl Service {
             let _admitted = self.registry_lease.admit().await;
             self.admit(revision)?;
             let registry = self.proposer.registry();
-            self.proposer.propose_here(registry, change).await
+            self.proposer.propose_locally(registry, change).await
         };
         match proposed.await {
             Err(Failure::NotLeader(leader)) => Err(Failure::NotLeader(leader)),

@@ -29,7 +29,7 @@ pub(crate) async fn revert(
             snapshot,
             key: key.clone(),
         };
-        proposer.propose_here(group, change)
+        proposer.propose_locally(group, change)
     });
     let replies = futures_util::future::try_join_all(reverted).await?;
     let changed = replies.iter().filter(|reply| **reply != Reply::Done);

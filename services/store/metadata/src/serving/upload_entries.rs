@@ -11,7 +11,7 @@ use protocol::metadata::{
 use protocol::release;
 
 /// The character that sorts after all others.
-const LAST: &str = "\u{10FFFF}";
+const MAX_CHAR: &str = "\u{10FFFF}";
 
 impl Service {
     /// Whether this node must carry out the operation itself, because the leader may not support
@@ -88,7 +88,7 @@ fn cursor(after: AfterUpload) -> (String, String) {
         AfterUpload::Key(key) => (key, String::new()),
         AfterUpload::Prefix(prefix) => {
             // Longer than any key, so that it sorts after all keys with this prefix.
-            let last = LAST.repeat(KEY_BYTES_MAX / LAST.len());
+            let last = MAX_CHAR.repeat(KEY_BYTES_MAX / MAX_CHAR.len());
             (prefix + &last, String::new())
         }
     }

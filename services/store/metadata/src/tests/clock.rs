@@ -12,13 +12,13 @@ const YEAR: i64 = 365 * DAY;
 const TO_2010: i64 = -17 * YEAR;
 
 /// An object, an upload, a retention and a snapshot, each of which expires after a week.
-struct Perishables {
+struct ExpiringItems {
     bucket: BucketId,
     locked: BucketId,
     version: Option<VersionId>,
 }
 
-impl Perishables {
+impl ExpiringItems {
     async fn store(world: &World, node: &str) -> Self {
         let bucket = world.bucket(node, "expiring").await;
         let locked = world.bucket(node, "locked").await;
@@ -75,7 +75,7 @@ impl Perishables {
     }
 
     /// Tries to remove all four, and returns how many are left.
-    async fn left(&self, world: &World) -> usize {
+    async fn count_remaining(&self, world: &World) -> usize {
         let bucket = self.bucket;
         for node in world.names() {
             world.call(&node, Operation::RunLifecycle).await.unwrap();
@@ -138,11 +138,11 @@ async fn restart(world: &World, ahead_ms: i64) {
 fn jump_into_the_future_and_back_deletes_nothing() {
     World::run(1, 1, |world| async move {
         world.create_cluster(1).await;
-        let stored = Perishables::store(&world, "n1").await;
+        let stored = ExpiringItems::store(&world, "n1").await;
         world.set_clock("n1", 70 * YEAR);
-        assert_eq!(stored.left(&world).await, 4);
+        assert_eq!(stored.count_remaining(&world).await, 4);
         restart(&world, 70 * YEAR).await;
-        assert_eq!(stored.left(&world).await, 4);
+        assert_eq!(stored.count_remaining(&world).await, 4);
         assert!(!clock_of(&world, "n1").await.is_steady());
 
         world.set_clock("n1", 0);
@@ -153,7 +153,7 @@ fn jump_into_the_future_and_back_deletes_nothing() {
             panic!("not written");
         };
         assert!(modified_ms.abs_diff(clock.clock_ms) < 60_000);
-        assert_eq!(stored.left(&world).await, 4);
+        assert_eq!(stored.count_remaining(&world).await, 4);
     });
 }
 
@@ -164,15 +164,15 @@ fn objects_of_2010_age_from_the_correction_of_the_clock() {
         world.create_cluster(1).await;
         assert!(!clock_of(&world, "n1").await.is_steady());
         assert!(accept(&world, "n1", false).await.is_err());
-        let stored = Perishables::store(&world, "n1").await;
+        let stored = ExpiringItems::store(&world, "n1").await;
         restart(&world, 0).await;
-        assert_eq!(stored.left(&world).await, 4);
+        assert_eq!(stored.count_remaining(&world).await, 4);
         // Not even the wrong option deletes them.
         accept(&world, "n1", true).await.unwrap();
-        assert_eq!(stored.left(&world).await, 4);
+        assert_eq!(stored.count_remaining(&world).await, 4);
         restart(&world, 9 * DAY).await;
         accept(&world, "n1", true).await.unwrap();
-        assert_eq!(stored.left(&world).await, 0);
+        assert_eq!(stored.count_remaining(&world).await, 0);
     });
 }
 
@@ -183,14 +183,14 @@ fn timestamps_never_go_behind_the_stored_time() {
         let before_ms = clock_of(&world, "n1").await.clock_ms;
         // A month without power, and a flat battery.
         restart(&world, TO_2010).await;
-        let stored = Perishables::store(&world, "n1").await;
+        let stored = ExpiringItems::store(&world, "n1").await;
         let Ok(Reply::Object(object)) = world.call("n1", get(stored.bucket, "k")).await else {
             panic!("no object");
         };
         assert!(object.modified_ms >= before_ms);
         world.set_clock("n1", 30 * DAY);
         accept(&world, "n1", false).await.unwrap();
-        assert_eq!(stored.left(&world).await, 4);
+        assert_eq!(stored.count_remaining(&world).await, 4);
     });
 }
 
@@ -198,12 +198,12 @@ fn timestamps_never_go_behind_the_stored_time() {
 fn short_downtimes_need_no_operator() {
     World::run(4, 1, |world| async move {
         world.create_cluster(1).await;
-        let stored = Perishables::store(&world, "n1").await;
+        let stored = ExpiringItems::store(&world, "n1").await;
         for nights in 1..=9 {
             restart(&world, nights * (DAY - 3_600_000)).await;
             assert!(clock_of(&world, "n1").await.is_steady());
         }
-        assert_eq!(stored.left(&world).await, 0);
+        assert_eq!(stored.count_remaining(&world).await, 0);
     });
 }
 
@@ -211,16 +211,16 @@ fn short_downtimes_need_no_operator() {
 fn one_command_ends_a_month_of_downtime_on_all_nodes() {
     World::run(5, 1, |world| async move {
         world.create_cluster(3).await;
-        let stored = Perishables::store(&world, "n1").await;
+        let stored = ExpiringItems::store(&world, "n1").await;
         restart(&world, 30 * DAY).await;
-        assert_eq!(stored.left(&world).await, 4);
+        assert_eq!(stored.count_remaining(&world).await, 4);
         assert!(clock_of(&world, "n2").await.may_be_downtime);
         accept(&world, "n2", true).await.unwrap();
         settle().await;
         for name in world.names() {
             assert!(clock_of(&world, &name).await.is_steady(), "{name}");
         }
-        assert_eq!(stored.left(&world).await, 0);
+        assert_eq!(stored.count_remaining(&world).await, 0);
     });
 }
 
@@ -232,17 +232,17 @@ fn leader_with_a_wrong_clock_uses_the_time_of_the_others() {
             world.set_clock("n1", ahead_ms);
             world.create_cluster(3).await;
             settle().await;
-            let stored = Perishables::store(&world, "n1").await;
+            let stored = ExpiringItems::store(&world, "n1").await;
             let (wrong, right) = (clock_of(&world, "n1").await, clock_of(&world, "n2").await);
             assert!(wrong.is_confirmed && !wrong.is_steady(), "{wrong:?}");
             assert!(wrong.expected_ms.abs_diff(right.clock_ms) < 60_000);
             assert!(accept(&world, "n1", true).await.is_err());
-            assert_eq!(stored.left(&world).await, 4);
+            assert_eq!(stored.count_remaining(&world).await, 4);
 
             let leader = world.leader(0).unwrap();
             world.set_clock("n1", 0);
             world.set_clock(&leader, YEAR);
-            assert_eq!(stored.left(&world).await, 4);
+            assert_eq!(stored.count_remaining(&world).await, 4);
         });
     }
 }

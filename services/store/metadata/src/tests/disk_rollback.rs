@@ -21,8 +21,8 @@ fn intact_shards(world: &World, name: &str) -> usize {
     let node = world.node(name);
     let groups = node.parts.store.groups().iter();
     let intact_shards = groups.filter(|group| {
-        let remembers = group.loss_reason().is_none();
-        remembers && group.promise_state() == PromiseState::Intact
+        let is_intact = group.loss_reason().is_none();
+        is_intact && group.promise_state() == PromiseState::Intact
     });
     intact_shards.count()
 }
@@ -66,7 +66,7 @@ async fn restore_disk(world: &World, bucket: BucketId, is_running: bool, restart
         world.start("n3").await;
     }
     world
-        .until("all are there", || {
+        .wait_until("all are there", || {
             world.voters_are(3) && intact_shards(world, "n3") == 4
         })
         .await;
@@ -100,7 +100,7 @@ fn restored_disk_loses_no_acknowledged_write() {
             restore_disk(&world, bucket, is_running, restarts).await;
             tokio::time::sleep(Duration::from_secs(10)).await;
             assert!(intact_shards(&world, "n3") < 4);
-            assert!(world.node("n3").parts.service.rollback.is_on_older_disk());
+            assert!(world.node("n3").parts.service.rollback.is_rolled_back());
             // The node that has the write stops, and the one without it starts.
             world.kill("n1");
             world.start("n2").await;
@@ -119,13 +119,13 @@ fn restored_disk_loses_no_acknowledged_write() {
             // rows.
             world.start("n1").await;
             world
-                .until("n3 is whole again", || {
+                .wait_until("n3 is whole again", || {
                     intact_shards(&world, "n3") == 4 && world.voters_are(3)
                 })
                 .await;
             world
-                .until("and knows it", || {
-                    !world.node("n3").parts.service.rollback.is_on_older_disk()
+                .wait_until("and knows it", || {
+                    !world.node("n3").parts.service.rollback.is_rolled_back()
                 })
                 .await;
             for gone in ["n1", "n2"] {
@@ -133,7 +133,7 @@ fn restored_disk_loses_no_acknowledged_write() {
                 world.kill(gone);
                 assert_eq!(read_with_retries(&world, "n3", bucket).await, 2);
                 world.start(gone).await;
-                world.until("all voters", || world.voters_are(3)).await;
+                world.wait_until("all voters", || world.voters_are(3)).await;
             }
         });
     }
@@ -172,7 +172,7 @@ fn restarted_node_still_knows_the_progress_of_the_others() {
         );
         world.start("n1").await;
         world
-            .until("n3 is whole again", || {
+            .wait_until("n3 is whole again", || {
                 intact_shards(&world, "n3") == 4 && world.voters_are(3)
             })
             .await;
@@ -198,9 +198,9 @@ fn followers_know_the_latest_progress_of_their_leader() {
         world.start(&leader).await;
         let is_detected = || {
             let node = world.node(&leader);
-            node.parts.service.rollback.is_on_older_disk()
+            node.parts.service.rollback.is_rolled_back()
         };
-        world.until("it is found out", is_detected).await;
+        world.wait_until("it is found out", is_detected).await;
     });
 }
 
@@ -216,7 +216,7 @@ fn up_to_date_copy_is_accepted() {
         world.restore_disk("n3", &copy);
         world.start("n3").await;
         world
-            .until("n3 votes", || intact_shards(&world, "n3") == 4)
+            .wait_until("n3 votes", || intact_shards(&world, "n3") == 4)
             .await;
     });
 }
@@ -226,7 +226,7 @@ fn restored_node_of_two_follows_the_other() {
     World::run(7, 4, |world| async move {
         world.join("n1", "zone-1", 1).await;
         world.join("n2", "zone-2", 1).await;
-        world.until("two voters", || world.voters_are(2)).await;
+        world.wait_until("two voters", || world.voters_are(2)).await;
         let bucket = world.bucket("n1", "home").await;
         for (value, older) in [(1, "n1"), (2, "n2"), (3, "n1")] {
             wait_until_idle().await;
@@ -244,11 +244,11 @@ fn restored_node_of_two_follows_the_other() {
                 );
             }
             world
-                .until("both remember", || {
+                .wait_until("both remember", || {
                     intact_shards(&world, "n1") + intact_shards(&world, "n2") == 8
                 })
                 .await;
-            world.until("two voters", || world.voters_are(2)).await;
+            world.wait_until("two voters", || world.voters_are(2)).await;
         }
         assert!(rejoin_count(&world) >= 3);
     });
@@ -263,10 +263,10 @@ fn node_without_rows_gets_its_rows_and_votes_back() {
             write(&world, "n1", bucket, value).await;
             wait_until_idle().await;
             world.kill(lost);
-            world.lose_rows(lost);
+            world.delete_database(lost);
             world.start(lost).await;
             world
-                .until("it has a vote", || {
+                .wait_until("it has a vote", || {
                     world.voters_are(3) && intact_shards(&world, lost) == 4
                 })
                 .await;
@@ -286,7 +286,7 @@ fn leader_lease_survives_the_restart_of_a_voter() {
         let mut value = 0;
         let mut read = 0;
         for _ in 0..12 {
-            world.until("all voters", || world.voters_are(3)).await;
+            world.wait_until("all voters", || world.voters_are(3)).await;
             value += 1;
             write(&world, "n1", bucket, value).await;
             let leader = world.leader(0).unwrap();

@@ -2,7 +2,7 @@
 //! clocks jump. The observations of the clients must be linearizable, and no acknowledged write may
 //! be lost. `SEED=n` runs one seed.
 
-use super::linearizability::{Operation, Seen, is_linearizable};
+use super::linearizability::{Observation, Operation, is_linearizable};
 use super::*;
 use std::collections::HashMap;
 
@@ -15,28 +15,32 @@ const KEYS: u64 = 5;
 #[derive(Default)]
 struct History {
     by_key: RefCell<HashMap<u64, Vec<Operation>>>,
-    moment: Cell<u64>,
+    logical_time: Cell<u64>,
     value: Cell<u64>,
     acknowledged: Cell<u64>,
     unanswered: Cell<u64>,
 }
 
 impl History {
-    fn moment(&self) -> u64 {
-        self.moment.set(self.moment.get() + 1);
-        self.moment.get()
+    fn next_timestamp(&self) -> u64 {
+        self.logical_time.set(self.logical_time.get() + 1);
+        self.logical_time.get()
     }
 
-    fn record(&self, key: u64, from: u64, seen: Seen) {
-        let to = self.moment();
-        let counter = match seen {
-            Seen::MayHaveWritten(_) | Seen::MayHaveWrittenFirst(_) | Seen::MayHaveRemoved => {
-                &self.unanswered
-            }
+    fn record(&self, key: u64, from: u64, observation: Observation) {
+        let to = self.next_timestamp();
+        let counter = match observation {
+            Observation::MayHaveWritten(_)
+            | Observation::MayHaveWrittenIfAbsent(_)
+            | Observation::MayHaveRemoved => &self.unanswered,
             _ => &self.acknowledged,
         };
         counter.set(counter.get() + 1);
-        let operation = Operation { seen, from, to };
+        let operation = Operation {
+            observation,
+            from,
+            to,
+        };
         self.by_key
             .borrow_mut()
             .entry(key)
@@ -46,16 +50,16 @@ impl History {
 }
 
 /// One operation at a node.
-async fn act(world: &World, history: &History, bucket: BucketId, node: &str) {
+async fn run_operation(world: &World, history: &History, bucket: BucketId, node: &str) {
     let number = world.net.roll(KEYS);
     let key = format!("key-{number}");
     history.value.set(history.value.get() + 1);
     let value = history.value.get();
-    let from = history.moment();
-    let seen = match world.net.roll(10) {
+    let from = history.next_timestamp();
+    let observation = match world.net.roll(10) {
         0..=4 => match world.call(node, get(bucket, &key)).await {
-            Ok(reply) => Seen::Read(Some(value_of(&reply))),
-            Err(MetadataError::NoSuchKey) => Seen::Read(None),
+            Ok(reply) => Observation::Read(Some(value_of(&reply))),
+            Err(MetadataError::NoSuchKey) => Observation::Read(None),
             // A read without an answer gives no information.
             Err(MetadataError::Unavailable(_)) => return,
             Err(error) => panic!("{error:?}"),
@@ -64,26 +68,26 @@ async fn act(world: &World, history: &History, bucket: BucketId, node: &str) {
             .call(node, put(bucket, &key, value, Precondition::None))
             .await
         {
-            Ok(_) => Seen::Wrote(value),
-            Err(MetadataError::Unavailable(_)) => Seen::MayHaveWritten(value),
+            Ok(_) => Observation::Wrote(value),
+            Err(MetadataError::Unavailable(_)) => Observation::MayHaveWritten(value),
             Err(error) => panic!("{error:?}"),
         },
         7 | 8 => match world
             .call(node, put(bucket, &key, value, Precondition::Absent))
             .await
         {
-            Ok(_) => Seen::WroteFirst(value),
-            Err(MetadataError::PreconditionFailed) => Seen::NotFirst,
-            Err(MetadataError::Unavailable(_)) => Seen::MayHaveWrittenFirst(value),
+            Ok(_) => Observation::WroteIfAbsent(value),
+            Err(MetadataError::PreconditionFailed) => Observation::AlreadyExists,
+            Err(MetadataError::Unavailable(_)) => Observation::MayHaveWrittenIfAbsent(value),
             Err(error) => panic!("{error:?}"),
         },
         _ => match world.call(node, delete(bucket, &key)).await {
-            Ok(_) => Seen::Removed,
-            Err(MetadataError::Unavailable(_)) => Seen::MayHaveRemoved,
+            Ok(_) => Observation::Removed,
+            Err(MetadataError::Unavailable(_)) => Observation::MayHaveRemoved,
             Err(error) => panic!("{error:?}"),
         },
     };
-    history.record(number, from, seen);
+    history.record(number, from, observation);
 }
 
 /// A random fault, or the end of one.
@@ -128,7 +132,7 @@ async fn run_with_faults(world: Rc<World>, nodes: u8) {
         clients.push(tokio::task::spawn_local(async move {
             let node = format!("n{}", client % u64::from(nodes) + 1);
             while Instant::now() < deadline {
-                act(&world, &history, bucket, &node).await;
+                run_operation(&world, &history, bucket, &node).await;
                 let pause = 100 + world.net.roll(900);
                 tokio::time::sleep(Duration::from_millis(pause)).await;
             }
@@ -152,16 +156,16 @@ async fn run_with_faults(world: Rc<World>, nodes: u8) {
     // Without faults, every read is answered, and belongs to the same history.
     for key in 0..KEYS {
         for number in 1..=nodes {
-            let from = history.moment();
+            let from = history.next_timestamp();
             let read = world
                 .call(&format!("n{number}"), get(bucket, &format!("key-{key}")))
                 .await;
-            let seen = match read {
+            let observation = match read {
                 Ok(reply) => Some(value_of(&reply)),
                 Err(MetadataError::NoSuchKey) => None,
                 Err(error) => panic!("without faults: {error:?}"),
             };
-            history.record(key, from, Seen::Read(seen));
+            history.record(key, from, Observation::Read(observation));
         }
     }
     for (key, operations) in history.by_key.borrow().iter() {

@@ -5,7 +5,7 @@ use super::*;
 use crate::serving::service::BlockGuard;
 use metadata_raft::Consensus;
 
-fn padded(bucket: BucketId, key: &str, bytes: usize) -> Operation {
+fn padded_put(bucket: BucketId, key: &str, bytes: usize) -> Operation {
     put_content(bucket, key, bytes as u64, Content::Inline(vec![7; bytes])).into()
 }
 
@@ -30,7 +30,7 @@ async fn time_to_recover(world: &World, node: &str, bucket: BucketId) -> Duratio
 }
 
 #[test]
-fn node_alone_needs_no_other_node() {
+fn standalone_node_needs_no_other_node() {
     World::run(1, 4, |world| async move {
         world.join("n1", "zone-1", 1).await;
         let bucket = world.bucket("n1", "home").await;
@@ -90,7 +90,7 @@ fn only_cluster_members_are_answered() {
 fn polling_gateway_does_not_attract_the_leadership() {
     World::run(34, 1, |world| async move {
         world.join("n1", "zone-1", 1).await;
-        let gateway = number_of(&key_of("n4"));
+        let gateway = raft_id_of(&key_of("n4"));
         let node = world.node("n1");
         let service = node.parts.service.clone();
         let bucket = BucketId(1);
@@ -116,7 +116,7 @@ fn polling_gateway_does_not_attract_the_leadership() {
 }
 
 #[test]
-fn room_elsewhere_requires_another_voter_that_can_lead() {
+fn handover_requires_another_voter_that_can_lead() {
     World::run(35, 1, |world| async move {
         let room = || {
             let node = world.node("n1");
@@ -132,10 +132,12 @@ fn room_elsewhere_requires_another_voter_that_can_lead() {
         assert!(!room(), "one voter");
         world.join("n3", "zone-3", 1).await;
         world.join("n4", "zone-4", 1).await;
-        world.until("three voters", || world.voters_are(3)).await;
+        world
+            .wait_until("three voters", || world.voters_are(3))
+            .await;
         let led_here = || world.leader(0).as_deref() == Some("n1");
-        world.until("n1 leads", led_here).await;
-        world.until("room elsewhere", room).await;
+        world.wait_until("n1 leads", led_here).await;
+        world.wait_until("room elsewhere", room).await;
     });
 }
 
@@ -173,7 +175,7 @@ fn interrupted_snapshot_is_resent_and_duplicates_are_ignored() {
         let bucket = world.bucket("n1", "home").await;
         for number in 0..300 {
             world
-                .call("n1", padded(bucket, &format!("key-{number:03}"), 8_000))
+                .call("n1", padded_put(bucket, &format!("key-{number:03}"), 8_000))
                 .await
                 .unwrap();
         }
@@ -188,7 +190,9 @@ fn interrupted_snapshot_is_resent_and_duplicates_are_ignored() {
         }
         world.kill("n3");
         world.start("n3").await;
-        world.until("three voters", || world.voters_are(3)).await;
+        world
+            .wait_until("three voters", || world.voters_are(3))
+            .await;
         world.kill("n1");
         time_to_recover(&world, "n2", bucket).await;
         for number in 0..300 {
@@ -208,7 +212,10 @@ fn new_nodes_get_all_rows_votes_and_a_share_of_leaderships() {
         // More than the log of a node alone keeps, and more than one part of a snapshot.
         for number in 0..400 {
             let key = format!("key-{number:03}");
-            world.call("n1", padded(bucket, &key, 3_000)).await.unwrap();
+            world
+                .call("n1", padded_put(bucket, &key, 3_000))
+                .await
+                .unwrap();
         }
         let known = world
             .ask("n1", 0, get(bucket, "key-000"))
@@ -240,7 +247,7 @@ fn new_nodes_get_all_rows_votes_and_a_share_of_leaderships() {
             let leaders = (0..4).filter_map(|shard| world.leader(shard));
             leaders.eq(["n1", "n2", "n1", "n1"])
         };
-        let shared = world.until("the lead is shared", spread).await;
+        let shared = world.wait_until("the lead is shared", spread).await;
         println!("three voters after {joined:?}, the lead shared after {shared:?} more");
         let own = world.node("n1").parts.service.keyring.lines();
         for node in ["n1", "n2", "n3"] {
@@ -302,9 +309,9 @@ fn killed_leader_is_replaced_within_five_seconds() {
         world.create_cluster(3).await;
         world.use_wan_delays();
         let bucket = world.bucket("n1", "home").await;
-        let mut taken = Vec::new();
+        let mut elapsed = Vec::new();
         for round in 0..4 {
-            world.until("all voters", || world.voters_are(3)).await;
+            world.wait_until("all voters", || world.voters_are(3)).await;
             tokio::time::sleep(Duration::from_secs(10)).await;
             let shard = world.shard_of(bucket);
             let leader = world.leader(shard).unwrap();
@@ -315,15 +322,17 @@ fn killed_leader_is_replaced_within_five_seconds() {
                 .await
                 .unwrap();
             world.kill(&leader);
-            taken.push(time_to_recover(&world, &other, bucket).await);
+            elapsed.push(time_to_recover(&world, &other, bucket).await);
             let read = world.call(&other, get(bucket, &key)).await.unwrap();
             assert_eq!(value_of(&read), round, "an acknowledged write was lost");
             world.start(&leader).await;
         }
-        println!("service back after {taken:?}");
+        println!("service back after {elapsed:?}");
         assert!(
-            taken.iter().all(|taken| *taken < Duration::from_secs(5)),
-            "{taken:?}"
+            elapsed
+                .iter()
+                .all(|elapsed| *elapsed < Duration::from_secs(5)),
+            "{elapsed:?}"
         );
     });
 }
@@ -334,15 +343,15 @@ fn clients_do_not_wait_for_a_disconnected_former_leader() {
         world.create_cluster(3).await;
         world.use_wan_delays();
         let bucket = world.bucket("n1", "home").await;
-        world.until("all voters", || world.voters_are(3)).await;
+        world.wait_until("all voters", || world.voters_are(3)).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
         let leader = world.leader(world.shard_of(bucket)).unwrap();
         let other = world.other_than(&leader);
         // No error shows that the leader is disconnected. Calls to it simply get no answer.
         world.isolate(&leader);
-        let taken = time_to_recover(&world, &other, bucket).await;
-        println!("service back after {taken:?}");
-        assert!(taken < Duration::from_secs(6), "{taken:?}");
+        let elapsed = time_to_recover(&world, &other, bucket).await;
+        println!("service back after {elapsed:?}");
+        assert!(elapsed < Duration::from_secs(6), "{elapsed:?}");
     });
 }
 
@@ -410,7 +419,7 @@ fn disconnected_leader_refuses_reads_and_writes() {
         );
         world.heal();
         let is_back = || world.voters_are(3);
-        world.until("everybody agrees", is_back).await;
+        world.wait_until("everybody agrees", is_back).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         let read = world.call(&leader, get(bucket, "k")).await.unwrap();
         assert_eq!(value_of(&read), 2);
@@ -460,7 +469,7 @@ fn voter_is_replaced_without_interruption() {
         };
         println!(
             "replaced after {:?}",
-            world.until("n4 in the place of n3", replaced).await
+            world.wait_until("n4 in the place of n3", replaced).await
         );
         done.set(true);
         for client in clients {
@@ -498,7 +507,7 @@ fn node_without_capacity_loses_its_votes_and_still_serves() {
                 .iter()
                 .all(|group| !group.leads())
         };
-        world.until("n4 has the votes of n3", drained).await;
+        world.wait_until("n4 has the votes of n3", drained).await;
         for (number, node) in (0..).zip(["n3", "n5"]) {
             let key = format!("key-{number}");
             world
@@ -590,7 +599,7 @@ fn next_leader_removes_half_created_buckets() {
             });
             places.filter(|name| name == "half").count()
         };
-        world.until("nothing is left", || left() == 0).await;
+        world.wait_until("nothing is left", || left() == 0).await;
         world
             .call(&other, put(bucket, "k", 1, Precondition::None))
             .await

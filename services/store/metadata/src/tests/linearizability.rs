@@ -6,21 +6,21 @@ use std::collections::HashSet;
 
 /// An operation of a client on a register, and its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum Observation {
     /// It read this value, or none.
     Read(Option<u64>),
     /// It wrote this value, whatever was there.
     Wrote(u64),
     /// It wrote this value on the condition that there was none.
-    WroteFirst(u64),
+    WroteIfAbsent(u64),
     /// It wrote nothing, because there was a value already.
-    NotFirst,
+    AlreadyExists,
     /// It removed the value.
     Removed,
     /// It wrote this value without an answer, so the write may never have taken effect.
     MayHaveWritten(u64),
     /// The same, on the condition that there was no value.
-    MayHaveWrittenFirst(u64),
+    MayHaveWrittenIfAbsent(u64),
     /// It removed the value without an answer.
     MayHaveRemoved,
 }
@@ -28,7 +28,7 @@ pub(crate) enum Seen {
 /// One operation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Operation {
-    pub(crate) seen: Seen,
+    pub(crate) observation: Observation,
     /// A moment before the operation began …
     pub(crate) from: u64,
     /// … and one after its answer. No two moments are the same.
@@ -38,21 +38,23 @@ pub(crate) struct Operation {
 impl Operation {
     fn is_optional(&self) -> bool {
         matches!(
-            self.seen,
-            Seen::MayHaveWritten(_) | Seen::MayHaveWrittenFirst(_) | Seen::MayHaveRemoved
+            self.observation,
+            Observation::MayHaveWritten(_)
+                | Observation::MayHaveWrittenIfAbsent(_)
+                | Observation::MayHaveRemoved
         )
     }
 
     /// The register after this operation, if the operation can follow the state `before`.
     fn apply(&self, before: Option<u64>) -> Option<Option<u64>> {
-        match self.seen {
-            Seen::Read(value) => (value == before).then_some(before),
-            Seen::Wrote(value) | Seen::MayHaveWritten(value) => Some(Some(value)),
-            Seen::WroteFirst(value) | Seen::MayHaveWrittenFirst(value) => {
+        match self.observation {
+            Observation::Read(value) => (value == before).then_some(before),
+            Observation::Wrote(value) | Observation::MayHaveWritten(value) => Some(Some(value)),
+            Observation::WroteIfAbsent(value) | Observation::MayHaveWrittenIfAbsent(value) => {
                 before.is_none().then_some(Some(value))
             }
-            Seen::NotFirst => before.is_some().then_some(before),
-            Seen::Removed | Seen::MayHaveRemoved => Some(None),
+            Observation::AlreadyExists => before.is_some().then_some(before),
+            Observation::Removed | Observation::MayHaveRemoved => Some(None),
         }
     }
 }
@@ -61,7 +63,7 @@ impl Operation {
 pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
     let mut history = history.to_vec();
     history.sort_by_key(|operation| operation.from);
-    let mut seen = HashSet::new();
+    let mut observation = HashSet::new();
     let mut states = vec![(vec![false; history.len()], None)];
     while let Some((done, value)) = states.pop() {
         let open = |index: &usize| !done[*index];
@@ -78,7 +80,7 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
             if let Some(after) = history[index].apply(value) {
                 let mut done = done.clone();
                 done[index] = true;
-                if seen.insert((done.clone(), after)) {
+                if observation.insert((done.clone(), after)) {
                     states.push((done, after));
                 }
             }
@@ -89,16 +91,16 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
 
 #[test]
 fn search_accepts_only_linearizable_histories() {
-    let check = |seen: &[(Seen, u64, u64)], expected: bool| {
-        let operation = |(seen, from, to): &(Seen, u64, u64)| Operation {
-            seen: *seen,
+    let check = |observation: &[(Observation, u64, u64)], expected: bool| {
+        let operation = |(observation, from, to): &(Observation, u64, u64)| Operation {
+            observation: *observation,
             from: *from,
             to: *to,
         };
-        let history: Vec<Operation> = seen.iter().map(operation).collect();
-        assert_eq!(is_linearizable(&history), expected, "{seen:?}");
+        let history: Vec<Operation> = observation.iter().map(operation).collect();
+        assert_eq!(is_linearizable(&history), expected, "{observation:?}");
     };
-    use Seen::{MayHaveWritten, NotFirst, Read, Removed, Wrote, WroteFirst};
+    use Observation::{AlreadyExists, MayHaveWritten, Read, Removed, Wrote, WroteIfAbsent};
     check(&[], true);
     check(&[(Wrote(1), 0, 1), (Read(Some(1)), 2, 3)], true);
     check(&[(Wrote(1), 0, 1), (Read(None), 2, 3)], false);
@@ -111,16 +113,16 @@ fn search_accepts_only_linearizable_histories() {
         &[(Wrote(1), 0, 9), (Read(Some(1)), 1, 2), (Read(None), 3, 4)],
         false,
     );
-    check(&[(WroteFirst(1), 0, 3), (WroteFirst(2), 1, 2)], false);
+    check(&[(WroteIfAbsent(1), 0, 3), (WroteIfAbsent(2), 1, 2)], false);
     check(
         &[
-            (WroteFirst(1), 0, 3),
+            (WroteIfAbsent(1), 0, 3),
             (Removed, 4, 5),
-            (WroteFirst(2), 6, 7),
+            (WroteIfAbsent(2), 6, 7),
         ],
         true,
     );
-    check(&[(NotFirst, 0, 1)], false);
+    check(&[(AlreadyExists, 0, 1)], false);
     check(
         &[
             (MayHaveWritten(1), 0, 1),

@@ -25,7 +25,7 @@ mod sweeps;
 use crate::serving::peer_service::{Member, PeerService};
 use crate::{Error, NodeContext, Parts};
 use futures_util::future::LocalBoxFuture;
-use metadata_raft::{LocalNode, PeerLinks, PeerTransport, number_of};
+use metadata_raft::{LocalNode, PeerLinks, PeerTransport, raft_id_of};
 pub(crate) use metadata_state::testing::TestRng;
 use protocol::Channel;
 use protocol::block::{BlockId, BlockLocation, BlockRef, HashKey};
@@ -63,7 +63,7 @@ pub(crate) struct Net {
     ahead_ms: RefCell<BTreeMap<String, i64>>,
     /// Blocked connections, from a sender to a receiver.
     cut: RefCell<BTreeSet<(String, String)>>,
-    nodes: RefCell<BTreeMap<String, Rc<Running>>>,
+    nodes: RefCell<BTreeMap<String, Rc<RunningNode>>>,
     /// The number of calls between nodes.
     calls: Cell<u64>,
 }
@@ -73,7 +73,7 @@ impl Net {
         self.rng.borrow_mut().roll(sides)
     }
 
-    async fn travel(&self, from: &str, to: &str) {
+    async fn transmit(&self, from: &str, to: &str) {
         let (from_ms, to_ms) = (self.from_ms.get(), self.to_ms.get());
         let ms = from_ms + self.roll(to_ms - from_ms + 1);
         tokio::time::sleep(Duration::from_millis(ms)).await;
@@ -101,7 +101,7 @@ impl PeerTransport for Port {
             let bytes = wire::encode::<Peers>(call).map_err(|_| CallError::TooLong)?;
             assert!(bytes.len() <= MESSAGE_BYTES_MAX, "{} bytes", bytes.len());
             net.calls.set(net.calls.get() + 1);
-            net.travel(&self.from, node).await;
+            net.transmit(&self.from, node).await;
             let target = net.nodes.borrow().get(node).cloned();
             let target = target.ok_or(CallError::NotSent)?;
             let once = matches!(
@@ -119,26 +119,26 @@ impl PeerTransport for Port {
                 return Err(CallError::Lost);
             }
             if !once && net.roll(1_000) < net.duplicated.get() {
-                net.travel(&self.from, node).await;
+                net.transmit(&self.from, node).await;
                 let target = net.nodes.borrow().get(node).cloned();
                 drop(target.map(|target| target.deliver(&self.from, &bytes)));
             }
             let answer = answer.await?;
-            net.travel(node, &self.from).await;
+            net.transmit(node, &self.from).await;
             Ok(wire::decode::<Peers, PeersAnswer>(&answer).unwrap())
         })
     }
 }
 
 /// A running node.
-pub(crate) struct Running {
+pub(crate) struct RunningNode {
     set: LocalSet,
     driver: RefCell<Option<AbortHandle>>,
     parts: Parts,
     peering: Rc<PeerService>,
 }
 
-impl Running {
+impl RunningNode {
     /// Returns the bytes of the answer, when it is there. The node continues even if the caller
     /// does not wait.
     fn deliver(
@@ -149,7 +149,7 @@ impl Running {
         let (peering, bytes) = (self.peering.clone(), bytes.to_vec());
         let member = Member {
             name: from.into(),
-            number: number_of(&key_of(from)),
+            raft_id: raft_id_of(&key_of(from)),
         };
         let task = self.set.spawn_local(async move {
             let call = wire::decode::<Peers, PeersCall>(&bytes).unwrap();
@@ -172,7 +172,7 @@ pub(crate) struct World {
     pub(crate) net: Rc<Net>,
     disks: RefCell<BTreeMap<String, TempDir>>,
     /// Killed nodes whose tasks may still exist: they are dropped a moment later.
-    dying: RefCell<BTreeMap<String, Weak<Running>>>,
+    dying: RefCell<BTreeMap<String, Weak<RunningNode>>>,
     roster: watch::Sender<Option<Roster>>,
     began: Instant,
     shards: u32,
@@ -227,7 +227,7 @@ impl World {
                 .await;
         }
         let voters = usize::from(nodes.min(3));
-        self.until("every shard has its voters", || self.voters_are(voters))
+        self.wait_until("every shard has its voters", || self.voters_are(voters))
             .await;
     }
 
@@ -289,11 +289,11 @@ impl World {
             let context = NodeContext {
                 initial_copies: None,
                 key: key_of(name),
-                me: LocalNode {
+                local_node: LocalNode {
                     name: name.into(),
-                    number: Some(number_of(&key_of(name))),
-                    founding: name == "n1",
-                    accepted: String::new(),
+                    raft_id: Some(raft_id_of(&key_of(name))),
+                    is_founder: name == "n1",
+                    accept_loss_token: String::new(),
                     peer_links: Rc::new(PeerLinks::new(
                         MESSAGE_BYTES_MAX,
                         self.roster.subscribe(),
@@ -338,7 +338,7 @@ impl World {
         let peering = Rc::new(PeerService {
             service: parts.service.clone(),
         });
-        let running = Rc::new(Running {
+        let running = Rc::new(RunningNode {
             set,
             driver: RefCell::new(None),
             parts,
@@ -378,12 +378,12 @@ impl World {
     }
 
     /// Removes the database of a stopped node.
-    pub(crate) fn lose_rows(&self, name: &str) {
+    pub(crate) fn delete_database(&self, name: &str) {
         assert!(!self.names().contains(&name.to_owned()));
         std::fs::remove_dir_all(self.disks.borrow()[name].path().join("db")).unwrap();
     }
 
-    pub(crate) fn node(&self, name: &str) -> Rc<Running> {
+    pub(crate) fn node(&self, name: &str) -> Rc<RunningNode> {
         self.net.nodes.borrow().get(name).cloned().expect(name)
     }
 
@@ -494,7 +494,11 @@ impl World {
 
     /// Waits until a condition holds, for up to two minutes of virtual time. Returns the time that
     /// it took.
-    pub(crate) async fn until(&self, what: &str, mut condition: impl FnMut() -> bool) -> Duration {
+    pub(crate) async fn wait_until(
+        &self,
+        what: &str,
+        mut condition: impl FnMut() -> bool,
+    ) -> Duration {
         let began = Instant::now();
         while !condition() {
             assert!(

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 impl World {
     /// Runs `work` as a task of a node.
-    async fn on<T: 'static>(
+    async fn run_on_node<T: 'static>(
         &self,
         name: &str,
         work: impl AsyncFnOnce(Rc<Service>) -> T + 'static,
@@ -37,13 +37,13 @@ impl World {
         for shard in 0..self.shards as usize {
             let mut replicas = Vec::new();
             for name in &names {
-                let replica = self.on(name, async move |service| {
+                let replica = self.run_on_node(name, async move |service| {
                     service.proposer.groups()[shard].replica().await.unwrap()
                 });
                 replicas.push(replica.await);
             }
             let survivors = survivors.clone();
-            let restored = self.on(coordinator, async move |service| {
+            let restored = self.run_on_node(coordinator, async move |service| {
                 let coordinator = Coordinator {
                     service: &service,
                     survivors,
@@ -63,12 +63,12 @@ impl World {
             self.edit(&lost.name, |node| node.standing = NodeStatus::Revoked);
         }
         let all_vote = || self.voters_are(names.len());
-        self.until("all survivors vote", all_vote).await;
+        self.wait_until("all survivors vote", all_vote).await;
         // The leadership moves to the voter whose turn it is.
         sleep(Duration::from_secs(5)).await;
         let leader = self.leader(0).unwrap();
-        let matched = self.on(&leader, async |service| {
-            service.buckets.match_registry().await
+        let matched = self.run_on_node(&leader, async |service| {
+            service.buckets.reconcile_with_registry().await
         });
         matched.await.unwrap();
     }
@@ -126,12 +126,12 @@ fn interrupted_recovery_is_overridden_by_the_next() {
         world.kill("n1");
         world.kill("n2");
         let ballot = |number| Ballot { term: 50, number };
-        let promoted = world.on("n3", async move |service| {
+        let promoted = world.run_on_node("n3", async move |service| {
             let group = service.proposer.registry();
             group.fence(ballot(1)).await.unwrap();
             group.fence(ballot(2)).await.unwrap();
             assert!(group.fence(ballot(1)).await.is_err());
-            let own = (service.proposer.store().number(), Peer::default());
+            let own = (service.proposer.store().raft_id(), Peer::default());
             let members = BTreeMap::from([own]);
             group.promote(ballot(1), members, Mark::default()).await
         });
@@ -178,7 +178,7 @@ fn buckets_match_after_shards_continue_from_different_times() {
         world.create_cluster(1).await;
         let emptied = world.bucket("n1", "emptied").await;
         let unregistered = BucketId(emptied.0 + 1);
-        let diverge = world.on("n1", async move |service| {
+        let diverge = world.run_on_node("n1", async move |service| {
             use metadata_state::AnyChange::{CloseBucket, ForgetBucket, OpenBucket};
             let open = OpenBucket {
                 id: unregistered,

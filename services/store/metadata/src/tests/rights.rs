@@ -75,19 +75,19 @@ fn unreachable_node_loses_a_permission_with_its_lease() {
         // Its lease is still valid, so it may answer from its copy.
         world.call(&isolated, authorize("k")).await.unwrap();
         let began = Instant::now();
-        let withdrawn = {
+        let revocation = {
             let (world, leader) = (world.clone(), leader.clone());
             tokio::task::spawn_local(async move { world.call(&leader, drop_key("k")).await })
         };
         // Every use of the old permission ends before its removal is confirmed.
         let mut last_use = began;
-        while !withdrawn.is_finished() {
+        while !revocation.is_finished() {
             if world.node(&isolated).parts.service.registry_lease.is_held() {
                 last_use = Instant::now();
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        withdrawn.await.unwrap().unwrap();
+        revocation.await.unwrap().unwrap();
         let (confirmed, used) = (began.elapsed(), last_use - began);
         println!("the last use was possible after {used:?}, confirmed after {confirmed:?}");
         assert!(used > Duration::from_millis(500) && used < confirmed);
@@ -132,7 +132,7 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
                 registry.is_some() && data.is_some() && registry != data
             };
             assert_ne!(shard, 0, "the test needs a bucket outside of shard 0");
-            world.until("two nodes lead", two_leaders).await;
+            world.wait_until("two nodes lead", two_leaders).await;
             tokio::time::sleep(Duration::from_secs(8)).await;
             let (registry, data) = (world.leader(0).unwrap(), world.leader(shard).unwrap());
             let known = world.ask(&data, 0, authorize("k")).await.unwrap();
@@ -149,8 +149,8 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
             };
             tokio::time::sleep(Duration::from_millis(world.net.roll(120))).await;
             world.isolate(&data);
-            let withdrawn = world.call(&registry, drop_key("k")).await;
-            withdrawn.unwrap();
+            let revocation = world.call(&registry, drop_key("k")).await;
+            revocation.unwrap();
             // Any node counts: a write that has taken effect is on one of them, even if others are
             // behind.
             let took_effect = world.names().iter().any(|name| {

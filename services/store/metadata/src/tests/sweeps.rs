@@ -110,8 +110,8 @@ fn references_are_read_only_behind_the_barrier() {
             late.contains("collection is postponed") && late.contains("disk is older"),
             "{late}"
         );
-        let on_older_disk = |node: &str| world.node(node).parts.service.sweep.is_on_older_disk();
-        assert!(on_older_disk("n2") && !on_older_disk("n1"));
+        let is_rolled_back = |node: &str| world.node(node).parts.service.sweep.is_rolled_back();
+        assert!(is_rolled_back("n2") && !is_rolled_back("n1"));
     });
 }
 

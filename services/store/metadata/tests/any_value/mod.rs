@@ -28,7 +28,7 @@ impl Values {
     }
 
     /// Whether the last value is the first one, or had a variant that no value before it had.
-    pub fn showed_something_new(&self) -> bool {
+    pub fn had_new_variant(&self) -> bool {
         self.new
     }
 

@@ -48,7 +48,7 @@ impl FakeMembership {
     }
 
     /// Waits until a received roster satisfies `holds`, and returns it.
-    pub fn until(&self, holds: impl Fn(&Roster) -> bool) -> Roster {
+    pub fn wait_until(&self, holds: impl Fn(&Roster) -> bool) -> Roster {
         let limit = Instant::now() + Duration::from_secs(60);
         let mut state = self.state.lock().unwrap();
         loop {

@@ -26,7 +26,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// One running service.
-pub struct Home {
+pub struct TestNode {
     supervisor: Channel,
     door: Channel,
     service: Option<JoinHandle<Result<(), Error>>>,
@@ -43,7 +43,7 @@ fn receive<C: Conversation, T: serde::de::DeserializeOwned>(channel: &Channel) -
     Some(message.0)
 }
 
-impl Home {
+impl TestNode {
     pub fn start(directory: &Path) -> Self {
         Self::start_with(directory, Arc::new(FakeBlocks::default()))
     }
@@ -153,7 +153,7 @@ impl Home {
         }
     }
 
-    pub fn pass_time(&self, ms: u64) {
+    pub fn advance_clock(&self, ms: u64) {
         self.ahead_ms.fetch_add(ms, Ordering::SeqCst);
     }
 }
@@ -183,7 +183,7 @@ impl Client {
     }
 
     /// Whether the service closes the connection because of this call.
-    pub fn hangs_up_on(mut self, operation: impl Into<Operation>) -> bool {
+    pub fn disconnects_on(mut self, operation: impl Into<Operation>) -> bool {
         self.send(0, operation);
         let mut buffer = ReceiveBuffer::new();
         let received = self

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The blocks and bytes that node 0 owes to each node.
-fn owed(cluster: &Cluster) -> Vec<(u64, u64)> {
+fn pending_copies(cluster: &Cluster) -> Vec<(u64, u64)> {
     let backlog = cluster.replication(0).backlog().unwrap();
     let nodes = backlog.by_node.iter();
     nodes
@@ -12,16 +12,16 @@ fn owed(cluster: &Cluster) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn large_and_small_blocks_are_owed_until_they_arrive() {
+fn large_and_small_blocks_are_pending_until_they_arrive() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let delay = Duration::from_secs(30);
         cluster.network.delays.borrow_mut().insert(name(2), delay);
         let client = cluster.client(0);
         put_file(&client, &test_bytes(1, 100_000)).await.unwrap();
         put_small(&client, &test_bytes(2, 10_000)).await.unwrap();
-        assert_eq!(owed(&cluster), [(0, 0), (0, 0), (2, 110_000)]);
+        assert_eq!(pending_copies(&cluster), [(0, 0), (0, 0), (2, 110_000)]);
         tokio::time::sleep(delay / 2).await;
         let backlog = cluster.replication(0).backlog().unwrap();
         let [(0b011, amount)] = backlog.by_holders[..] else {
@@ -29,7 +29,7 @@ fn large_and_small_blocks_are_owed_until_they_arrive() {
         };
         assert!(amount.age_ms >= 15_000 && backlog.by_node[2].stalled_ms >= 15_000);
         tokio::time::sleep(delay).await;
-        assert_eq!(owed(&cluster), [(0, 0); 3]);
+        assert_eq!(pending_copies(&cluster), [(0, 0); 3]);
         assert_eq!(cluster.replication(0).backlog().unwrap().by_holders, []);
     });
 }
@@ -38,7 +38,7 @@ fn large_and_small_blocks_are_owed_until_they_arrive() {
 fn holders_are_unknown_after_restart_until_queried() {
     run(async {
         let mut cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(2);
         put_file(&cluster.client(0), &test_bytes(1, 100_000))
             .await
@@ -50,11 +50,15 @@ fn holders_are_unknown_after_restart_until_queried() {
         assert_eq!((before.unchecked_blocks, after.unchecked_blocks), (0, 1));
         assert_ne!(before.generation, after.generation);
         cluster.replication(0).copy_pending().await;
-        assert_eq!(owed(&cluster), [(0, 0), (0, 0), (1, 100_000)]);
+        assert_eq!(pending_copies(&cluster), [(0, 0), (0, 0), (1, 100_000)]);
 
         let mut reversed = placement(3, 2, 2, THREE, None);
         reversed.nodes.reverse();
-        cluster.replication(0).place(reversed).await.unwrap();
-        assert_eq!(owed(&cluster), [(1, 100_000), (0, 0), (0, 0)]);
+        cluster
+            .replication(0)
+            .set_placement(reversed)
+            .await
+            .unwrap();
+        assert_eq!(pending_copies(&cluster), [(1, 100_000), (0, 0), (0, 0)]);
     });
 }

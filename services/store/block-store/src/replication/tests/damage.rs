@@ -11,7 +11,7 @@ fn damage_after_the_first_read_is_repaired_by_the_next() {
     for (damage, apply_damage) in DAMAGES {
         run(async {
             let mut cluster = Cluster::of(3).await;
-            cluster.place(1, THREE, None).await;
+            cluster.set_placement(1, THREE, None).await;
             let bytes = test_bytes(1, 100_000);
             let block = put_file(&cluster.client(0), &bytes).await.unwrap();
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -39,7 +39,7 @@ fn damage_after_the_first_read_is_repaired_by_the_next() {
 fn unreadable_block_is_repaired_when_a_reader_reports_it() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let bytes = test_bytes(1, 100_000);
         let block = put_file(&cluster.client(0), &bytes).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -76,7 +76,7 @@ fn unreadable_block_is_repaired_when_a_reader_reports_it() {
 fn damage_found_by_a_peer_is_repaired_in_background() {
     run(async {
         let cluster = Cluster::of(4).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let bytes = test_bytes(1, 100_000);
         let block = put_file(&cluster.client(0), &bytes).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -123,7 +123,7 @@ fn damage_found_by_a_peer_is_repaired_in_background() {
 fn read_of_a_block_damaged_everywhere_fails_at_once() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let bytes = test_bytes(1, 100_000);
         let block = put_file(&cluster.client(0), &bytes).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -145,7 +145,7 @@ fn read_of_a_block_damaged_everywhere_fails_at_once() {
 fn lost_file_is_not_counted_until_restored() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let block = put_file(&cluster.client(0), &test_bytes(1, 100_000))
             .await
             .unwrap();
@@ -179,7 +179,7 @@ fn lost_file_is_not_counted_until_restored() {
 fn damaged_block_of_an_interrupted_upload_is_forgotten() {
     run(async {
         let mut cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(2);
         let client = cluster.client(0);
         let block = put_file(&client, &test_bytes(1, 100_000)).await.unwrap();

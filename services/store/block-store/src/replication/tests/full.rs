@@ -20,7 +20,7 @@ async fn cluster_with_a_small_disk(nodes: usize) -> Option<(Cluster, SmallDisk)>
     cluster.crash(last).await;
     let disk = SmallDisk::mount(cluster.directories[last].path(), DISK_BYTES)?;
     cluster.start(last).await;
-    cluster.place(1, THREE, None).await;
+    cluster.set_placement(1, THREE, None).await;
     Some((cluster, disk))
 }
 

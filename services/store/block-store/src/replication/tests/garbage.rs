@@ -48,7 +48,7 @@ fn number_at(epochs: &[Epoch], since: Epoch) -> Option<u64> {
 fn confirmation_before_a_sweep_has_an_earlier_epoch() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let (client, metadata) = (cluster.client(0), cluster.metadata(0));
         let block = put_file(&client, &test_bytes(1, 50_000)).await.unwrap();
         let before = confirm(&metadata, &[block], None).await.unwrap();
@@ -78,7 +78,7 @@ fn incarnations(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
 fn restored_disk_does_not_count_for_confirmations() {
     run(async {
         let mut cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let before = incarnations(&cluster, 1);
         for _ in 0..3 {
             cluster.crash(1).await;
@@ -95,14 +95,14 @@ fn restored_disk_does_not_count_for_confirmations() {
         assert!(cluster.replication(1).shared.epochs.current().number < since.number);
 
         // The restored disk goes undetected until a write hits the barrier.
-        let unaware = confirm(&cluster.metadata(0), &[block], Some(&[]))
+        let undetected = confirm(&cluster.metadata(0), &[block], Some(&[]))
             .await
             .unwrap();
         cluster.cut(0, 2);
         let counted = confirm(&cluster.metadata(0), &[block], Some(&[]))
             .await
             .unwrap();
-        assert!(unaware.len() >= 2 && number_at(&counted, since).is_some());
+        assert!(undetected.len() >= 2 && number_at(&counted, since).is_some());
         let refused = confirm(&cluster.metadata(0), &[block], Some(&[since])).await;
         let reason = refused.unwrap_err().to_string();
         assert!(reason.contains("n1: its disk is older"), "{reason}");
@@ -135,7 +135,7 @@ fn restored_disk_does_not_count_for_confirmations() {
 fn pinned_block_is_copied_again_after_remote_sweeps() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let client = cluster.client(0);
         let block = put_file(&client, &test_bytes(1, 50_000)).await.unwrap();
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -158,7 +158,7 @@ fn pinned_block_is_copied_again_after_remote_sweeps() {
 fn confirm_fails_for_missing_blocks_and_unreachable_nodes() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let block = put_file(&cluster.client(0), &test_bytes(1, 50_000))
             .await
             .unwrap();
@@ -172,10 +172,10 @@ fn confirm_fails_for_missing_blocks_and_unreachable_nodes() {
         let gone = confirm(&metadata, &[block], None).await;
         assert_eq!(gone, Err(BlockError::NoSuchBlock));
         cluster.isolate(0);
-        let unsure = confirm(&metadata, &[block], None).await;
+        let inconclusive = confirm(&metadata, &[block], None).await;
         assert!(
-            matches!(unsure, Err(BlockError::TooFewCopies(_))),
-            "{unsure:?}"
+            matches!(inconclusive, Err(BlockError::TooFewCopies(_))),
+            "{inconclusive:?}"
         );
         let node = cluster.nodes[0].as_ref().unwrap();
         let frontend = node.connect_with_scope("object-blocks");
@@ -192,7 +192,7 @@ fn confirm_fails_for_missing_blocks_and_unreachable_nodes() {
 fn reporting_a_block_clears_its_sweep_mark() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(2);
         let client = cluster.client(0);
         let block = put_file(&client, &test_bytes(1, 50_000)).await.unwrap();
@@ -214,7 +214,7 @@ fn reporting_a_block_clears_its_sweep_mark() {
 fn interrupted_upload_does_not_make_tallies_differ() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let tally = |node: usize, block: &BlockRef| {
             let tallies = cluster.replication(node).inventory().tallies;
             tallies[usize::from(block.id.partition())]
@@ -257,7 +257,7 @@ fn interrupted_upload_does_not_make_tallies_differ() {
 fn returning_node_does_not_restore_deleted_blocks() {
     run(async {
         let mut cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let client = cluster.client(0);
         let deleted = put_file(&client, &test_bytes(1, 50_000)).await.unwrap();
         // A large block, which is a file.
@@ -306,7 +306,7 @@ fn joining_a_cluster_removes_all_marks() {
         tokio::time::sleep(Duration::from_millis(1)).await;
         let sweep = cluster.metadata(0);
         assert_eq!(condemn(&sweep, &[block]).await, [block]);
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         assert_eq!(delete(&sweep, &[block]).await, []);
         let next = BlockCall::CondemnNext {
             after: None,
@@ -328,7 +328,7 @@ fn packed_record_is_confirmed_after_joining_a_cluster() {
         let cluster = Cluster::of(3).await;
         let client = cluster.client(0);
         let block = put_small(&client, &test_bytes(1, 5_000)).await.unwrap();
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let epochs = confirm(&cluster.metadata(0), &[block], None).await.unwrap();
         assert!(epochs.len() >= 2 && cluster.holders(&block).len() >= 2);
     });
@@ -341,7 +341,7 @@ fn confirm_uses_one_placement_throughout() {
         let client = cluster.client(0);
         let record = put_small(&client, &test_bytes(1, 5_000)).await.unwrap();
         let file = put_file(&client, &test_bytes(2, 100_000)).await.unwrap();
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let replication = cluster.replication(0);
         let disk = replication.files.disk.clone();
         disk.0.hold_syncs.set(true);
@@ -429,7 +429,7 @@ async fn try_call(client: &Client<Blocks>, call: BlockCall) -> Option<BlockAnswe
 impl Simulation {
     async fn of(seed: u64) -> Self {
         let cluster = Cluster::of(NODES).await;
-        cluster.place(1, FROM, None).await;
+        cluster.set_placement(1, FROM, None).await;
         Self {
             cluster,
             shards: (0..SHARDS).map(|_| Shard::default()).collect(),
@@ -600,13 +600,13 @@ impl Simulation {
         }
     }
 
-    async fn place(&mut self) {
+    async fn set_placement(&mut self) {
         for node in (0..NODES).filter(|node| self.cluster.nodes[*node].is_some()) {
             let (now, next) = self.lists;
             let placement = placement(NODES, self.version, node, now, next);
             self.cluster
                 .replication(node)
-                .place(placement)
+                .set_placement(placement)
                 .await
                 .unwrap();
         }
@@ -631,12 +631,12 @@ impl Simulation {
             }
         }
         self.version += 1;
-        self.place().await;
+        self.set_placement().await;
     }
 
     async fn start(&mut self, node: usize) {
         self.cluster.start(node).await;
-        self.place().await;
+        self.set_placement().await;
     }
 
     /// Updates the answers of metadata to inquiries before repairs.

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Four groups of partitions, each on three of four nodes.
-const ROUND: &[&[u8]] = &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 0], &[3, 0, 1]];
+const REPLICA_LISTS: &[&[u8]] = &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 0], &[3, 0, 1]];
 
 async fn fill(cluster: &Cluster, blocks: u64) -> Vec<(BlockRef, Vec<u8>)> {
     let mut all = Vec::new();
@@ -16,7 +16,7 @@ async fn fill(cluster: &Cluster, blocks: u64) -> Vec<(BlockRef, Vec<u8>)> {
     all
 }
 
-fn replicas_by(lists: &[&[u8]], block: &BlockRef) -> Vec<usize> {
+fn replicas_in(lists: &[&[u8]], block: &BlockRef) -> Vec<usize> {
     let list = lists[usize::from(block.id.0[0]) % lists.len()];
     let mut nodes: Vec<usize> = list.iter().map(|node| usize::from(*node)).collect();
     nodes.sort_unstable();
@@ -27,9 +27,9 @@ fn replicas_by(lists: &[&[u8]], block: &BlockRef) -> Vec<usize> {
 fn old_copies_stay_until_the_new_node_has_them() {
     run(async {
         let cluster = Cluster::of(4).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let blocks = fill(&cluster, 24).await;
-        cluster.place(2, THREE, Some(ROUND)).await;
+        cluster.set_placement(2, THREE, Some(REPLICA_LISTS)).await;
         // During the move, blocks are written to both sets of nodes and read from either.
         let bytes = test_bytes(99, 70_000);
         let new = put_file(&cluster.client(3), &bytes).await.unwrap();
@@ -39,7 +39,7 @@ fn old_copies_stay_until_the_new_node_has_them() {
         for node in 0..4 {
             assert_eq!(cluster.replication(node).audit().await, Ok(0));
         }
-        cluster.place(3, ROUND, None).await;
+        cluster.set_placement(3, REPLICA_LISTS, None).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         for node in 0..4 {
             cluster.replication(node).copy_pending().await;
@@ -47,7 +47,7 @@ fn old_copies_stay_until_the_new_node_has_them() {
             cluster.replication(node).remove_strays_beyond(0).await;
         }
         for (block, bytes) in &blocks {
-            assert_eq!(cluster.holders(block), replicas_by(ROUND, block));
+            assert_eq!(cluster.holders(block), replicas_in(REPLICA_LISTS, block));
             for node in 0..4 {
                 assert_eq!(get(&cluster.client(node), *block).await.unwrap(), *bytes);
             }
@@ -59,12 +59,12 @@ fn old_copies_stay_until_the_new_node_has_them() {
 fn replaced_disk_is_filled_without_duplicate_transfers() {
     run(async {
         let mut cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let blocks = fill(&cluster, 12).await;
         cluster.crash(1).await;
         cluster.directories[1] = directory();
         cluster.start(1).await;
-        cluster.place(2, THREE, None).await;
+        cluster.set_placement(2, THREE, None).await;
         cluster.network.puts.set(0);
         cluster.network.gets.set(0);
         assert_eq!(cluster.replication(0).audit().await, Ok(0));
@@ -82,7 +82,7 @@ fn replaced_disk_is_filled_without_duplicate_transfers() {
 fn store_reports_when_a_placement_is_settled() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(7, THREE, None).await;
+        cluster.set_placement(7, THREE, None).await;
         fill(&cluster, 3).await;
         cluster.isolate(2);
         let store = cluster.nodes[0].as_ref().unwrap().store.clone();

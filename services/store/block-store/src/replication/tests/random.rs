@@ -25,7 +25,7 @@ fn acknowledged_blocks_survive_random_faults() {
 async fn simulate(mut random: StdRng) {
     let mut cluster = Cluster::of(NODES).await;
     (0..NODES).for_each(|node| count(&cluster, node));
-    cluster.place(1, LISTS, None).await;
+    cluster.set_placement(1, LISTS, None).await;
     let mut acknowledged = Vec::new();
     // Only one node is damaged permanently, so a majority keeps two intact copies of each block.
     let mut damaged = None;

@@ -6,7 +6,7 @@ use super::*;
 fn any_node_reads_a_remote_block_and_caches_it() {
     run(async {
         let cluster = Cluster::of(4).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let bytes = test_bytes(1, 3_000_000);
         let block = put_file(&cluster.client(1), &bytes).await.unwrap();
         let client = cluster.client(3);
@@ -29,7 +29,7 @@ fn any_node_reads_a_remote_block_and_caches_it() {
 fn announced_next_block_is_prefetched() {
     run(async {
         let cluster = Cluster::of(4).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let mut blocks = Vec::new();
         for seed in 1..=3 {
             let block = put_file(&cluster.client(1), &test_bytes(seed, 100_000)).await;
@@ -68,7 +68,7 @@ fn announced_next_block_is_prefetched() {
 fn read_skips_slow_nodes() {
     run(async {
         let cluster = Cluster::of(4).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let bytes = test_bytes(1, 100_000);
         let block = put_file(&cluster.client(1), &bytes).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -95,7 +95,7 @@ fn read_is_not_hedged_while_data_arrives() {
     run(async {
         for (rate, expected_gets) in [(100_000, 1), (10, 4)] {
             let cluster = Cluster::of(4).await;
-            cluster.place(1, THREE, None).await;
+            cluster.set_placement(1, THREE, None).await;
             let bytes = test_bytes(1, 100_000);
             let block = put_file(&cluster.client(1), &bytes).await.unwrap();
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -140,7 +140,7 @@ fn gateway_reads_from_nearest_replicas_in_turn() {
         }
         let gateway = cluster.replication(3);
         assert!(!gateway.measure_peers().await, "there is no other node");
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(2);
         assert!(!gateway.measure_peers().await, "one node does not answer");
         cluster.heal();
@@ -176,7 +176,7 @@ fn hedge_delay_grows_with_block_size() {
         // The delay of a busy home connection.
         for (bytes, expected_gets) in [(1 << 16, 2), (BLOCK_BYTES_MAX as usize, 1)] {
             let cluster = Cluster::of(4).await;
-            cluster.place(1, THREE, None).await;
+            cluster.set_placement(1, THREE, None).await;
             let bytes = test_bytes(1, bytes);
             let block = put_file(&cluster.client(1), &bytes).await.unwrap();
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -204,7 +204,7 @@ fn hedge_delay_grows_with_block_size() {
 fn missing_block_and_unreachable_node_are_different_errors() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let block = block_ref(BlockId([7; 32]), 100);
         let client = cluster.client(0);
         assert_eq!(get(&client, block).await, Err(BlockError::NoSuchBlock));

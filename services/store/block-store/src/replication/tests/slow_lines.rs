@@ -15,7 +15,7 @@ pub(super) struct Uplink {
 }
 
 impl Uplink {
-    async fn carry(&self, bytes: usize) {
+    async fn send(&self, bytes: usize) {
         let time = Duration::from_secs(1) * bytes as u32 / self.bytes_per_second;
         let end = self.free.get().max(Instant::now()) + time;
         self.free.set(end);
@@ -29,7 +29,7 @@ impl Network {
     pub(super) async fn transmit(&self, from: &str, to: &str, bytes: usize) {
         let uplink = self.uplinks.borrow().get(from).cloned();
         if let Some(uplink) = uplink {
-            uplink.carry(bytes).await;
+            uplink.send(bytes).await;
         }
         let mut arrived = self.arrived.borrow_mut();
         *arrived.entry((from.into(), to.into())).or_default() += bytes as u64;
@@ -87,10 +87,10 @@ impl Cluster {
 /// Three nodes with blocks, and a move that gives the fourth a copy of each.
 async fn begin_move(is_upgraded: bool, count: u64, length: usize) -> Cluster {
     let cluster = Cluster::with_release(4, is_upgraded).await;
-    cluster.place(1, THREE, None).await;
+    cluster.set_placement(1, THREE, None).await;
     cluster.write_blocks(count, length).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    cluster.place(2, THREE, Some(&[&[0, 1, 3]])).await;
+    cluster.set_placement(2, THREE, Some(&[&[0, 1, 3]])).await;
     cluster
 }
 
@@ -98,7 +98,7 @@ async fn begin_move(is_upgraded: bool, count: u64, length: usize) -> Cluster {
 fn small_writes_overtake_an_upload_that_takes_minutes() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.slow_down(2_000).await;
         let start = Instant::now();
         let others = async {
@@ -131,7 +131,7 @@ fn small_writes_overtake_an_upload_that_takes_minutes() {
 fn write_fails_when_bytes_stop_moving() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.slow_down(500).await;
         let stall = async {
             tokio::time::sleep(Duration::from_secs(100)).await;
@@ -152,7 +152,7 @@ fn write_fails_when_bytes_stop_moving() {
 fn reads_that_take_minutes_fetch_each_block_once() {
     run(async {
         let cluster = Cluster::of(2).await;
-        cluster.place(1, &[&[0]], None).await;
+        cluster.set_placement(1, &[&[0]], None).await;
         let blocks = cluster.write_blocks(3, BLOCK).await;
         cluster.slow_down(1_000).await;
         let client = cluster.client(1);
@@ -182,10 +182,10 @@ fn block_is_sent_if_the_receiver_cannot_fetch_it() {
     run(async {
         for is_upgraded in [true, false] {
             let cluster = Cluster::with_release(2, is_upgraded).await;
-            cluster.place(1, &[&[0]], None).await;
+            cluster.set_placement(1, &[&[0]], None).await;
             cluster.write_blocks(2, 300_000).await;
             // n0 is no longer a replica, so n1 does not ask it.
-            cluster.place(2, &[&[1]], None).await;
+            cluster.set_placement(2, &[&[1]], None).await;
             cluster.slow_down(1_000).await;
             assert_eq!(cluster.replication(0).audit().await, Ok(0));
             assert_eq!(cluster.received_by(1), [600_000, 0]);

@@ -6,7 +6,7 @@ use super::*;
 fn write_reaches_all_replicas() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         for (seed, bytes) in [(1, test_bytes(1, 300_000)), (2, test_bytes(2, 20_000))] {
             let client = cluster.client(seed);
             let block = match bytes.len() > 65_536 {
@@ -34,7 +34,7 @@ fn write_reaches_all_replicas() {
 fn write_succeeds_with_a_majority_and_completes_later() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(2);
         let bytes = test_bytes(1, 100_000);
         let client = cluster.client(0);
@@ -61,7 +61,7 @@ fn write_succeeds_with_a_majority_and_completes_later() {
 fn pending_copies_survive_a_crash() {
     run(async {
         let mut cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(2);
         let block = put_file(&cluster.client(0), &test_bytes(1, 100_000))
             .await
@@ -83,7 +83,7 @@ fn pending_copies_survive_a_crash() {
 fn write_without_a_majority_fails_and_names_the_nodes() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.cut(0, 1);
         cluster.cut(2, 0); // n2 may store the block, but its response is lost
         let bytes = test_bytes(1, 100_000);
@@ -105,7 +105,7 @@ fn write_without_a_majority_fails_and_names_the_nodes() {
 fn write_retries_briefly_unreachable_nodes() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(0);
         let client = cluster.client(0);
         let bytes = test_bytes(1, 100_000);
@@ -122,7 +122,7 @@ fn write_retries_briefly_unreachable_nodes() {
 fn unresponsive_node_delays_only_its_own_copy() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let hours = Duration::from_secs(36_000);
         cluster.network.delays.borrow_mut().insert(name(2), hours);
         let start_time = Instant::now();
@@ -145,7 +145,7 @@ fn unresponsive_node_delays_only_its_own_copy() {
 fn copy_in_transfer_is_not_sent_again() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let seconds = Duration::from_secs(5);
         cluster.network.delays.borrow_mut().insert(name(2), seconds);
         let client = cluster.client(0);
@@ -164,7 +164,7 @@ fn copy_in_transfer_is_not_sent_again() {
 fn tombstone_refuses_repairs_but_not_writes() {
     run(async {
         let cluster = Cluster::of(3).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         let bytes = test_bytes(1, 100_000);
         let block = put_file(&cluster.client(0), &bytes).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -197,7 +197,7 @@ fn tombstone_refuses_repairs_but_not_writes() {
 fn stray_stays_until_all_replicas_have_it() {
     run(async {
         let cluster = Cluster::of(4).await;
-        cluster.place(1, THREE, None).await;
+        cluster.set_placement(1, THREE, None).await;
         cluster.isolate(2);
         let client = cluster.client(3);
         let block = put_file(&client, &test_bytes(1, 100_000)).await.unwrap();

@@ -30,13 +30,13 @@ fn fill(directory: &Path, objects: u64, killed: bool) {
 
 /// Returns the number of objects, counted from the first one without a gap. Checks that all shards
 /// work.
-fn count(directory: &Path, accepted: &str) -> Result<u64, Error> {
+fn count(directory: &Path, accept_loss_token: &str) -> Result<u64, Error> {
     on_one_thread(async {
-        let me = LocalNode {
-            accepted: accepted.into(),
-            ..me(Some(77))
+        let local_node = LocalNode {
+            accept_loss_token: accept_loss_token.into(),
+            ..local_node(Some(77))
         };
-        let store = Store::open(directory, 4, me).await?;
+        let store = Store::open(directory, 4, local_node).await?;
         for group in store.groups() {
             assert!(group.loss_reason().is_none());
             let _ = group.propose(open_bucket()).await.unwrap();
@@ -161,7 +161,7 @@ fn damaged_cluster_member_records_the_loss_of_its_shards() {
     damage(&segments(directory.path())[0]);
     for _ in 0..2 {
         on_one_thread(async {
-            let founder = me(Some(77));
+            let founder = local_node(Some(77));
             let store = Store::open(directory.path(), 4, founder).await.unwrap();
             for group in store.groups() {
                 let why = group.loss_reason().unwrap();
@@ -183,18 +183,21 @@ fn old_directory(directory: &Path, objects: u64) {
     let old = Tables::open(&directory.join("db")).unwrap();
     let entries = old.database.keyspace("log", Default::default).unwrap();
     let reader = log.reader();
-    for (shard, facts) in log.shards() {
+    for (shard, raft_state) in log.shards() {
         let [high, low] = shard.to_be_bytes();
         let meta = |letter: u8, value: &[u8]| old.meta.insert([high, low, letter], value).unwrap();
-        meta(b'v', &facts.vote);
-        meta(b'c', &facts.committed);
+        meta(b'v', &raft_state.vote);
+        meta(b'c', &raft_state.committed);
         for letter in *b"amg" {
             if let Some(value) = tables.state.get(bookkeeping_key(*shard, letter)).unwrap() {
                 meta(letter, &value);
             }
         }
-        let first = facts.purged.as_ref().map_or(0, |purged| purged.index + 1);
-        if let Some(purged) = &facts.purged {
+        let first = raft_state
+            .purged
+            .as_ref()
+            .map_or(0, |purged| purged.index + 1);
+        if let Some(purged) = &raft_state.purged {
             meta(b'p', &purged.id);
         }
         let (found, _) = reader.entries(*shard, first, u64::MAX, usize::MAX).unwrap();

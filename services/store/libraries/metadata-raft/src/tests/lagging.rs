@@ -1,6 +1,6 @@
 //! Tests of the writing thread's waits: for the database's worker, and for further records.
 
-use crate::merger::{FILES_LAGGING, FILES_WAITING_MAX, Merger};
+use crate::merger::{FILES_WAITING_MAX, MERGE_THRESHOLD_FILES, Merger};
 use crate::queue::{Queue, Record, Write};
 use crate::tables::Tables;
 use fjall::AbstractTree;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Tables whose worker never runs, as during a long merge.
-fn without_worker() -> (TempDir, Tables) {
+fn tables_without_worker() -> (TempDir, Tables) {
     let directory = tempfile::tempdir().unwrap();
     let tables = Tables::with_workers(directory.path(), 0).unwrap();
     (directory, tables)
@@ -26,7 +26,7 @@ fn store_memtable(tables: &Tables, number: u8) {
 
 #[test]
 fn memtables_do_not_pile_up_while_the_worker_is_busy() {
-    let (_directory, tables) = without_worker();
+    let (_directory, tables) = tables_without_worker();
     for number in 0..10 {
         store_memtable(&tables, number);
         assert!(tables.state.sealed_memtable_count() <= 4);
@@ -36,7 +36,7 @@ fn memtables_do_not_pile_up_while_the_worker_is_busy() {
 
 #[test]
 fn writes_resume_after_a_merge_of_too_many_files() {
-    let (_directory, tables) = without_worker();
+    let (_directory, tables) = tables_without_worker();
     let tree = &tables.state.tree;
     for number in 0..u8::try_from(FILES_WAITING_MAX).unwrap() {
         store_memtable(&tables, number);
@@ -45,7 +45,7 @@ fn writes_resume_after_a_merge_of_too_many_files() {
     assert_eq!(tree.l0_run_count(), FILES_WAITING_MAX);
     let merger = Merger::start(tables.state.clone(), tables.batch_lock().clone()).unwrap();
     merger.throttle(&tables).unwrap();
-    assert!(tree.l0_run_count() < FILES_LAGGING);
+    assert!(tree.l0_run_count() < MERGE_THRESHOLD_FILES);
     assert_eq!(tables.state.len().unwrap(), 2 * FILES_WAITING_MAX);
 }
 

@@ -73,8 +73,8 @@ impl Applications {
         let problem = PROBLEM.with_borrow(Clone::clone).map(|why| Finding {
             level: Level::Note,
             subject: "installation of applications".into(),
-            what: format!("This node cannot run all applications of the cluster: {why}"),
-            todo: String::new(),
+            message: format!("This node cannot run all applications of the cluster: {why}"),
+            remedy: String::new(),
         });
         for finding in self
             .all
@@ -109,15 +109,15 @@ impl Applications {
         header: &Header,
     ) -> impl Iterator<Item = Finding> + use<> {
         let name = &status.name;
-        let finding = |level, subject: &str, what: String, todo: String| Finding {
+        let finding = |level, subject: &str, message: String, remedy: String| Finding {
             level,
             subject: if subject.is_empty() {
                 String::new()
             } else {
                 format!("{subject} of {name}")
             },
-            what,
-            todo,
+            message,
+            remedy,
         };
         let standbys =
             Vec::from_iter(self.standbys(status).map(|(node, _)| node.as_str())).join(" or ");
@@ -171,20 +171,20 @@ impl Applications {
             .as_ref()
             .filter(is_recent)
             .map(|(node, at_ms)| {
-                let what = format!(
+                let message = format!(
                     "The application {name} failed over from {node} {}.",
                     format_past(*at_ms)
                 );
                 finding(
                     Level::Note,
                     &format!("failover {at_ms}"),
-                    what,
+                    message,
                     String::new(),
                 )
             });
         let lag = header.lag_ms.map(|ms| {
-            let what = format!("If its node is lost, the application {name} can lose {ms} ms of acknowledged writes (--write-lag).");
-            finding(Level::Note, "", what, String::new())
+            let message = format!("If its node is lost, the application {name} can lose {ms} ms of acknowledged writes (--write-lag).");
+            finding(Level::Note, "", message, String::new())
         });
         [Some(place), failover, lag].into_iter().flatten()
     }

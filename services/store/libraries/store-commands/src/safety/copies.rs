@@ -44,7 +44,7 @@ struct Holders<'a> {
     comparing: Vec<&'a Holder>,
     counting: Vec<&'a Holder>,
     /// Reachable, with incomplete copies.
-    lacking: Vec<&'a Holder>,
+    incomplete: Vec<&'a Holder>,
     offline: Vec<&'a Holder>,
 }
 
@@ -74,7 +74,7 @@ impl Copies {
                         } else if has(&layout.undecided, index) {
                             &mut holders.comparing
                         } else {
-                            &mut holders.lacking
+                            &mut holders.incomplete
                         }
                     }
                     Some(NodeReport {
@@ -105,7 +105,7 @@ impl Copies {
         }
         let is_uneven = possible.is_empty();
         let candidates = if is_uneven {
-            &holders.lacking
+            &holders.incomplete
         } else {
             &possible
         };

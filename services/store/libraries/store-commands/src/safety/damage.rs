@@ -16,11 +16,11 @@ impl Assessor<'_> {
             1 => "1 block has".into(),
             blocks => format!("{blocks} blocks have"),
         };
-        let mut what = format!("{blocks} no intact copy on a reachable node. ");
-        let named: Vec<String> = damage.named.iter().map(shortened).collect();
+        let mut message = format!("{blocks} no intact copy on a reachable node. ");
+        let named: Vec<String> = damage.named.iter().map(short_name).collect();
         let versions = damage.versions.unwrap_or(0);
         let more = versions.saturating_sub(named.len() as u64);
-        what += &match (named.is_empty(), damage.versions, more) {
+        message += &match (named.is_empty(), damage.versions, more) {
             (true, None, _) => "The affected objects are not known yet.".into(),
             (true, Some(_), _) => {
                 "No affected object was found; snapshots and unfinished uploads were not searched."
@@ -39,20 +39,20 @@ impl Assessor<'_> {
                 .map(|node| &node.key)
                 .filter(|key| self.is_member(key)),
         );
-        let todo = match (offline.is_empty(), named.is_empty()) {
+        let remedy = match (offline.is_empty(), named.is_empty()) {
             (false, _) => format!("Bring back {offline}."),
             (true, false) => "Upload them again, or delete them. To restore them from a backup, delete these versions first: a restore replaces nothing. `trousseau logs block-store` shows the cause.".into(),
             (true, true) => "`trousseau logs block-store` shows the cause.".into(),
         };
         let level = match (named.is_empty(), damage.versions) {
             (true, Some(_)) => Level::Degraded,
-            _ => Level::OutOfReach,
+            _ => Level::Unavailable,
         };
-        self.alarm(level, "unreadable blocks", what, todo);
+        self.add_alert(level, "unreadable blocks", message, remedy);
     }
 }
 
-fn shortened(object: &DamagedObject) -> String {
+fn short_name(object: &DamagedObject) -> String {
     let mut key: String = object.key.chars().take(NAME_CHARS_MAX).collect();
     if key.len() < object.key.len() {
         key.push('…');

@@ -49,17 +49,18 @@ impl Assessor<'_> {
             if !data.zones.insert(lag.zone.clone()) {
                 continue;
             }
-            let what = format!("{} in zone {} only.", describe(lag), lag.zone);
+            let message = format!("{} in zone {} only.", describe(lag), lag.zone);
             let layout = self.health.layout.iter();
             let holders = layout.flat_map(|layout| &layout.placed.holders);
             let outside = holders.filter(|holder| holder.zone != lag.zone);
             let stuck = self.names(outside.map(|one| &one.key).filter(|key| {
-                let is_owed = backlog.node(key).is_some_and(|one| one.owed.blocks > 0);
+                let has_pending_copies = backlog.node(key).is_some_and(|one| one.owed.blocks > 0);
                 let is_offline = self.health.node(key).is_none_or(|one| one.silent.is_some());
                 let is_stuck = is_offline || self.stalled_ms(key).is_some();
-                self.is_member(key) && (is_stuck || (is_owed && !self.accepts_blocks(key)))
+                self.is_member(key)
+                    && (is_stuck || (has_pending_copies && !self.accepts_blocks(key)))
             }));
-            let todo = if !stuck.is_empty() {
+            let remedy = if !stuck.is_empty() {
                 format!(
                     "Keep the nodes in {} running, and see the findings about {stuck}.",
                     lag.zone
@@ -67,10 +68,15 @@ impl Assessor<'_> {
             } else if lag.amount.age_ms > LAG_MS_MAX {
                 "The copies are being made, but the connection between the zones is too slow for this much data. Pause large uploads until they are complete.".into()
             } else {
-                normal.push(what);
+                normal.push(message);
                 continue;
             };
-            self.alarm(Level::AtRisk, format!("loss of {}", lag.zone), what, todo);
+            self.add_alert(
+                Level::AtRisk,
+                format!("loss of {}", lag.zone),
+                message,
+                remedy,
+            );
         }
         if backlog.is_metadata_unknown {
             data.unknown = true;

@@ -59,27 +59,27 @@ impl<'a> Assessor<'a> {
         };
         let why = node.silent.as_deref().unwrap_or_default();
         let advice = Advice(self.health);
-        let mut todo = "Start it again, or repair its network connection.".to_owned();
+        let mut remedy = "Start it again, or repair its network connection.".to_owned();
         // A node can be revoked only while shard 0 has a leader.
         if advice.can_change() {
-            todo += &format!(" If it never comes back: `trousseau node revoke {name}`");
+            remedy += &format!(" If it never comes back: `trousseau node revoke {name}`");
             if advice.stores_blocks(&node.key) {
-                todo += &format!("; then {}", advice.removal(&node.key));
+                remedy += &format!("; then {}", advice.removal(&node.key));
             }
-            todo.push('.');
+            remedy.push('.');
         }
-        self.alarm(
+        self.add_alert(
             Level::Degraded,
             format!("silent {name}"),
             format!("{name} in zone {zone} does not answer{last_seen} ({why})."),
-            todo,
+            remedy,
         );
     }
 
     fn check_online(&mut self, node: &'a NodeReport, name: &str) {
         let Some(report) = &node.said else { return };
         if report.older_disk {
-            self.older_disk(name);
+            self.report_rollback(name);
         }
         match &report.usage {
             Ok(usage) => {
@@ -88,7 +88,7 @@ impl<'a> Assessor<'a> {
             }
             Err(why) => {
                 self.settled = false;
-                self.alarm(
+                self.add_alert(
                     Level::Degraded,
                     format!("block-store {name}"),
                     format!("{name} answers, but its block-store does not ({why})."),
@@ -101,9 +101,9 @@ impl<'a> Assessor<'a> {
         self.check_backlog(node, name);
     }
 
-    fn older_disk(&mut self, name: &str) {
+    fn report_rollback(&mut self, name: &str) {
         self.settled = false;
-        self.alarm(
+        self.add_alert(
             Level::Degraded,
             format!("older disk {name}"),
             format!("The disk of {name} has an older state than the cluster has seen, as after a restored backup of the disk. The other nodes are sending it the missing data, and it does not vote until that is complete."),
@@ -113,7 +113,7 @@ impl<'a> Assessor<'a> {
 
     fn check_damage(&mut self, usage: &Usage, name: &str) {
         if usage.damaged > 0 {
-            self.alarm(
+            self.add_alert(
                 Level::Degraded,
                 format!("damage {name}"),
                 format!("{name} has {}, not repaired yet.", count(usage.damaged, "damaged block")),
@@ -134,15 +134,15 @@ impl<'a> Assessor<'a> {
             false => (Level::Note, ""),
         };
         let [free, all] = [usage.free_bytes, usage.capacity_bytes].map(format_bytes);
-        let mut todo = Advice(self.health).more_space(name);
+        let mut remedy = Advice(self.health).more_space(name);
         let lag = self.backlog.node(&node.key);
-        let what = if lag.is_some_and(|one| one.is_capped) {
-            todo += &format!(" Or start {name} with a larger --capacity.");
+        let message = if lag.is_some_and(|one| one.is_capped) {
+            remedy += &format!(" Or start {name} with a larger --capacity.");
             format!("{name} has {free} free of its capacity of {all}.{effect}")
         } else {
             format!("The disk of {name} has {free} free of {all}.{effect}")
         };
-        self.alarm(level, format!("room {name}"), what, todo);
+        self.add_alert(level, format!("room {name}"), message, remedy);
     }
 
     /// Reports a node that responds and has space, but does not accept the missing data.
@@ -151,7 +151,7 @@ impl<'a> Assessor<'a> {
         let is_full = usage.is_some_and(Usage::is_full);
         if let (Some(stalled_ms), false) = (self.stalled_ms(&node.key), is_full) {
             self.settled = false;
-            self.alarm(
+            self.add_alert(
                 Level::Degraded,
                 format!("stalled {name}"),
                 format!("{name} answers, but has not accepted its missing data for {}.", format_duration(stalled_ms)),
@@ -165,7 +165,7 @@ impl<'a> Assessor<'a> {
             return;
         };
         self.settled = false;
-        let bytes = lacking_bytes(node, self.backlog).map_or_else(String::new, |bytes| {
+        let bytes = missing_bytes(node, self.backlog).map_or_else(String::new, |bytes| {
             format!(", about {}", format_bytes(bytes))
         });
         let progress = match self.accepts_blocks(&node.key) {
@@ -200,7 +200,7 @@ impl<'a> Assessor<'a> {
             _ => "was revoked",
         };
         let removal = Advice(self.health).removal(&node.key);
-        self.alarm(
+        self.add_alert(
             Level::Degraded,
             format!("removed {name}"),
             format!(
@@ -214,8 +214,9 @@ impl<'a> Assessor<'a> {
 
 /// The size of a node's missing blocks: exact if all of them are in the backlog, otherwise an
 /// estimate.
-pub(crate) fn lacking_bytes(node: &NodeReport, backlog: &Backlog) -> Option<u64> {
-    let owed = backlog.node(&node.key).map(|lag| lag.owed);
-    let owed = owed.filter(|owed| owed.blocks > 0 && Some(owed.blocks) == node.lacking_blocks);
-    owed.map(|owed| owed.bytes).or(node.lacking_bytes)
+pub(crate) fn missing_bytes(node: &NodeReport, backlog: &Backlog) -> Option<u64> {
+    let pending = backlog.node(&node.key).map(|lag| lag.owed);
+    let pending =
+        pending.filter(|pending| pending.blocks > 0 && Some(pending.blocks) == node.lacking_blocks);
+    pending.map(|pending| pending.bytes).or(node.lacking_bytes)
 }

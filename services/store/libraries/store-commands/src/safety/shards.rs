@@ -47,7 +47,7 @@ impl<'a> Assessor<'a> {
                 && !shard.voters.iter().any(|number| is_elsewhere(zone, number))
                 && data.zones.insert(zone.to_owned())
             {
-                self.alarm(
+                self.add_alert(
                     Level::AtRisk,
                     format!("loss of {zone}"),
                     format!("Losing zone {zone} would lose data: all reachable voters of shard {} are there.", shard.shard),
@@ -64,7 +64,7 @@ impl<'a> Assessor<'a> {
             return;
         }
         let missing = self.voter_names(leaderless.iter().flat_map(|one| missing(one)));
-        let todo = match missing.is_empty() {
+        let remedy = match missing.is_empty() {
             true => "All of their voters answer, so a new leader is elected within seconds. Run `trousseau status` again."
                 .to_owned(),
             false => format!(
@@ -73,11 +73,11 @@ impl<'a> Assessor<'a> {
             ),
         };
         let numbers = numbers(&leaderless);
-        self.alarm(
-            Level::OutOfReach,
+        self.add_alert(
+            Level::Unavailable,
             "leaders",
             format!("{numbers} no leader, so objects there can be neither read nor written."),
-            todo,
+            remedy,
         );
     }
 
@@ -89,7 +89,7 @@ impl<'a> Assessor<'a> {
         let behind: Vec<&ShardReport> = shards.iter().filter(behind).collect();
         let Some(first) = behind.first() else { return };
         let missing = self.voter_names(behind.iter().flat_map(|one| missing(one)));
-        self.alarm(
+        self.add_alert(
             Level::Degraded,
             format!("voters {missing}"),
             format!(
@@ -114,7 +114,7 @@ impl<'a> Assessor<'a> {
         self.settled = false;
         // With three voters, a shard survives the loss of any one; with two it does not.
         let is_weak = |one: &&ShardReport| one.voters.len() < 3 && one.wanted >= 3;
-        let (level, subject, todo) = match unfinished.iter().any(is_weak) {
+        let (level, subject, remedy) = match unfinished.iter().any(is_weak) {
             true => (
                 Level::Degraded,
                 "few voters",
@@ -122,7 +122,7 @@ impl<'a> Assessor<'a> {
             ),
             false => (Level::Note, "", ""),
         };
-        self.alarm(
+        self.add_alert(
             level,
             subject,
             format!(
@@ -131,7 +131,7 @@ impl<'a> Assessor<'a> {
                 shards.len(),
                 first.wanted
             ),
-            todo,
+            remedy,
         );
     }
 

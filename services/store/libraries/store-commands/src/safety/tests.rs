@@ -105,7 +105,7 @@ fn node(number: u8) -> NodeReport {
 }
 
 /// Makes node `number` unreachable.
-fn lose(health: &mut Health, number: u8) {
+fn take_offline(health: &mut Health, number: u8) {
     let index = usize::from(number) - 1;
     health.nodes[index].silent = Some("no answer within 1500 ms".into());
     health.nodes[index].lacking_blocks = None;
@@ -129,7 +129,7 @@ fn check(health: &Health, level: Level, summary: &str, findings: &[&str]) {
     let found: Vec<&str> = assessment
         .findings
         .iter()
-        .map(|one| one.what.as_str())
+        .map(|one| one.message.as_str())
         .collect();
     assert_eq!(found.len(), findings.len(), "{found:#?}");
     for (found, expected) in found.iter().zip(findings) {
@@ -147,7 +147,7 @@ fn three_nodes_in_three_zones_are_safe() {
 #[test]
 fn one_of_three_nodes_offline_is_degraded() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
-    lose(&mut health, 2);
+    take_offline(&mut health, 2);
     check(
         &health,
         Level::Degraded,
@@ -157,19 +157,19 @@ fn one_of_three_nodes_offline_is_degraded() {
             "n2 in zone nantes does not answer, last seen 90 s ago",
         ],
     );
-    let todo = &assess(&health).findings[1].todo;
-    assert!(todo.contains("trousseau layout remove n2"), "{todo}");
+    let remedy = &assess(&health).findings[1].remedy;
+    assert!(remedy.contains("trousseau layout remove n2"), "{remedy}");
     assert!(!assess(&health).settled);
 }
 
 #[test]
-fn two_of_three_nodes_offline_is_out_of_reach() {
+fn two_of_three_nodes_offline_is_unavailable() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
-    lose(&mut health, 2);
-    lose(&mut health, 3);
+    take_offline(&mut health, 2);
+    take_offline(&mut health, 3);
     check(
         &health,
-        Level::OutOfReach,
+        Level::Unavailable,
         "Some data cannot be reached",
         &[
             "Shards 0, 1, 2, 3 have no leader",
@@ -179,14 +179,14 @@ fn two_of_three_nodes_offline_is_out_of_reach() {
             "n3 in zone brest does not answer",
         ],
     );
-    let todo = &assess(&health).findings[0].todo;
-    assert!(todo.starts_with("Bring back n2, n3"), "{todo}");
+    let remedy = &assess(&health).findings[0].remedy;
+    assert!(remedy.starts_with("Bring back n2, n3"), "{remedy}");
 }
 
 #[test]
-fn node_that_lacks_blocks_does_not_count_as_a_copy() {
+fn node_with_missing_blocks_does_not_count_as_a_copy() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
-    lose(&mut health, 2);
+    take_offline(&mut health, 2);
     // n3 was offline earlier, and is missing the blocks that were written meanwhile.
     let layout = health.layout.as_mut().unwrap();
     for complete in &mut layout.complete[..3] {
@@ -255,7 +255,7 @@ fn node_that_has_just_come_back_is_no_risk() {
 }
 
 #[test]
-fn shard_that_would_not_outlive_a_loss_is_not_safe() {
+fn shard_that_would_not_survive_a_loss_is_not_safe() {
     // A node has lost its vote, and is receiving its rows again.
     let mut health = cluster(&["a", "b", "c"]);
     let shard = &mut health.shards[0];
@@ -277,8 +277,8 @@ fn copies_in_one_zone_are_lost_together() {
         "Losing zone lille would lose data",
         &["all copies of 256 of 256 partitions are there"],
     );
-    let todo = &assess(&health).findings[0].todo;
-    assert!(todo.contains("in another zone"), "{todo}");
+    let remedy = &assess(&health).findings[0].remedy;
+    assert!(remedy.contains("in another zone"), "{remedy}");
 }
 
 #[test]
@@ -290,10 +290,10 @@ fn two_copies_keep_the_data_but_not_the_service() {
         "No single failure would lose data. Losing zone lille or nantes would stop the store",
         &[],
     );
-    lose(&mut health, 1);
+    take_offline(&mut health, 1);
     check(
         &health,
-        Level::OutOfReach,
+        Level::Unavailable,
         "that was acknowledged is on the disks of offline nodes",
         &[
             "no leader",
@@ -324,10 +324,10 @@ fn single_copy_is_at_risk() {
         &["The layout keeps one copy of each block"],
     );
     assert!(assess(&health).settled, "nothing is being repaired");
-    lose(&mut health, 2);
+    take_offline(&mut health, 2);
     check(
         &health,
-        Level::OutOfReach,
+        Level::Unavailable,
         "Some data",
         &[
             "128 of 256 partitions have no reachable copy",
@@ -352,7 +352,7 @@ fn unknown_facts_are_reported_as_unknown() {
         &[counting],
     );
     assert!(!assess(&health).settled);
-    lose(&mut health, 3);
+    take_offline(&mut health, 3);
     let assessment = assess(&health);
     assert!(
         assessment.summary.contains("is not known"),
@@ -361,7 +361,7 @@ fn unknown_facts_are_reported_as_unknown() {
     let of_counting = assessment
         .findings
         .iter()
-        .find(|one| one.what.contains(counting));
+        .find(|one| one.message.contains(counting));
     assert_eq!(of_counting.unwrap().level, Level::Unknown);
     let mut health = cluster(&["lille", "nantes", "brest"]);
     health.layout = None;
@@ -378,17 +378,17 @@ fn blocks_on_no_reachable_node_are_reported() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     health.unreadable = 3;
     let expected = "3 blocks have no intact copy on a reachable node";
-    check(&health, Level::OutOfReach, "see below", &[expected]);
-    lose(&mut health, 2);
+    check(&health, Level::Unavailable, "see below", &[expected]);
+    take_offline(&mut health, 2);
     let assessment = assess(&health);
-    let todo = &assessment.findings[0].todo;
-    assert_eq!(todo, "Bring back n2.");
+    let remedy = &assessment.findings[0].remedy;
+    assert_eq!(remedy, "Bring back n2.");
 }
 
 #[test]
 fn revoked_node_has_to_leave_the_layout() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
-    lose(&mut health, 2);
+    take_offline(&mut health, 2);
     health.roster.as_mut().unwrap().nodes[1].standing = NodeStatus::Revoked;
     for shard in &mut health.shards {
         (shard.voters, shard.wanted) = (vec![1, 3], 2);
@@ -398,11 +398,11 @@ fn revoked_node_has_to_leave_the_layout() {
     let finding = &assessment.findings[0];
     assert!(
         finding
-            .what
+            .message
             .contains("n2 was revoked, but the layout still assigns it 256 partitions"),
         "{finding:?}"
     );
-    assert!(finding.todo.contains("`trousseau layout remove n2`"));
+    assert!(finding.remedy.contains("`trousseau layout remove n2`"));
 }
 
 #[test]
@@ -422,7 +422,7 @@ fn problems_of_single_nodes_are_reported() {
     ] {
         let mut findings = assessment.findings.iter();
         assert!(
-            findings.any(|finding| finding.what.contains(expected)),
+            findings.any(|finding| finding.message.contains(expected)),
             "{assessment:#?}"
         );
     }
@@ -445,10 +445,10 @@ fn idle_nodes_and_staged_changes_are_reported() {
     let idle = |health: &Health| {
         let assessment = assess(health);
         let mut findings = assessment.findings.into_iter();
-        findings.find(|one| one.what.contains("No blocks are assigned to n3"))
+        findings.find(|one| one.message.contains("No blocks are assigned to n3"))
     };
-    let todo = idle(&health).unwrap().todo;
-    assert!(todo.contains("trousseau layout assign n3"), "{todo}");
+    let remedy = idle(&health).unwrap().remedy;
+    assert!(remedy.contains("trousseau layout assign n3"), "{remedy}");
     let mut health = cluster(&["lille", "nantes", "brest"]);
     let layout = health.layout.as_mut().unwrap();
     layout.placed.staged = true;
@@ -457,19 +457,19 @@ fn idle_nodes_and_staged_changes_are_reported() {
     health.layout.as_mut().unwrap().impossible = Some("3 copies need 3 nodes".into());
     let staged = "Staged changes of the layout cannot be applied: 3 copies need 3 nodes";
     check(&health, Level::Note, "Any one zone", &[staged]);
-    let todo = &assess(&health).findings[0].todo;
+    let remedy = &assess(&health).findings[0].remedy;
     assert!(
-        todo.contains("layout revert") && !todo.contains("apply"),
-        "{todo}"
+        remedy.contains("layout revert") && !remedy.contains("apply"),
+        "{remedy}"
     );
 }
 
 mod leaving {
     use super::*;
-    use crate::leaving::reason_to_stay;
+    use crate::leaving::blocking_reason;
 
     fn reason(health: &Health) -> Option<String> {
-        reason_to_stay(health, &NodeKey([3; 32]), "n3")
+        blocking_reason(health, &NodeKey([3; 32]), "n3")
     }
 
     #[test]
@@ -491,7 +491,7 @@ mod leaving {
         let layout = health.layout.as_mut().unwrap();
         layout.placed.partitions = vec![vec![0, 1]; PARTITIONS];
         assert_eq!(reason(&health), None, "two of three voters stay");
-        lose(&mut health, 1);
+        take_offline(&mut health, 1);
         let why = reason(&health).unwrap();
         assert!(why.contains("voters of shard 0, 1, 2, 3"), "{why}");
         assert!(why.contains("--force"), "{why}");

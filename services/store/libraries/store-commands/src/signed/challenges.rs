@@ -16,7 +16,7 @@ struct Challenge {
     text: String,
     created_ms: u64,
     /// Signatures by access key.
-    spent: BTreeMap<String, BTreeSet<Vec<u8>>>,
+    used_signatures: BTreeMap<String, BTreeSet<Vec<u8>>>,
 }
 
 impl Challenges {
@@ -32,7 +32,7 @@ impl Challenges {
         self.0.push(Challenge {
             text: fresh.clone(),
             created_ms: now_ms,
-            spent: BTreeMap::new(),
+            used_signatures: BTreeMap::new(),
         });
         fresh
     }
@@ -42,7 +42,7 @@ impl Challenges {
     }
 
     /// Marks a verified signature as used.
-    pub(super) fn spend(
+    pub(super) fn mark_used(
         &mut self,
         challenge: &str,
         access_key: &str,
@@ -50,11 +50,11 @@ impl Challenges {
     ) -> Result<(), &'static str> {
         let found = self.0.iter_mut().find(|one| one.text == challenge);
         let found = found.ok_or("the command has expired; try again")?;
-        let spent = found.spent.entry(access_key.into()).or_default();
-        if spent.len() >= COMMANDS_MAX {
+        let used_signatures = found.used_signatures.entry(access_key.into()).or_default();
+        if used_signatures.len() >= COMMANDS_MAX {
             return Err("this key has sent too many commands: wait for two minutes");
         }
-        spent
+        used_signatures
             .insert(signature)
             .then_some(())
             .ok_or("this signature was used already")
@@ -69,13 +69,13 @@ mod tests {
     fn signature_is_single_use_and_expires() {
         let mut all = Challenges::default();
         assert_eq!(all.current(0, "a".into()), "a");
-        assert_eq!(all.spend("a", "key", vec![1]), Ok(()));
+        assert_eq!(all.mark_used("a", "key", vec![1]), Ok(()));
         assert_eq!(all.current(59_999, "b".into()), "a");
         assert_eq!(all.current(60_000, "c".into()), "c");
-        assert!(all.spend("a", "key", vec![1]).is_err());
-        assert_eq!(all.spend("a", "key", vec![2]), Ok(()));
+        assert!(all.mark_used("a", "key", vec![1]).is_err());
+        assert_eq!(all.mark_used("a", "key", vec![2]), Ok(()));
         all.current(120_000, "d".into());
-        assert!(all.spend("a", "key", vec![3]).is_err() && all.is_valid("c"));
+        assert!(all.mark_used("a", "key", vec![3]).is_err() && all.is_valid("c"));
     }
 
     #[test]
@@ -83,8 +83,8 @@ mod tests {
         let mut all = Challenges::default();
         all.current(0, "a".into());
         let accepted =
-            (0..1_000_u32).filter(|n| all.spend("a", "flood", n.to_le_bytes().into()).is_ok());
+            (0..1_000_u32).filter(|n| all.mark_used("a", "flood", n.to_le_bytes().into()).is_ok());
         assert_eq!(accepted.count(), COMMANDS_MAX);
-        assert_eq!(all.spend("a", "other", vec![1]), Ok(()));
+        assert_eq!(all.mark_used("a", "other", vec![1]), Ok(()));
     }
 }

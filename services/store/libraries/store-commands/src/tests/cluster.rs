@@ -7,7 +7,7 @@ use protocol::cluster::{NodeKey, NodeStatus};
 use protocol::membership::{Member, MemberState};
 
 /// Adds two nodes, of which membership has lost one.
-fn two_more(mock: &MockNode) {
+fn add_two_nodes(mock: &MockNode) {
     let member = |number: u8, state| Member {
         key: NodeKey([number; 32]),
         name: format!("n{number}"),
@@ -25,7 +25,7 @@ fn two_more(mock: &MockNode) {
 }
 
 #[test]
-fn name_means_the_member_before_a_former_node() {
+fn member_takes_precedence_over_a_former_node_of_its_name() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
@@ -37,13 +37,13 @@ fn name_means_the_member_before_a_former_node() {
         let forced = json(&console, &["node", "leave", "attic", "--force"]).await;
         assert_eq!(forced["standing"], "left");
         assert_eq!(mock.changes.take().len(), 1);
-        for (words, key, standing) in [
+        for (args, key, standing) in [
             (["node", "revoke", "attic"], 2, NodeStatus::Revoked),
             (["node", "leave", "cellar"], 3, NodeStatus::Left),
             (["node", "revoke", "gone"], 4, NodeStatus::Revoked),
         ] {
-            let shown = json(&console, &words).await;
-            assert_eq!(shown["name"], words[2]);
+            let shown = json(&console, &args).await;
+            assert_eq!(shown["name"], args[2]);
             let key = NodeKey([key; 32]);
             let expected = Operation::SetStanding { key, standing };
             assert_eq!(mock.changes.take(), [expected]);
@@ -60,7 +60,7 @@ fn status_of_a_cluster_begins_with_risk_and_advice() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
-        two_more(&mock);
+        add_two_nodes(&mock);
         let mut health = cluster(&["lille", "nantes", "brest"]);
         health.nodes[2].silent = Some("no answer".into());
         health.nodes[2].lacking_blocks = None;
@@ -72,10 +72,10 @@ fn status_of_a_cluster_begins_with_risk_and_advice() {
         let first = shown.lines().next().unwrap();
         let expected = "The cluster is at risk. Losing zone lille would lose data.";
         assert_eq!(first, expected, "{shown}");
-        let at = |words: &str| {
+        let at = |args: &str| {
             shown
-                .find(words)
-                .unwrap_or_else(|| panic!("{words}: {shown}"))
+                .find(args)
+                .unwrap_or_else(|| panic!("{args}: {shown}"))
         };
         assert!(at("ZONE") < at("n3 in zone brest does not answer"));
         assert!(at("-> Start it again") < at("This node:"));
@@ -103,7 +103,7 @@ fn status_without_metadata_shows_this_node() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
-        two_more(&mock);
+        add_two_nodes(&mock);
         mock.missing.replace(Some("metadata"));
         let shown = text(&console, &["status"]).await;
         assert!(

@@ -53,7 +53,7 @@ impl Cluster {
     fn plan(&mut self) -> [Option<u8>; 2] {
         let nodes = self.nodes.iter().map(|(node, all)| (node, all)).collect();
         self.schedule = Plan {
-            present: &self.schedule,
+            current_schedule: &self.schedule,
             nodes,
             leaving: None,
         }
@@ -63,7 +63,7 @@ impl Cluster {
 }
 
 #[test]
-fn silent_node_keeps_its_applications_until_its_lease_expires() {
+fn unresponsive_node_keeps_applications_until_lease_expiry() {
     let mut cluster = Cluster::new();
     cluster.nodes[0].0.alive = false;
     assert_eq!(cluster.plan(), [Some(0); 2]);

@@ -9,7 +9,7 @@ use protocol::metadata::{MetadataError, Role};
 impl BlockLayout {
     /// Removes former members from the layout, if it contains any. This discards the staged
     /// changes. This node must lead shard 0.
-    pub(crate) async fn keep_only_members(&self, roster: &Roster) -> Result<(), MetadataError> {
+    pub(crate) async fn remove_former_members(&self, roster: &Roster) -> Result<(), MetadataError> {
         let layout = self.current().await?;
         let members: Vec<NodeEntry> = roster.members().cloned().collect();
         let (roles, copies) = roles_of(&layout, &members);

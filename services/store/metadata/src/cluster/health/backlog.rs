@@ -1,7 +1,7 @@
 //! Combines the backlogs of all reachable nodes: what each node is missing, and which data is in
 //! one zone only. No I/O.
 
-use metadata_raft::number_of;
+use metadata_raft::raft_id_of;
 use protocol::backlog::{
     Amount, Backlog, HOLDER_SETS_MAX, LogProgress, NodeBacklog, NodeLag, StoreBacklog, ZoneLag,
 };
@@ -37,7 +37,7 @@ impl Report {
     }
 
     /// The number of blocks in each partition that this node has yet to send to the node `name`.
-    pub(super) fn owed_to(&self, name: &str) -> &[u32] {
+    pub(super) fn pending_for(&self, name: &str) -> &[u32] {
         let mut nodes = self.store().into_iter().flat_map(|store| &store.by_node);
         let owed = nodes.find(|owed| owed.node == name);
         owed.map_or(&[], |owed| &owed.partitions)
@@ -81,7 +81,7 @@ pub(super) fn combine(
     let before = std::mem::take(&mut slow_voters.0);
     for shard in &health.shards {
         for (key, stored) in sum.add_shard(shard) {
-            let voter = (shard.shard, number_of(&key));
+            let voter = (shard.shard, raft_id_of(&key));
             let unchanged = before.get(&voter).filter(|(then, _)| *then == stored);
             let since = unchanged.map_or(now, |(_, since)| *since);
             slow_voters.0.insert(voter, (stored, since));
@@ -169,16 +169,16 @@ impl<'a> Totals<'a> {
     /// behind, each with the index of its last entry.
     fn add_shard(&mut self, shard: &ShardReport) -> Vec<(NodeKey, u64)> {
         let reports = self.reports;
-        let report_of = |number: u64| reports.iter().find(|(key, _)| number_of(key) == number);
+        let report_of = |raft_id: u64| reports.iter().find(|(key, _)| raft_id_of(key) == raft_id);
         let Some((_, leader)) = shard.leader.and_then(report_of) else {
             return Vec::new();
         };
         let progress = leader.log_progress(shard.shard);
         let applied = progress.map_or(leader.applied(shard.shard), |one| one.applied);
-        let voters = shard.voters.iter().filter_map(|number| {
-            let (key, report) = report_of(*number)?;
+        let voters = shard.voters.iter().filter_map(|raft_id| {
+            let (key, report) = report_of(*raft_id)?;
             let mut stored = progress.iter().flat_map(|one| &one.stored);
-            let stored = stored.find(|(member, _)| member == number);
+            let stored = stored.find(|(member, _)| member == raft_id);
             let stored = stored.map_or(0, |(_, index)| *index);
             // A new leader does not know yet what the voter has stored.
             let stored = stored.max(report.applied(shard.shard));
@@ -261,7 +261,7 @@ mod tests {
             zone: zone.into(),
             ..crate::tests::node_entry(node)
         };
-        let voters: Vec<u64> = (0..3).map(|node| number_of(&key(node))).collect();
+        let voters: Vec<u64> = (0..3).map(|node| raft_id_of(&key(node))).collect();
         let usage = Usage {
             capacity_bytes: 1,
             free_bytes: 1,
@@ -360,7 +360,7 @@ mod tests {
         leader.backlog.as_mut().unwrap().shards = vec![LogProgress {
             shard: 0,
             applied: 60,
-            stored: stored.map(|(n, at)| (number_of(&key(n)), at)).collect(),
+            stored: stored.map(|(n, at)| (raft_id_of(&key(n)), at)).collect(),
         }];
     }
 

@@ -48,23 +48,23 @@ pub(super) struct Comparison {
     pub(super) undecided: Vec<Vec<u8>>,
     /// For each holder, the number of blocks of its partitions that others have and it is missing.
     /// `None` if it did not answer.
-    pub(super) lacking: Vec<Option<u64>>,
+    pub(super) missing_blocks: Vec<Option<u64>>,
 }
 
 /// What is known about one holder.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Holding<'a> {
+pub(super) struct HolderState<'a> {
     /// Empty if it did not answer.
     pub(super) tallies: &'a [Tally],
     /// For each partition, the number of blocks that other nodes owe to it. Empty: none.
-    pub(super) owed: Vec<u64>,
+    pub(super) pending: Vec<u64>,
     /// See [`protocol::backlog::StoreBacklog::generation`].
     pub(super) generation: u64,
 }
 
-impl Holding<'_> {
-    fn owed_in(&self, partition: usize) -> u64 {
-        self.owed.get(partition).copied().unwrap_or(0)
+impl HolderState<'_> {
+    fn pending_in(&self, partition: usize) -> u64 {
+        self.pending.get(partition).copied().unwrap_or(0)
     }
 }
 
@@ -73,7 +73,7 @@ impl Holding<'_> {
 pub(super) struct History {
     nodes: BTreeMap<NodeKey, Node>,
     /// The members whose block-stores answered at the last comparison.
-    answering: BTreeSet<NodeKey>,
+    responding: BTreeSet<NodeKey>,
 }
 
 /// A node that stores blocks.
@@ -82,10 +82,10 @@ struct Node {
     /// When tracking began, or restarted after a long outage.
     since: Instant,
     /// When the current run of unanswered comparisons began.
-    missed: Option<Instant>,
+    unresponsive_since: Option<Instant>,
     blocks: u64,
     /// For each partition, the last time at which the node agreed with the others.
-    agreed: Vec<Option<Instant>>,
+    agreed_at: Vec<Option<Instant>>,
     /// Agreements before this time do not prove that the node is complete.
     valid_from: Instant,
     generation: u64,
@@ -95,9 +95,9 @@ impl Node {
     fn new(now: Instant) -> Self {
         Self {
             since: now,
-            missed: None,
+            unresponsive_since: None,
             blocks: 0,
-            agreed: vec![None; PARTITIONS],
+            agreed_at: vec![None; PARTITIONS],
             valid_from: now,
             generation: 0,
         }
@@ -107,61 +107,67 @@ impl Node {
 /// One partition in one comparison: the nodes that have answered, as indexes into the holders.
 struct Partition<'a> {
     /// The current replica set. Every write reaches a majority of it.
-    present: &'a [u8],
+    current_replicas: &'a [u8],
     known: Vec<(u8, Tally)>,
     /// The number of blocks that are owed to each holder.
-    owed: Vec<u64>,
+    pending: Vec<u64>,
 }
 
 impl History {
     /// Notes the members whose block-stores answer, and whether one of them owes copies that it
     /// does not report. If so, or if a member has stopped answering, any node may lack blocks that
     /// were written since it last agreed.
-    pub(super) fn note_members(
+    pub(super) fn record_members(
         &mut self,
         now: Instant,
-        answering: BTreeSet<NodeKey>,
+        responding: BTreeSet<NodeKey>,
         unreported: bool,
     ) {
-        if unreported || !self.answering.is_subset(&answering) {
+        if unreported || !self.responding.is_subset(&responding) {
             self.nodes
                 .values_mut()
                 .for_each(|node| node.valid_from = now);
         }
-        self.answering = answering;
+        self.responding = responding;
     }
 
-    /// Compares all holders. `present` has the nodes of each partition excluding those that are
+    /// Compares all holders. `current_replicas` has the nodes of each partition excluding those that are
     /// only the target of a move, if that is known.
     pub(super) fn compare(
         &mut self,
         now: Instant,
         placed: &BlockPlacement,
-        present: Option<&[Vec<u8>]>,
-        holdings: &[Holding<'_>],
+        current_replicas: Option<&[Vec<u8>]>,
+        holder_states: &[HolderState<'_>],
     ) -> Comparison {
-        self.update_nodes(now, placed, holdings);
+        self.update_nodes(now, placed, holder_states);
         let mut result = Comparison {
             complete: Vec::new(),
             undecided: Vec::new(),
-            lacking: holdings
+            missing_blocks: holder_states
                 .iter()
                 .map(|one| (!one.tallies.is_empty()).then_some(0))
                 .collect(),
         };
         for (partition, holders) in placed.partitions.iter().enumerate() {
             let known = holders.iter().filter_map(|node| {
-                let tally = holdings.get(usize::from(*node))?.tallies.get(partition)?;
+                let tally = holder_states
+                    .get(usize::from(*node))?
+                    .tallies
+                    .get(partition)?;
                 Some((*node, *tally))
             });
             let mut one = Partition {
-                present: present
-                    .and_then(|present| present.get(partition))
+                current_replicas: current_replicas
+                    .and_then(|current_replicas| current_replicas.get(partition))
                     .unwrap_or(holders),
                 known: known.collect(),
-                owed: holdings.iter().map(|one| one.owed_in(partition)).collect(),
+                pending: holder_states
+                    .iter()
+                    .map(|one| one.pending_in(partition))
+                    .collect(),
             };
-            one.add_owed_copies();
+            one.add_pending_copies();
             self.compare_partition(now, placed, partition, &one, &mut result);
         }
         result
@@ -174,20 +180,25 @@ impl History {
 
     /// Updates what is known about each node. The state is reset for a node that was offline or has
     /// lost blocks.
-    fn update_nodes(&mut self, now: Instant, placed: &BlockPlacement, holdings: &[Holding<'_>]) {
+    fn update_nodes(
+        &mut self,
+        now: Instant,
+        placed: &BlockPlacement,
+        holder_states: &[HolderState<'_>],
+    ) {
         let holders = &placed.holders;
         self.nodes
             .retain(|key, _| holders.iter().any(|holder| holder.key == *key));
-        for (holder, holding) in holders.iter().zip(holdings) {
+        for (holder, holding) in holders.iter().zip(holder_states) {
             let tallies = holding.tallies;
             let node = self.nodes.entry(holder.key);
             let node = node.or_insert_with(|| Node::new(now));
             if tallies.is_empty() {
-                node.missed.get_or_insert(now);
+                node.unresponsive_since.get_or_insert(now);
                 continue;
             }
             let blocks = tallies.iter().map(|tally| tally.blocks).sum();
-            let was_offline = node.missed.take();
+            let was_offline = node.unresponsive_since.take();
             let was_offline = was_offline.is_some_and(|since| now - since >= OFFLINE_TIMEOUT);
             let lost = node.blocks.saturating_sub(blocks);
             let has_lost_much = lost > LOST_BLOCKS.max(node.blocks / LOST_DIVISOR);
@@ -213,9 +224,9 @@ impl History {
         let key = |node: u8| placed.holders.get(usize::from(node)).map(|one| one.key);
         let seen = |node: u8| self.nodes.get(&key(node)?);
         let is_old = |at: Instant| now - at >= SETTLE_TIME;
-        let agreed = |node: u8| seen(node).and_then(|node| *node.agreed.get(partition)?);
-        let agreed_recently = |node: u8| agreed(node).is_some_and(|at| !is_old(at));
-        let is_valid = |node: u8| agreed(node) >= seen(node).map(|node| node.valid_from);
+        let agreed_at = |node: u8| seen(node).and_then(|node| *node.agreed_at.get(partition)?);
+        let agreed_recently = |node: u8| agreed_at(node).is_some_and(|at| !is_old(at));
+        let is_valid = |node: u8| agreed_at(node) >= seen(node).map(|node| node.valid_from);
         // If one of the nodes has only just joined the comparison, its missing or extra blocks may
         // still be in progress.
         let begun = one.known.iter().filter_map(|(node, _)| seen(*node));
@@ -231,11 +242,11 @@ impl History {
                 (other.blocks > tally.blocks || is_doubtful) && !agreed_recently(*node)
             })
         };
-        let agreeing = one.agreeing().filter(|tally| !is_exceeded(tally));
+        let agreeing = one.majority_tally().filter(|tally| !is_exceeded(tally));
         let (mut complete, mut undecided) = (Vec::new(), Vec::new());
         let mut agree = Vec::new();
         for (node, tally) in &one.known {
-            let is_new = !one.present.contains(node);
+            let is_new = !one.current_replicas.contains(node);
             let missing = if agreeing == Some(*tally) {
                 agree.push(*node);
                 complete.push(*node);
@@ -260,14 +271,15 @@ impl History {
                 }
                 most - tally.blocks
             };
-            if let Some(Some(lacking)) = result.lacking.get_mut(usize::from(*node)) {
-                *lacking = lacking.saturating_add(missing.max(one.owed_to(*node)));
+            if let Some(Some(missing_blocks)) = result.missing_blocks.get_mut(usize::from(*node)) {
+                *missing_blocks =
+                    missing_blocks.saturating_add(missing.max(one.pending_for(*node)));
             }
         }
         for node in agree {
             let node = key(node).and_then(|key| self.nodes.get_mut(&key));
-            let agreed = node.and_then(|node| node.agreed.get_mut(partition));
-            agreed.into_iter().for_each(|at| *at = Some(now));
+            let agreed_at = node.and_then(|node| node.agreed_at.get_mut(partition));
+            agreed_at.into_iter().for_each(|at| *at = Some(now));
         }
         result.complete.push(complete);
         result.undecided.push(undecided);
@@ -275,15 +287,15 @@ impl History {
 }
 
 impl Partition<'_> {
-    fn owed_to(&self, node: u8) -> u64 {
-        self.owed.get(usize::from(node)).copied().unwrap_or(0)
+    fn pending_for(&self, node: u8) -> u64 {
+        self.pending.get(usize::from(node)).copied().unwrap_or(0)
     }
 
     /// Raises a node's tally to the highest tally if its pending copies explain the difference.
-    fn add_owed_copies(&mut self) {
+    fn add_pending_copies(&mut self) {
         let tallies = self.known.iter().map(|(_, tally)| *tally);
         let fullest = tallies.max_by_key(|tally| tally.blocks).unwrap_or_default();
-        let explained = |(node, tally): &(u8, Tally)| match (1..=self.owed_to(*node))
+        let explained = |(node, tally): &(u8, Tally)| match (1..=self.pending_for(*node))
             .contains(&(fullest.blocks - tally.blocks))
         {
             true => (*node, fullest),
@@ -293,16 +305,18 @@ impl Partition<'_> {
     }
 
     /// The tally of the nodes that have all blocks, if enough nodes agree to be sure.
-    fn agreeing(&self) -> Option<Tally> {
-        let majority = self.present.len() / 2 + 1;
+    fn majority_tally(&self) -> Option<Tally> {
+        let majority = self.current_replicas.len() / 2 + 1;
         let count = |tally: &Tally| {
             let same = self.known.iter().filter(|(_, other)| other == tally);
-            same.filter(|(node, _)| self.present.contains(node)).count()
+            same.filter(|(node, _)| self.current_replicas.contains(node))
+                .count()
         };
         let is_sure = |tally: &Tally| {
             let count = count(tally);
             // Agreement takes two nodes, unless the partition has only one replica.
-            (count > 1 || self.present.len() == 1) && self.present.len() - count < majority
+            (count > 1 || self.current_replicas.len() == 1)
+                && self.current_replicas.len() - count < majority
         };
         let tallies = self.known.iter().map(|(_, tally)| *tally);
         let sure: BTreeSet<(usize, u64, u64)> = tallies

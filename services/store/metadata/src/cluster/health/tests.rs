@@ -33,7 +33,7 @@ fn moving_partition_has_its_old_and_new_nodes() {
         staged_roles: Vec::new(),
         staged_copies: Some(3),
     };
-    let placed = placed(&layout);
+    let placed = block_placement(&layout);
     let holders: Vec<(u8, &str, bool)> = placed
         .holders
         .iter()
@@ -121,7 +121,7 @@ fn full_leader_is_replaced_by_current_voter_with_space() {
 }
 
 #[test]
-fn lacking_bytes_are_estimated_from_received_copies() {
+fn missing_bytes_are_estimated_from_received_copies() {
     let received = |blocks, bytes| Received {
         blocks,
         bytes,
@@ -160,21 +160,21 @@ fn reports_of_other_nodes_are_bounded() {
     check(&|health| health.blocks = Err("x".repeat(REASON_BYTES_MAX + 1)));
     check(&|health| health.shards[0].voters = vec![1; NODES_MAX + 1]);
     check(&|health| health.shards[0].current = Some(vec![1; NODES_MAX + 1]));
-    let placed = |holders, node| BlockPlacement {
+    let block_placement = |holders, node| BlockPlacement {
         copies: 1,
         holders,
         partitions: vec![vec![node]; PARTITIONS],
         moving_since_ms: None,
         staged: false,
     };
-    check(&|health| health.layout = Some(placed(Vec::new(), 0)));
+    check(&|health| health.layout = Some(block_placement(Vec::new(), 0)));
     let holder = Holder {
         key: NodeKey([1; 32]),
         zone: "z".into(),
         stays: true,
     };
-    check(&|health| health.layout = Some(placed(vec![holder.clone()], 1)));
+    check(&|health| health.layout = Some(block_placement(vec![holder.clone()], 1)));
     let mut whole = good.clone();
-    whole.layout = Some(placed(vec![holder.clone()], 0));
+    whole.layout = Some(block_placement(vec![holder.clone()], 0));
     assert!(is_bounded(&whole, 1));
 }

@@ -1,7 +1,7 @@
 //! The decisions of a recovery: whether it is allowed, and from which replica each shard continues.
 //! Pure. Lists of surveys and of replicas are in the order of the survivors.
 
-use metadata_raft::number_of;
+use metadata_raft::raft_id_of;
 use metadata_state::Arrangement;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
 use protocol::metadata::MetadataError;
@@ -28,7 +28,7 @@ pub(super) fn resolve(
 ) -> Result<Vec<NodeKey>, MetadataError> {
     let key = |name: &String| match roster.last_named(name) {
         None => refuse(format!("unknown node {name:?}")),
-        Some(node) if number_of(&node.key) == own => refuse(format!(
+        Some(node) if raft_id_of(&node.key) == own => refuse(format!(
             "{name} is this node: name the nodes that are lost, not the survivors"
         )),
         Some(node) => Ok(node.key),
@@ -130,7 +130,7 @@ pub(super) fn choose<'a>(survivors: &'a [NodeEntry], replicas: &'a [Replica]) ->
 fn can_win(candidate: &Replica, survivors: &[NodeEntry], replicas: &[Replica]) -> bool {
     let grants = |voter: &&u64| {
         survivors.iter().zip(replicas).any(|(node, replica)| {
-            let may_vote = number_of(&node.key) == **voter && !replica.has_forgotten;
+            let may_vote = raft_id_of(&node.key) == **voter && !replica.has_forgotten;
             may_vote && replica.last() <= candidate.last()
         })
     };

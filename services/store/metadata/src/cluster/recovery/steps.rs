@@ -3,7 +3,7 @@
 use super::stored_roster;
 use crate::serving::service::Service;
 use futures_util::future::{join_all, try_join_all};
-use metadata_raft::{Group, Peer, number_of};
+use metadata_raft::{Group, Peer, raft_id_of};
 use protocol::cluster::{NODES_MAX, NodeKey, NodeStatus, Roster};
 use protocol::membership::MemberState;
 use protocol::metadata::{MetadataError, Reply};
@@ -24,13 +24,13 @@ pub(crate) struct Exclusions(RefCell<BTreeSet<u64>>);
 
 impl Exclusions {
     /// Whether the node with this number is excluded.
-    pub(crate) fn contains(&self, number: u64) -> bool {
-        self.0.borrow().contains(&number)
+    pub(crate) fn contains(&self, raft_id: u64) -> bool {
+        self.0.borrow().contains(&raft_id)
     }
 }
 
 /// Carries out a step. The error is a message for the operator.
-pub(super) async fn take(service: &Service, step: RecoveryStep) -> Result<StepResult, String> {
+pub(super) async fn run_step(service: &Service, step: RecoveryStep) -> Result<StepResult, String> {
     let result = match step {
         RecoveryStep::Survey { lost } => survey(service, &lost).await,
         RecoveryStep::Exclude { lost } => exclude(service, lost).await,
@@ -74,9 +74,9 @@ async fn exclude(service: &Service, lost: Vec<NodeKey>) -> Outcome {
     if lost.len() > NODES_MAX {
         return Err("too many nodes".into());
     }
-    let numbers: Vec<u64> = lost.iter().map(number_of).collect();
+    let raft_ids: Vec<u64> = lost.iter().map(raft_id_of).collect();
     service.cluster.exclude(lost).await?;
-    service.exclusions.0.borrow_mut().extend(numbers);
+    service.exclusions.0.borrow_mut().extend(raft_ids);
     service.health.damage.check_after_recovery();
     Ok(StepResult::Done)
 }
@@ -93,10 +93,10 @@ async fn promote(service: &Service, shard: u16, ballot: Ballot, learners: &[Node
         .iter()
         .flat_map(Roster::members)
         .filter(|node| learners.contains(&node.key))
-        .map(|node| (number_of(&node.key), node.name.clone()));
-    let members = learners.chain([(store.number(), store.name().to_owned())]);
+        .map(|node| (raft_id_of(&node.key), node.name.clone()));
+    let members = learners.chain([(store.raft_id(), store.name().to_owned())]);
     let members: BTreeMap<u64, Peer> = members
-        .map(|(number, name)| (number, Peer { name }))
+        .map(|(raft_id, name)| (raft_id, Peer { name }))
         .collect();
     let known_mark = service.rollback.known_mark(shard);
     group(service, shard)?
@@ -112,13 +112,13 @@ async fn finish(service: &Service, lost: &[NodeKey]) -> Outcome {
     let mut roster = roster.ok_or("the registry has no roster")?;
     let keys: Vec<NodeKey> = roster.nodes.iter().map(|node| node.key).collect();
     for key in keys.into_iter().filter(|key| lost.contains(key)) {
-        let revoked = service.cluster.set_standing(key, NodeStatus::Revoked);
+        let revoked = service.cluster.set_status(key, NodeStatus::Revoked);
         if let Reply::Roster(Some(changed)) = revoked.await? {
             roster = changed;
         }
     }
-    service.block_layout.keep_only_members(&roster).await?;
-    service.buckets.match_registry().await?;
+    service.block_layout.remove_former_members(&roster).await?;
+    service.buckets.reconcile_with_registry().await?;
     Ok(StepResult::Done)
 }
 

@@ -19,7 +19,7 @@ fn world() -> World {
         ..node_entry(number)
     };
     let entries: Vec<NodeEntry> = (1..=3).map(entry).collect();
-    let voters: Vec<u64> = entries.iter().map(|one| number_of(&one.key)).collect();
+    let voters: Vec<u64> = entries.iter().map(|one| raft_id_of(&one.key)).collect();
     let led = |shard| LedShard {
         shard,
         term: 1,
@@ -50,9 +50,9 @@ fn world() -> World {
 }
 
 impl World {
-    fn situation(&self) -> Situation<'_> {
+    fn cluster_view(&self) -> ClusterView<'_> {
         let members = self.entries.iter().zip(&self.reports);
-        Situation {
+        ClusterView {
             schedule: &self.schedule,
             members: members
                 .map(|(entry, report)| Member {
@@ -65,11 +65,11 @@ impl World {
     }
 
     fn next(&self, rolling: &RollingRestart) -> Step {
-        self.situation().next(rolling)
+        self.cluster_view().next(rolling)
     }
 
     /// Checks that the restart waits, for a reason that contains `expected`.
-    fn waits(&self, rolling: &RollingRestart, expected: &str) {
+    fn assert_waits(&self, rolling: &RollingRestart, expected: &str) {
         match self.next(rolling) {
             Step::Wait(why) => assert!(why.contains(expected), "{why}"),
             other => panic!("{other:?} instead of waiting because {expected}"),
@@ -80,8 +80,8 @@ impl World {
         self.reports.get_mut(number - 1).unwrap().as_mut().unwrap()
     }
 
-    fn leave_behind(&mut self, number: usize) {
-        let behind = number_of(&self.entries.get(number - 1).unwrap().key);
+    fn make_lagging(&mut self, number: usize) {
+        let behind = raft_id_of(&self.entries.get(number - 1).unwrap().key);
         for led in self
             .reports
             .iter_mut()
@@ -93,7 +93,7 @@ impl World {
     }
 }
 
-fn turn(number: u8, is_ordered: bool, done: &[u8]) -> RollingRestart {
+fn restart_at(number: u8, is_ordered: bool, done: &[u8]) -> RollingRestart {
     RollingRestart {
         done: done.iter().map(|one| NodeKey([*one; 32])).collect(),
         now: Some(NodeKey([number; 32])),
@@ -107,22 +107,25 @@ fn nodes_restart_one_by_one_in_the_order_of_zones() {
     let Step::Advance(first) = world.next(&RollingRestart::default()) else {
         panic!("it does not begin");
     };
-    assert_eq!(first, turn(3, false, &[]), "by zone, not by name");
-    assert_eq!(world.next(&first), Step::Advance(turn(3, true, &[])));
-    world.waits(&turn(3, true, &[]), "n3 are being restarted");
+    assert_eq!(first, restart_at(3, false, &[]), "by zone, not by name");
+    assert_eq!(world.next(&first), Step::Advance(restart_at(3, true, &[])));
+    world.assert_waits(&restart_at(3, true, &[]), "n3 are being restarted");
     world.report(3).here.restarted = 5;
     let between = RollingRestart {
         now: None,
-        ..turn(3, false, &[3])
+        ..restart_at(3, false, &[3])
     };
     assert_eq!(
-        world.next(&turn(3, true, &[])),
+        world.next(&restart_at(3, true, &[])),
         Step::Advance(between.clone())
     );
-    assert_eq!(world.next(&between), Step::Advance(turn(2, false, &[3])));
+    assert_eq!(
+        world.next(&between),
+        Step::Advance(restart_at(2, false, &[3]))
+    );
     let all = RollingRestart {
         now: None,
-        ..turn(1, false, &[1, 2, 3])
+        ..restart_at(1, false, &[1, 2, 3])
     };
     assert_eq!(world.next(&all), Step::Finish);
 }
@@ -130,49 +133,55 @@ fn nodes_restart_one_by_one_in_the_order_of_zones() {
 #[test]
 fn node_hands_over_leadership_before_its_restart() {
     let mut world = world();
-    world.waits(
-        &turn(1, false, &[2, 3]),
+    world.assert_waits(
+        &restart_at(1, false, &[2, 3]),
         "n1 is handing over leadership of 2 shards",
     );
     let leads = std::mem::take(&mut world.report(1).leads);
     world.report(2).leads = leads;
     assert_eq!(
-        world.next(&turn(1, false, &[2, 3])),
-        Step::Advance(turn(1, true, &[2, 3]))
+        world.next(&restart_at(1, false, &[2, 3])),
+        Step::Advance(restart_at(1, true, &[2, 3]))
     );
 }
 
 #[test]
 fn node_that_a_majority_needs_is_not_restarted() {
     let mut world = world();
-    world.leave_behind(2);
-    world.waits(&RollingRestart::default(), "no majority without n3");
-    world.waits(&turn(3, false, &[]), "no majority without n3");
+    world.make_lagging(2);
+    world.assert_waits(&RollingRestart::default(), "no majority without n3");
+    world.assert_waits(&restart_at(3, false, &[]), "no majority without n3");
     world.report(1).leads.pop();
-    world.waits(&RollingRestart::default(), "no majority without n3");
+    world.assert_waits(&RollingRestart::default(), "no majority without n3");
     world.report(1).leads.clear();
-    world.waits(&RollingRestart::default(), "shard 0 has no leader");
+    world.assert_waits(&RollingRestart::default(), "shard 0 has no leader");
 }
 
 #[test]
-fn turn_ends_when_logs_and_copies_are_complete() {
+fn next_node_waits_until_logs_and_copies_are_complete() {
     let mut world = world();
     world.report(3).here.restarted = 5;
     world.report(2).behind = 65;
-    world.waits(&turn(3, true, &[]), "65 blocks of n2");
+    world.assert_waits(&restart_at(3, true, &[]), "65 blocks of n2");
     world.report(2).behind = 64;
-    assert!(matches!(world.next(&turn(3, true, &[])), Step::Advance(_)));
+    assert!(matches!(
+        world.next(&restart_at(3, true, &[])),
+        Step::Advance(_)
+    ));
     world.report(3).behind = u64::MAX;
-    world.waits(&turn(3, true, &[]), "block-store of n3 is not responding");
-    world.leave_behind(3);
-    world.waits(&turn(3, true, &[]), "n3 has not caught up in shard 0");
+    world.assert_waits(
+        &restart_at(3, true, &[]),
+        "block-store of n3 is not responding",
+    );
+    world.make_lagging(3);
+    world.assert_waits(&restart_at(3, true, &[]), "n3 has not caught up in shard 0");
     world.reports.pop();
     world.reports.push(None);
-    world.waits(&turn(3, true, &[]), "n3 is not responding");
+    world.assert_waits(&restart_at(3, true, &[]), "n3 is not responding");
     // The node has left the cluster permanently.
     world.entries.pop();
     assert!(matches!(
-        world.next(&turn(3, true, &[])),
+        world.next(&restart_at(3, true, &[])),
         Step::Advance(RollingRestart { now: None, .. })
     ));
 }
@@ -186,7 +195,7 @@ fn restart_waits_while_the_newest_leader_changes_voters() {
         led.settled = false;
     });
     world.report(2).leads = newer;
-    world.waits(
+    world.assert_waits(
         &RollingRestart::default(),
         "voters of shard 0 are being changed",
     );

@@ -12,7 +12,7 @@ use protocol::schedule::{LEASE_MS, MARGIN_PERCENT};
 
 const LEASE: u64 = LEASE_MS / 1_000;
 const LEASE_WITH_MARGIN: u64 = LEASE * (100 + MARGIN_PERCENT) / 100;
-const FRESH: u64 = 4;
+const REPORT_TIMEOUT: u64 = 4;
 
 fn offer(service: &str, count: u8, zones: ZoneRule) -> Offer {
     Offer {
@@ -91,11 +91,11 @@ impl World {
     }
 
     /// One second: every node reports and follows its orders, and the leader plans.
-    fn turn(&mut self, lossy: bool) {
+    fn tick(&mut self, lossy: bool) {
         self.now += 1;
-        for place in 0..self.hosts.len() {
-            self.report(place, lossy);
-            self.hosts[place].live(self.now);
+        for index in 0..self.hosts.len() {
+            self.report(index, lossy);
+            self.hosts[index].run_orchestrator(self.now);
         }
         if self.now >= self.unknown_until {
             self.plan();
@@ -103,10 +103,10 @@ impl World {
         self.check();
     }
 
-    fn report(&mut self, place: usize, lossy: bool) {
+    fn report(&mut self, index: usize, lossy: bool) {
         let mut lost = || lossy && self.rng.roll(4) == 0;
         let (no_report, no_answer) = (lost(), lost());
-        let host = &mut self.hosts[place];
+        let host = &mut self.hosts[index];
         if !host.up || !host.connected || no_report {
             return;
         }
@@ -138,11 +138,11 @@ impl World {
             .iter()
             .filter_map(|host| {
                 let reported = self.reported.get(&host.key)?;
-                let silent = self.now - reported.at;
-                (silent < LEASE_WITH_MARGIN).then(|| Node {
+                let unresponsive = self.now - reported.at;
+                (unresponsive < LEASE_WITH_MARGIN).then(|| Node {
                     key: host.key,
                     zone: host.zone.clone(),
-                    alive: silent < FRESH,
+                    alive: unresponsive < REPORT_TIMEOUT,
                     draining: host.draining,
                     offers: host.offers.clone(),
                     may_run: reported.may_run.clone(),
@@ -151,8 +151,8 @@ impl World {
             .collect();
         let next = next(&self.services, &nodes);
         for (service, chosen) in &next {
-            let nobody = BTreeSet::new();
-            let present = self.services.get(service).unwrap_or(&nobody);
+            let no_nodes = BTreeSet::new();
+            let present = self.services.get(service).unwrap_or(&no_nodes);
             for key in chosen {
                 let node = nodes.iter().find(|node| node.key == *key).unwrap();
                 assert!(!node.draining && node.offers(service), "{service} on {key}");
@@ -202,41 +202,45 @@ impl World {
             (host.up, host.connected) = (true, true);
         }
         for _ in 0..3 * LEASE_WITH_MARGIN {
-            self.turn(false);
+            self.tick(false);
         }
         for (service, (count, zones)) in &self.counts {
-            let able = self.hosts.iter().filter(|host| host.suits(service));
-            let able: Vec<&SimNode> = able.collect();
-            let nobody = BTreeSet::new();
-            let wanted = self.services.get(service).unwrap_or(&nobody);
-            assert_eq!(wanted.len(), able.len().min(usize::from(*count)));
+            let eligible = self
+                .hosts
+                .iter()
+                .filter(|host| host.is_eligible_for(service));
+            let eligible: Vec<&SimNode> = eligible.collect();
+            let no_nodes = BTreeSet::new();
+            let wanted = self.services.get(service).unwrap_or(&no_nodes);
+            assert_eq!(wanted.len(), eligible.len().min(usize::from(*count)));
             for host in &self.hosts {
                 let runs = host.runs.contains_key(service);
                 assert_eq!(runs, wanted.contains(&host.key), "{service}");
             }
             if *zones == ZoneRule::Distinct {
-                let there: BTreeSet<&str> = able.iter().map(|host| host.zone.as_str()).collect();
-                let chosen = able.iter().filter(|host| wanted.contains(&host.key));
+                let available_zones: BTreeSet<&str> =
+                    eligible.iter().map(|host| host.zone.as_str()).collect();
+                let chosen = eligible.iter().filter(|host| wanted.contains(&host.key));
                 let used: BTreeSet<&str> = chosen.map(|host| host.zone.as_str()).collect();
-                assert_eq!(used.len(), there.len().min(usize::from(*count)));
+                assert_eq!(used.len(), available_zones.len().min(usize::from(*count)));
             }
         }
         let before = self.changes;
         for _ in 0..LEASE_WITH_MARGIN {
-            self.turn(true);
+            self.tick(true);
         }
         assert_eq!(self.changes, before, "a service moves without a reason");
     }
 }
 
 impl SimNode {
-    fn suits(&self, service: &str) -> bool {
+    fn is_eligible_for(&self, service: &str) -> bool {
         !self.draining && self.offers.iter().any(|offer| offer.service == service)
     }
 
     /// The orchestrator of this node. It starts ordered services, stops the others after their
     /// shutdown delay, and runs none beyond the lease.
-    fn live(&mut self, now: u64) {
+    fn run_orchestrator(&mut self, now: u64) {
         if !self.up {
             return;
         }
@@ -263,7 +267,7 @@ fn run(seed: u64) {
             if world.rng.roll(3) == 0 {
                 world.inject_fault();
             }
-            world.turn(true);
+            world.tick(true);
         }
         world.settle();
     }
@@ -281,7 +285,7 @@ fn services_of_dead_node_move_within_2_s_of_lease_end() {
         world.settle();
         let dead = world.rng.roll(world.hosts.len() as u64) as usize;
         let key = world.hosts[dead].key;
-        let had: Vec<String> = world
+        let previous_services: Vec<String> = world
             .services
             .iter()
             .filter(|(_, nodes)| nodes.contains(&key))
@@ -291,15 +295,21 @@ fn services_of_dead_node_move_within_2_s_of_lease_end() {
         host.up = false;
         host.runs.clear();
         for _ in 0..LEASE_WITH_MARGIN + 2 {
-            world.turn(false);
+            world.tick(false);
         }
-        for service in had {
-            let able = world.hosts.iter().filter(|host| host.up);
-            let able = able.filter(|host| host.suits(&service)).count();
+        for service in previous_services {
+            let eligible = world.hosts.iter().filter(|host| host.up);
+            let eligible = eligible
+                .filter(|host| host.is_eligible_for(&service))
+                .count();
             let running = world.hosts.iter();
             let running = running.filter(|host| host.up && host.runs.contains_key(&service));
             let count = usize::from(world.counts[&service].0);
-            assert_eq!(running.count(), able.min(count), "SEED={seed} {service}");
+            assert_eq!(
+                running.count(),
+                eligible.min(count),
+                "SEED={seed} {service}"
+            );
         }
     }
 }
@@ -315,7 +325,7 @@ fn node(number: u8, zone: &str, runs: &[&str]) -> Node {
     }
 }
 
-fn places(numbers: &[u8]) -> Services {
+fn assigned_to(numbers: &[u8]) -> Services {
     let keys = numbers.iter().map(|number| NodeKey([*number; 32]));
     Services::from([("s".to_owned(), keys.collect())])
 }
@@ -324,21 +334,21 @@ fn places(numbers: &[u8]) -> Services {
 fn services_move_only_if_they_must() {
     let [a, b, c] = [node(1, "x", &["s"]), node(2, "x", &[]), node(3, "y", &[])];
     assert_eq!(
-        next(&places(&[]), &[a.clone(), b.clone(), c.clone()]),
-        places(&[1]),
+        next(&assigned_to(&[]), &[a.clone(), b.clone(), c.clone()]),
+        assigned_to(&[1]),
         "node 1 still runs the service, so one is to be placed, and node 1 is the best choice"
     );
     let all = [a.clone(), b.clone(), c.clone()];
-    assert_eq!(next(&places(&[1]), &all), places(&[1, 3]));
+    assert_eq!(next(&assigned_to(&[1]), &all), assigned_to(&[1, 3]));
     let twice = [a.clone(), node(2, "x", &["s"]), c.clone()];
     assert_eq!(
-        next(&places(&[1, 2]), &twice),
-        places(&[1]),
+        next(&assigned_to(&[1, 2]), &twice),
+        assigned_to(&[1]),
         "two nodes in one zone: one stops before the other zone gets the service"
     );
     assert_eq!(
-        next(&places(&[1, 2]), &[a.clone(), b.clone()]),
-        places(&[1, 2]),
+        next(&assigned_to(&[1, 2]), &[a.clone(), b.clone()]),
+        assigned_to(&[1, 2]),
         "there is no other zone"
     );
     let drained = Node {
@@ -346,16 +356,16 @@ fn services_move_only_if_they_must() {
         ..a
     };
     assert_eq!(
-        next(&places(&[1, 3]), &[drained, b.clone(), c.clone()]),
-        places(&[3]),
+        next(&assigned_to(&[1, 3]), &[drained, b.clone(), c.clone()]),
+        assigned_to(&[3]),
         "the successor waits until the drained node has stopped"
     );
-    assert_eq!(next(&places(&[1, 3]), &[b, c]), places(&[2, 3]));
+    assert_eq!(next(&assigned_to(&[1, 3]), &[b, c]), assigned_to(&[2, 3]));
 }
 
 #[test]
 fn stricter_of_two_manifests_applies() {
     let (mut first, second) = (node(1, "x", &[]), node(2, "y", &[]));
     first.offers = vec![offer("s", 1, ZoneRule::Any)];
-    assert_eq!(next(&places(&[]), &[first, second]), places(&[1]));
+    assert_eq!(next(&assigned_to(&[]), &[first, second]), assigned_to(&[1]));
 }

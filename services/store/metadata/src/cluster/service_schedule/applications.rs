@@ -74,9 +74,9 @@ impl ServiceSchedule {
         let rows = self.proposer.read(self.proposer.registry()).await?;
         let stored = metadata_state::schedule(rows)?;
         let roster = metadata_state::roster(rows)?.ok_or(MetadataError::NoSuchNode)?;
-        let board = self.board.borrow();
-        let nodes = board.reported_nodes(&roster, &stored.draining);
-        Ok(Reply::Applications(board.applications(
+        let node_table = self.node_table.borrow();
+        let nodes = node_table.reported_nodes(&roster, &stored.draining);
+        Ok(Reply::Applications(node_table.applications(
             &stored.services,
             &nodes,
             &roster,
@@ -94,9 +94,9 @@ impl ServiceSchedule {
         if metadata_state::schedule(rows)?.draining.contains(&key) {
             return Err(refused("the node is drained").into());
         }
-        let mut board = self.board.borrow_mut();
-        board.observe(registry.term(), self.proposer.is_alone());
-        match board.request_move(name, key) {
+        let mut node_table = self.node_table.borrow_mut();
+        node_table.observe(registry.term(), self.proposer.is_alone());
+        match node_table.request_move(name, key) {
             true => Ok(Reply::Done),
             false => Err(refused("the node does not respond, or has not installed this application; see `trousseau status` there").into()),
         }

@@ -29,7 +29,7 @@ pub(super) struct NodeTable {
     unknown_until: Option<Instant>,
     nodes: BTreeMap<NodeKey, NodeState>,
     /// The rolling restart, the time of its last progress, and what it is waiting for.
-    waits: Option<(RollingRestart, Instant, String)>,
+    restart_progress: Option<(RollingRestart, Instant, String)>,
     /// The requested next node of applications, and the time of each request.
     moves: BTreeMap<String, (NodeKey, Instant)>,
     /// The node that each application has last lost, and when, in milliseconds since 1970.
@@ -133,13 +133,13 @@ impl NodeTable {
 
     fn plan<'a>(
         &'a self,
-        present: &'a Services,
+        current_schedule: &'a Services,
         nodes: &'a [Node],
         leaving: Option<NodeKey>,
     ) -> Plan<'a> {
         let with_offers = |node: &'a Node| Some((node, &self.nodes.get(&node.key)?.applications));
         Plan {
-            present,
+            current_schedule,
             nodes: nodes.iter().filter_map(with_offers).collect(),
             leaving,
         }
@@ -149,7 +149,7 @@ impl NodeTable {
     /// restart is about to restart.
     pub(super) fn plan_applications(
         &mut self,
-        present: &Services,
+        current_schedule: &Services,
         nodes: &[Node],
         leaving: Option<NodeKey>,
         next: &mut Services,
@@ -158,7 +158,9 @@ impl NodeTable {
             .moves
             .iter()
             .map(|(name, (key, _))| (name.clone(), *key));
-        let planned = self.plan(present, nodes, leaving).next(&requests.collect());
+        let planned = self
+            .plan(current_schedule, nodes, leaving)
+            .next(&requests.collect());
         self.moves.retain(|name, (key, at)| {
             at.elapsed() < MOVE_TIMEOUT
                 && planned.get(name).is_none_or(|nodes| !nodes.contains(key))
@@ -166,7 +168,11 @@ impl NodeTable {
         self.failovers.retain(|name, _| planned.contains_key(name));
         for (name, chosen) in planned {
             let is_lost = |key: &&NodeKey| nodes.iter().all(|node| node.key != **key);
-            if let Some(lost) = present.get(&name).and_then(BTreeSet::first).filter(is_lost) {
+            if let Some(lost) = current_schedule
+                .get(&name)
+                .and_then(BTreeSet::first)
+                .filter(is_lost)
+            {
                 self.failovers
                     .insert(name.clone(), (*lost, runtime::unix_ms()));
             }
@@ -207,12 +213,12 @@ impl NodeTable {
     /// The state of the applications that some node offers.
     pub(super) fn applications(
         &self,
-        present: &Services,
+        current_schedule: &Services,
         nodes: &[Node],
         roster: &Roster,
     ) -> Vec<ApplicationStatus> {
         let mut all = self
-            .plan(present, nodes, None)
+            .plan(current_schedule, nodes, None)
             .status(|key| roster.name_of(key));
         for status in &mut all {
             let failover = self.failovers.get(&status.name);
@@ -238,19 +244,22 @@ impl NodeTable {
     /// Records why the rolling restart waits, and returns the time since its last progress.
     pub(super) fn record_wait(&mut self, rolling: Option<&RollingRestart>, why: &str) -> Duration {
         let now = Instant::now();
-        self.waits = rolling.map(|rolling| {
-            let since = match &self.waits {
+        self.restart_progress = rolling.map(|rolling| {
+            let since = match &self.restart_progress {
                 Some((known, since, _)) if known == rolling => *since,
                 _ => now,
             };
             (rolling.clone(), since, why.to_owned())
         });
-        let waited = self.waits.as_ref().map(|(_, since, _)| now - *since);
+        let waited = self
+            .restart_progress
+            .as_ref()
+            .map(|(_, since, _)| now - *since);
         waited.unwrap_or_default()
     }
 
     /// The reason why the rolling restart waits.
     pub(super) fn wait_reason(&self) -> &str {
-        self.waits.as_ref().map_or("", |(_, _, why)| why)
+        self.restart_progress.as_ref().map_or("", |(_, _, why)| why)
     }
 }

@@ -24,9 +24,9 @@ struct World {
     stored: BTreeSet<u64>,
     presumed_lost: BTreeSet<u64>,
     leader: u64,
-    next_number: u64,
+    next_raft_id: u64,
     /// The nodes that should not lead.
-    avoided: BTreeSet<u64>,
+    avoided_leaders: BTreeSet<u64>,
     /// The number of calls that arrive through each node.
     demand: BTreeMap<u64, u64>,
 }
@@ -37,10 +37,10 @@ impl World {
         let shard = u16::try_from(rng.roll(8)).unwrap();
         let copies = [None, Some(1), Some(2), Some(3), Some(5)][rng.roll(5) as usize];
         let founder = Node {
-            number: 1,
+            raft_id: 1,
             zone: "zone-0".into(),
-            stores: true,
-            votes: true,
+            has_capacity: true,
+            may_vote: true,
         };
         Self {
             rng,
@@ -53,8 +53,10 @@ impl World {
             stored: BTreeSet::from([1]),
             presumed_lost: BTreeSet::new(),
             leader: 1,
-            next_number: 2,
-            avoided: (1..10).filter(|number| (seed >> number) & 3 == 3).collect(),
+            next_raft_id: 2,
+            avoided_leaders: (1..10)
+                .filter(|raft_id| (seed >> raft_id) & 3 == 3)
+                .collect(),
             demand: BTreeMap::new(),
         }
     }
@@ -72,25 +74,25 @@ impl World {
     }
 
     fn plan(&self) -> Option<Step> {
-        next(&Situation {
+        next(&ShardView {
             shard: self.shard,
             leader: self.leader,
             nodes: &self.nodes,
             copies: self.copies,
             members: &self.members(),
-            avoided: &self.avoided,
+            avoided_leaders: &self.avoided_leaders,
             demand: &self.demand,
-            knows_demand: true,
+            is_demand_known: true,
         })
     }
 
-    fn live(&self, voters: &BTreeSet<u64>) -> bool {
+    fn has_quorum(&self, voters: &BTreeSet<u64>) -> bool {
         voters.intersection(&self.up).count() > voters.len() / 2
     }
 
     /// Elects a leader if a majority is reachable, and returns whether there is one.
     fn elect(&mut self) -> bool {
-        if !self.live(&self.voters) {
+        if !self.has_quorum(&self.voters) {
             return false;
         }
         if !self.voters.contains(&self.leader) || !self.up.contains(&self.leader) {
@@ -107,37 +109,43 @@ impl World {
         }
         let step = self.plan()?;
         match &step {
-            Step::AddLearner(number) => {
-                assert!(self.nodes.iter().any(|node| node.number == *number));
-                assert!(!self.voters.contains(number), "{step:?}");
-                assert!(self.learners.insert(*number), "twice: {step:?}");
+            Step::AddLearner(raft_id) => {
+                assert!(self.nodes.iter().any(|node| node.raft_id == *raft_id));
+                assert!(!self.voters.contains(raft_id), "{step:?}");
+                assert!(self.learners.insert(*raft_id), "twice: {step:?}");
             }
-            Step::RemoveLearner(number) => {
-                assert!(self.learners.remove(number), "{step:?}");
-                self.stored.remove(number);
+            Step::RemoveLearner(raft_id) => {
+                assert!(self.learners.remove(raft_id), "{step:?}");
+                self.stored.remove(raft_id);
             }
             Step::SetVoters(voters) => {
                 assert!(!voters.is_empty());
-                assert!(self.live(&self.voters) && self.live(voters), "{step:?}");
+                assert!(
+                    self.has_quorum(&self.voters) && self.has_quorum(voters),
+                    "{step:?}"
+                );
                 let new: Vec<u64> = voters.difference(&self.voters).copied().collect();
-                for number in &new {
-                    assert!(self.learners.contains(number) && self.stored.contains(number));
-                    let node = self.nodes.iter().find(|node| node.number == *number);
+                for raft_id in &new {
+                    assert!(self.learners.contains(raft_id) && self.stored.contains(raft_id));
+                    let node = self.nodes.iter().find(|node| node.raft_id == *raft_id);
                     let node = node.unwrap();
-                    assert!(node.stores && node.votes, "{node:?} gets a vote: {step:?}");
+                    assert!(
+                        node.has_capacity && node.may_vote,
+                        "{node:?} gets a vote: {step:?}"
+                    );
                 }
                 if !new.is_empty() {
                     self.check_zones(voters);
                 }
-                for number in self.voters.difference(voters) {
-                    self.learners.insert(*number);
+                for raft_id in self.voters.difference(voters) {
+                    self.learners.insert(*raft_id);
                 }
                 self.learners = self.learners.difference(voters).copied().collect();
                 self.voters = voters.clone();
             }
-            Step::Transfer(number) => {
-                assert!(self.voters.contains(number) && self.up.contains(number));
-                self.leader = *number;
+            Step::Transfer(raft_id) => {
+                assert!(self.voters.contains(raft_id) && self.up.contains(raft_id));
+                self.leader = *raft_id;
             }
         }
         Some(step)
@@ -145,17 +153,19 @@ impl World {
 
     /// If there are enough zones, no two voters with capacity are in the same one.
     fn check_zones(&self, voters: &BTreeSet<u64>) {
-        let zone = |number: &u64| {
-            let node = self.nodes.iter().find(|node| node.number == *number)?;
-            (node.stores && node.votes).then_some(node.zone.as_str())
+        let zone = |raft_id: &u64| {
+            let node = self.nodes.iter().find(|node| node.raft_id == *raft_id)?;
+            (node.has_capacity && node.may_vote).then_some(node.zone.as_str())
         };
         let zones: Vec<&str> = voters.iter().filter_map(zone).collect();
         let distinct: BTreeSet<&str> = zones.iter().copied().collect();
-        let there: BTreeSet<&str> = voting(&self.nodes).map(|node| node.zone.as_str()).collect();
+        let available_zones: BTreeSet<&str> = eligible_voters(&self.nodes)
+            .map(|node| node.zone.as_str())
+            .collect();
         let copies = self
             .copies
             .unwrap_or_else(|| copies_by_default(&self.nodes));
-        if there.len() >= copies {
+        if available_zones.len() >= copies {
             assert_eq!(distinct.len(), zones.len(), "{voters:?} in {zones:?}");
         }
     }
@@ -163,40 +173,40 @@ impl World {
     /// A random fault or change.
     fn inject_fault(&mut self) {
         let any = self.rng.roll(self.nodes.len() as u64) as usize;
-        let number = self.nodes[any].number;
+        let raft_id = self.nodes[any].raft_id;
         match self.rng.roll(12) {
             0..=2 if self.nodes.len() < 9 => {
                 let zone = self.rng.roll(4);
-                let stores = self.rng.roll(6) > 0;
+                let has_capacity = self.rng.roll(6) > 0;
                 self.nodes.push(Node {
-                    number: self.next_number,
+                    raft_id: self.next_raft_id,
                     zone: format!("zone-{zone}"),
-                    stores,
-                    votes: stores && self.rng.roll(6) > 0,
+                    has_capacity,
+                    may_vote: has_capacity && self.rng.roll(6) > 0,
                 });
-                self.up.insert(self.next_number);
-                self.next_number += 1;
+                self.up.insert(self.next_raft_id);
+                self.next_raft_id += 1;
             }
             // A node that leaves the cluster never returns.
-            3 if self.nodes.len() > 2 && self.still_live_without(number) => {
+            3 if self.nodes.len() > 2 && self.has_quorum_without(raft_id) => {
                 self.nodes.remove(any);
-                self.up.remove(&number);
-                self.stored.remove(&number);
+                self.up.remove(&raft_id);
+                self.stored.remove(&raft_id);
             }
             4 | 5 => {
-                self.up.remove(&number);
+                self.up.remove(&raft_id);
             }
             6..=8 => {
-                self.up.insert(number);
-                self.presumed_lost.remove(&number);
+                self.up.insert(raft_id);
+                self.presumed_lost.remove(&raft_id);
             }
             9 => {
-                let silent = self.voters.difference(&self.up).copied();
-                self.presumed_lost = silent.collect();
+                let unresponsive = self.voters.difference(&self.up).copied();
+                self.presumed_lost = unresponsive.collect();
             }
             10 => match self.rng.roll(4) {
-                0 => self.nodes[any].stores ^= true,
-                1 => self.nodes[any].votes ^= true,
+                0 => self.nodes[any].has_capacity ^= true,
+                1 => self.nodes[any].may_vote ^= true,
                 _ => {}
             },
             _ => {
@@ -207,16 +217,16 @@ impl World {
         }
     }
 
-    fn still_live_without(&self, number: u64) -> bool {
+    fn has_quorum_without(&self, raft_id: u64) -> bool {
         let mut up = self.up.clone();
-        up.remove(&number);
+        up.remove(&raft_id);
         self.voters.intersection(&up).count() > self.voters.len() / 2
     }
 
     /// Without further faults, all members are reachable and learners catch up. Then the steps end,
     /// and the voters are right.
     fn settle(&mut self) {
-        self.up = self.nodes.iter().map(|node| node.number).collect();
+        self.up = self.nodes.iter().map(|node| node.raft_id).collect();
         self.presumed_lost.clear();
         if !self.elect() {
             // Faults have removed a majority permanently.
@@ -237,7 +247,9 @@ impl World {
             steps.extend(step);
             assert!(steps.len() < 60, "the steps do not end: {steps:?}");
         }
-        let eligible: BTreeSet<u64> = voting(&self.nodes).map(|node| node.number).collect();
+        let eligible: BTreeSet<u64> = eligible_voters(&self.nodes)
+            .map(|node| node.raft_id)
+            .collect();
         if eligible.is_empty() {
             return;
         }
@@ -252,22 +264,23 @@ impl World {
         );
         assert!(self.voters.is_subset(&eligible));
         self.check_zones(&self.voters);
-        let turn = usize::from(self.shard) % self.voters.len();
-        let in_turn = || {
+        let rotation = usize::from(self.shard) % self.voters.len();
+        let round_robin_leader = || {
             self.voters
                 .iter()
                 .cycle()
-                .skip(turn)
+                .skip(rotation)
                 .take(self.voters.len())
         };
-        let mut here = in_turn().filter(|number| !self.avoided.contains(number));
-        let leader = here.next().or_else(|| in_turn().next());
+        let mut here =
+            round_robin_leader().filter(|raft_id| !self.avoided_leaders.contains(raft_id));
+        let leader = here.next().or_else(|| round_robin_leader().next());
         assert_eq!(Some(&self.leader), leader);
         let learners: BTreeSet<u64> = match self.shard {
             0 => {
-                let storing = self.nodes.iter().filter(|node| node.stores);
-                let storing = storing.map(|node| node.number);
-                let without = storing.filter(|number| !self.voters.contains(number));
+                let storing = self.nodes.iter().filter(|node| node.has_capacity);
+                let storing = storing.map(|node| node.raft_id);
+                let without = storing.filter(|raft_id| !self.voters.contains(raft_id));
                 without.collect()
             }
             _ => BTreeSet::new(),
@@ -296,17 +309,17 @@ fn steps_keep_every_majority_and_reach_the_right_voters() {
     for_seeds(0..20_000, run);
 }
 
-fn node(number: u64, zone: &str) -> Node {
+fn node(raft_id: u64, zone: &str) -> Node {
     Node {
-        number,
+        raft_id,
         zone: zone.into(),
-        stores: true,
-        votes: true,
+        has_capacity: true,
+        may_vote: true,
     }
 }
 
-fn set_of(numbers: &[u64]) -> BTreeSet<u64> {
-    numbers.iter().copied().collect()
+fn set_of(raft_ids: &[u64]) -> BTreeSet<u64> {
+    raft_ids.iter().copied().collect()
 }
 
 fn members(voters: &[u64], learners: &[u64], reachable: &[u64]) -> Members {
@@ -320,15 +333,15 @@ fn members(voters: &[u64], learners: &[u64], reachable: &[u64]) -> Members {
 }
 
 fn step(shard: u16, nodes: &[Node], members: &Members) -> Option<Step> {
-    next(&Situation {
+    next(&ShardView {
         shard,
         leader: 1,
         nodes,
         copies: None,
         members,
-        avoided: &BTreeSet::new(),
+        avoided_leaders: &BTreeSet::new(),
         demand: &BTreeMap::new(),
-        knows_demand: true,
+        is_demand_known: true,
     })
 }
 
@@ -350,7 +363,7 @@ fn single_voter_becomes_three_in_one_change() {
 }
 
 #[test]
-fn silent_voter_stays_until_it_is_given_up() {
+fn unresponsive_voter_stays_until_it_is_presumed_lost() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c"), node(4, "c")];
     let mut now = members(&[1, 2, 3], &[], &[1, 2]);
     assert_eq!(step(3, &nodes, &now), None);
@@ -395,7 +408,7 @@ fn nodes_with_capacity_get_registry_and_leaders_are_spread() {
 
 #[test]
 fn there_are_as_many_voters_as_copies_if_nodes_suffice() {
-    let mut nodes = [1, 2, 3, 4, 5].map(|number| node(number, &format!("z{number}")));
+    let mut nodes = [1, 2, 3, 4, 5].map(|raft_id| node(raft_id, &format!("z{raft_id}")));
     let check = |nodes: &[Node], copies: Option<usize>, expected: usize| {
         assert_eq!(wanted_count(nodes, copies), expected, "{copies:?}");
     };
@@ -405,15 +418,15 @@ fn there_are_as_many_voters_as_copies_if_nodes_suffice() {
     check(&nodes, None, 3);
     check(&nodes[..2], Some(3), 2);
     check(&[], Some(3), 1);
-    nodes[0].votes = false;
-    nodes[1].stores = false;
+    nodes[0].may_vote = false;
+    nodes[1].has_capacity = false;
     check(&nodes, Some(5), 3);
 }
 
 #[test]
 fn node_without_blocks_loses_its_vote_to_one_with_blocks() {
     let mut nodes = [node(1, "a"), node(2, "b"), node(3, "c"), node(4, "d")];
-    nodes[0].votes = false;
+    nodes[0].may_vote = false;
     let now = members(&[1, 2, 3], &[4], &[1, 2, 3, 4]);
     assert_eq!(
         step(0, &nodes, &now),
@@ -425,22 +438,22 @@ fn node_without_blocks_loses_its_vote_to_one_with_blocks() {
 }
 
 /// The step of shard 0's leader about its leadership. The nodes 1 to 3 are in distinct zones.
-fn led(leader: u64, calls: [u64; 3], knows_demand: bool) -> Option<Step> {
+fn leadership_step(leader: u64, calls: [u64; 3], is_demand_known: bool) -> Option<Step> {
     // Built once, because one test calls this function half a million times.
     static CLUSTER: LazyLock<([Node; 3], Members)> = LazyLock::new(|| {
         let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
         (nodes, members(&[1, 2, 3], &[], &[1, 2, 3]))
     });
     let demand = (1..=3).zip(calls).collect();
-    next(&Situation {
+    next(&ShardView {
         shard: 0,
         leader,
         nodes: &CLUSTER.0,
         copies: Some(3),
         members: &CLUSTER.1,
-        avoided: &BTreeSet::new(),
+        avoided_leaders: &BTreeSet::new(),
         demand: &demand,
-        knows_demand,
+        is_demand_known,
     })
 }
 
@@ -448,7 +461,7 @@ fn led(leader: u64, calls: [u64; 3], knows_demand: bool) -> Option<Step> {
 fn leadership_moves_to_the_zone_with_most_calls() {
     let check = |leader: u64, calls: [u64; 3], expected: Option<u64>| {
         assert_eq!(
-            led(leader, calls, true),
+            leadership_step(leader, calls, true),
             expected.map(Step::Transfer),
             "{leader} {calls:?}"
         );
@@ -464,11 +477,14 @@ fn leadership_moves_to_the_zone_with_most_calls() {
     // Almost without calls, the voters take turns.
     check(2, [1, 2, 0], Some(1));
     assert_eq!(
-        led(2, [0, 0, 0], false),
+        leadership_step(2, [0, 0, 0], false),
         None,
         "it has just become the leader"
     );
-    assert_eq!(led(1, [0, 90, 0], false), Some(Step::Transfer(2)));
+    assert_eq!(
+        leadership_step(1, [0, 90, 0], false),
+        Some(Step::Transfer(2))
+    );
 }
 
 #[test]
@@ -483,8 +499,8 @@ fn varying_demand_does_not_move_leadership_repeatedly() {
         let (mut leader, mut moves) = (1 + rng.roll(3), 0);
         for _ in 0..100 {
             // Each number of calls varies by up to a tenth.
-            let waver = calls.map(|calls| calls + calls / 10 * rng.roll(2));
-            if let Some(Step::Transfer(to)) = led(leader, waver, true) {
+            let jitter = calls.map(|calls| calls + calls / 10 * rng.roll(2));
+            if let Some(Step::Transfer(to)) = leadership_step(leader, jitter, true) {
                 assert_ne!(to, leader, "SEED={seed}");
                 (leader, moves) = (to, moves + 1);
             }
@@ -494,7 +510,7 @@ fn varying_demand_does_not_move_leadership_repeatedly() {
         calls = [0, 0, 0];
         calls[rng.roll(3) as usize] = 100;
         for _ in 0..3 {
-            if let Some(Step::Transfer(to)) = led(leader, calls, true) {
+            if let Some(Step::Transfer(to)) = leadership_step(leader, calls, true) {
                 leader = to;
             }
         }

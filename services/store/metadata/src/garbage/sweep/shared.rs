@@ -182,14 +182,14 @@ impl Sweep {
 
     /// Records that this node's disk was rolled back.
     pub(crate) fn record_rollback(&self) {
-        if !self.on_older_disk.replace(true) {
+        if !self.is_rolled_back.replace(true) {
             runtime::error!("this node: {ROLLBACK_MESSAGE}; resetting the block-store's identity");
         }
     }
 
     /// Whether this node's disk was rolled back, and its store has no new identity yet.
-    pub(crate) fn is_on_older_disk(&self) -> bool {
-        self.on_older_disk.get()
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        self.is_rolled_back.get()
     }
 
     /// Gives the store of a restored disk a new identity:
@@ -208,7 +208,7 @@ impl Sweep {
                 other => return Err(unexpected(other)),
             }
         }
-        self.on_older_disk.set(false);
+        self.is_rolled_back.set(false);
         runtime::info!("the block-store has a new identity; fetching missing blocks from peers");
         Ok(())
     }

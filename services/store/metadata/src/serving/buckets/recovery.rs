@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 impl Buckets {
     /// Creates the registered buckets that their shards lack, and registers the buckets with
     /// objects that the registry lacks. This node must lead shard 0. Harmless to repeat.
-    pub(crate) async fn match_registry(&self) -> Result<(), MetadataError> {
+    pub(crate) async fn reconcile_with_registry(&self) -> Result<(), MetadataError> {
         let _guard = self.lock.lock().await;
         let registry = self.proposer.read(self.proposer.registry()).await?;
         let next = metadata_state::next_bucket(registry).map_err(unavailable)?;

@@ -2,7 +2,7 @@
 //! and refuses.
 
 use super::*;
-use crate::leaving::reason_to_stay;
+use crate::leaving::blocking_reason;
 use layout::{StorageNode, check};
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 struct ModelCluster {
     members: BTreeMap<String, NodeEntry>,
     /// The nodes in the layout, with former members.
-    kept: BTreeMap<String, StorageNode>,
+    storage_nodes: BTreeMap<String, StorageNode>,
     staged: BTreeMap<String, Option<StorageNode>>,
     copies: usize,
     staged_copies: Option<usize>,
@@ -26,12 +26,12 @@ impl ModelCluster {
             zone: holder.zone.clone(),
             capacity_bytes: 1 << 40,
         };
-        let kept = layout.holders.iter();
+        let storage_nodes = layout.holders.iter();
         Self {
             members: members
                 .map(|node| (node.name.clone(), node.clone()))
                 .collect(),
-            kept: kept
+            storage_nodes: storage_nodes
                 .map(|holder| (health.name_of(&holder.key), site(holder)))
                 .collect(),
             staged: BTreeMap::new(),
@@ -42,12 +42,12 @@ impl ModelCluster {
 
     /// Simulates how the `console` service and metadata handle this command.
     fn run(&mut self, command: &str) -> Result<(), String> {
-        let words: Vec<&str> = command.split(' ').collect();
-        match words.as_slice() {
+        let args: Vec<&str> = command.split(' ').collect();
+        match args.as_slice() {
             ["trousseau", "invite"] => {
-                let mut newcomer = self.members.values().next().unwrap().clone();
-                (newcomer.key, newcomer.zone) = (NodeKey([99; 32]), "new".into());
-                self.members.insert("NEW-NODE".into(), newcomer);
+                let mut new_node = self.members.values().next().unwrap().clone();
+                (new_node.key, new_node.zone) = (NodeKey([99; 32]), "new".into());
+                self.members.insert("NEW-NODE".into(), new_node);
             }
             ["trousseau", "node", "revoke" | "leave", name] => {
                 self.members.remove(*name).ok_or("no such node")?;
@@ -65,7 +65,7 @@ impl ModelCluster {
                 self.staged.insert((*name).into(), Some(site));
             }
             ["trousseau", "layout", "remove", name] => {
-                self.kept
+                self.storage_nodes
                     .get(*name)
                     .ok_or(format!("{name} stores no blocks"))?;
                 self.staged.insert((*name).into(), None);
@@ -78,11 +78,11 @@ impl ModelCluster {
                     return Err("no changes are staged".into());
                 }
                 for (name, site) in std::mem::take(&mut self.staged) {
-                    self.kept.remove(&name);
-                    self.kept.extend(site.map(|site| (name, site)));
+                    self.storage_nodes.remove(&name);
+                    self.storage_nodes.extend(site.map(|site| (name, site)));
                 }
                 self.copies = self.staged_copies.take().unwrap_or(self.copies);
-                let sites: Vec<StorageNode> = self.kept.values().cloned().collect();
+                let sites: Vec<StorageNode> = self.storage_nodes.values().cloned().collect();
                 check(&sites, self.copies).map_err(|error| error.to_string())?;
             }
             ["trousseau", "cluster", "recover", lost @ ..] => {
@@ -103,23 +103,23 @@ impl ModelCluster {
 }
 
 /// The commands in a piece of advice, one list for each alternative.
-fn commands(todo: &str) -> Vec<Vec<&str>> {
-    let alternatives = todo.split(" Or ").flat_map(|one| one.split("; or "));
+fn commands(remedy: &str) -> Vec<Vec<&str>> {
+    let alternatives = remedy.split(" Or ").flat_map(|one| one.split("; or "));
     alternatives
         .map(|one| one.split('`').skip(1).step_by(2).collect())
         .collect()
 }
 
 /// Follows all advice. Returns the number of commands.
-fn follow(health: &Health, what: &str) -> usize {
+fn follow(health: &Health, message: &str) -> usize {
     let mut todos: Vec<String> = assess(health)
         .findings
         .into_iter()
-        .map(|one| one.todo)
+        .map(|one| one.remedy)
         .collect();
     let members = health.roster.iter().flat_map(|roster| roster.members());
     for node in members {
-        let stays = reason_to_stay(health, &node.key, &node.name);
+        let stays = blocking_reason(health, &node.key, &node.name);
         let stays = stays.map(|why| {
             why.split("; `trousseau node leave")
                 .next()
@@ -129,12 +129,12 @@ fn follow(health: &Health, what: &str) -> usize {
         todos.extend(stays);
     }
     let mut followed = 0;
-    for todo in &todos {
-        for commands in commands(todo) {
+    for remedy in &todos {
+        for commands in commands(remedy) {
             let mut cluster = ModelCluster::of(health);
             for command in commands {
                 let done = cluster.run(command);
-                assert_eq!(done, Ok(()), "{what}: {command:?} of {todo:?}");
+                assert_eq!(done, Ok(()), "{message}: {command:?} of {remedy:?}");
                 followed += 1;
             }
         }
@@ -153,7 +153,7 @@ fn add_idle(health: &mut Health, number: u8, zone: &str) {
 }
 
 #[test]
-fn every_advice_works_as_it_is_written() {
+fn all_advice_works_verbatim() {
     let all = ["a", "b", "c", "d", "e"];
     let mut followed = 0;
     for nodes in 1..=all.len() {
@@ -167,24 +167,25 @@ fn every_advice_works_as_it_is_written() {
                     if idle == 1 {
                         add_idle(&mut health, 50, "elsewhere");
                     }
-                    let what = format!("{nodes} nodes in {zones:?}, {copies} copies, {idle} idle");
-                    followed += follow(&health, &what);
+                    let message =
+                        format!("{nodes} nodes in {zones:?}, {copies} copies, {idle} idle");
+                    followed += follow(&health, &message);
 
                     let mut full = health.clone();
                     let report = full.nodes[0].said.as_mut().unwrap();
                     report.usage.as_mut().unwrap().free_bytes = 0;
                     report.older_disk = true;
-                    followed += follow(&full, &format!("{what}, one disk is full and old"));
+                    followed += follow(&full, &format!("{message}, one disk is full and old"));
                     if nodes == 1 {
                         continue;
                     }
                     let mut offline = health.clone();
-                    lose(&mut offline, 2);
-                    followed += follow(&offline, &format!("{what}, one is offline"));
+                    take_offline(&mut offline, 2);
+                    followed += follow(&offline, &format!("{message}, one is offline"));
                     for standing in [NodeStatus::Revoked, NodeStatus::Left] {
                         let mut gone = offline.clone();
                         gone.roster.as_mut().unwrap().nodes[1].standing = standing;
-                        followed += follow(&gone, &format!("{what}, one {standing:?}"));
+                        followed += follow(&gone, &format!("{message}, one {standing:?}"));
                     }
                 }
             }

@@ -55,7 +55,7 @@ fn normal_lag_is_not_safe_and_raises_no_alert() {
     assert_eq!(assessment.data.zones, ["lille".to_owned()].into());
     assert_eq!(alerts(&assessment), [""; 0]);
     let expected = "n3 is missing 11 blocks, about 42.0 MiB; the other nodes are copying them.";
-    assert_eq!(assessment.findings[0].what, expected);
+    assert_eq!(assessment.findings[0].message, expected);
 }
 
 #[test]
@@ -65,8 +65,11 @@ fn missing_blocks_are_reported_with_the_time_left() {
     node.lacking_bytes = Some(42 << 20);
     let received = &mut node.said.as_mut().unwrap().received;
     (received.recent_bytes, received.recent_ms) = (21 << 20, 60_000);
-    let what = &assess(&lagging).findings[0].what;
-    assert!(what.ends_with("copying them, about 2 min left."), "{what}");
+    let message = &assess(&lagging).findings[0].message;
+    assert!(
+        message.ends_with("copying them, about 2 min left."),
+        "{message}"
+    );
 }
 
 #[test]
@@ -153,10 +156,10 @@ fn damaged_objects_are_named_as_plain_text() {
         ],
     };
     let assessment = assess(&safety);
-    assert_eq!(assessment.level, Level::OutOfReach);
+    assert_eq!(assessment.level, Level::Unavailable);
     let expected = r#"read: "photos/a\n\u{1b}", "photos/b" (version null), and at least 3 more."#;
     assert!(
-        assessment.findings[0].what.ends_with(expected),
+        assessment.findings[0].message.ends_with(expected),
         "{assessment:#?}"
     );
 }

@@ -8,7 +8,7 @@ use super::*;
 use crate::tests::TestRng;
 use protocol::health::Holder;
 
-fn placed(nodes: u8, holders: &[u8]) -> BlockPlacement {
+fn placement(nodes: u8, holders: &[u8]) -> BlockPlacement {
     let holder = |number: u8| Holder {
         key: NodeKey([number; 32]),
         zone: format!("z{number}"),
@@ -49,61 +49,63 @@ fn tallies(nodes: &[Option<&BTreeSet<u64>>]) -> Vec<Vec<Tally>> {
 fn compare(
     history: &mut History,
     at: Instant,
-    placed: &BlockPlacement,
+    placement: &BlockPlacement,
     nodes: &[Option<&BTreeSet<u64>>],
 ) -> (Vec<u8>, Vec<u8>, Vec<Option<u64>>) {
-    compare_with(history, at, placed, nodes, |_| {})
+    compare_with(history, at, placement, nodes, |_| {})
 }
 
 /// As [`compare`], with further facts about the last node.
 fn compare_with(
     history: &mut History,
     at: Instant,
-    placed: &BlockPlacement,
+    placement: &BlockPlacement,
     nodes: &[Option<&BTreeSet<u64>>],
-    change: impl Fn(&mut Holding<'_>),
+    change: impl Fn(&mut HolderState<'_>),
 ) -> (Vec<u8>, Vec<u8>, Vec<Option<u64>>) {
     let tallies = tallies(nodes);
-    let holdings = tallies.iter().map(|tallies| Holding {
+    let holder_states = tallies.iter().map(|tallies| HolderState {
         tallies,
-        ..Holding::default()
+        ..HolderState::default()
     });
-    let mut holdings: Vec<Holding<'_>> = holdings.collect();
-    change(holdings.last_mut().unwrap());
-    let found = history.compare(at, placed, None, &holdings);
+    let mut holder_states: Vec<HolderState<'_>> = holder_states.collect();
+    change(holder_states.last_mut().unwrap());
+    let found = history.compare(at, placement, None, &holder_states);
     (
         found.complete[0].clone(),
         found.undecided[0].clone(),
-        found.lacking,
+        found.missing_blocks,
     )
 }
 
 #[test]
 fn equal_majority_is_complete_and_others_are_decided_later() {
     let (whole, less, other) = (set(&[1, 2, 3]), set(&[1, 2]), set(&[1, 2, 4, 5]));
-    let three = placed(3, &[0, 1, 2]);
-    let two = placed(2, &[0, 1]);
+    let three = placement(3, &[0, 1, 2]);
+    let two = placement(2, &[0, 1]);
     type Found<'a> = (&'a [u8], &'a [u8], &'a [Option<u64>]);
-    let check =
-        |placed: &BlockPlacement, nodes: &[Option<&BTreeSet<u64>>], first: Found, late: Found| {
-            let (mut history, now) = (History::default(), Instant::now());
-            for (at, expected) in [(now, first), (now + SETTLE_TIME, late)] {
-                let (complete, undecided, lacking) = compare(&mut history, at, placed, nodes);
-                let found: Found = (&complete, &undecided, &lacking);
-                assert_eq!(found, expected, "{nodes:?}");
-            }
-        };
+    let check = |placement: &BlockPlacement,
+                 nodes: &[Option<&BTreeSet<u64>>],
+                 first: Found,
+                 late: Found| {
+        let (mut history, now) = (History::default(), Instant::now());
+        for (at, expected) in [(now, first), (now + SETTLE_TIME, late)] {
+            let (complete, undecided, missing_blocks) = compare(&mut history, at, placement, nodes);
+            let found: Found = (&complete, &undecided, &missing_blocks);
+            assert_eq!(found, expected, "{nodes:?}");
+        }
+    };
     let (all, none) = ([0, 1, 2].as_slice(), [].as_slice());
     let same = (all, none, [Some(0); 3].as_slice());
     check(&three, &[Some(&whole); 3], same, same);
     // The third node has missed a block.
     let nodes = [Some(&whole), Some(&whole), Some(&less)];
-    let lacking = [Some(0), Some(0), Some(1)];
+    let missing_blocks = [Some(0), Some(0), Some(1)];
     check(
         &three,
         &nodes,
-        (&[0, 1], &[2], &lacking),
-        (&[0, 1], none, &lacking),
+        (&[0, 1], &[2], &missing_blocks),
+        (&[0, 1], none, &missing_blocks),
     );
     // The third node has blocks that may have been deleted while it was offline. If they stay, they
     // were not deleted.
@@ -122,27 +124,32 @@ fn equal_majority_is_complete_and_others_are_decided_later() {
 
 #[test]
 fn history_is_reset_after_downtime_or_lost_blocks() {
-    let placed = placed(2, &[0, 1]);
+    let placement = placement(2, &[0, 1]);
     let (whole, less) = (set(&(0..100).collect::<Vec<u64>>()), set(&[1, 2]));
     let now = Instant::now();
     let at = |seconds| now + Duration::from_secs(seconds);
     let mut history = History::default();
-    let both = compare(&mut history, now, &placed, &[Some(&whole), Some(&whole)]);
+    let both = compare(&mut history, now, &placement, &[Some(&whole), Some(&whole)]);
     assert_eq!(both.0, [0, 1]);
     // The disk of a node is almost empty from one comparison to the next.
-    let emptied = compare(&mut history, at(1), &placed, &[Some(&whole), Some(&less)]);
+    let emptied = compare(
+        &mut history,
+        at(1),
+        &placement,
+        &[Some(&whole), Some(&less)],
+    );
     assert_eq!((emptied.0, emptied.1), (vec![0], vec![1]));
 
     let mut one_more = whole.clone();
     one_more.insert(1_000);
     for (offline_s, expected) in [(OFFLINE_TIMEOUT.as_secs(), vec![0]), (1, vec![0, 1])] {
         let mut history = History::default();
-        compare(&mut history, now, &placed, &[Some(&whole), Some(&whole)]);
-        compare(&mut history, at(1), &placed, &[Some(&whole), None]);
+        compare(&mut history, now, &placement, &[Some(&whole), Some(&whole)]);
+        compare(&mut history, at(1), &placement, &[Some(&whole), None]);
         let back = compare(
             &mut history,
             at(1 + offline_s),
-            &placed,
+            &placement,
             &[Some(&one_more), Some(&whole)],
         );
         assert_eq!(back.0, expected, "away for {offline_s} s");
@@ -150,44 +157,44 @@ fn history_is_reset_after_downtime_or_lost_blocks() {
 }
 
 #[test]
-fn owed_copies_are_counted_at_once_and_for_any_time() {
-    let (placed, now) = (placed(3, &[0, 1, 2]), Instant::now());
+fn pending_copies_are_counted_immediately_and_indefinitely() {
+    let (placement, now) = (placement(3, &[0, 1, 2]), Instant::now());
     let (old, new) = (set(&[1]), set(&[1, 2, 3]));
     let mut history = History::default();
-    compare(&mut history, now, &placed, &[Some(&old); 3]);
+    compare(&mut history, now, &placement, &[Some(&old); 3]);
     let nodes = [Some(&new), Some(&new), Some(&old)];
-    let lacking = vec![Some(0), Some(0), Some(2)];
+    let missing_blocks = vec![Some(0), Some(0), Some(2)];
     for at in [now + Duration::from_secs(1), now + 2 * SETTLE_TIME] {
-        let found = compare_with(&mut history, at, &placed, &nodes, |last| {
-            last.owed = vec![2]
+        let found = compare_with(&mut history, at, &placement, &nodes, |last| {
+            last.pending = vec![2]
         });
-        assert_eq!(found, (vec![0, 1, 2], vec![], lacking.clone()));
+        assert_eq!(found, (vec![0, 1, 2], vec![], missing_blocks.clone()));
     }
     // The node is missing more blocks than are owed to it.
     let at = now + 4 * SETTLE_TIME;
-    let found = compare_with(&mut history, at, &placed, &nodes, |last| {
-        last.owed = vec![1]
+    let found = compare_with(&mut history, at, &placement, &nodes, |last| {
+        last.pending = vec![1]
     });
-    assert_eq!(found, (vec![0, 1], vec![], lacking));
+    assert_eq!(found, (vec![0, 1], vec![], missing_blocks));
 }
 
 #[test]
 fn earlier_agreement_needs_all_reports_and_no_loss() {
-    let (placed, now) = (placed(3, &[0, 1, 2]), Instant::now());
+    let (placement, now) = (placement(3, &[0, 1, 2]), Instant::now());
     let (old, new) = (set(&[1]), set(&[1, 2, 3]));
     let members = |count: u8| (0..count).map(|node| NodeKey([node; 32])).collect();
     // The fourth member is a gateway.
-    let check = |answering: u8, unreported: bool, generation: u64, undecided: &[u8]| {
+    let check = |responding: u8, unreported: bool, generation: u64, undecided: &[u8]| {
         let mut history = History::default();
-        history.note_members(now, members(4), false);
-        compare(&mut history, now, &placed, &[Some(&old); 3]);
+        history.record_members(now, members(4), false);
+        compare(&mut history, now, &placement, &[Some(&old); 3]);
         let later = now + Duration::from_secs(1);
-        history.note_members(later, members(answering), unreported);
+        history.record_members(later, members(responding), unreported);
         let nodes = [Some(&new), Some(&new), Some(&old)];
-        let found = compare_with(&mut history, later, &placed, &nodes, |last| {
+        let found = compare_with(&mut history, later, &placement, &nodes, |last| {
             last.generation = generation;
         });
-        assert_eq!(found.1, undecided, "{answering} {unreported} {generation}");
+        assert_eq!(found.1, undecided, "{responding} {unreported} {generation}");
     };
     check(4, false, 0, &[]);
     check(3, false, 0, &[2]);
@@ -197,27 +204,27 @@ fn earlier_agreement_needs_all_reports_and_no_loss() {
 
 /// The second node was offline during a write, and the third has forgotten it.
 #[test]
-fn write_that_a_restored_disk_has_forgotten_is_missing() {
-    let placed = placed(3, &[0, 1, 2]);
+fn write_lost_by_a_restored_disk_is_reported_missing() {
+    let placement = placement(3, &[0, 1, 2]);
     let (before, after) = (set(&[1, 2]), set(&[1, 2, 3]));
     let (mut history, now) = (History::default(), Instant::now());
     let at = |seconds| now + Duration::from_secs(seconds);
-    let same = compare(&mut history, now, &placed, &[Some(&before); 3]);
+    let same = compare(&mut history, now, &placement, &[Some(&before); 3]);
     assert_eq!(same.0, [0, 1, 2]);
     history.forget();
     let nodes = [Some(&after), Some(&before), Some(&before)];
-    let found = compare(&mut history, at(30), &placed, &nodes);
+    let found = compare(&mut history, at(30), &placement, &nodes);
     assert_eq!((found.0, found.1), (vec![], vec![0, 1, 2]));
-    let copied = compare(&mut history, at(40), &placed, &[Some(&after); 3]);
+    let copied = compare(&mut history, at(40), &placement, &[Some(&after); 3]);
     assert_eq!(copied.0, [0, 1, 2]);
 }
 
 /// Clients write and delete all the time. Each copy and each removal reaches each node at a
 /// different time.
 #[test]
-fn busy_cluster_lacks_nothing_and_a_lost_block_is_found() {
+fn busy_cluster_is_complete_and_a_lost_block_is_detected() {
     for seed in 0..20 {
-        let (placed, mut rng) = (placed(3, &[0, 1, 2]), TestRng(seed));
+        let (placement, mut rng) = (placement(3, &[0, 1, 2]), TestRng(seed));
         let mut history = History::default();
         let mut nodes = [set(&[1]), set(&[1]), set(&[1])];
         // The second, the node, the block, and whether the block is added or removed.
@@ -247,10 +254,10 @@ fn busy_cluster_lacks_nothing_and_a_lost_block_is_found() {
             }
             let at = began + Duration::from_secs(second);
             let [a, b, c] = &nodes;
-            let (complete, undecided, lacking) =
-                compare(&mut history, at, &placed, &[Some(a), Some(b), Some(c)]);
+            let (complete, undecided, missing_blocks) =
+                compare(&mut history, at, &placement, &[Some(a), Some(b), Some(c)]);
             if second >= 120 {
-                let found = (complete, undecided, lacking);
+                let found = (complete, undecided, missing_blocks);
                 let expected = (vec![0, 1, 2], vec![], vec![Some(0); 3]);
                 assert_eq!(found, expected, "seed {seed}, second {second}");
             }
@@ -262,7 +269,7 @@ fn busy_cluster_lacks_nothing_and_a_lost_block_is_found() {
         let found = compare(
             &mut history,
             at,
-            &placed,
+            &placement,
             &[Some(&nodes[0]), Some(&lost), Some(&nodes[2])],
         );
         assert_eq!(

@@ -16,7 +16,7 @@ fn replica(voters: &[&[u8]], committed: (u64, u64), uncommitted: &[(u64, u64)]) 
         leader: (term, 0),
         index,
     };
-    let numbers = |set: &&[u8]| set.iter().map(|one| number_of(&node(*one).key)).collect();
+    let numbers = |set: &&[u8]| set.iter().map(|one| raft_id_of(&node(*one).key)).collect();
     Replica {
         committed: Some(position(&committed)),
         uncommitted: uncommitted.iter().map(position).collect(),
@@ -70,9 +70,9 @@ fn shard_that_can_elect_a_leader_is_left_alone() {
     assert_eq!(choice(both(&[&[1]])), "Quorum");
     assert_eq!(choice(both(&[&[1, 2, 3, 4]])), "n1");
     assert_eq!(choice(both(&[&[1, 2, 3], &[1, 3, 4]])), "n1");
-    let mut forgetful = both(&[&[1, 2, 3]]);
-    forgetful[1].has_forgotten = true;
-    assert_eq!(choice(forgetful), "n1");
+    let mut lost_state = both(&[&[1, 2, 3]]);
+    lost_state[1].has_forgotten = true;
+    assert_eq!(choice(lost_state), "n1");
     // n1 has a quorum by its old membership, but n2 has a longer log and refuses the vote.
     let old = replica(&[&[1, 2, 3]], (1, 5), &[]);
     assert_eq!(choice([old, replica(&[&[2, 3, 4]], (1, 9), &[])]), "n2");
