@@ -122,9 +122,9 @@ impl Init {
                 let added = trust::add(config.data.as_fd(), &nodes, is_initial);
                 or_refused(added.map(|()| InspectAnswer::Done).map_err(Into::into))
             }
-            InspectCall::Power(then) => {
-                log.info(format!("an operator requested {then:?}"));
-                stopping.get_or_insert(then);
+            InspectCall::Power(action) => {
+                log.info(format!("an operator requested {action:?}"));
+                stopping.get_or_insert(action);
                 InspectAnswer::Done
             }
         }

@@ -288,14 +288,14 @@ impl Init {
             if self.services_ready && !self.ready && self.daemons.all_ready() {
                 self.announce_ready();
             }
-            if let Some(then) = self.stopping
+            if let Some(action) = self.stopping
                 && self.daemons.stop()
             {
                 host::remove_cgroups(&self.cgroup);
                 self.log.info("the node has stopped");
                 return Ok(match self.appliance.filter(|_| self.skip_reboot) {
                     Some(appliance) => Next::Node(appliance.into_devices().into()),
-                    None => Next::Power(then),
+                    None => Next::Power(action),
                 });
             }
             self.answer(&mut buffer);
@@ -323,8 +323,8 @@ impl Init {
                 continue;
             }
             let reboot = self.appliance.is_some() && signal.ssi_signo == Signal::SIGINT as u32;
-            let then = if reboot { Power::Reboot } else { Power::Off };
-            self.stopping.get_or_insert(then);
+            let action = if reboot { Power::Reboot } else { Power::Off };
+            self.stopping.get_or_insert(action);
         }
     }
 

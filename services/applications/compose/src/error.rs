@@ -61,7 +61,11 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&located(&self.service, &self.key, &self.reason.to_string()))
+        f.write_str(&with_location(
+            &self.service,
+            &self.key,
+            &self.reason.to_string(),
+        ))
     }
 }
 
@@ -78,7 +82,7 @@ pub(crate) fn needs_host_access(message: impl Into<String>) -> Reason {
 }
 
 /// One line of an error or warning: `services.db.ports: message`.
-pub(crate) fn located(service: &str, key: &str, message: &str) -> String {
+pub(crate) fn with_location(service: &str, key: &str, message: &str) -> String {
     printable(&match (service, key) {
         ("", "") => message.to_owned(),
         ("", _) => format!("{key}: {message}"),

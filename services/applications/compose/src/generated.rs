@@ -1,7 +1,7 @@
 //! Which unset variables get a random value, and in which format.
 
 use crate::ProjectContext;
-use crate::yaml::is_among;
+use crate::yaml::is_listed;
 use base64::Engine;
 
 const ALPHANUMERIC: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
@@ -47,7 +47,7 @@ pub(crate) fn for_template(name: &str, context: &dyn ProjectContext) -> Option<S
 pub(crate) fn for_secret(name: &str, context: &dyn ProjectContext) -> Option<String> {
     let name = format!("_{}", name.to_ascii_uppercase());
     let is_own_secret = SECRET_SUFFIXES.split(' ').any(|end| name.ends_with(end))
-        && !name.split('_').any(|word| is_among(word, EXCLUDED_WORDS))
+        && !name.split('_').any(|word| is_listed(word, EXCLUDED_WORDS))
         && !EXCLUDED_PARTS.split(' ').any(|part| name.contains(part));
     is_own_secret.then(|| random_string(ALPHANUMERIC, PASSWORD_LENGTH, context))
 }

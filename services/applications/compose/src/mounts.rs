@@ -5,7 +5,7 @@ use crate::reader::Reader;
 use crate::scalars::{self, NAME_BYTES_MAX, project_path, target_path};
 use crate::service::start_after;
 use crate::variables::split_name;
-use crate::yaml::{Value, is_among};
+use crate::yaml::{Value, is_listed};
 use container_spec::{Mount, Source};
 
 /// The maximum number of mounts in one container.
@@ -60,7 +60,7 @@ pub(crate) fn volume(reader: &mut Reader<'_>, item: &Value) -> Outcome {
 fn short_form(reader: &mut Reader<'_>, text: &str) -> Outcome {
     let text = interpolate_source(reader, text);
     let text = text.text()?;
-    let is_options = |list: &str| list.split(',').all(|word| is_among(word, MOUNT_OPTIONS));
+    let is_options = |list: &str| list.split(',').all(|word| is_listed(word, MOUNT_OPTIONS));
     let (name, target, options) = match *text.split(':').collect::<Vec<_>>() {
         [target] => ("", target, ""),
         [target, options] if is_options(options) => ("", target, options),
@@ -223,7 +223,7 @@ fn inline(reader: &mut Reader<'_>, path: &str, content: &str) -> Outcome {
 pub(crate) fn volumes_from(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     let text = item.text()?;
     let (name, mode) = text.split_once(':').unwrap_or((text, "rw"));
-    if !is_among(mode, "ro rw") {
+    if !is_listed(mode, "ro rw") {
         return Err(unsupported(format!("`{text}` is outside the application")));
     }
     start_after(reader, name);

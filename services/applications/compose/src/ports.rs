@@ -5,7 +5,7 @@ use crate::error::{Outcome, invalid, needs_host_access, unsupported};
 use crate::reader::Reader;
 use crate::scalars::{self, NAME_BYTES_MAX};
 use crate::service::start_after;
-use crate::yaml::{Value, is_among};
+use crate::yaml::{Value, is_listed};
 use container_spec::{Port, PublishedPort};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -138,7 +138,7 @@ pub(crate) fn declared_networks(reader: &mut Reader<'_>, value: &Value) -> Outco
              name",
         )?;
         let driver = network.text_at("driver")?.unwrap_or("bridge");
-        if is_among(driver, "host macvlan ipvlan") || network.text_at("name")? == Some("host") {
+        if is_listed(driver, "host macvlan ipvlan") || network.text_at("name")? == Some("host") {
             return Err(needs_host_access(format!("`{name}`: {NO_HOST_NETWORK}")));
         }
         if network.get("external").is_some_and(|flag| !flag.is_off()) {

@@ -1,10 +1,10 @@
 //! Walks a Compose file, and collects its containers, warnings and problems.
 
-use crate::error::{Outcome, Reason, invalid, located, needs_host_access, unsupported};
+use crate::error::{Outcome, Reason, invalid, needs_host_access, unsupported, with_location};
 use crate::keys::{Action, Handler, KEYS};
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use crate::variables::{DEFAULT_URL, Environment, Variables};
-use crate::yaml::{self, Value, is_among};
+use crate::yaml::{self, Value, is_listed};
 use crate::{Error, Problem, Project, ProjectContext, SERVICES_MAX, mounts, ports};
 use container_spec::{Condition, Container};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn warn(&mut self, message: &str) {
-        let warning = located(&self.service.name, self.key, message);
+        let warning = with_location(&self.service.name, self.key, message);
         let warnings = &mut self.project.warnings;
         if warnings.len() < MESSAGES_MAX && !warnings.contains(&warning) {
             warnings.push(warning);
@@ -196,7 +196,7 @@ impl<'a> Reader<'a> {
             reader.step(key, |reader| match reader.variables.interpolate(value) {
                 // An unset variable keeps the default, unless an empty value is significant.
                 Value::Text(text)
-                    if text.is_empty() && !is_among(key, "image build entrypoint command") =>
+                    if text.is_empty() && !is_listed(key, "image build entrypoint command") =>
                 {
                     Ok(())
                 }
@@ -304,7 +304,7 @@ fn select_by_profile(reader: &mut Reader<'_>, profiles: &Value) -> Outcome {
     };
     let active = reader.variables.value("COMPOSE_PROFILES");
     let active = active.unwrap_or_default().replace(',', " ");
-    if active != "*" && !profiles.iter().any(|name| is_among(name, &active)) {
+    if active != "*" && !profiles.iter().any(|name| is_listed(name, &active)) {
         reader.service.is_skipped = true;
         reader.warn(&format!(
             "the service is left out; `--env COMPOSE_PROFILES={first}` includes it"

@@ -6,7 +6,7 @@ use crate::keys::NO_DEVICES;
 use crate::reader::Reader;
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, bytes, milliseconds, number};
 use crate::variables::{is_site_variable, site_port};
-use crate::yaml::{Value, is_among};
+use crate::yaml::{Value, is_listed};
 use container_spec::{Condition, Port, Restart};
 
 const CAPABILITIES_GRANTED: &str =
@@ -38,7 +38,7 @@ pub(crate) fn build(reader: &mut Reader<'_>, _: &Value) -> Outcome {
 pub(crate) fn platform(_: &mut Reader<'_>, value: &Value) -> Outcome {
     let platform = value.text()?;
     let mut parts = platform.split('/').take(2);
-    if parts.all(|part| is_among(part, "linux amd64 x86_64")) {
+    if parts.all(|part| is_listed(part, "linux amd64 x86_64")) {
         return Ok(());
     }
     Err(unsupported(format!("`{platform}`; only linux/amd64 runs")))
@@ -145,7 +145,7 @@ pub(crate) fn setting(reader: &mut Reader<'_>, value: &Value) -> Outcome {
         "exclude_from_hc" => reader.service.is_unmonitored = value.flag()?,
         "mem_limit" => limit_memory(reader, text)?,
         "scale" => replicas(text)?,
-        _ if is_among(text, "runc crun") => {}
+        _ if is_listed(text, "runc crun") => {}
         _ => {
             return Err(needs_host_access(format!(
                 "`{text}` is a program of the host"
@@ -215,11 +215,11 @@ pub(crate) fn group(reader: &mut Reader<'_>, item: &Value) -> Outcome {
 pub(crate) fn capability(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     let name = item.text()?.to_ascii_uppercase();
     let name = name.trim_start_matches("CAP_");
-    if is_among(name, CAPABILITIES_DISPENSABLE) {
+    if is_listed(name, CAPABILITIES_DISPENSABLE) {
         reader.warn(&format!(
             "{name} is not granted; most programs work without it"
         ));
-    } else if !is_among(name, CAPABILITIES_GRANTED) {
+    } else if !is_listed(name, CAPABILITIES_GRANTED) {
         return Err(needs_host_access(format!(
             "no container gets the capability {name}"
         )));

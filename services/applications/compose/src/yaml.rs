@@ -131,7 +131,7 @@ impl Value {
     /// `known`.
     pub(crate) fn allow_keys(&self, known: &str) -> Outcome {
         let keys = self.entries()?.iter().map(|(key, _)| key.as_str());
-        let unknown = keys.filter(|key| !key.starts_with("x-") && !is_among(key, known));
+        let unknown = keys.filter(|key| !key.starts_with("x-") && !is_listed(key, known));
         match unknown.collect::<Vec<_>>().join("`, `").as_str() {
             "" => Ok(()),
             keys => Err(invalid(format!("unknown key `{keys}`"))),
@@ -140,7 +140,7 @@ impl Value {
 }
 
 /// Whether `word` is one of the space-separated `words`.
-pub(crate) fn is_among(word: &str, words: &str) -> bool {
+pub(crate) fn is_listed(word: &str, words: &str) -> bool {
     words.split(' ').any(|other| other == word)
 }
 

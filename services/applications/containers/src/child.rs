@@ -29,7 +29,7 @@ impl Child {
         let stdio = [status.into(), output.try_clone()?.into(), output.into()];
         let isolate = || Ok(unshare(CloneFlags::CLONE_NEWPID)?);
         let child = Self::spawn(&Launch::Start(name.into()), stdio, isolate).await?;
-        let message = in_thread(|| io::read_to_string(errors))?.await;
+        let message = run_in_thread(|| io::read_to_string(errors))?.await;
         match message.map_err(io::Error::other)?? {
             message if message.is_empty() => Ok(child),
             message => Err(io::Error::other(message)),
@@ -55,7 +55,7 @@ impl Child {
         command.arg0(LAUNCH).arg(serde_json::to_string(request)?);
         command.stdin(input).stdout(output).stderr(errors);
         let ((started, pid), (exited, status)) = (oneshot::channel(), watch::channel(None));
-        in_thread(move || {
+        run_in_thread(move || {
             let child = choose_namespace().and_then(|()| command.spawn());
             drop(command); // it holds the child's descriptors
             let mut child = match child {
@@ -95,7 +95,7 @@ impl Child {
     /// no handler, so in that case its children are signalled instead. Returns the signalled
     /// processes.
     pub(crate) fn request_stop(&self, signal: Signal) -> Vec<Pid> {
-        let signalled = match self.receives(signal) {
+        let signalled = match self.handles_signal(signal) {
             true => vec![self.pid],
             false => children_of(self.pid),
         };
@@ -106,7 +106,7 @@ impl Child {
     }
 
     /// Whether the process has a handler for the signal, has blocked it, or waits for signals.
-    fn receives(&self, signal: Signal) -> bool {
+    fn handles_signal(&self, signal: Signal) -> bool {
         let is_in_mask = |name| {
             let mask =
                 status_field(self.pid, name).and_then(|hex| u64::from_str_radix(&hex, 16).ok());
@@ -141,7 +141,7 @@ fn children_of(parent: Pid) -> Vec<Pid> {
 
 /// Runs blocking work in a new thread. Fails instead of panicking when the application has reached
 /// its process limit.
-pub(crate) fn in_thread<T: Send + 'static>(
+pub(crate) fn run_in_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<oneshot::Receiver<T>> {
     let (sender, result) = oneshot::channel();
@@ -156,7 +156,7 @@ pub fn log_lines(prefix: String) -> io::Result<PipeWriter> {
     let (output, input) = io::pipe()?;
     // Lets a program running as any user reopen the pipe as /dev/stdout.
     rustix::fs::fchmod(&input, 0o666.into())?;
-    in_thread(move || {
+    run_in_thread(move || {
         let (mut output, mut line) = (BufReader::new(output), Vec::new());
         let bytes_max = runtime::log::LINE_BYTES_MAX as u64;
         while let Ok(1..) = output.by_ref().take(bytes_max).read_until(b'\n', &mut line) {

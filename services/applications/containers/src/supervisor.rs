@@ -66,7 +66,7 @@ impl Supervisor {
     pub async fn new(application: Application, is_on_trial: bool) -> io::Result<Rc<Self>> {
         rustix::process::umask(0o022.into());
         // In a thread, because heartbeats must continue while a large volume is filled.
-        let prepared = crate::child::in_thread(|| {
+        let prepared = crate::child::run_in_thread(|| {
             file_trees::remove(format!("/data/{SCRATCH}").as_ref())?;
             volumes::prepare(&application).map(|()| application)
         });

@@ -74,13 +74,13 @@ pub(crate) struct Layer<'a> {
 
 impl Layer<'_> {
     /// Writes nothing and returns `false` if the layer would exceed its size.
-    pub(crate) fn append(&mut self, piece: &[u8]) -> io::Result<bool> {
-        if piece.len() as u64 > self.descriptor.size - self.written {
+    pub(crate) fn append(&mut self, chunk: &[u8]) -> io::Result<bool> {
+        if chunk.len() as u64 > self.descriptor.size - self.written {
             return Ok(false);
         }
-        self.file.write_all_at(piece, self.start + self.written)?;
-        self.hash.update(piece);
-        self.written += piece.len() as u64;
+        self.file.write_all_at(chunk, self.start + self.written)?;
+        self.hash.update(chunk);
+        self.written += chunk.len() as u64;
         Ok(true)
     }
 

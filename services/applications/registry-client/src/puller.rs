@@ -120,7 +120,7 @@ impl<'a> Puller<'a> {
 
     fn cached_document(&mut self, digest: &Digest) -> Option<Vec<u8>> {
         let mut content = Vec::new();
-        let mut to = Sink(|piece: &[u8]| append_bounded(&mut content, piece));
+        let mut to = Sink(|chunk: &[u8]| append_bounded(&mut content, chunk));
         let found = self.cache.get(digest.as_str(), &mut to);
         let is_intact = Digest::of(&content) == *digest;
         self.is_hit(digest, found, is_intact).then_some(content)
@@ -144,7 +144,7 @@ impl<'a> Puller<'a> {
 
     fn fill_layer(&mut self, layer: &mut Layer) -> Result<(), Error> {
         let (cache, descriptor) = (self.cache, layer.descriptor);
-        let mut to = Sink(|piece: &[u8]| self.append(layer, piece));
+        let mut to = Sink(|chunk: &[u8]| self.append(layer, chunk));
         let found = cache.get(descriptor.digest.as_str(), &mut to);
         if self.is_hit(&descriptor.digest, found, layer.is_intact()) {
             return Ok(());
@@ -173,7 +173,7 @@ impl<'a> Puller<'a> {
         if response.status() == 200 {
             layer.restart(); // The server does not support ranges.
         }
-        response.stream(|piece| self.append(layer, piece))?;
+        response.stream(|chunk| self.append(layer, chunk))?;
         // Without a length, the end of the body could be a broken connection.
         match layer.is_complete() || response.header("content-length").is_some() {
             true => Ok(()),
@@ -184,8 +184,8 @@ impl<'a> Puller<'a> {
         }
     }
 
-    fn append(&mut self, layer: &mut Layer, piece: &[u8]) -> Result<(), Error> {
-        if !layer.append(piece)? {
+    fn append(&mut self, layer: &mut Layer, chunk: &[u8]) -> Result<(), Error> {
+        if !layer.append(chunk)? {
             return Err(Error::Mismatch(layer.descriptor.digest.to_string()));
         }
         (self.report)(Event::Progress {
@@ -239,9 +239,9 @@ impl<'a> Puller<'a> {
 struct Sink<F>(F);
 
 impl<F: FnMut(&[u8]) -> Result<(), Error>> Write for Sink<F> {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        match self.0(piece) {
-            Ok(()) => Ok(piece.len()),
+    fn write(&mut self, chunk: &[u8]) -> io::Result<usize> {
+        match self.0(chunk) {
+            Ok(()) => Ok(chunk.len()),
             Err(Error::Archive(error)) => Err(error),
             Err(_) => Err(io::Error::other("it is larger than expected")),
         }

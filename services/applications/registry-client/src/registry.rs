@@ -45,17 +45,17 @@ impl Response {
 
     pub(crate) fn document(&mut self) -> Result<Vec<u8>, Error> {
         let mut content = Vec::new();
-        self.stream(|piece| append_bounded(&mut content, piece))?;
+        self.stream(|chunk| append_bounded(&mut content, chunk))?;
         Ok(content)
     }
 }
 
-pub(crate) fn append_bounded(document: &mut Vec<u8>, piece: &[u8]) -> Result<(), Error> {
-    if (document.len() + piece.len()) as u64 > DOCUMENT_BYTES_MAX {
+pub(crate) fn append_bounded(document: &mut Vec<u8>, chunk: &[u8]) -> Result<(), Error> {
+    if (document.len() + chunk.len()) as u64 > DOCUMENT_BYTES_MAX {
         let why = format!("a document has more than {DOCUMENT_BYTES_MAX} bytes");
         return Err(Error::Unsupported(why));
     }
-    document.extend_from_slice(piece);
+    document.extend_from_slice(chunk);
     Ok(())
 }
 

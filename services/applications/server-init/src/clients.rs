@@ -15,7 +15,7 @@ const WEB: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 2);
 /// Another installed server.
 const SERVER: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 3);
 /// The first byte of the substitutes that are derived from a client's address.
-const DERIVED: u8 = 241;
+const SUBSTITUTE_PREFIX: u8 = 241;
 
 /// Which clients a program sees at a loopback address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,9 +54,9 @@ impl LoopbackClients {
             IpAddr::V4(own) if is_usable(own) => vec![address],
             IpAddr::V6(own) if own.is_loopback() => vec![address, Ipv4Addr::LOCALHOST.into()],
             IpAddr::V6(own) if !own.is_unspecified() && !own.is_multicast() => {
-                vec![address, derived(address)]
+                vec![address, substitute_address(address)]
             }
-            _ => vec![derived(address)],
+            _ => vec![substitute_address(address)],
         }
     }
 }
@@ -76,11 +76,11 @@ fn is_usable(address: Ipv4Addr) -> bool {
     matches!(address.octets(), [1..224, ..])
 }
 
-fn derived(address: IpAddr) -> IpAddr {
+fn substitute_address(address: IpAddr) -> IpAddr {
     let mut hasher = DefaultHasher::new();
     address.hash(&mut hasher);
     let [a, b, c, ..] = hasher.finish().to_le_bytes();
-    Ipv4Addr::new(DERIVED, a, b, c).into()
+    Ipv4Addr::new(SUBSTITUTE_PREFIX, a, b, c).into()
 }
 
 #[cfg(test)]

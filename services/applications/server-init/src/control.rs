@@ -43,7 +43,7 @@ enum Rights {
 }
 
 impl Rights {
-    fn after(&self, read: io::Result<Vec<u8>>) -> Self {
+    fn after_read(&self, read: io::Result<Vec<u8>>) -> Self {
         match read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Ok(listed) => Self::Listed(listed),
             Err(error) if error.kind() == ErrorKind::NotFound && *self == Self::Unrestricted => {
@@ -58,7 +58,7 @@ impl Rights {
         }
     }
 
-    fn include(&self, right: &Right) -> bool {
+    fn allows(&self, right: &Right) -> bool {
         match self {
             Self::Unrestricted => true,
             Self::Listed(listed) => listed.contains(right),
@@ -69,12 +69,12 @@ impl Rights {
 
 impl LiveRights {
     pub(crate) fn follow() -> Self {
-        let sender = watch::Sender::new(Rights::Unrestricted.after(fs::read(RIGHTS_FILE)));
+        let sender = watch::Sender::new(Rights::Unrestricted.after_read(fs::read(RIGHTS_FILE)));
         let live = Self(sender.clone());
         tokio::task::spawn_local(async move {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                let now = sender.borrow().after(fs::read(RIGHTS_FILE));
+                let now = sender.borrow().after_read(fs::read(RIGHTS_FILE));
                 if now != *sender.borrow() {
                     sender.send_replace(now);
                 }
@@ -84,14 +84,14 @@ impl LiveRights {
     }
 
     pub(crate) fn allow(&self, right: &Right) -> bool {
-        self.0.borrow().include(right)
+        self.0.borrow().allows(right)
     }
 
     /// As [`LiveRights::allow`], but waits while the file cannot be read.
     pub(crate) async fn allow_when_readable(&self, right: &Right) -> bool {
         let mut rights = self.0.subscribe();
         let readable = rights.wait_for(|all| *all != Rights::Unreadable).await;
-        readable.is_ok_and(|all| all.include(right))
+        readable.is_ok_and(|all| all.allows(right))
     }
 
     /// Runs `work`, and cancels it when the right is withdrawn.
@@ -103,7 +103,7 @@ impl LiveRights {
         let mut rights = self.0.subscribe();
         tokio::select! {
             biased;
-            _ = rights.wait_for(|all| !all.include(right)) => None,
+            _ = rights.wait_for(|all| !all.allows(right)) => None,
             done = work => Some(done),
         }
     }

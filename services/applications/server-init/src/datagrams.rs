@@ -115,7 +115,7 @@ impl Session {
             None => Flow::to_program(network, client, port).ok()?,
             Some(proxy) => {
                 let (ours, theirs) = Flow::pair().ok()?;
-                tasks.spawn_local(async move { proxy.carry_packets(client, port, theirs).await });
+                tasks.spawn_local(async move { proxy.forward_packets(client, port, theirs).await });
                 ours
             }
         });

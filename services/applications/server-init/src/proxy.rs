@@ -66,17 +66,17 @@ impl Proxy {
             self.open(TunnelCall::Open { client, port }),
         )
         .await?;
-        tokio::task::spawn_local(async move { stream.carry(&Socket::Tcp(ours)).await });
+        tokio::task::spawn_local(async move { stream.forward_stream(&Socket::Tcp(ours)).await });
         Ok(theirs)
     }
 
     /// Forwards the packets of one client to whichever node runs the application. It never returns.
-    pub(crate) async fn carry_packets(&self, client: SocketAddr, port: u16, flow: Flow) {
+    pub(crate) async fn forward_packets(&self, client: SocketAddr, port: u16, flow: Flow) {
         let socket = Socket::Udp(flow);
         loop {
             self.open(TunnelCall::OpenUdp { client, port })
                 .await
-                .carry(&socket)
+                .forward_stream(&socket)
                 .await;
             sleep(POLL_INTERVAL).await;
         }
@@ -133,14 +133,14 @@ impl Proxy {
 }
 
 impl Stream {
-    async fn carry(mut self, socket: &Socket) {
+    async fn forward_stream(mut self, socket: &Socket) {
         // A node that has lost the application may never respond. A node that hands it over gets
         // time to finish its responses.
         let has_moved = self
             .node
             .wait_for(|node| !node.is_empty() && *node != self.link.node);
         tokio::select! {
-            _ = self.link.carry(self.number, socket) => {}
+            _ = self.link.forward_stream(self.number, socket) => {}
             _ = has_moved => self.link.channel.hang_up(),
         }
     }
@@ -162,7 +162,7 @@ impl Link {
     }
 
     /// Returns when both directions have ended, or one has failed.
-    async fn carry(&self, stream: u64, socket: &Socket) -> io::Result<()> {
+    async fn forward_stream(&self, stream: u64, socket: &Socket) -> io::Result<()> {
         let requests = async {
             loop {
                 let bytes = socket.read().await?;

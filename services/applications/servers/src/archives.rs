@@ -29,7 +29,7 @@ const PATHS_BYTES_MAX: usize = 128 << 20;
 
 /// How a file is unpacked.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Unpacking<'a> {
+pub(crate) struct UnpackOptions<'a> {
     /// Entries keep their owners and permissions, instead of becoming world-readable.
     pub(crate) keeps_owners: bool,
     /// The image to unpack if the file has several; `None` selects the first.
@@ -64,7 +64,7 @@ pub fn compose_file_in(path: &Path) -> Option<&'static str> {
 }
 
 /// Unpacks one file. Returns the configuration, if it is an image.
-pub(crate) fn unpack(file: &File, options: Unpacking<'_>) -> io::Result<Option<Value>> {
+pub(crate) fn unpack(file: &File, options: UnpackOptions<'_>) -> io::Result<Option<Value>> {
     let mut magic = [0; 8];
     file.read_exact_at(&mut magic, 0)?;
     if magic == PACKAGE_MAGIC {
@@ -80,7 +80,7 @@ pub(crate) fn unpack(file: &File, options: Unpacking<'_>) -> io::Result<Option<V
 }
 
 /// A tar archive that contains only packages is treated as those packages.
-fn packages_or_layer(mut file: &File, options: Unpacking<'_>) -> io::Result<()> {
+fn packages_or_layer(mut file: &File, options: UnpackOptions<'_>) -> io::Result<()> {
     let is_package = |path: &Path| path.extension().is_some_and(|end| end == "deb");
     let limit = HeaderLimit::default();
     file.rewind()?;
@@ -96,7 +96,7 @@ fn packages_or_layer(mut file: &File, options: Unpacking<'_>) -> io::Result<()> 
     }
 }
 
-fn package(file: impl Read, options: Unpacking<'_>) -> io::Result<()> {
+fn package(file: impl Read, options: UnpackOptions<'_>) -> io::Result<()> {
     // Packages expect a merged /usr, which the system installer normally creates.
     for name in ["bin", "sbin", "lib", "lib64"] {
         if Path::new(name).symlink_metadata().is_err() {
@@ -133,7 +133,7 @@ fn absolute(path: &Path) -> PathBuf {
 }
 
 /// Unpacks a tar archive, which may be compressed. `digest` covers the decompressed data.
-fn layer(input: impl Read, digest: Option<Digest>, options: Unpacking<'_>) -> io::Result<()> {
+fn layer(input: impl Read, digest: Option<Digest>, options: UnpackOptions<'_>) -> io::Result<()> {
     let mut input = BufReader::new(input);
     let input: Box<dyn Read> = match input.fill_buf()? {
         [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(input)),

@@ -2,9 +2,9 @@
 //!
 //! Source: the image configuration of the OCI image specification.
 
-use crate::archives::Unpacking;
+use crate::archives::UnpackOptions;
 use crate::options::{below_root, signal};
-use crate::tree::{self, PATH, exposed_ports, texts};
+use crate::tree::{self, PATH, exposed_ports, string_list};
 use container_spec::{Container, HealthCheck, Mount, Source};
 use containers::{Account, Installed};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ impl ImageJob {
     /// # Errors
     /// A file cannot be unpacked, or the image lacks a container's user or command.
     pub fn run(&self) -> Result<BTreeMap<String, Installed>, String> {
-        let how = Unpacking {
+        let how = UnpackOptions {
             keeps_owners: true,
             name: self.name_in_file.as_deref(),
         };
@@ -62,7 +62,7 @@ impl ImageJob {
         mut settings: Container,
         config: &Value,
     ) -> Result<Installed, String> {
-        let user = settings.user.clone().or(texts(config, "User").pop());
+        let user = settings.user.clone().or(string_list(config, "User").pop());
         let account = Account::find(&user.unwrap_or_default(), &settings.groups)?;
         let command = command_of(&settings, config);
         if command.is_empty() {
@@ -78,15 +78,19 @@ impl ImageJob {
             _ => "/data",
         };
         let hostname = settings.hostname.as_deref().unwrap_or(name);
-        let variables = texts(config, "Env");
+        let variables = string_list(config, "Env");
         let variables = variables.iter().filter_map(|one| one.split_once('='));
         let defaults = [("PATH", PATH), ("HOME", home), ("HOSTNAME", hostname)].into_iter();
         let defaults = defaults
             .chain(variables)
             .map(|(name, value)| (name.into(), value.into()));
         settings.environment = defaults.chain(settings.environment).collect();
-        settings.directory = settings.directory.or(texts(config, "WorkingDir").pop());
-        let stop = settings.stop_signal.or(texts(config, "StopSignal").pop());
+        settings.directory = settings
+            .directory
+            .or(string_list(config, "WorkingDir").pop());
+        let stop = settings
+            .stop_signal
+            .or(string_list(config, "StopSignal").pop());
         settings.stop_signal = stop
             .and_then(|name| signal(&name))
             .map(|number| number.to_string());
@@ -113,7 +117,7 @@ impl ImageJob {
 
     /// Adds a volume for each `VOLUME` of the image that no mount covers.
     fn add_volumes(&self, name: &str, mounts: &mut Vec<Mount>, config: &Value) {
-        for path in texts(config, "Volumes")
+        for path in string_list(config, "Volumes")
             .iter()
             .filter_map(|one| below_root(one))
         {
@@ -145,7 +149,12 @@ pub(crate) fn volume_at(target: &str, name: String) -> Mount {
 }
 
 fn command_of(settings: &Container, config: &Value) -> Vec<String> {
-    let image_command = || settings.entrypoint.is_none().then(|| texts(config, "Cmd"));
+    let image_command = || {
+        settings
+            .entrypoint
+            .is_none()
+            .then(|| string_list(config, "Cmd"))
+    };
     let arguments = settings
         .command
         .clone()
@@ -154,7 +163,7 @@ fn command_of(settings: &Container, config: &Value) -> Vec<String> {
     let entrypoint = settings
         .entrypoint
         .clone()
-        .unwrap_or_else(|| texts(config, "Entrypoint"));
+        .unwrap_or_else(|| string_list(config, "Entrypoint"));
     // `entrypoint: [""]` clears the image's entry point.
     let words = entrypoint.into_iter().skip_while(String::is_empty);
     words.chain(arguments).collect()
@@ -164,7 +173,7 @@ fn health_check_of(settings: HealthCheck, config: &Value) -> HealthCheck {
     let image = config.get("Healthcheck").unwrap_or(&Value::Null);
     let number = |field| image.get(field)?.as_u64().filter(|number| *number > 0);
     let ms = |field| number(field).map(|ns| ns / 1_000_000);
-    let command = match texts(image, "Test").split_first() {
+    let command = match string_list(image, "Test").split_first() {
         Some((kind, words)) if kind == "CMD" => Some(words.to_vec()),
         Some((kind, words)) if kind == "CMD-SHELL" => {
             Some(vec!["/bin/sh".into(), "-c".into(), words.join(" ")])

@@ -255,7 +255,7 @@ impl Server {
     }
 
     /// The clients that it sees at a loopback address.
-    pub(crate) fn clients_from_loopback(&self) -> LoopbackClients {
+    pub(crate) fn loopback_mode(&self) -> LoopbackClients {
         match (self.loopback_clients, self.has_no_image) {
             (true, _) => LoopbackClients::All,
             (false, true) => LoopbackClients::Host,
@@ -361,11 +361,11 @@ mod tests {
             options.unwrap().server
         };
         let mut updated = installed_over(RECORD_0_2);
-        assert_eq!(updated.clients_from_loopback(), LoopbackClients::All);
+        assert_eq!(updated.loopback_mode(), LoopbackClients::All);
         assert!(updated.withdraw(&["--loopback-clients"]));
         let uninstalled = RECORD_0_2.replace("Serves", "Stopped");
         for record in [serde_json::to_string(&updated).unwrap(), uninstalled] {
-            let clients = installed_over(&record).clients_from_loopback();
+            let clients = installed_over(&record).loopback_mode();
             assert_eq!(clients, LoopbackClients::None);
         }
     }

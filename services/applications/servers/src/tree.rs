@@ -1,7 +1,7 @@
 //! Builds a server's root filesystem (its *tree*), including the files that its sandbox and init
 //! need.
 
-use crate::archives::{self, Unpacking};
+use crate::archives::{self, UnpackOptions};
 use crate::installed::at;
 use crate::options::{below_root, signal};
 use crate::{Server, script_runtime};
@@ -30,7 +30,7 @@ const ACCOUNTS_BYTES_MAX: u64 = 4 << 20;
 /// # Errors
 /// A file cannot be unpacked, or neither the operator nor the image specifies the port or command.
 pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Server, String> {
-    let image = fill(files, tree, Unpacking::default())?;
+    let image = fill(files, tree, UnpackOptions::default())?;
     server.has_no_image = image.is_none();
     let image = image.unwrap_or_default();
     let start = start_of(&server, &image);
@@ -60,7 +60,7 @@ pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Serv
 /// # Errors
 /// The archive cannot be unpacked.
 pub fn unpack_project(file: PathBuf, directory: &Path) -> Result<(), String> {
-    fill(&[file], directory, Unpacking::default()).map(drop)
+    fill(&[file], directory, UnpackOptions::default()).map(drop)
 }
 
 /// Unpacks `files` in this order into the new directory `tree`, and chroots this process into it.
@@ -68,7 +68,7 @@ pub fn unpack_project(file: PathBuf, directory: &Path) -> Result<(), String> {
 pub(crate) fn fill(
     files: &[PathBuf],
     tree: &Path,
-    options: Unpacking<'_>,
+    options: UnpackOptions<'_>,
 ) -> Result<Option<Value>, String> {
     let opened: Result<Vec<_>, _> = files
         .iter()
@@ -89,7 +89,7 @@ pub(crate) fn exposed_ports(image: &Value) -> BTreeSet<Port> {
         let (number, is_udp) = (number.parse().ok()?, protocol == "udp");
         Some(Port { number, is_udp })
     };
-    texts(image, "ExposedPorts")
+    string_list(image, "ExposedPorts")
         .iter()
         .filter_map(parse)
         .collect()
@@ -159,7 +159,7 @@ fn enter(tree: &Path) -> io::Result<()> {
 }
 
 /// A field of an image's configuration: a string, a list, or the keys of an object.
-pub(crate) fn texts(image: &Value, field: &str) -> Vec<String> {
+pub(crate) fn string_list(image: &Value, field: &str) -> Vec<String> {
     match image.get(field) {
         Some(Value::String(text)) if !text.is_empty() => vec![text.clone()],
         Some(Value::Array(list)) => list
@@ -175,9 +175,9 @@ pub(crate) fn texts(image: &Value, field: &str) -> Vec<String> {
 fn start_of(server: &Server, image: &Value) -> Start {
     let mut start = server.start.clone();
     if start.command.is_empty() {
-        start.command = [texts(image, "Entrypoint"), texts(image, "Cmd")].concat();
+        start.command = [string_list(image, "Entrypoint"), string_list(image, "Cmd")].concat();
     }
-    let variables = texts(image, "Env");
+    let variables = string_list(image, "Env");
     let variables = variables.iter().filter_map(|one| one.split_once('='));
     let variables = [("PATH", PATH), ("HOME", "/data")]
         .into_iter()
@@ -187,12 +187,12 @@ fn start_of(server: &Server, image: &Value) -> Start {
         .chain(server.s3_environment())
         .chain(start.environment)
         .collect();
-    start.directory = texts(image, "WorkingDir").pop().map(PathBuf::from);
+    start.directory = string_list(image, "WorkingDir").pop().map(PathBuf::from);
     start.stop = start
         .stop
-        .or_else(|| signal(texts(image, "StopSignal").first()?));
+        .or_else(|| signal(string_list(image, "StopSignal").first()?));
     start.kept.extend(
-        texts(image, "Volumes")
+        string_list(image, "Volumes")
             .iter()
             .filter_map(|path| below_root(path)),
     );
@@ -291,10 +291,10 @@ fn accounts(file: &str) -> io::Result<String> {
 
 /// Moves a directory below [`INITIAL`].
 fn move_to_initial(directory: &Path) -> io::Result<()> {
-    let aside = Path::new(INITIAL).join(directory);
+    let destination = Path::new(INITIAL).join(directory);
     fs::create_dir_all(directory)?;
-    fs::create_dir_all(&aside)?;
-    fs::rename(directory, aside).map_err(|error| io::Error::other(at(directory)(error)))
+    fs::create_dir_all(&destination)?;
+    fs::rename(directory, destination).map_err(|error| io::Error::other(at(directory)(error)))
 }
 
 fn path(text: &CStr) -> &Path {

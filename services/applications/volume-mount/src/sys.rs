@@ -46,13 +46,14 @@ pub(crate) fn attach_loop_device(file: &File) -> io::Result<(File, String)> {
     };
     for _ in 0..ATTEMPTS_MAX {
         // SAFETY: this ioctl takes no argument.
-        let number = checked(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) })?;
+        let number = check_result(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) })?;
         let path = format!("/dev/loop{number}");
         let device = open(&path)?;
         // SAFETY: this ioctl reads a `struct loop_config` at the pointer. `config` has its layout and
         // size (304 bytes), and outlives the call.
-        match checked(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) })
-        {
+        match check_result(unsafe {
+            libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config)
+        }) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
             Err(error) => return Err(error),
             // A kernel without `CONFIG_BLK_DEV_WRITE_MOUNTED` does not mount a device that is open
@@ -67,11 +68,11 @@ pub(crate) fn attach_loop_device(file: &File) -> io::Result<(File, String)> {
 pub(crate) fn resize(root: &OwnedFd, bytes: u64) -> io::Result<()> {
     let blocks = bytes / VOLUME_BLOCK_BYTES as u64;
     // SAFETY: this ioctl reads one u64 at the pointer, which outlives the call.
-    checked(unsafe { libc::ioctl(root.as_raw_fd(), EXT4_IOC_RESIZE_FS, &raw const blocks) })
+    check_result(unsafe { libc::ioctl(root.as_raw_fd(), EXT4_IOC_RESIZE_FS, &raw const blocks) })
         .map(drop)
 }
 
-fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
+fn check_result(result: libc::c_int) -> io::Result<libc::c_int> {
     match result {
         -1 => Err(io::Error::last_os_error()),
         _ => Ok(result),

@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 
 /// The maximum number of calls handled per client per loop iteration, so that a client that floods
 /// the bus does not delay the others.
-const CALLS_PER_TURN_MAX: usize = 16;
+const CALLS_PER_ITERATION_MAX: usize = 16;
 /// The maximum number of calls of one client that may wait for a restarting server.
 const WAITING_MAX: usize = 64;
 
@@ -159,13 +159,14 @@ impl Broker {
             .chain(self.clients.values().map(AsFd::as_fd))
             .chain(self.membership.iter().map(AsFd::as_fd))
             .chain(self.host_names.resolver.iter().map(AsFd::as_fd))
-            .map(|one| PollFd::from_borrowed_fd(one, PollFlags::IN));
+            .map(|waiting_call| PollFd::from_borrowed_fd(waiting_call, PollFlags::IN));
         // poll(2) always reports hang-ups. The bus must not read the data of these connections.
         let watched = self
             .doors
             .descriptors()
             .chain(self.connections.descriptors());
-        let watched = watched.map(|one| PollFd::from_borrowed_fd(one, PollFlags::empty()));
+        let watched =
+            watched.map(|waiting_call| PollFd::from_borrowed_fd(waiting_call, PollFlags::empty()));
         let remote_nodes = self.remote_nodes.iter().zip(self.sockets.mesh());
         let sessions = remote_nodes
             .clone()
@@ -173,7 +174,7 @@ impl Broker {
         let until = self
             .waiting
             .iter()
-            .map(|one| one.until)
+            .map(|waiting_call| waiting_call.until)
             .chain(self.next_retry_at())
             .chain(remote_nodes.filter_map(|(remote_nodes, _)| remote_nodes.mesh.deadline()))
             .chain(self.connections.deadline())
@@ -281,7 +282,8 @@ impl Broker {
 
     /// Drops the pending calls of `client`.
     pub(crate) fn forget_calls_of(&mut self, client: &str) {
-        self.waiting.retain(|one| one.client != client);
+        self.waiting
+            .retain(|waiting_call| waiting_call.client != client);
         self.host_names.forget(client);
         if let Some(remote_nodes) = &mut self.remote_nodes {
             remote_nodes.mesh.forget(client);
@@ -291,7 +293,7 @@ impl Broker {
     fn answer_clients(&mut self, buffer: &mut ReceiveBuffer) {
         let names: Vec<String> = self.clients.keys().cloned().collect();
         for client in names {
-            for _ in 0..CALLS_PER_TURN_MAX {
+            for _ in 0..CALLS_PER_ITERATION_MAX {
                 let Some(channel) = self.clients.get(&client) else {
                     break;
                 };
@@ -345,7 +347,9 @@ impl Broker {
     fn listen(&mut self, client: &str, id: u32, name: &str) -> Result<(), BusError> {
         let manifest = self.policy.get(client);
         let mut grants = manifest.iter().flat_map(|manifest| &manifest.grants);
-        let Some(grant) = grants.find(|one| one.kind == Kind::Listener && one.name == name) else {
+        let Some(grant) = grants
+            .find(|waiting_call| waiting_call.kind == Kind::Listener && waiting_call.name == name)
+        else {
             runtime::warn!("{client} asked for the listener {name}: denied by the manifests");
             return Err(BusError::Denied);
         };
@@ -361,11 +365,16 @@ impl Broker {
 
     /// Fails if a client has reached its limit of open and pending connections.
     pub(crate) fn check_quota(&self, client: &str) -> Result<(), BusError> {
-        let waiting = self.waiting.iter().filter(|one| one.client == client);
+        let waiting = self
+            .waiting
+            .iter()
+            .filter(|waiting_call| waiting_call.client == client);
         let remote_nodes = self.remote_nodes.as_ref();
         let dialled = remote_nodes.map_or(0, |remote_nodes| remote_nodes.mesh.pending_for(client));
         let waiting = waiting.count() + dialled + self.host_names.waiting_for(client);
-        if self.connections.held_by(client) + waiting >= CONNECTIONS_MAX || waiting >= WAITING_MAX {
+        if self.connections.open_count(client) + waiting >= CONNECTIONS_MAX
+            || waiting >= WAITING_MAX
+        {
             return Err(BusError::Quota);
         }
         Ok(())
@@ -386,7 +395,7 @@ impl Broker {
             return Err(BusError::Denied);
         }
         self.check_quota(client)?;
-        let one = WaitingCall {
+        let waiting_call = WaitingCall {
             client: client.into(),
             id,
             service,
@@ -394,31 +403,35 @@ impl Broker {
             until: Instant::now() + Duration::from_millis(RESTART_TIMEOUT_MS),
             error: None,
         };
-        self.connect_or_wait(one);
+        self.connect_or_wait(waiting_call);
         Ok(())
     }
 
     /// Connects a client if its server is running locally or on another node. If the door turns out
     /// to be closed, the server has just exited, and the call waits for its restart.
-    fn connect_or_wait(&mut self, one: WaitingCall) {
-        if self.placed.is_elsewhere(&one.service) {
-            return self.connect_elsewhere(one);
+    fn connect_or_wait(&mut self, waiting_call: WaitingCall) {
+        if self.placed.is_elsewhere(&waiting_call.service) {
+            return self.connect_remote(waiting_call);
         }
-        if !self.doors.has(&one.service) {
-            return self.waiting.push(one);
+        if !self.doors.has(&waiting_call.service) {
+            return self.waiting.push(waiting_call);
         }
-        let (client, id) = (one.client.as_str(), one.id);
-        let (theirs, served) = match self.connections.create(client, &one.service) {
+        let (client, id) = (waiting_call.client.as_str(), waiting_call.id);
+        let (theirs, served) = match self.connections.create(client, &waiting_call.service) {
             Ok(ends) => ends,
             Err(errno) => return self.refuse(client, id, system_error(errno)),
         };
         let accept = Accept {
             client: client.into(),
-            conversation: one.conversation.clone(),
+            conversation: waiting_call.conversation.clone(),
             origin: Origin::Here,
         };
-        if self.doors.deliver(&one.service, &accept, &served).is_err() {
-            return self.waiting.push(one);
+        if self
+            .doors
+            .deliver(&waiting_call.service, &accept, &served)
+            .is_err()
+        {
+            return self.waiting.push(waiting_call);
         }
         // One end for each of the two services.
         trace::begin(Side::Asked, Door::NAME, &accept.client).over(0, 2);
@@ -428,12 +441,12 @@ impl Broker {
     /// Connects queued calls whose server has restarted, and fails calls that have timed out.
     fn serve_waiting(&mut self) {
         let now = Instant::now();
-        for one in std::mem::take(&mut self.waiting) {
-            if one.until <= now && !self.runs_here(&one.service) {
-                let why = one.error.unwrap_or(BusError::Unavailable);
-                self.refuse(&one.client, one.id, why);
+        for waiting_call in std::mem::take(&mut self.waiting) {
+            if waiting_call.until <= now && !self.runs_here(&waiting_call.service) {
+                let why = waiting_call.error.unwrap_or(BusError::Unavailable);
+                self.refuse(&waiting_call.client, waiting_call.id, why);
             } else {
-                self.connect_or_wait(one);
+                self.connect_or_wait(waiting_call);
             }
         }
     }

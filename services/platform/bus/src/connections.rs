@@ -95,7 +95,7 @@ impl Connections {
     }
 
     /// The number of open connections of the local service `client`.
-    pub(crate) fn held_by(&self, client: &str) -> usize {
+    pub(crate) fn open_count(&self, client: &str) -> usize {
         let held = |one: &&Connection| one.client.as_deref() == Some(client);
         self.all.iter().filter(held).count()
     }
@@ -148,7 +148,7 @@ impl Connections {
     }
 
     /// Like [`Connections::cut_remote`], but only for outgoing connections.
-    pub(crate) fn cut_dialled(&mut self, matches: impl Fn(&RemotePeer) -> bool) -> u32 {
+    pub(crate) fn cut_outgoing(&mut self, matches: impl Fn(&RemotePeer) -> bool) -> u32 {
         self.cut_if(|one| one.client.is_some() && one.peer.as_ref().is_some_and(&matches))
     }
 
@@ -231,9 +231,9 @@ mod tests {
         );
 
         connections.remove_closed();
-        assert_eq!(connections.held_by("front"), 1);
+        assert_eq!(connections.open_count("front"), 1);
         drop(other);
         connections.remove_closed();
-        assert_eq!(connections.held_by("front"), 0);
+        assert_eq!(connections.open_count("front"), 0);
     }
 }

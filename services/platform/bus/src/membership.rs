@@ -136,7 +136,7 @@ impl Broker {
             let both = before.zip(roster.member(key));
             both.is_some_and(|(before, now)| before.mesh != now.mesh)
         };
-        let moved = self.connections.cut_dialled(|peer| has_moved(&peer.key));
+        let moved = self.connections.cut_outgoing(|peer| has_moved(&peer.key));
         if moved > 0 {
             runtime::info!(
                 "closed {} to outdated addresses",

@@ -357,7 +357,7 @@ impl Broker {
             }
             (Purpose::Service { client, id, until }, Err(error)) => match until {
                 None => self.refuse(&client, id, error),
-                Some(until) => self.retry_elsewhere(id, open, until, error),
+                Some(until) => self.retry_remote(id, open, until, error),
             },
             (Purpose::Join, Ok(end)) => self.request_admission(remote_nodes, &end),
             (Purpose::Join, Err(_)) | (Purpose::Link, _) => {}

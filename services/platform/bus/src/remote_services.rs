@@ -47,7 +47,7 @@ impl RemoteServices {
 
     fn runs_on(&self, service: &str, node: &str) -> bool {
         let remote = self.elsewhere.get(service);
-        remote.is_some_and(|remote| remote.nodes.iter().any(|one| one == node))
+        remote.is_some_and(|remote| remote.nodes.iter().any(|waiting_call| waiting_call == node))
     }
 }
 
@@ -108,38 +108,46 @@ impl Broker {
 
     /// Starts a connection to one of the service's nodes, or lets the call wait until an attempt is
     /// possible.
-    pub(crate) fn connect_elsewhere(&mut self, one: WaitingCall) {
-        let (client, service, conversation) = (&one.client, &one.service, &one.conversation);
+    pub(crate) fn connect_remote(&mut self, waiting_call: WaitingCall) {
+        let (client, service, conversation) = (
+            &waiting_call.client,
+            &waiting_call.service,
+            &waiting_call.conversation,
+        );
         // Defense in depth: manifest validation already requires calls to a placed service to be
         // declared as cross-node calls.
         if !self.policy.allows_across(client, service, conversation) {
-            return self.refuse(&one.client, one.id, BusError::Denied);
+            return self.refuse(&waiting_call.client, waiting_call.id, BusError::Denied);
         }
         let remote = self.placed.elsewhere.get_mut(service);
         let (Some(remote_nodes), Some(remote)) = (&mut self.remote_nodes, remote) else {
-            return self.waiting.push(one);
+            return self.waiting.push(waiting_call);
         };
         if !remote_nodes.can_hand_over() || remote_nodes.mesh.attempts_to(service) >= ATTEMPTS_MAX {
-            return self.waiting.push(one);
+            return self.waiting.push(waiting_call);
         }
         let Some((node, deadline)) = remote.next(Instant::now()) else {
-            return self.waiting.push(one);
+            return self.waiting.push(waiting_call);
         };
         let open = OpenRemote {
-            client: one.client,
-            service: one.service,
-            conversation: one.conversation,
+            client: waiting_call.client,
+            service: waiting_call.service,
+            conversation: waiting_call.conversation,
         };
-        if let Err(error) =
-            remote_nodes.dial(&node, one.id, open.clone(), Some(one.until), deadline)
-        {
-            self.retry_elsewhere(one.id, open, one.until, error);
+        if let Err(error) = remote_nodes.dial(
+            &node,
+            waiting_call.id,
+            open.clone(),
+            Some(waiting_call.until),
+            deadline,
+        ) {
+            self.retry_remote(waiting_call.id, open, waiting_call.until, error);
         }
     }
 
     /// Handles a failed attempt: queues the call for a retry, unless the error is specific to the
     /// client.
-    pub(crate) fn retry_elsewhere(
+    pub(crate) fn retry_remote(
         &mut self,
         id: u32,
         open: OpenRemote,
@@ -158,10 +166,10 @@ impl Broker {
         if let Some(remote) = self.placed.elsewhere.get_mut(&open.service) {
             remote.retry_at = Instant::now() + RETRY_DELAY;
         }
-        let one = WaitingCall::for_placed(id, open, until);
+        let waiting_call = WaitingCall::for_placed(id, open, until);
         self.waiting.push(WaitingCall {
             error: Some(error),
-            ..one
+            ..waiting_call
         });
     }
 
@@ -172,8 +180,12 @@ impl Broker {
             .as_ref()
             .filter(|remote_nodes| remote_nodes.can_hand_over())?;
         let has_room = |service: &str| remote_nodes.mesh.attempts_to(service) < ATTEMPTS_MAX;
-        let waiting = self.waiting.iter().filter(|one| has_room(&one.service));
-        let remotes = waiting.filter_map(|one| self.placed.elsewhere.get(&one.service));
+        let waiting = self
+            .waiting
+            .iter()
+            .filter(|waiting_call| has_room(&waiting_call.service));
+        let remotes =
+            waiting.filter_map(|waiting_call| self.placed.elsewhere.get(&waiting_call.service));
         let candidates = remotes.filter(|remote| !remote.nodes.is_empty());
         candidates.map(|remote| remote.retry_at).min()
     }

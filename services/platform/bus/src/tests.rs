@@ -211,8 +211,8 @@ pub(crate) fn received(channel: &Channel) -> Option<Vec<u8>> {
 
 #[test]
 fn connected_services_communicate_without_the_bus() {
-    let mut home = TestBus::start();
-    let (front, meta) = (home.pack("s3-frontend"), home.pack("metadata"));
+    let mut test_bus = TestBus::start();
+    let (front, meta) = (test_bus.pack("s3-frontend"), test_bus.pack("metadata"));
     assert_eq!(front.keys().collect::<Vec<_>>(), ["bus", "door", "s3"]);
     assert_eq!(meta.keys().collect::<Vec<_>>(), ["bus", "door"]);
     let client = open(&front["bus"], "metadata", "objects").unwrap();
@@ -235,9 +235,9 @@ fn connected_services_communicate_without_the_bus() {
 
 #[test]
 fn calls_outside_the_manifests_are_denied() {
-    let mut home = TestBus::start();
-    let (front, clock) = (home.pack("s3-frontend"), home.pack("clock"));
-    let _meta = home.pack("metadata");
+    let mut test_bus = TestBus::start();
+    let (front, clock) = (test_bus.pack("s3-frontend"), test_bus.pack("clock"));
+    let _meta = test_bus.pack("metadata");
     for (service, conversation, expected) in [
         ("orchestrator", "inspect", BusError::Denied),
         ("init", "inspect", BusError::Denied),
@@ -257,7 +257,7 @@ fn calls_outside_the_manifests_are_denied() {
         !clock.contains_key("bus"),
         "the clock has no bus channel, because it calls no service"
     );
-    let (refused, descriptors) = home.supply(SupplyCall::Pack {
+    let (refused, descriptors) = test_bus.supply(SupplyCall::Pack {
         service: "nobody".into(),
     });
     assert_eq!((refused, descriptors.len()), (Err(BusError::Unknown), 0));
@@ -265,13 +265,13 @@ fn calls_outside_the_manifests_are_denied() {
 
 #[test]
 fn clients_of_a_dead_server_see_a_hang_up_and_wait_for_it() {
-    let mut home = TestBus::start();
-    let (front, meta) = (home.pack("s3-frontend"), home.pack("metadata"));
+    let mut test_bus = TestBus::start();
+    let (front, meta) = (test_bus.pack("s3-frontend"), test_bus.pack("metadata"));
     let client = open(&front["bus"], "metadata", "objects").unwrap();
     drop(meta);
     assert_eq!(received(&client), None);
     ask(&front["bus"], "metadata", "objects");
-    let meta = home.pack("metadata");
+    let meta = test_bus.pack("metadata");
     let again = answer(&front["bus"]).unwrap();
     let (accept, server) = accept_client(&meta["door"]);
     assert_eq!(accept.client, "s3-frontend");
@@ -281,8 +281,8 @@ fn clients_of_a_dead_server_see_a_hang_up_and_wait_for_it() {
 
 #[test]
 fn open_connections_of_a_client_are_limited() {
-    let mut home = TestBus::start();
-    let (front, _meta) = (home.pack("s3-frontend"), home.pack("metadata"));
+    let mut test_bus = TestBus::start();
+    let (front, _meta) = (test_bus.pack("s3-frontend"), test_bus.pack("metadata"));
     let mut held: Vec<Channel> = (0..CONNECTIONS_MAX)
         .map(|_| open(&front["bus"], "metadata", "objects").unwrap())
         .collect();
@@ -297,11 +297,11 @@ fn open_connections_of_a_client_are_limited() {
 
 #[test]
 fn revoked_service_loses_every_connection_at_once() {
-    let mut home = TestBus::start();
-    let (front, meta) = (home.pack("s3-frontend"), home.pack("metadata"));
+    let mut test_bus = TestBus::start();
+    let (front, meta) = (test_bus.pack("s3-frontend"), test_bus.pack("metadata"));
     let client = open(&front["bus"], "metadata", "objects").unwrap();
     let (_, server) = accept_client(&meta["door"]);
-    let (answer, _) = home.supply(SupplyCall::Revoke {
+    let (answer, _) = test_bus.supply(SupplyCall::Revoke {
         service: "s3-frontend".into(),
     });
     assert_eq!(answer, Ok(SupplyAnswer::Revoked(1)));
@@ -310,11 +310,11 @@ fn revoked_service_loses_every_connection_at_once() {
 
 #[test]
 fn invalid_message_disconnects_only_the_sender() {
-    let mut home = TestBus::start();
+    let mut test_bus = TestBus::start();
     let (front, meta, console) = (
-        home.pack("s3-frontend"),
-        home.pack("metadata"),
-        home.pack("console"),
+        test_bus.pack("s3-frontend"),
+        test_bus.pack("metadata"),
+        test_bus.pack("console"),
     );
     let client = open(&front["bus"], "metadata", "objects").unwrap();
     let other = open(&console["bus"], "metadata", "cluster").unwrap();
@@ -335,11 +335,11 @@ fn invalid_message_disconnects_only_the_sender() {
 
 #[test]
 fn bus_sends_the_udp_descriptor_to_membership() {
-    let mut home = TestBus::start();
-    let (accept, connection) = accept_client(&home.membership);
+    let mut test_bus = TestBus::start();
+    let (accept, connection) = accept_client(&test_bus.membership);
     assert_eq!(accept.client, "bus");
     let call = connection.receive_message::<Membership, Numbered<MembershipCall>>(
-        &mut home.buffer,
+        &mut test_bus.buffer,
         RecvFlags::empty(),
     );
     let (Numbered { body, .. }, descriptors) = call.unwrap().unwrap();
@@ -368,8 +368,9 @@ fn ask_as_daemon(
 
 #[test]
 fn daemon_gets_only_the_listener_of_its_manifest() {
-    let home = TestBus::start();
-    let listen = |name: &str| ask_as_daemon(&home.ssh, ConnectCall::Listen { name: name.into() });
+    let test_bus = TestBus::start();
+    let listen =
+        |name: &str| ask_as_daemon(&test_bus.ssh, ConnectCall::Listen { name: name.into() });
     let (answer, descriptors) = listen("ssh");
     assert_eq!(answer, Ok(ConnectAnswer::Opened));
     let listener = std::net::TcpListener::from(descriptors.into_iter().next().unwrap());
@@ -380,7 +381,7 @@ fn daemon_gets_only_the_listener_of_its_manifest() {
     let open = |service: &str, conversation: &str| {
         let (service, conversation) = (service.into(), conversation.into());
         ask_as_daemon(
-            &home.ssh,
+            &test_bus.ssh,
             ConnectCall::Open {
                 service,
                 conversation,
@@ -402,7 +403,7 @@ fn dial(bus: &Channel, kind: &str, name: &str) -> Result<OwnedFd, BusError> {
 }
 
 /// Waits until the connection attempt is over, as the notifier does, and returns its result.
-fn connected(socket: OwnedFd) -> std::io::Result<TcpStream> {
+fn wait_connected(socket: OwnedFd) -> std::io::Result<TcpStream> {
     let mut set = [PollFd::new(&socket, PollFlags::OUT)];
     rustix::event::poll(&mut set, None).unwrap();
     let stream = TcpStream::from(socket);
@@ -417,18 +418,18 @@ fn services_can_dial_only_configured_addresses() {
     let outside = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = outside.local_addr().unwrap();
     let six = TcpListener::bind("[::1]:0").unwrap();
-    let mut home = TestBus::start_with(&format!(
+    let mut test_bus = TestBus::start_with(&format!(
         "orders={address} six={}",
         six.local_addr().unwrap()
     ));
-    let (notifier, front) = (home.pack("notifier"), home.pack("s3-frontend"));
-    let mut stream = connected(dial(&notifier["bus"], "webhook", "orders").unwrap()).unwrap();
-    let (mut there, _) = outside.accept().unwrap();
+    let (notifier, front) = (test_bus.pack("notifier"), test_bus.pack("s3-frontend"));
+    let mut stream = wait_connected(dial(&notifier["bus"], "webhook", "orders").unwrap()).unwrap();
+    let (mut server_end, _) = outside.accept().unwrap();
     stream.write_all(b"hello").unwrap();
     let mut received_bytes = [0; 5];
-    there.read_exact(&mut received_bytes).unwrap();
+    server_end.read_exact(&mut received_bytes).unwrap();
     assert_eq!(&received_bytes, b"hello");
-    connected(dial(&notifier["bus"], "webhook", "six").unwrap()).unwrap();
+    wait_connected(dial(&notifier["bus"], "webhook", "six").unwrap()).unwrap();
     six.accept().unwrap();
 
     for (kind, name, expected) in [
@@ -448,28 +449,32 @@ fn services_can_dial_only_configured_addresses() {
     }
     let refused = dial(&front["bus"], "webhook", "orders").unwrap_err();
     assert_eq!(refused, BusError::Denied, "its manifest has no `dials`");
-    let refused = dial(&home.ssh, "webhook", "orders").unwrap_err();
+    let refused = dial(&test_bus.ssh, "webhook", "orders").unwrap_err();
     assert_eq!(refused, BusError::Denied, "nor has a daemon's");
 }
 
 #[test]
 fn dialled_connections_are_cut_and_closed_ones_forgotten() {
     let outside = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut home = TestBus::start_with(&format!("orders={}", outside.local_addr().unwrap()));
-    let notifier = home.pack("notifier");
-    let mut stream = connected(dial(&notifier["bus"], "webhook", "orders").unwrap()).unwrap();
-    let (mut there, _) = outside.accept().unwrap();
-    let (answer, _) = home.supply(SupplyCall::Revoke {
+    let mut test_bus = TestBus::start_with(&format!("orders={}", outside.local_addr().unwrap()));
+    let notifier = test_bus.pack("notifier");
+    let mut stream = wait_connected(dial(&notifier["bus"], "webhook", "orders").unwrap()).unwrap();
+    let (mut server_end, _) = outside.accept().unwrap();
+    let (answer, _) = test_bus.supply(SupplyCall::Revoke {
         service: "notifier".into(),
     });
     assert_eq!(answer, Ok(SupplyAnswer::Revoked(1)));
     let mut byte = [0];
-    assert_eq!(there.read(&mut byte).unwrap(), 0, "hung up for the one");
+    assert_eq!(
+        server_end.read(&mut byte).unwrap(),
+        0,
+        "hung up for the one"
+    );
     assert!(matches!(stream.read(&mut byte), Ok(0)), "and for the other");
 
     // There is no limit on connections that are shut down one after the other.
     for _ in 0..3 * CONNECTIONS_MAX {
-        let stream = connected(dial(&notifier["bus"], "webhook", "orders").unwrap()).unwrap();
+        let stream = wait_connected(dial(&notifier["bus"], "webhook", "orders").unwrap()).unwrap();
         stream.shutdown(std::net::Shutdown::Both).unwrap();
         let _ = outside.accept().unwrap();
     }
@@ -489,10 +494,10 @@ fn refused_dial_is_reported_by_the_socket() {
     let closed_port = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = closed_port.local_addr().unwrap();
     drop(closed_port);
-    let mut home = TestBus::start_with(&format!("orders={address}"));
-    let notifier = home.pack("notifier");
+    let mut test_bus = TestBus::start_with(&format!("orders={address}"));
+    let notifier = test_bus.pack("notifier");
     for _ in 0..2 * CONNECTIONS_MAX {
-        let refused = connected(dial(&notifier["bus"], "webhook", "orders").unwrap());
+        let refused = wait_connected(dial(&notifier["bus"], "webhook", "orders").unwrap());
         let kind = refused.unwrap_err().kind();
         assert_eq!(kind, std::io::ErrorKind::ConnectionRefused);
     }
@@ -502,8 +507,8 @@ fn refused_dial_is_reported_by_the_socket() {
 fn host_names_are_dialled_at_their_resolved_addresses() {
     let outside = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = outside.local_addr().unwrap().port();
-    let mut home = TestBus::start_with(&format!("named=hook.example.org:{port}"));
-    let notifier = home.pack("notifier");
+    let mut test_bus = TestBus::start_with(&format!("named=hook.example.org:{port}"));
+    let notifier = test_bus.pack("notifier");
     let refused = |answer: Result<OwnedFd, BusError>| match answer.unwrap_err() {
         BusError::Unreachable(why) => why,
         other => panic!("{other:?}"),
@@ -511,7 +516,7 @@ fn host_names_are_dialled_at_their_resolved_addresses() {
     let no_resolver = refused(dial(&notifier["bus"], "webhook", "named"));
     assert!(no_resolver.contains("is not running"), "{no_resolver}");
 
-    let resolver = home.pack("resolver");
+    let resolver = test_bus.pack("resolver");
     let (accept, questions) = accept_client(&resolver["door"]);
     assert_eq!(
         (accept.client.as_str(), accept.conversation.as_str()),
@@ -537,7 +542,7 @@ fn host_names_are_dialled_at_their_resolved_addresses() {
         let last = questions.receive(&mut buffer, RecvFlags::empty());
         assert!(last.unwrap().is_some());
     });
-    connected(dial(&notifier["bus"], "webhook", "named").unwrap()).unwrap();
+    wait_connected(dial(&notifier["bus"], "webhook", "named").unwrap()).unwrap();
     outside.accept().unwrap();
     let missing = refused(dial(&notifier["bus"], "webhook", "named"));
     assert_eq!(missing, "hook.example.org has no address");

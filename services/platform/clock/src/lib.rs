@@ -32,7 +32,7 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 /// How long to wait for server responses.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of datagrams per loop iteration, so that a flood does not delay heartbeats.
-const DATAGRAMS_PER_TURN_MAX: usize = 64;
+const DATAGRAMS_PER_ITERATION_MAX: usize = 64;
 
 /// Why the clock service exits.
 #[derive(Debug, thiserror::Error)]
@@ -114,7 +114,7 @@ impl Clock {
                 }
             }
             self.receive();
-            self.turn(Instant::now())?;
+            self.tick(Instant::now())?;
         }
     }
 
@@ -125,7 +125,7 @@ impl Clock {
         runtime::wait(descriptors, due).map_err(Error::Poll)
     }
 
-    fn turn(&mut self, now: Instant) -> Result<(), Error> {
+    fn tick(&mut self, now: Instant) -> Result<(), Error> {
         match &self.round {
             Some(round) => {
                 let all_answered = round.queries.iter().all(|one| one.response.is_some());
@@ -177,7 +177,7 @@ impl Clock {
 
     fn receive(&mut self) {
         let mut datagram = [0; MESSAGE_BYTES + 1];
-        for _ in 0..DATAGRAMS_PER_TURN_MAX {
+        for _ in 0..DATAGRAMS_PER_ITERATION_MAX {
             let received = recvfrom(&self.socket, &mut datagram, RecvFlags::DONTWAIT);
             let Ok((count, _, from)) = received else {
                 return;

@@ -81,15 +81,15 @@ impl AuditLog {
 
     /// Records a command before it runs, because some commands terminate this process. If the write
     /// fails, the command still runs, because it may be the one that repairs the disk.
-    pub(crate) fn begin(&self, caller: Caller<'_>, words: &[impl Borrow<str>]) -> Entry {
+    pub(crate) fn begin(&self, caller: Caller<'_>, args: &[impl Borrow<str>]) -> Entry {
         let (Caller::Operator(name) | Caller::User(name)) = caller;
         let of_user = matches!(caller, Caller::User(_));
-        let mut command = words.join(" ");
+        let mut command = args.join(" ");
         if command.len() > COMMAND_BYTES_MAX {
             // Truncates each argument separately, so that a long argument cannot hide later ones.
-            let share = COMMAND_BYTES_MAX / words.len() - 1;
-            let words = words.iter().map(|word| truncate(word.borrow(), share));
-            command = Vec::from_iter(words).join(" ");
+            let share = COMMAND_BYTES_MAX / args.len() - 1;
+            let args = args.iter().map(|word| truncate(word.borrow(), share));
+            command = Vec::from_iter(args).join(" ");
         }
         let entry = Entry {
             of_user,

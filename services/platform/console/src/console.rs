@@ -77,7 +77,7 @@ pub struct Console {
     /// Abuse reporting for logins that the application authenticates.
     pub abuse: AbuseReports,
     /// Each command holds a read lock until its response is sent.
-    pub(crate) answering: RwLock<()>,
+    pub(crate) in_flight: RwLock<()>,
     application: Application,
 }
 
@@ -100,7 +100,7 @@ impl Console {
             grants: RefCell::new(Rc::new(Grants { policy, addresses })),
             audit,
             abuse: AbuseReports::default(),
-            answering: RwLock::default(),
+            in_flight: RwLock::default(),
             application,
         }
     }

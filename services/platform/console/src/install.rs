@@ -111,7 +111,7 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    fn after(self, command: &str) -> Vec<String> {
+    fn with_command(self, command: &str) -> Vec<String> {
         [vec![command.into()], self.argument].concat()
     }
 }
@@ -137,7 +137,9 @@ impl ServerCommand {
             }
             Self::Install(arguments) => ("install", arguments),
             Self::Apps => return run_and_wait(console, vec!["apps".into()]).await,
-            Self::Exec(arguments) => return run_and_wait(console, arguments.after("exec")).await,
+            Self::Exec(arguments) => {
+                return run_and_wait(console, arguments.with_command("exec")).await;
+            }
             Self::Update(arguments) => ("update", arguments),
             Self::Withdraw(arguments) => ("withdraw", arguments),
             Self::Uninstall(arguments) => ("uninstall", arguments),
@@ -147,16 +149,16 @@ impl ServerCommand {
             Self::Run(arguments) => ("run", arguments),
             Self::Stop(arguments) => ("stop", arguments),
         };
-        let words = arguments.after(name);
+        let args = arguments.with_command(name);
         let message = "Started. `server result` shows the result.";
-        send(console, InspectCall::ServerCommand(words), message).await
+        send(console, InspectCall::ServerCommand(args), message).await
     }
 }
 
 /// Starts a command that usually finishes quickly, and waits for its result.
-async fn run_and_wait(console: &Console, words: Vec<String>) -> Answer {
+async fn run_and_wait(console: &Console, args: Vec<String>) -> Answer {
     console
-        .call_once(Supervisor::Init, InspectCall::ServerCommand(words))
+        .call_once(Supervisor::Init, InspectCall::ServerCommand(args))
         .await?;
     let until = Instant::now() + RESULT_TIMEOUT;
     while Instant::now() < until

@@ -129,7 +129,7 @@ pub fn run(
             ended = door.serve(console.clone()) => ended.map_err(Error::Door),
         }?;
         // One of the commands may have requested this shutdown.
-        let _ = tokio::time::timeout(FINISH_TIMEOUT, console.answering.write()).await;
+        let _ = tokio::time::timeout(FINISH_TIMEOUT, console.in_flight.write()).await;
         Ok(())
     })
 }

@@ -110,7 +110,7 @@ async fn serve_client(channel: &AsyncChannel, console: &Console, granted: &str) 
         if wire::admit::<Operator>(granted, &body).is_err() {
             return;
         }
-        let _answering = console.answering.read().await;
+        let _answering = console.in_flight.read().await;
         let caller = body.take_caller().unwrap_or_else(|| "command line".into());
         let name = body.words.first().map_or("", String::as_str);
         let span = trace::begin(Side::Served, Operator::NAME, &name);

@@ -26,7 +26,7 @@ fn console(mock: &Rc<MockNode>) -> Rc<Console> {
 }
 
 #[test]
-fn status_has_the_facts_that_scripts_use() {
+fn status_has_the_fields_that_scripts_use() {
     run(async {
         let mock = MockNode::new();
         let status = json(&console(&mock), &["status"]).await;
@@ -101,7 +101,7 @@ fn inspect_role_changes_nothing_and_gets_the_reason() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
-        for words in [
+        for args in [
             &["restart", "bus"][..],
             &["poweroff"],
             &["reboot"],
@@ -111,7 +111,7 @@ fn inspect_role_changes_nothing_and_gets_the_reason() {
             &["install", "piece", "0"],
             &["server", "result"],
         ] {
-            let (status, error) = run_as(Role::Inspect, &console, words, false).await;
+            let (status, error) = run_as(Role::Inspect, &console, args, false).await;
             assert_eq!(status, 1);
             assert!(error.contains("requires the admin role"), "{error}");
         }
@@ -139,8 +139,8 @@ fn trace_has_calls_descriptors_and_denied_system_calls() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
-        let words = ["trace", "bus", "--seconds", "1"];
-        let shown = text(&console, &words).await;
+        let args = ["trace", "bus", "--seconds", "1"];
+        let shown = text(&console, &args).await;
         for part in [
             "asked",
             "connect",
@@ -150,10 +150,10 @@ fn trace_has_calls_descriptors_and_denied_system_calls() {
         ] {
             assert!(shown.contains(part), "{shown}");
         }
-        let document = json(&console, &words).await;
+        let document = json(&console, &args).await;
         assert_eq!(document["calls"][0]["descriptors_received"], 2);
         assert_eq!(document["denied"][0]["system_call"], "socket");
-        for (words, status) in [
+        for (args, status) in [
             (&["trace", "bus", "--seconds", "0"][..], 2),
             (&["trace", "bus", "--seconds", "61"], 2),
             (&["trace", "bus", "--seconds"], 2),
@@ -162,9 +162,9 @@ fn trace_has_calls_descriptors_and_denied_system_calls() {
             (&["trace", "nobody"], 1),
         ] {
             assert_eq!(
-                run_command(&console, words, false).await.0,
+                run_command(&console, args, false).await.0,
                 status,
-                "{words:?}"
+                "{args:?}"
             );
         }
     });

@@ -59,7 +59,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn blanks_separate_words_except_in_quotes() {
+    fn whitespace_separates_arguments_except_in_quotes() {
         let words = |line: &str| CommandLine::parse(line).map(|parsed| parsed.words);
         let expected = |words: &[&str]| Ok(words.iter().map(|word| (*word).to_owned()).collect());
         assert_eq!(
@@ -85,7 +85,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_line_gives_bounded_words_or_a_reason(line in "(\\PC|[ '\"a]){0,300}") {
+        fn any_line_gives_bounded_arguments_or_an_error(line in "(\\PC|[ '\"a]){0,300}") {
             if let Ok(parsed) = CommandLine::parse(&line) {
                 prop_assert!(parsed.words.len() <= WORDS_MAX);
                 prop_assert!(parsed.words.iter().map(String::len).sum::<usize>() <= line.len());

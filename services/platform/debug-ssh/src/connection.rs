@@ -482,10 +482,10 @@ async fn run_command(
     command: CommandLine,
 ) -> u8 {
     let mut answer = login.run(&server.console, command).await;
-    while let Some(piece) = answer.next().await {
-        output.show(piece.status, &piece.text).await;
-        if !piece.more {
-            return piece.status;
+    while let Some(chunk) = answer.next().await {
+        output.show(chunk.status, &chunk.text).await;
+        if !chunk.more {
+            return chunk.status;
         }
     }
     1

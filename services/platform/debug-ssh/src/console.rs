@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc};
 const REQUESTS_MAX: usize = 16;
 /// The maximum number of response pieces (64 KiB each) that wait for a slow reader; then the
 /// `console` service waits.
-const PIECES_MAX: usize = 2;
+const CHUNKS_MAX: usize = 2;
 
 /// Sends commands from any task. One local task does the I/O, because the bus client stays on its
 /// thread.
@@ -37,7 +37,7 @@ impl Console {
                 let bus = bus.clone();
                 tokio::task::spawn_local(async move {
                     let _permit = permit;
-                    let forward = async |piece| drop(answer.send(piece).await);
+                    let forward = async |chunk| drop(answer.send(chunk).await);
                     let request = runtime::ask_console(&bus, Operator::NAME, command, forward);
                     // The request ends when its client no longer waits for the response.
                     tokio::select! {
@@ -55,11 +55,11 @@ impl Console {
     /// Runs a command, and returns the pieces of its response; the last one has
     /// `more == false`. Dropping the receiver ends the request.
     pub(crate) async fn ask(&self, command: OperatorCommand) -> mpsc::Receiver<Outcome> {
-        let (answer, pieces) = mpsc::channel(PIECES_MAX);
+        let (answer, chunks) = mpsc::channel(CHUNKS_MAX);
         // The I/O task runs until the process exits. If it is gone, the caller sees a truncated
         // response and handles that.
         let _ = self.requests.send(Request { command, answer }).await;
-        pieces
+        chunks
     }
 }
 

@@ -155,14 +155,14 @@ impl InteractiveSession {
         let mut answer = self.login.run(&self.server.console, command).await;
         loop {
             tokio::select! {
-                piece = answer.next() => match piece {
-                    Some(piece) => {
-                        self.output.show(piece.status, &piece.text).await;
-                        if !piece.more {
+                chunk = answer.next() => match chunk {
+                    Some(chunk) => {
+                        self.output.show(chunk.status, &chunk.text).await;
+                        if !chunk.more {
                             if line == "help" {
                                 self.output.show(0, HELP).await;
                             }
-                            return piece.status;
+                            return chunk.status;
                         }
                     }
                     None => return 1,

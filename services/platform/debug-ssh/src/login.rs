@@ -39,7 +39,7 @@ impl Login {
             role: self.role,
         };
         Response {
-            pieces: console.ask(command.by(format!("ssh {self}"))).await,
+            chunks: console.ask(command.by(format!("ssh {self}"))).await,
             login: self.clone(),
             command: quoted,
             trace: Some(trace),
@@ -57,7 +57,7 @@ impl std::fmt::Display for Login {
 /// The `console` service's response to one command. Writes one log line when the response is
 /// complete or dropped.
 pub(crate) struct Response {
-    pieces: mpsc::Receiver<Outcome>,
+    chunks: mpsc::Receiver<Outcome>,
     login: Login,
     command: String,
     trace: Option<CallInProgress>,
@@ -66,8 +66,8 @@ pub(crate) struct Response {
 impl Response {
     /// The next piece; the last one has `more == false`. `None` if the response is truncated.
     pub(crate) async fn next(&mut self) -> Option<Outcome> {
-        let piece = self.pieces.recv().await;
-        if let Some(last) = piece.as_ref().filter(|piece| !piece.more)
+        let chunk = self.chunks.recv().await;
+        if let Some(last) = chunk.as_ref().filter(|chunk| !chunk.more)
             && let Some(trace) = self.trace.take()
         {
             trace.over(0, 0);
@@ -77,7 +77,7 @@ impl Response {
                 status => runtime::info!("{login} ran {command}: status {status}"),
             }
         }
-        piece
+        chunk
     }
 }
 

@@ -11,7 +11,7 @@ use protocol::inspect::{OperatorCommand, Outcome};
 use tokio::sync::mpsc;
 
 /// The size of a piece. Encoded as base64, it fits into the input of a command.
-const PIECE_BYTES: usize = 24_000;
+const CHUNK_BYTES: usize = 24_000;
 /// The maximum number of inputs queued while a piece is sent. Beyond that, the client blocks.
 pub(crate) const INPUTS_MAX: usize = 8;
 
@@ -29,8 +29,8 @@ pub(crate) async fn run(
             input,
             role: login.role,
         };
-        let mut pieces = console.ask(command.by(format!("ssh {login}"))).await;
-        let response = pieces.recv().await;
+        let mut chunks = console.ask(command.by(format!("ssh {login}"))).await;
+        let response = chunks.recv().await;
         response.unwrap_or_else(|| failure("the `console` service exited; try again"))
     };
     let (mut hash, mut sent, mut buffered) = (blake3::Hasher::new(), 0, Vec::new());
@@ -42,15 +42,15 @@ pub(crate) async fn run(
             Some(Input::End) => is_complete = true,
             None => return failure("the client disconnected before the end of the file"),
         }
-        while buffered.len() >= PIECE_BYTES || is_complete && !buffered.is_empty() {
-            let piece: Vec<u8> = buffered.drain(..buffered.len().min(PIECE_BYTES)).collect();
-            hash.update(&piece);
+        while buffered.len() >= CHUNK_BYTES || is_complete && !buffered.is_empty() {
+            let chunk: Vec<u8> = buffered.drain(..buffered.len().min(CHUNK_BYTES)).collect();
+            hash.update(&chunk);
             let words = ["install", "piece", &sent.to_string()];
-            let answer = send_command(words, Some(BASE64_STANDARD.encode(&piece))).await;
+            let answer = send_command(words, Some(BASE64_STANDARD.encode(&chunk))).await;
             if answer.status != 0 {
                 return answer;
             }
-            sent += piece.len();
+            sent += chunk.len();
         }
     }
     let hash = BASE64_STANDARD.encode(hash.finalize().as_bytes());

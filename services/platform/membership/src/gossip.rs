@@ -130,7 +130,7 @@ impl Gossip {
     pub(crate) fn contact(&mut self, key: NodeKey, address: SocketAddr) {
         if let Some((_, known)) = self.others.iter_mut().find(|(other, _)| *other == key) {
             *known = Some(address);
-            let to = NodeId::to_announce(key, address);
+            let to = NodeId::for_announcement(key, address);
             // It fails only if an identity cannot be encoded, which cannot happen here.
             let _ = self.foca.announce(to, &mut self.runtime);
         }
@@ -155,7 +155,7 @@ impl Gossip {
         let active: BTreeSet<NodeKey> = self.foca.iter_members().map(|one| one.id().key).collect();
         for (key, address) in &self.others {
             if let Some(address) = address.filter(|_| !active.contains(key)) {
-                let to = NodeId::to_announce(*key, address);
+                let to = NodeId::for_announcement(*key, address);
                 // It fails only if an identity cannot be encoded, which cannot happen here.
                 let _ = self.foca.announce(to, &mut self.runtime);
             }
@@ -198,7 +198,7 @@ impl Gossip {
     }
 
     /// Performs all actions that are due at `now`.
-    pub(crate) fn turn(&mut self, now: Instant) {
+    pub(crate) fn tick(&mut self, now: Instant) {
         self.now = now;
         self.announce();
         while let Some(timer) = self.timers.take_due(now) {
@@ -210,7 +210,7 @@ impl Gossip {
         while self.runtime.to_notify().is_some() {}
     }
 
-    /// The time of the next call to [`Gossip::turn`].
+    /// The time of the next call to [`Gossip::tick`].
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let announce = self.announce.map(|(at, _)| at);
         [self.timers.next(), announce].into_iter().flatten().min()

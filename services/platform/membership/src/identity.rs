@@ -55,7 +55,7 @@ impl NodeId {
     }
 
     /// A placeholder identity with only a key and an address, which is enough for an announcement.
-    pub(crate) fn to_announce(key: NodeKey, gossip: SocketAddr) -> Self {
+    pub(crate) fn for_announcement(key: NodeKey, gossip: SocketAddr) -> Self {
         Self {
             gossip: Some(gossip),
             ..Self::new(key, 0, "", "")

@@ -142,9 +142,9 @@ impl Joining {
 
     /// Makes progress without waiting. Returns the roster once this node, whose keys are `own`, is
     /// admitted.
-    pub(crate) fn turn(&mut self, own: (NodeKey, GossipKey), now: Instant) -> Option<Roster> {
+    pub(crate) fn tick(&mut self, own: (NodeKey, GossipKey), now: Instant) -> Option<Roster> {
         let attempt = self.attempt.as_mut()?;
-        let answer = match attempt.turn() {
+        let answer = match attempt.tick() {
             Ok(None) if now < attempt.until => return None,
             Ok(None) => Err(Failure::Timeout),
             Ok(Some(Ok(roster))) => check_roster(roster, &self.token, own),
@@ -189,7 +189,7 @@ fn check_roster(
 }
 
 impl Attempt {
-    fn turn(&mut self) -> Result<Option<<Admission as Conversation>::Answer>, Failure> {
+    fn tick(&mut self) -> Result<Option<<Admission as Conversation>::Answer>, Failure> {
         match self.stream.flush() {
             Ok(()) | Err(Errno::AGAIN) => {}
             Err(errno) => return Err(Failure::Stream(MessageError::Send(errno))),

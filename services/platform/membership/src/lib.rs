@@ -55,7 +55,7 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The maximum number of datagrams per loop iteration, so that a flood does not delay calls and
 /// heartbeats.
-const DATAGRAMS_PER_TURN_MAX: usize = 64;
+const DATAGRAMS_PER_ITERATION_MAX: usize = 64;
 
 /// Why membership exits.
 #[derive(Debug, thiserror::Error)]
@@ -243,7 +243,7 @@ impl Node {
             self.answer(&mut buffer)?;
             self.join()?;
             self.receive();
-            self.gossip.turn(Instant::now());
+            self.gossip.tick(Instant::now());
             self.send()?;
         }
     }
@@ -469,7 +469,7 @@ impl Node {
             return Ok(());
         };
         let own = (self.local_node.key, self.local_node.gossip_key);
-        let Some(roster) = joining.turn(own, Instant::now()) else {
+        let Some(roster) = joining.tick(own, Instant::now()) else {
             let refusal = joining.take_refusal().filter(|_| self.exit_if_refused);
             return refusal.map_or(Ok(()), |why| Err(Error::NotAdmitted(why)));
         };
@@ -480,7 +480,7 @@ impl Node {
 
     fn receive(&mut self) {
         let mut datagram = [0; DATAGRAM_BYTES_MAX + 1];
-        for _ in 0..DATAGRAMS_PER_TURN_MAX {
+        for _ in 0..DATAGRAMS_PER_ITERATION_MAX {
             let Some((socket, _)) = &self.socket else {
                 return;
             };

@@ -202,12 +202,15 @@ mod tests {
     fn last_saved_state_survives_a_restart() {
         let file = file();
         for starts in 1..6 {
-            let mut kept = StateFile::open(file.try_clone().unwrap()).unwrap();
-            assert_eq!((kept.content().starts, kept.damaged), (starts - 1, false));
-            kept.save(content(starts, 3)).unwrap();
+            let mut state_file = StateFile::open(file.try_clone().unwrap()).unwrap();
+            assert_eq!(
+                (state_file.content().starts, state_file.damaged),
+                (starts - 1, false)
+            );
+            state_file.save(content(starts, 3)).unwrap();
         }
-        let kept = StateFile::open(file).unwrap();
-        assert_eq!(*kept.content(), content(5, 3));
+        let state_file = StateFile::open(file).unwrap();
+        assert_eq!(*state_file.content(), content(5, 3));
     }
 
     #[test]
@@ -236,8 +239,8 @@ mod tests {
     fn file_with_other_content_counts_as_damaged() {
         let file = file();
         overwrite(&file, 0, b"something else");
-        let kept = StateFile::open(file).unwrap();
-        assert!(kept.damaged && kept.content().roster.is_none());
+        let state_file = StateFile::open(file).unwrap();
+        assert!(state_file.damaged && state_file.content().roster.is_none());
     }
 
     proptest! {
@@ -246,9 +249,9 @@ mod tests {
             at in 0..SLOT_BYTES, cut: bool, flip in 1_u8..,
         ) {
             let file = file();
-            let mut kept = StateFile::open(file.try_clone().unwrap()).unwrap();
-            kept.save(content(1, 3)).unwrap();
-            kept.save(content(2, 3)).unwrap();
+            let mut state_file = StateFile::open(file.try_clone().unwrap()).unwrap();
+            state_file.save(content(1, 3)).unwrap();
+            state_file.save(content(2, 3)).unwrap();
             // The third state is written over the first, and differs from it in every byte.
             let mut newest = content(3, 5);
             for node in &mut newest.roster.as_mut().unwrap().nodes {
@@ -263,9 +266,9 @@ mod tests {
                 damaged[at] ^= flip;
                 overwrite(&file, SLOT_BYTES as u64, &damaged);
             }
-            let kept = StateFile::open(file).unwrap();
-            prop_assert_eq!(kept.content(), &content(2, 3));
-            prop_assert!(!kept.damaged);
+            let state_file = StateFile::open(file).unwrap();
+            prop_assert_eq!(state_file.content(), &content(2, 3));
+            prop_assert!(!state_file.damaged);
         }
 
         #[test]

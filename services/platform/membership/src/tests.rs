@@ -184,9 +184,9 @@ fn members(connection: &Channel) -> Vec<Member> {
 }
 
 /// Repeats the check until it holds. The limit of one minute is far more than needed.
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let limit = Instant::now() + Duration::from_secs(60);
-    while !holds() {
+    while !condition() {
         assert!(Instant::now() < limit, "never: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -383,10 +383,10 @@ fn invited_node_requests_admission_and_saves_the_roster() {
     // The first stream ends at once, as if the other node had been killed.
     let (gone, theirs) = UnixStream::pair().unwrap();
     drop(gone);
-    let brought = call(&bus, MembershipCall::Join, &[theirs.as_fd()]);
-    assert_eq!(brought, MembershipAnswer::Using);
+    let join_response = call(&bus, MembershipCall::Join, &[theirs.as_fd()]);
+    assert_eq!(join_response, MembershipAnswer::Using);
     drop(theirs);
-    until("it tries again", || ask() == connection_request);
+    wait_until("it tries again", || ask() == connection_request);
 
     let (ours, theirs) = UnixStream::pair().unwrap();
     call(&bus, MembershipCall::Join, &[theirs.as_fd()]);
@@ -402,7 +402,7 @@ fn invited_node_requests_admission_and_saves_the_roster() {
         node,
     } = admit(ours, Ok(now.clone()));
     assert_eq!((cluster, secret, node), (now.cluster, [9; 32], own));
-    until("it is a member", || {
+    wait_until("it is a member", || {
         ask() == MembershipAnswer::Roster(Some(now.clone()))
     });
     service.stop().unwrap();
@@ -413,8 +413,8 @@ fn invited_node_requests_admission_and_saves_the_roster() {
     let last_sent_roster = call(&bus, MembershipCall::Roster { newer_than: 0 }, &[]);
     assert_eq!(last_sent_roster, MembershipAnswer::Roster(Some(now)));
     let (_, theirs) = UnixStream::pair().unwrap();
-    let brought = call(&bus, MembershipCall::Join, &[theirs.as_fd()]);
-    assert_eq!(brought, MembershipAnswer::Refused);
+    let join_response = call(&bus, MembershipCall::Join, &[theirs.as_fd()]);
+    assert_eq!(join_response, MembershipAnswer::Refused);
     service.stop().unwrap();
 }
 
@@ -505,7 +505,7 @@ fn gossip_excludes_non_members_and_former_members() {
     let four = roster(entries.clone());
     call(&nodes[3].metadata, update_roster(&four), &[]);
     for node in &nodes[..3] {
-        until("three see each other", || node.states() == [Alive; 3]);
+        wait_until("three see each other", || node.states() == [Alive; 3]);
     }
     // By now it has sent more than one announcement.
     std::thread::sleep(Duration::from_millis(1_500));
@@ -543,7 +543,7 @@ fn new_bus_is_served_over_the_attached_door() {
     // The service keeps running without a bus, and closes the socket so that the next bus can bind
     // the address.
     while !matches!(service.receive(), ProcessMessage::Alive) {}
-    until("the address is free", || UdpSocket::bind(address).is_ok());
+    wait_until("the address is free", || UdpSocket::bind(address).is_ok());
     let attach = SupervisorMessage::Attach {
         name: "door".into(),
     };
@@ -578,10 +578,10 @@ fn flood_of_datagrams_delays_neither_calls_nor_heartbeats() {
     });
     let client = connect(&service.door, "members");
     // Both continue during the flood.
-    let (mut calls, mut beats) = (0, 0);
+    let (mut calls, mut heartbeats) = (0, 0);
     let limit = Instant::now() + Duration::from_secs(60);
-    while calls < 100 || beats < 3 {
-        assert!(Instant::now() < limit, "{calls} calls, {beats} beats");
+    while calls < 100 || heartbeats < 3 {
+        assert!(Instant::now() < limit, "{calls} calls, {heartbeats} beats");
         call(&client, MembershipCall::Members, &[]);
         calls += 1;
         let mut buffer = ReceiveBuffer::new();
@@ -589,7 +589,7 @@ fn flood_of_datagrams_delays_neither_calls_nor_heartbeats() {
             .supervisor
             .receive_message::<Start, ProcessMessage>(&mut buffer, RecvFlags::DONTWAIT)
         {
-            beats += 1;
+            heartbeats += 1;
         }
     }
     ended.store(true, Ordering::Relaxed);
@@ -607,12 +607,12 @@ proptest! {
     ) {
         let service = Service::start();
         let other = connect(&service.door, "members");
-        let liar = connect(&service.door, "members");
+        let bad_client = connect(&service.door, "members");
         for mut packet in packets {
             if header {
                 packet.splice(0..0, [Membership::NUMBER, Membership::VERSION]);
             }
-            let _ = liar.send(&packet, &[], SendFlags::DONTWAIT);
+            let _ = bad_client.send(&packet, &[], SendFlags::DONTWAIT);
         }
         let members = call(&other, MembershipCall::Members, &[]);
         prop_assert!(matches!(members, MembershipAnswer::Members(_)));

@@ -50,9 +50,9 @@ impl RecordSet {
 
     /// Compares the provider's records, given as id and value. Returns the values to create, and
     /// the ids to delete.
-    pub(crate) fn changes<Id>(&self, present: Vec<(Id, String)>) -> (Vec<&String>, Vec<Id>) {
+    pub(crate) fn changes<Id>(&self, existing: Vec<(Id, String)>) -> (Vec<&String>, Vec<Id>) {
         let (mut missing, mut stale) = (Vec::from_iter(&self.values), Vec::new());
-        for (id, value) in present {
+        for (id, value) in existing {
             match missing.iter().position(|one| is_same(one, &value)) {
                 Some(at) => drop(missing.remove(at)),
                 None => stale.push(id),
@@ -71,7 +71,7 @@ fn is_same(first: &str, second: &str) -> bool {
 }
 
 /// Encodes a name for a query. Names contain no other reserved character.
-pub(crate) fn in_query(name: &str) -> String {
+pub(crate) fn encode_query_name(name: &str) -> String {
     name.replace('*', "%2A")
 }
 
@@ -115,8 +115,8 @@ mod tests {
     fn only_differences_are_changed() {
         let addresses = ["2a01::1", "2a01::2", "9.9.0.2"].map(|one| one.parse().unwrap());
         let [_, set] = RecordSet::addresses("a", &addresses);
-        let present = [(1, "2a01:0::1"), (2, "2a01::1"), (3, "2a01::3")];
-        let (missing, stale) = set.changes(present.map(|(id, at)| (id, at.into())).into());
+        let existing = [(1, "2a01:0::1"), (2, "2a01::1"), (3, "2a01::3")];
+        let (missing, stale) = set.changes(existing.map(|(id, at)| (id, at.into())).into());
         assert_eq!((missing, stale), (vec![&"2a01::2".to_owned()], vec![2, 3]));
         let set = RecordSet::text("a".into(), Some("x"));
         assert_eq!(set.changes(vec![(1, "x".into())]), (vec![], vec![]));

@@ -2,7 +2,7 @@
 //!
 //! Source: <https://developers.cloudflare.com/api/resources/dns/subresources/records/>
 
-use crate::api::{RecordSet, in_query, parse};
+use crate::api::{RecordSet, encode_query_name, parse};
 use crate::endpoint::{Endpoint, Session};
 use http::Method;
 use serde::Deserialize;
@@ -48,11 +48,15 @@ impl Cloudflare {
         );
         let (mut deletes, mut posts) = (Vec::new(), Vec::new());
         for set in sets {
-            let path = format!("{records}?type={}&name={}", set.kind, in_query(&set.name));
-            let present: Vec<Record> = self.call(session, Method::GET, &path, "").await?;
+            let path = format!(
+                "{records}?type={}&name={}",
+                set.kind,
+                encode_query_name(&set.name)
+            );
+            let existing: Vec<Record> = self.call(session, Method::GET, &path, "").await?;
             // A proxied name resolves to Cloudflare, whatever its record contains.
             let (proxied, direct): (Vec<_>, Vec<_>) =
-                present.into_iter().partition(|one| one.proxied);
+                existing.into_iter().partition(|one| one.proxied);
             let direct = direct.into_iter().map(|one| (one.id, one.content));
             let (missing, mut stale) = set.changes(direct.collect());
             stale.extend(proxied.into_iter().map(|one| one.id));

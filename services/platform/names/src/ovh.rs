@@ -3,7 +3,7 @@
 //! Sources: <https://docs.ovhcloud.com/en/guides/manage-and-operate/api/first-steps>, and
 //! `/domain/zone` in <https://eu.api.ovh.com/console/>
 
-use crate::api::{RecordSet, in_query, parse};
+use crate::api::{RecordSet, encode_query_name, parse};
 use crate::endpoint::{Endpoint, Session};
 use http::Method;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -79,12 +79,16 @@ impl Zone<'_> {
     /// Returns the ids of the records that are not in the set.
     async fn create_missing(&mut self, set: &RecordSet) -> Result<Vec<u64>, String> {
         let name = set.name_in(self.name)?;
-        let path = format!("record?fieldType={}&subDomain={}", set.kind, in_query(name));
+        let path = format!(
+            "record?fieldType={}&subDomain={}",
+            set.kind,
+            encode_query_name(name)
+        );
         let ids: Vec<u64> = self.call(Method::GET, &path, "").await?;
         if ids.len() > RECORDS_MAX {
             return Err(format!("{} has more than {RECORDS_MAX} records", set.name));
         }
-        let mut present = Vec::new();
+        let mut existing = Vec::new();
         for id in ids {
             let record: Record = self.call(Method::GET, &format!("record/{id}"), "").await?;
             // The filters are SQL patterns, so they can match other records.
@@ -92,10 +96,10 @@ impl Zone<'_> {
                 .sub_domain
                 .is_some_and(|one| one.eq_ignore_ascii_case(name));
             if has_name && record.field_type == set.kind {
-                present.push((id, record.target));
+                existing.push((id, record.target));
             }
         }
-        let (missing, stale) = set.changes(present);
+        let (missing, stale) = set.changes(existing);
         for value in missing {
             let record =
                 json!({"fieldType": set.kind, "subDomain": name, "target": value, "ttl": TTL_S});

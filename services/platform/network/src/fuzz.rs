@@ -10,7 +10,7 @@ const OFFER: u8 = 2;
 const ACK: u8 = 5;
 const NAK: u8 = 6;
 /// The maximum number of loop iterations between two requests.
-const IDLE_TURNS_MAX: usize = 3;
+const IDLE_ITERATIONS_MAX: usize = 3;
 
 /// Delivers the datagrams to a client, each after a request. Returns whether it got an address.
 pub fn receive(datagrams: &[&[u8]]) -> bool {
@@ -75,9 +75,9 @@ fn run_client<'a, T: 'a>(
     for item in items {
         // Some iterations send no request: they check for address conflicts or configure the
         // address.
-        for _ in 0..IDLE_TURNS_MAX {
+        for _ in 0..IDLE_ITERATIONS_MAX {
             now = now.max(client.deadline());
-            let sent_request = apply_actions(client.turn(now), &mut query);
+            let sent_request = apply_actions(client.tick(now), &mut query);
             assert!(client.deadline() > now, "the client would loop forever");
             if sent_request {
                 break;
@@ -88,8 +88,8 @@ fn run_client<'a, T: 'a>(
         assert!(client.deadline() > now, "the client would loop forever");
         assert!(client.deadline() <= now + Duration::from_secs(u32::MAX.into()));
     }
-    for _ in 0..IDLE_TURNS_MAX {
+    for _ in 0..IDLE_ITERATIONS_MAX {
         now = now.max(client.deadline());
-        apply_actions(client.turn(now), &mut query);
+        apply_actions(client.tick(now), &mut query);
     }
 }

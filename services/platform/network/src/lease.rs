@@ -117,7 +117,7 @@ impl Client {
         client
     }
 
-    /// The time of the next call to [`Client::turn`].
+    /// The time of the next call to [`Client::tick`].
     pub(crate) fn deadline(&self) -> Instant {
         self.held
             .map_or(self.next, |held| held.until.min(self.next))
@@ -143,7 +143,7 @@ impl Client {
     }
 
     /// Performs all actions that are due.
-    pub(crate) fn turn(&mut self, now: Instant) -> Vec<Action> {
+    pub(crate) fn tick(&mut self, now: Instant) -> Vec<Action> {
         let mut actions = Vec::new();
         if let Some(held) = self.held.take_if(|held| held.until <= now) {
             actions.push(Action::Withdraw(held));

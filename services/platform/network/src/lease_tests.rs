@@ -28,7 +28,7 @@ fn until_sent(client: &mut Client) -> (Vec<Action>, Instant) {
     let mut all = Vec::new();
     loop {
         let now = client.deadline();
-        all.extend(client.turn(now));
+        all.extend(client.tick(now));
         if let Some(Action::Send(..)) = all.last() {
             return (all, now);
         }
@@ -36,27 +36,31 @@ fn until_sent(client: &mut Client) -> (Vec<Action>, Instant) {
 }
 
 /// Completes the check for address conflicts after an acknowledgement, without a conflict.
-fn checked(client: &mut Client, ip: Ipv4Addr, actions_on_ack: &[Action]) -> Vec<Action> {
+fn finish_conflict_check(
+    client: &mut Client,
+    ip: Ipv4Addr,
+    actions_on_ack: &[Action],
+) -> Vec<Action> {
     assert_eq!(actions_on_ack, [Action::Probe(ip)]);
-    assert_eq!(client.turn(client.deadline()), [Action::CheckProbe(ip)]);
-    client.turn(client.deadline())
+    assert_eq!(client.tick(client.deadline()), [Action::CheckProbe(ip)]);
+    client.tick(client.deadline())
 }
 
 /// A client with a lease of one hour, the time at which the lease began, and the lease.
-fn bound() -> (Client, Instant, Lease) {
+fn bound_client() -> (Client, Instant, Lease) {
     let now = Instant::now();
     let mut client = client(now);
-    let discover = client.turn(now);
+    let discover = client.tick(now);
     let request = client.receive(&answer(sent(&discover).0, OFFER, 3_600), now);
     let actions_on_ack = client.receive(&answer(sent(&request).0, ACK, 3_600), now);
-    let configured = checked(&mut client, FIRST, &actions_on_ack);
+    let configured = finish_conflict_check(&mut client, FIRST, &actions_on_ack);
     let [Action::Configure(lease)] = configured.as_slice() else {
         panic!("{configured:?}");
     };
     (client, now, lease.clone())
 }
 
-fn held(lease: &Lease, since: Instant) -> HeldAddress {
+fn held_address(lease: &Lease, since: Instant) -> HeldAddress {
     HeldAddress {
         ip: lease.ip,
         prefix: lease.prefix,
@@ -66,7 +70,7 @@ fn held(lease: &Lease, since: Instant) -> HeldAddress {
 
 #[test]
 fn offer_is_requested_and_its_acknowledgement_configured() {
-    let (client, since, lease) = bound();
+    let (client, since, lease) = bound_client();
     assert_eq!(lease.ip, FIRST);
     assert_eq!(client.deadline(), since + Duration::from_secs(1_800));
 }
@@ -78,7 +82,7 @@ fn search_continues_with_growing_intervals() {
     let mut now = start;
     let mut waits = Vec::new();
     for _ in 0..20 {
-        assert_eq!(sent(&client.turn(now)).1, Ipv4Addr::BROADCAST);
+        assert_eq!(sent(&client.tick(now)).1, Ipv4Addr::BROADCAST);
         waits.push(client.deadline() - now);
         now = client.deadline();
     }
@@ -88,9 +92,9 @@ fn search_continues_with_growing_intervals() {
 
 #[test]
 fn lease_is_renewed_then_rebound_then_expires() {
-    let (mut client, _, lease) = bound();
+    let (mut client, _, lease) = bound_client();
     let renewal = client.deadline();
-    let requested = client.turn(renewal);
+    let requested = client.tick(renewal);
     assert_eq!(sent(&requested).1, lease.server);
     let renewed = client.receive(&answer(sent(&requested).0, ACK, 3_600), renewal);
     assert_eq!(renewed, [Action::Configure(lease.clone())]);
@@ -100,8 +104,8 @@ fn lease_is_renewed_then_rebound_then_expires() {
     let end = renewal + Duration::from_secs(3_600);
     loop {
         let now = client.deadline();
-        let actions = client.turn(now);
-        if actions.contains(&Action::Withdraw(held(&lease, renewal))) {
+        let actions = client.tick(now);
+        if actions.contains(&Action::Withdraw(held_address(&lease, renewal))) {
             assert!(now >= end);
             break;
         }
@@ -113,39 +117,39 @@ fn lease_is_renewed_then_rebound_then_expires() {
 
 #[test]
 fn refused_lease_is_removed_and_the_search_restarts() {
-    let (mut client, since, lease) = bound();
+    let (mut client, since, lease) = bound_client();
     let now = client.deadline();
-    let requested = client.turn(now);
+    let requested = client.tick(now);
     let actions = client.receive(&answer(sent(&requested).0, NAK, 0), now);
-    assert_eq!(actions, [Action::Withdraw(held(&lease, since))]);
+    assert_eq!(actions, [Action::Withdraw(held_address(&lease, since))]);
     assert!(client.deadline() > now);
-    assert_eq!(sent(&client.turn(client.deadline())).1, Ipv4Addr::BROADCAST);
+    assert_eq!(sent(&client.tick(client.deadline())).1, Ipv4Addr::BROADCAST);
 }
 
 #[test]
 fn answers_to_old_requests_are_ignored() {
     let now = Instant::now();
     let mut client = client(now);
-    let first = client.turn(now);
+    let first = client.tick(now);
     let stale = answer(sent(&first).0, OFFER, 3_600);
     let later = client.deadline();
-    client.turn(later);
+    client.tick(later);
     assert_eq!(client.receive(&stale, later), []);
 }
 
 #[test]
 fn old_address_is_removed_before_the_new_one_is_added() {
-    let (mut client, since, lease) = bound();
-    let pulled = since + Duration::from_secs(100);
-    client.link_restored(pulled);
+    let (mut client, since, lease) = bound_client();
+    let reconnected_at = since + Duration::from_secs(100);
+    client.link_restored(reconnected_at);
     // The former server is unreachable or has lost its state, and another one grants another
     // address.
-    let requested = sent(&client.turn(pulled)).0.to_vec();
+    let requested = sent(&client.tick(reconnected_at)).0.to_vec();
     assert_eq!(
-        client.receive(&answer(&requested, OFFER, 3_600), pulled),
+        client.receive(&answer(&requested, OFFER, 3_600), reconnected_at),
         []
     );
-    client.turn(client.deadline());
+    client.tick(client.deadline());
     let (discover, now) = until_sent(&mut client);
     let offer = answer_with_ip(sent(&discover).0, OFFER, 3_600, OTHER.octets());
     let request = client.receive(&offer, now);
@@ -156,9 +160,9 @@ fn old_address_is_removed_before_the_new_one_is_added() {
         ..lease.clone()
     };
     assert_eq!(
-        checked(&mut client, OTHER, &actions_on_ack),
+        finish_conflict_check(&mut client, OTHER, &actions_on_ack),
         [
-            Action::Withdraw(held(&lease, since)),
+            Action::Withdraw(held_address(&lease, since)),
             Action::Configure(next)
         ]
     );
@@ -166,9 +170,9 @@ fn old_address_is_removed_before_the_new_one_is_added() {
 
 #[test]
 fn a_changed_mask_replaces_the_address() {
-    let (mut client, since, lease) = bound();
+    let (mut client, since, lease) = bound_client();
     let now = client.deadline();
-    let mut ack = answer(sent(&client.turn(now)).0, ACK, 3_600);
+    let mut ack = answer(sent(&client.tick(now)).0, ACK, 3_600);
     ack[MASK_END] = 128;
     let next = Lease {
         prefix: 25,
@@ -177,7 +181,7 @@ fn a_changed_mask_replaces_the_address() {
     assert_eq!(
         client.receive(&ack, now),
         [
-            Action::Withdraw(held(&lease, since)),
+            Action::Withdraw(held_address(&lease, since)),
             Action::Configure(next)
         ]
     );
@@ -185,10 +189,10 @@ fn a_changed_mask_replaces_the_address() {
 
 #[test]
 fn reconnected_client_requests_its_former_address() {
-    let (mut client, since, lease) = bound();
-    let pulled = since + Duration::from_secs(100);
-    client.link_restored(pulled);
-    let requested = client.turn(pulled);
+    let (mut client, since, lease) = bound_client();
+    let reconnected_at = since + Duration::from_secs(100);
+    client.link_restored(reconnected_at);
+    let requested = client.tick(reconnected_at);
     let (bytes, to) = sent(&requested);
     assert_eq!(to, Ipv4Addr::BROADCAST);
     let same = crate::packet::encode(
@@ -200,35 +204,38 @@ fn reconnected_client_requests_its_former_address() {
     );
     assert_eq!(bytes, same);
     // The same network.
-    let actions_on_ack = client.receive(&answer(bytes, ACK, 3_600), pulled);
+    let actions_on_ack = client.receive(&answer(bytes, ACK, 3_600), reconnected_at);
     assert_eq!(actions_on_ack, [Action::Configure(lease.clone())]);
     // Another network.
-    client.link_restored(pulled);
-    let requested = client.turn(pulled);
-    let actions_on_ack = client.receive(&answer(sent(&requested).0, NAK, 0), pulled);
-    assert_eq!(actions_on_ack, [Action::Withdraw(held(&lease, pulled))]);
+    client.link_restored(reconnected_at);
+    let requested = client.tick(reconnected_at);
+    let actions_on_ack = client.receive(&answer(sent(&requested).0, NAK, 0), reconnected_at);
+    assert_eq!(
+        actions_on_ack,
+        [Action::Withdraw(held_address(&lease, reconnected_at))]
+    );
 }
 
 #[test]
 fn address_is_used_until_its_lease_expires() {
-    let (mut client, since, lease) = bound();
+    let (mut client, since, lease) = bound_client();
     client.link_restored(since + Duration::from_secs(100));
     let end = since + Duration::from_secs(3_600);
     loop {
         let now = client.deadline();
-        let actions = client.turn(now);
+        let actions = client.tick(now);
         if now >= end {
-            assert_eq!(actions[0], Action::Withdraw(held(&lease, since)));
+            assert_eq!(actions[0], Action::Withdraw(held_address(&lease, since)));
             break;
         }
         assert!(matches!(actions.as_slice(), [Action::Send(..)]));
     }
     // The cable was disconnected when the lease expired.
-    let (mut client, since, lease) = bound();
+    let (mut client, since, lease) = bound_client();
     let late = since + Duration::from_secs(4_000);
     client.link_restored(late);
-    let actions = client.turn(late);
-    assert_eq!(actions[0], Action::Withdraw(held(&lease, since)));
+    let actions = client.tick(late);
+    assert_eq!(actions[0], Action::Withdraw(held_address(&lease, since)));
     assert_eq!(sent(&actions).1, Ipv4Addr::BROADCAST);
 }
 
@@ -236,11 +243,11 @@ fn address_is_used_until_its_lease_expires() {
 fn address_in_use_by_another_host_is_declined() {
     let now = Instant::now();
     let mut client = client(now);
-    let discover = client.turn(now);
+    let discover = client.tick(now);
     let request = client.receive(&answer(sent(&discover).0, OFFER, 3_600), now);
     client.receive(&answer(sent(&request).0, ACK, 3_600), now);
     let checked_at = client.deadline();
-    assert_eq!(client.turn(checked_at), [Action::CheckProbe(FIRST)]);
+    assert_eq!(client.tick(checked_at), [Action::CheckProbe(FIRST)]);
     assert_eq!(client.handle_conflict(OTHER, checked_at), []);
     let declined = client.handle_conflict(FIRST, checked_at);
     let server = Ipv4Addr::new(10, 0, 2, 2);
@@ -259,7 +266,7 @@ fn address_of_a_former_process_is_requested_again() {
         until: now + Duration::from_secs(600),
     };
     let mut client = Client::new(MAC, "attic", Some(left), now, 1);
-    let requested = client.turn(now);
+    let requested = client.tick(now);
     let reboot = crate::packet::encode(
         &ClientMessage::Reboot { ip: OTHER },
         MAC,
@@ -269,7 +276,7 @@ fn address_of_a_former_process_is_requested_again() {
     );
     assert_eq!(sent(&requested).0, reboot);
     let actions_on_ack = client.receive(&answer(&reboot, ACK, 3_600), now);
-    let actions = checked(&mut client, FIRST, &actions_on_ack);
+    let actions = finish_conflict_check(&mut client, FIRST, &actions_on_ack);
     assert_eq!(actions[0], Action::Withdraw(left));
     assert!(matches!(&actions[1], Action::Configure(lease) if lease.ip == FIRST));
 }

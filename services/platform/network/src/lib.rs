@@ -38,7 +38,7 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 /// The time after which the node starts without an address. DHCP discovery continues.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of datagrams per loop iteration, so that a flood does not delay heartbeats.
-const DATAGRAMS_PER_TURN_MAX: usize = 64;
+const DATAGRAMS_PER_ITERATION_MAX: usize = 64;
 /// The kernel's value for an unlimited lifetime.
 const FOREVER: u32 = u32::MAX;
 
@@ -148,7 +148,7 @@ impl Network {
             self.handle_event(event);
         }
         self.receive();
-        self.turn();
+        self.tick();
     }
 
     fn wait(&self, supervisor: &Supervisor, heartbeat: Instant) -> Result<(), Error> {
@@ -258,7 +258,7 @@ impl Network {
 
     fn receive(&mut self) {
         let now = Instant::now();
-        for _ in 0..DATAGRAMS_PER_TURN_MAX {
+        for _ in 0..DATAGRAMS_PER_ITERATION_MAX {
             let Some((index, bytes)) = self.dhcp.receive() else {
                 return;
             };
@@ -266,11 +266,11 @@ impl Network {
         }
     }
 
-    fn turn(&mut self) {
+    fn tick(&mut self) {
         let now = Instant::now();
         let active: Vec<u32> = self.active().map(|one| one.link.index).collect();
         for index in active {
-            self.drive(index, |client| client.turn(now));
+            self.drive(index, |client| client.tick(now));
         }
     }
 

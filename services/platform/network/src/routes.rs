@@ -22,7 +22,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 /// The size of the receive buffer. Large enough for any kernel message.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// The maximum number of packets per loop iteration.
-const PACKETS_PER_TURN_MAX: usize = 64;
+const PACKETS_PER_ITERATION_MAX: usize = 64;
 /// The base metric of default routes. The first interface has the lowest one, so it is preferred.
 const METRIC: u32 = 100;
 
@@ -173,7 +173,7 @@ impl Routes {
     /// The pending events. Never waits.
     pub(crate) fn events(&mut self) -> Vec<KernelEvent> {
         let mut events = Vec::new();
-        for _ in 0..PACKETS_PER_TURN_MAX {
+        for _ in 0..PACKETS_PER_ITERATION_MAX {
             match recv(&self.socket, &mut self.buffer[..], RecvFlags::DONTWAIT) {
                 Ok((count, _)) => {
                     parse_packet(self.buffer.get(..count).unwrap_or_default(), &mut events)

@@ -26,10 +26,10 @@ const OTHER: [u8; 4] = [10, 0, 2, 16];
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs ip(8) in the network namespace of this thread, and returns its output.
-fn ip(words: &str) -> String {
-    let done = Command::new("ip").args(words.split(' ')).output().unwrap();
+fn ip(args: &str) -> String {
+    let done = Command::new("ip").args(args.split(' ')).output().unwrap();
     let output = String::from_utf8_lossy(&done.stderr);
-    assert!(done.status.success(), "ip {words}: {output}");
+    assert!(done.status.success(), "ip {args}: {output}");
     String::from_utf8(done.stdout).unwrap()
 }
 
@@ -110,16 +110,16 @@ fn network_of(sockets: (OwnedFd, OwnedFd)) -> Network {
         has_address: false,
     };
     network.routes.request_addresses().unwrap();
-    until(&mut network, "the addresses are known", |network| {
+    run_until(&mut network, "the addresses are known", |network| {
         network.inherited_is_complete
     });
-    plug(&mut network, true);
+    set_carrier(&mut network, true);
     network
 }
 
 /// Simulates the kernel's event for a network card. (The kernel reports this interface as a virtual
 /// one, which the client ignores.)
-fn plug(network: &mut Network, carrier: bool) {
+fn set_carrier(network: &mut Network, carrier: bool) {
     let listing = ip("-oneline link show dev eth0");
     let index = listing.split(':').next().unwrap().parse().unwrap();
     network.handle_event(KernelEvent::Link(NetworkLink {
@@ -131,7 +131,7 @@ fn plug(network: &mut Network, carrier: bool) {
     }));
 }
 
-fn until(network: &mut Network, what: &str, condition: impl Fn(&Network) -> bool) {
+fn run_until(network: &mut Network, what: &str, condition: impl Fn(&Network) -> bool) {
     let end = Instant::now() + TIMEOUT;
     while !condition(network) {
         assert!(Instant::now() < end, "timed out waiting for: {what}");
@@ -184,7 +184,7 @@ fn interface_never_has_more_than_one_address() {
             let (all, wanted) = (addresses(), format!(" {}/24 ", Ipv4Addr::from(address)));
             all.lines().count() == 1 && all.contains(&wanted) && !all.contains("secondary")
         };
-        until(&mut network, "the first free address", |_| has_only(FIRST));
+        run_until(&mut network, "the first free address", |_| has_only(FIRST));
         let kinds: Vec<u8> = received.try_iter().map(|SentKind(kind)| kind).collect();
         assert_eq!(kinds, [1, 3, 4, 1, 3], "an address in use is declined");
         let has_route = || ip("route show default").contains("via 10.0.2.2 dev eth0");
@@ -192,16 +192,16 @@ fn interface_never_has_more_than_one_address() {
 
         // The cable is connected to another network, whose server grants another address of the
         // same range.
-        plug(&mut network, false);
-        plug(&mut network, true);
-        until(&mut network, "the other address", |_| has_only(OTHER));
+        set_carrier(&mut network, false);
+        set_carrier(&mut network, true);
+        run_until(&mut network, "the other address", |_| has_only(OTHER));
         assert!(has_route());
 
         // The next process takes over the address.
         drop(network);
         received.try_iter().for_each(drop);
         let mut network = network_of(sockets());
-        until(&mut network, "the former address is requested", |_| {
+        run_until(&mut network, "the former address is requested", |_| {
             matches!(received.try_recv(), Ok(SentKind(3)))
         });
         assert!(has_only(OTHER) && has_route());

@@ -47,7 +47,7 @@ impl BusClient {
 
     /// Reports the nodes of each placed service that does not run on this node, so that the bus can
     /// connect clients to it there.
-    pub(crate) fn report_elsewhere(
+    pub(crate) fn report_remote_services(
         &mut self,
         services: &[(String, Vec<String>)],
     ) -> Result<(), Error> {

@@ -55,17 +55,18 @@ impl ClusterSchedule {
             }
             ScheduleCall::Restart { number } => self.begin_restart(services, number),
         }
-        ScheduleAnswer::Here(self.here(services))
+        ScheduleAnswer::Here(self.local_services(services))
     }
 
     /// This node's placed services.
-    fn here(&self, services: &[ManagedService]) -> LocalServices {
+    fn local_services(&self, services: &[ManagedService]) -> LocalServices {
         let placed = || {
             services
                 .iter()
                 .filter_map(|service| Some((service, &service.lease.as_ref()?.offer)))
         };
-        let runs = |service: &ManagedService| service.process.is_running() || service.runs_here();
+        let runs =
+            |service: &ManagedService| service.process.is_running() || service.runs_locally();
         LocalServices {
             offers: placed().map(|(_, offer)| offer.clone()).collect(),
             running: placed()

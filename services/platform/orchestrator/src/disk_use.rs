@@ -11,7 +11,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The files are scanned this often, and whenever the disk's free space has dropped by the
 /// service's remaining allowance.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
-const FILES_PER_TURN: usize = 200;
+const FILES_PER_ITERATION: usize = 200;
 /// An empty file counts this much, because it takes an inode.
 const FILE_BYTES_MIN: u64 = 4_096;
 /// Deeper nesting counts as exceeding the limit.
@@ -63,7 +63,7 @@ impl DiskUse {
                 self.open.extend(directory(&self.root, c"."));
             }
         }
-        for _ in 0..FILES_PER_TURN {
+        for _ in 0..FILES_PER_ITERATION {
             let _ = self.count_next(); // the service may have removed the file meanwhile
         }
         if self.open.is_empty() {

@@ -48,7 +48,7 @@ impl ManagedService {
             reserved: None,
             disk: None,
         };
-        if !service.runs_here() {
+        if !service.runs_locally() {
             service.process.stop(STOP_TIMEOUT);
         }
         service
@@ -105,7 +105,7 @@ impl ManagedService {
                 if self.replica.is_some() && previous.replica.is_some() {
                     self.replica = previous.replica.take();
                 }
-                if is_same_placement && previous.runs_here() {
+                if is_same_placement && previous.runs_locally() {
                     self.lease = previous.lease;
                     self.process.resume();
                 }
@@ -148,7 +148,7 @@ impl ManagedService {
     }
 
     /// Whether the service should run on this node now.
-    pub(crate) fn runs_here(&self) -> bool {
+    pub(crate) fn runs_locally(&self) -> bool {
         self.lease.as_ref().is_none_or(Lease::is_held)
     }
 
@@ -156,7 +156,7 @@ impl ManagedService {
     /// The node does not wait for a failing operator-supplied program, or for an installed server.
     pub(crate) fn is_settled(&self) -> bool {
         let has_failed = self.process.restarts() > 0 || self.process.has_failed();
-        match self.runs_here() {
+        match self.runs_locally() {
             true if self.definition.manifest.tree.is_some() => true,
             true => {
                 self.process.is_ready()
@@ -281,7 +281,7 @@ impl ManagedService {
         if self.successor.is_some() {
             (service.state, service.last_reason) = (STOPPING.into(), String::new());
         } else if let Some(replica) = &self.replica {
-            match (&replica.node, replica.is_here()) {
+            match (&replica.node, replica.is_local()) {
                 (_, true) if replica.volume.is_none() && self.process.is_running() => {
                     service.state = "waiting".into()
                 }
@@ -289,7 +289,7 @@ impl ManagedService {
                 (Some(node), false) => service.state = format!("{ELSEWHERE}{node}"),
                 (None, false) => service.state = NOT_PLACED.into(),
             }
-        } else if !self.runs_here() && !self.process.is_running() {
+        } else if !self.runs_locally() && !self.process.is_running() {
             service.state = match nodes {
                 [] => NOT_PLACED.to_owned(),
                 nodes => format!("{ELSEWHERE}{}", nodes.join(", ")),

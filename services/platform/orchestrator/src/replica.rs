@@ -75,7 +75,7 @@ impl Replica {
     }
 
     /// Whether the application is assigned to this node, or has not finished stopping here.
-    pub(crate) fn is_here(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.is_assigned || self.volume.is_some()
     }
 
@@ -138,7 +138,10 @@ impl Replica {
     }
 
     pub(crate) fn deadline(&self, now: Instant, now_ms: u64) -> Option<Instant> {
-        let left_ms = self.until_ms.checked_sub(now_ms).filter(|_| self.is_here());
+        let left_ms = self
+            .until_ms
+            .checked_sub(now_ms)
+            .filter(|_| self.is_local());
         let expiry = left_ms.map(|ms| now + Duration::from_millis(ms));
         let volume = self.volume.as_ref().and_then(AttachedVolume::deadline);
         [expiry, volume].into_iter().flatten().min()
@@ -165,7 +168,7 @@ impl Replica {
             serial: manifest.volume.map_or(0, |volume| volume.serial),
             memory_mb: manifest.limits.memory_mb,
             uses: uses.map(|call| call.service.clone()).collect(),
-            activity: match self.is_here() {
+            activity: match self.is_local() {
                 true if self.is_assigned && is_serving => Activity::Serving,
                 true => Activity::Changing,
                 false => Activity::Standby,

@@ -61,5 +61,5 @@ impl RollingRestart {
 fn is_restarting(service: &ManagedService, restarts_before: u32) -> bool {
     let process = &service.process;
     let restarted = process.is_ready() && process.restarts() > restarts_before;
-    service.runs_here() && !restarted
+    service.runs_locally() && !restarted
 }

@@ -158,7 +158,7 @@ impl ServiceLoop<'_> {
             schedule.continue_restart(services);
         }
         match schedule.take_change() {
-            Some(elsewhere) => self.bus.report_elsewhere(elsewhere),
+            Some(elsewhere) => self.bus.report_remote_services(elsewhere),
             None => Ok(()),
         }
     }

@@ -5,8 +5,8 @@ use crate::{Port, Transport, http, upnp};
 use std::net::Ipv4Addr;
 
 pub(crate) const PORT: Port = Port {
-    outer: 443,
-    inner: 8443,
+    external: 443,
+    internal: 8443,
     transport: Transport::Tcp,
 };
 const PCP: Pcp = Pcp {
@@ -32,7 +32,7 @@ pub fn answer(bytes: &[u8]) -> bool {
 
 /// One response of each kind.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let (inner, outer) = (PORT.inner.to_be_bytes(), PORT.outer.to_be_bytes());
+    let (internal, external) = (PORT.internal.to_be_bytes(), PORT.external.to_be_bytes());
     let seconds = 600_u32.to_be_bytes();
     let public = Ipv4Addr::new(9, 9, 0, 7);
     let opened = [
@@ -41,11 +41,16 @@ pub fn seeds() -> Vec<Vec<u8>> {
         &[0; 16],
         &PCP.nonce,
         &[6, 0, 0, 0],
-        &inner,
-        &outer,
+        &internal,
+        &external,
         &public.to_ipv6_mapped().octets(),
     ];
-    let mapped = [&[0, 0x82, 0, 0, 0, 0, 0, 9][..], &inner, &outer, &seconds];
+    let mapped = [
+        &[0, 0x82, 0, 0, 0, 0, 0, 9][..],
+        &internal,
+        &external,
+        &seconds,
+    ];
     let found = "HTTP/1.1 200 OK\r\nST: x\r\nLocation: http://192.168.1.1:5555/root.xml\r\n\r\n";
     vec![
         opened.concat(),

@@ -55,8 +55,8 @@ const DATAGRAM_BYTES_MAX: usize = 1_500;
 /// An external port on the router, and the local port to which it is forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Port {
-    outer: u16,
-    inner: u16,
+    external: u16,
+    internal: u16,
     transport: Transport,
 }
 
@@ -87,7 +87,7 @@ enum Lease {
 /// A port mapping that the router has created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Mapping {
-    outer: u16,
+    external: u16,
     /// The router's public address; unspecified if it has not reported one.
     public: IpAddr,
 }
@@ -225,8 +225,8 @@ impl State {
     async fn renew_mesh(&self, router: &mut Router<'_>, transport: Transport, socket: SocketAddr) {
         let (number, ip) = (socket.port(), socket.ip());
         let port = Port {
-            outer: number,
-            inner: number,
+            external: number,
+            internal: number,
             transport,
         };
         if ip.is_ipv6() {
@@ -250,22 +250,22 @@ impl State {
 
     async fn renew_https(&self, router: &mut Router<'_>) {
         let mut all = Vec::new();
-        for (outer, listener) in &self.settings.ports {
+        for (external, listener) in &self.settings.ports {
             let port = Port {
-                outer: *outer,
-                inner: listener.port(),
+                external: *external,
+                internal: listener.port(),
                 transport: Transport::Tcp,
             };
             let result = router.open(port).await;
-            let mut opened = port_status(port.outer, router.public_address(), result);
+            let mut opened = port_status(port.external, router.public_address(), result);
             opened.was_forgotten = opened.problem.is_none() && router.history.resets.is_recent();
             all.push(opened);
             // An IPv6 firewall does not translate ports.
             if listener.is_ipv6()
-                && port.outer == port.inner
+                && port.external == port.internal
                 && let Some(own) = router.open_firewall(port, listener.ip()).await
             {
-                all.push(port_status(port.outer, Some(own), Ok(())));
+                all.push(port_status(port.external, Some(own), Ok(())));
             }
         }
         let before = self.last.replace(all.clone());

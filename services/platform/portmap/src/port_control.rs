@@ -51,8 +51,8 @@ impl Pcp {
             &own.octets(),
             &self.nonce,
             &[self.protocol(), 0, 0, 0],
-            &self.port.inner.to_be_bytes(),
-            &self.port.outer.to_be_bytes(),
+            &self.port.internal.to_be_bytes(),
+            &self.port.external.to_be_bytes(),
             &any.octets(),
         ];
         fields.concat()
@@ -79,9 +79,9 @@ impl Pcp {
                 let address: [u8; 16] = rest.get(40..56)?.try_into().ok()?;
                 let is_ours = rest.get(20..32)? == self.nonce
                     && *rest.get(32)? == self.protocol()
-                    && rest.get(36..38)? == self.port.inner.to_be_bytes();
+                    && rest.get(36..38)? == self.port.internal.to_be_bytes();
                 return is_ours.then_some(Ok(Mapping {
-                    outer: port,
+                    external: port,
                     public: Ipv6Addr::from(address).to_canonical(),
                 }));
             }
@@ -111,9 +111,9 @@ impl NatPmp {
     /// Requests the mapping for this lifetime; zero deletes it.
     pub(crate) fn encode(self, seconds: u32) -> Vec<u8> {
         // RFC 6886, 3.4: a request to delete a mapping has no external port.
-        let outer = if seconds == 0 { 0 } else { self.0.outer };
+        let external = if seconds == 0 { 0 } else { self.0.external };
         let head = [NAT_PMP_VERSION, self.operation(), 0, 0];
-        let ports = [self.0.inner.to_be_bytes(), outer.to_be_bytes()].concat();
+        let ports = [self.0.internal.to_be_bytes(), external.to_be_bytes()].concat();
         [&head[..], &ports, &seconds.to_be_bytes()].concat()
     }
 
@@ -122,9 +122,9 @@ impl NatPmp {
         if let Err(refused) = Self::result(datagram, self.operation())? {
             return Some(Err(refused));
         }
-        let inner = u16::from_be_bytes(datagram.get(8..10)?.try_into().ok()?);
-        let outer = u16::from_be_bytes(datagram.get(10..12)?.try_into().ok()?);
-        (inner == self.0.inner).then_some(Ok(outer))
+        let internal = u16::from_be_bytes(datagram.get(8..10)?.try_into().ok()?);
+        let external = u16::from_be_bytes(datagram.get(10..12)?.try_into().ok()?);
+        (internal == self.0.internal).then_some(Ok(external))
     }
 
     /// Asks for the router's public address.
@@ -176,8 +176,8 @@ mod tests {
             0xbd, 0x35, 0x95, 0x15, 0xf9, 0xc1, 0xa8, 0x27, 0x4b, 0xcc, 0x54, 0xe3,
         ],
         port: Port {
-            outer: 80,
-            inner: 80,
+            external: 80,
+            internal: 80,
             transport: Transport::Tcp,
         },
     };
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn router_responses_are_parsed() {
         let opened = Mapping {
-            outer: 80,
+            external: 80,
             public: [9, 9, 0, 7].into(),
         };
         assert_eq!(PCP.decode(&bytes(OPENED)), Some(Ok(opened)));
@@ -208,8 +208,8 @@ mod tests {
         udp.port.transport = Transport::Udp;
         assert_eq!(udp.decode(&bytes(OPENED)), None, "of another protocol");
         let port = Port {
-            outer: 443,
-            inner: 443,
+            external: 443,
+            internal: 443,
             transport: Transport::Tcp,
         };
         let mapped = bytes("008200000000000101bb01bb00000258");

@@ -27,7 +27,7 @@ pub(crate) struct PortControlClient {
     /// The router's epoch in the last PCP response.
     pub(crate) epoch_s: Option<u32>,
     /// The router has responded to neither protocol, so further requests would only take time.
-    is_silent: bool,
+    is_unresponsive: bool,
 }
 
 impl PortControlClient {
@@ -40,16 +40,16 @@ impl PortControlClient {
             nonce: secret.nonce(own.ip()),
             public: None,
             epoch_s: None,
-            is_silent: false,
+            is_unresponsive: false,
         })
     }
 
     /// Opens or renews a port.
     pub(crate) async fn open(&mut self, port: Port, lease: Lease) -> Result<(), Failure> {
-        if self.is_silent {
+        if self.is_unresponsive {
             return Err(Failure::NoResponse);
         }
-        let outer = match self.open_by_pcp(port, lease).await {
+        let external = match self.open_by_pcp(port, lease).await {
             Err(failure) if self.own.is_ipv4() => {
                 let address = self.exchange(&NatPmp::ADDRESS, NatPmp::decode_address);
                 let address = address.await.map(IpAddr::from);
@@ -65,9 +65,9 @@ impl PortControlClient {
             }
             result => result,
         };
-        self.is_silent = outer == Err(Failure::NoResponse) && self.public.is_none();
+        self.is_unresponsive = external == Err(Failure::NoResponse) && self.public.is_none();
         // Browsers and other nodes would not find another port.
-        match outer? == port.outer {
+        match external? == port.external {
             true => Ok(()),
             false => Err(Failure::Unavailable),
         }
@@ -80,25 +80,25 @@ impl PortControlClient {
         let read = |bytes: &[u8]| Some(Ok((pcp.decode(bytes)?, epoch_s(bytes))));
         let (result, epoch_s) = self.exchange(&pcp.encode(LEASE_S), read).await?;
         self.epoch_s = epoch_s;
-        let Mapping { outer, public } = result?;
+        let Mapping { external, public } = result?;
         self.public = Some(public);
-        if lease == Lease::Probe || outer != port.outer {
+        if lease == Lease::Probe || external != port.external {
             // If this fails, the mapping expires.
             let _ = self
                 .exchange(&pcp.encode(0), |bytes| pcp.decode(bytes))
                 .await;
         }
-        Ok(outer)
+        Ok(external)
     }
 
     async fn open_by_nat_pmp(&self, port: Port, lease: Lease) -> Result<u16, Failure> {
         let nat_pmp = NatPmp(port);
         let read = |bytes: &[u8]| nat_pmp.decode(bytes);
-        let outer = self.exchange(&nat_pmp.encode(LEASE_S), read).await?;
-        if lease == Lease::Probe || outer != port.outer {
+        let external = self.exchange(&nat_pmp.encode(LEASE_S), read).await?;
+        if lease == Lease::Probe || external != port.external {
             let _ = self.exchange(&nat_pmp.encode(0), read).await;
         }
-        Ok(outer)
+        Ok(external)
     }
 
     /// Retries a request until its response arrives.

@@ -23,7 +23,7 @@ impl Resets {
     }
 
     /// Detects an epoch that is lower than expected, with the tolerance of RFC 6886, 3.6.
-    pub(crate) fn note_epoch(&mut self, epoch_s: u32) {
+    pub(crate) fn record_epoch(&mut self, epoch_s: u32) {
         let before = self.epoch.replace((epoch_s, Instant::now()));
         let expected_s = before.map_or(0, |(then, at)| {
             u64::from(then) + at.elapsed().as_secs() * 7 / 8
@@ -34,7 +34,7 @@ impl Resets {
     }
 
     /// Records a UPnP request: the state of the port before it, and whether it has succeeded.
-    pub(crate) fn note_upnp(&mut self, port: Port, before: Entry, is_open: bool) {
+    pub(crate) fn record_upnp(&mut self, port: Port, before: Entry, is_open: bool) {
         if self.upnp_ports.remove(&port) && before == Entry::Absent {
             self.last = Some(Instant::now());
         }

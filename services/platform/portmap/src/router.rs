@@ -81,7 +81,7 @@ impl<'a> Router<'a> {
     /// Opens or renews a port.
     pub(crate) async fn open(&mut self, port: Port) -> Result<(), Failure> {
         let result = self.request(port, Lease::Keep).await;
-        let is_low = port.outer.min(port.inner) <= LOW_PORT_MAX;
+        let is_low = port.external.min(port.internal) <= LOW_PORT_MAX;
         let is_unexplained = matches!(result, Err(Failure::Unavailable | Failure::Other(_)));
         if is_low && is_unexplained && self.forbids_low_ports().await {
             return Err(Failure::LowPort);
@@ -96,16 +96,16 @@ impl<'a> Router<'a> {
             .probe
             .take_if(|(at, _)| at.elapsed() > PROBE_INTERVAL);
         if let (None, Some(client)) = (self.history.probe, &self.port_control) {
-            let (inner, transport) = (client.own.port(), Transport::Udp);
-            let mut is_allowed = async |outer| {
+            let (internal, transport) = (client.own.port(), Transport::Udp);
+            let mut is_allowed = async |external| {
                 let port = Port {
-                    outer,
-                    inner,
+                    external,
+                    internal,
                     transport,
                 };
                 self.request(port, Lease::Probe).await.is_ok()
             };
-            let forbids = !is_allowed(LOW_PORT_MAX).await && is_allowed(inner).await;
+            let forbids = !is_allowed(LOW_PORT_MAX).await && is_allowed(internal).await;
             self.history.probe = Some((Instant::now(), forbids));
         }
         matches!(self.history.probe, Some((_, true)))
@@ -115,7 +115,7 @@ impl<'a> Router<'a> {
         let client = self.port_control.as_mut().ok_or(Failure::NoRouter)?;
         let (own, first) = (client.own.ip(), client.open(port, lease).await);
         if let Some(epoch_s) = client.epoch_s.take() {
-            self.history.resets.note_epoch(epoch_s);
+            self.history.resets.record_epoch(epoch_s);
         }
         self.check_public()?;
         if let Ok(()) | Err(Failure::DoubleNat) = first {
@@ -147,7 +147,7 @@ impl<'a> Router<'a> {
         }
         let result = client.open(port, entry, lease).await;
         if lease == Lease::Keep {
-            self.history.resets.note_upnp(port, entry, result.is_ok());
+            self.history.resets.record_upnp(port, entry, result.is_ok());
         }
         result
     }

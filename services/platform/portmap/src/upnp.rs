@@ -103,17 +103,17 @@ impl Control {
 
 /// The SOAP arguments that identify an external port.
 pub(crate) fn port(port: Port) -> String {
-    let (outer, transport) = (port.outer, port.transport.name());
+    let (external, transport) = (port.external, port.transport.name());
     format!(
-        "<NewRemoteHost></NewRemoteHost><NewExternalPort>{outer}</NewExternalPort><NewProtocol>{transport}</NewProtocol>"
+        "<NewRemoteHost></NewRemoteHost><NewExternalPort>{external}</NewExternalPort><NewProtocol>{transport}</NewProtocol>"
     )
 }
 
 /// The arguments of `AddPortMapping`. A duration of zero means permanent.
 pub(crate) fn mapping(port: Port, own: IpAddr, seconds: u32) -> String {
-    let (outer, inner) = (self::port(port), port.inner);
+    let (external, internal) = (self::port(port), port.internal);
     format!(
-        "{outer}<NewInternalPort>{inner}</NewInternalPort><NewInternalClient>{own}</NewInternalClient><NewEnabled>1</NewEnabled>\
+        "{external}<NewInternalPort>{internal}</NewInternalPort><NewInternalClient>{own}</NewInternalClient><NewEnabled>1</NewEnabled>\
          <NewPortMappingDescription>trousseau</NewPortMappingDescription><NewLeaseDuration>{seconds}</NewLeaseDuration>"
     )
 }

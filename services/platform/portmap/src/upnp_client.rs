@@ -82,7 +82,7 @@ impl UpnpClient {
         };
         let has = |name, value: String| upnp::text_of(&answer, name) == Some(value);
         let is_own = has("NewInternalClient", self.own.to_string())
-            && has("NewInternalPort", port.inner.to_string());
+            && has("NewInternalPort", port.internal.to_string());
         match is_own {
             true if has("NewEnabled", "0".into()) => Entry::Unknown,
             true => Entry::Own,

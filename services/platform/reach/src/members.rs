@@ -103,7 +103,7 @@ impl Members {
                 return (Ok(found), true);
             }
         }
-        (self.resolve_here(host.into(), Source::Dns).await, false)
+        (self.resolve_locally(host.into(), Source::Dns).await, false)
     }
 
     /// Tests an address from nodes outside its zone. Returns the best result and that node's name.
@@ -130,7 +130,7 @@ impl Members {
         join_all(visits).await.into_iter().flatten().min()
     }
 
-    pub(crate) async fn resolve_here(
+    pub(crate) async fn resolve_locally(
         &self,
         host: String,
         source: Source,
@@ -164,7 +164,7 @@ impl Serve<Visits> for Members {
         let answer = match call {
             VisitsCall::Home => VisitsAnswer::Home(self.own.borrow().clone()),
             VisitsCall::Resolve(host) => {
-                VisitsAnswer::Addresses(self.resolve_here(host, Source::Dns).await)
+                VisitsAnswer::Addresses(self.resolve_locally(host, Source::Dns).await)
             }
             VisitsCall::Visit(host, address) => {
                 VisitsAnswer::Visited(self.visitor.visit(&host, address).await)

@@ -156,7 +156,7 @@ impl Watch {
             return Ok(Vec::new());
         }
         let host = format!("s3.{domain}");
-        let current = self.members.resolve_here(host.clone(), Source::DnsIpv4);
+        let current = self.members.resolve_locally(host.clone(), Source::DnsIpv4);
         let mut current = current
             .await
             .map_err(|why| format!("a lookup failed: {why}"))?;

@@ -89,7 +89,7 @@ impl Connection {
 
     /// Makes progress in both directions without waiting. Returns whether the connection has ended.
     /// `chunk` is the read buffer.
-    pub(crate) fn turn(&mut self, chunk: &mut [u8], now: Instant) -> Result<bool, Error> {
+    pub(crate) fn advance(&mut self, chunk: &mut [u8], now: Instant) -> Result<bool, Error> {
         self.forward_outbound(chunk)?;
         if self.outbound == Stage::Closed
             && self.linger_until.is_none()

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// The maximum number of reads per direction and loop iteration, so that a fast connection does not
 /// delay the others.
-const READS_PER_TURN_MAX: usize = 4;
+const READS_PER_ITERATION_MAX: usize = 4;
 
 /// The TCP connections of the two nodes.
 pub(crate) struct Forwarding {
@@ -39,18 +39,18 @@ impl Forwarding {
 
     /// Makes progress without waiting. Returns whether both directions have ended. `chunk` is the
     /// read buffer.
-    pub(crate) fn turn(&mut self, chunk: &mut [u8]) -> Result<bool, Errno> {
-        let ([one, other], [forth, back]) = (&self.sockets, &mut self.directions);
-        forth.copy(one.as_fd(), other.as_fd(), chunk)?;
-        back.copy(other.as_fd(), one.as_fd(), chunk)?;
-        Ok(forth.has_ended && back.has_ended)
+    pub(crate) fn advance(&mut self, chunk: &mut [u8]) -> Result<bool, Errno> {
+        let ([one, other], [forward, backward]) = (&self.sockets, &mut self.directions);
+        forward.copy(one.as_fd(), other.as_fd(), chunk)?;
+        backward.copy(other.as_fd(), one.as_fd(), chunk)?;
+        Ok(forward.has_ended && backward.has_ended)
     }
 
     /// The events to poll for. A socket without events of interest is left out, because poll(2)
     /// would report its hang-up again and again.
     pub(crate) fn poll_set(&self) -> impl Iterator<Item = PollFd<'_>> {
-        let ([one, other], [forth, back]) = (&self.sockets, &self.directions);
-        let all = [(one, forth, back), (other, back, forth)].into_iter();
+        let ([one, other], [forward, backward]) = (&self.sockets, &self.directions);
+        let all = [(one, forward, backward), (other, backward, forward)].into_iter();
         all.filter_map(|(socket, from, to)| {
             let mut events = PollFlags::empty();
             events.set(PollFlags::IN, from.unsent.is_empty() && !from.has_ended);
@@ -67,7 +67,7 @@ impl Direction {
         to: BorrowedFd<'_>,
         chunk: &mut [u8],
     ) -> Result<(), Errno> {
-        for _ in 0..READS_PER_TURN_MAX {
+        for _ in 0..READS_PER_ITERATION_MAX {
             if self.has_ended || !send_all(to, &mut self.unsent)? {
                 break;
             }

@@ -93,10 +93,10 @@ impl Relayed {
     }
 
     /// Makes progress without waiting. Returns whether the connection has ended.
-    fn turn(&mut self, chunk: &mut [u8], now: Instant) -> bool {
+    fn advance(&mut self, chunk: &mut [u8], now: Instant) -> bool {
         let (result, about) = match self {
-            Self::Own(one) => (one.turn(chunk, now), &one.about),
-            Self::Foreign(one) => (one.turn(chunk).map_err(Into::into), &one.about),
+            Self::Own(one) => (one.advance(chunk, now), &one.about),
+            Self::Foreign(one) => (one.advance(chunk).map_err(Into::into), &one.about),
         };
         result.unwrap_or_else(|error| {
             runtime::warn!("{about}: {error}; connection closed");
@@ -209,6 +209,6 @@ impl Server {
         let now = Instant::now();
         let mut ready = ready.iter();
         self.connections
-            .retain_mut(|one| ready.next() != Some(&true) || !one.turn(chunk, now));
+            .retain_mut(|one| ready.next() != Some(&true) || !one.advance(chunk, now));
     }
 }

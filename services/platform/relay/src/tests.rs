@@ -75,13 +75,13 @@ impl TestRelay {
     fn connect(&self) -> (UnixStream, Peer) {
         let (relays, peer) = session();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let there = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let peer_socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (wire, _) = listener.accept().unwrap();
         (
             self.hand_over(relays, wire),
             Peer {
                 tls: peer,
-                socket: there,
+                socket: peer_socket,
             },
         )
     }
@@ -307,10 +307,10 @@ fn last_bytes_and_close_notify_of_a_closing_service_arrive() {
 }
 
 /// The data that a service receives when the other node does this.
-fn service_reads(of_wire: impl FnOnce(&mut Peer)) -> Vec<u8> {
+fn service_reads(peer_action: impl FnOnce(&mut Peer)) -> Vec<u8> {
     let relay = TestRelay::start();
     let (mut service, mut peer) = relay.connect();
-    of_wire(&mut peer);
+    peer_action(&mut peer);
     let mut found = Vec::new();
     let _ = service.read_to_end(&mut found);
     // The service cannot write any more either.
@@ -327,7 +327,7 @@ fn service_reads(of_wire: impl FnOnce(&mut Peer)) -> Vec<u8> {
 #[test]
 fn changed_or_truncated_stream_ends_the_connection() {
     let good = |peer: &mut Peer| peer.write_all(b"good");
-    let touched = service_reads(|peer| {
+    let tampered = service_reads(|peer| {
         good(peer);
         let mut record = Vec::new();
         peer.tls.writer().write_all(b"bad").unwrap();
@@ -335,7 +335,7 @@ fn changed_or_truncated_stream_ends_the_connection() {
         *record.last_mut().unwrap() ^= 1;
         peer.socket.write_all(&record).unwrap();
     });
-    assert_eq!(touched, b"good");
+    assert_eq!(tampered, b"good");
     let repeated = service_reads(|peer| {
         let mut record = Vec::new();
         peer.tls.writer().write_all(b"once").unwrap();

@@ -77,7 +77,7 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The data directory, which is the service's whole file system. It has the files of
 /// [`metadata_raft::Store`] and the master keys of [`Keyring`].
-const HOME: &str = "/";
+const DATA_DIR: &str = "/";
 
 /// The node settings that this service uses.
 #[derive(Serialize, Deserialize)]
@@ -103,21 +103,21 @@ pub fn run(given: Given, settings: Settings) -> Result<(), Error> {
         unix_ms: runtime::unix_ms(),
         since_boot_ms: runtime::since_boot_ms(),
     };
-    run_in(given, settings, Path::new(HOME), Rc::new(clock))
+    run_in(given, settings, Path::new(DATA_DIR), Rc::new(clock))
 }
 
-/// As [`run`], with the data directory `home` and the time of `clock`, for tests.
+/// As [`run`], with the data directory `data_dir` and the time of `clock`, for tests.
 pub fn run_in(
     mut given: Given,
     settings: Settings,
-    home: &Path,
+    data_dir: &Path,
     clock: Clock,
 ) -> Result<(), Error> {
     let bus = given.channel("bus")?;
     let (door, root) = (given.channel("door")?, given.root()?);
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
-        serve(settings, door, root, bus, supervisor, home, clock).await
+        serve(settings, door, root, bus, supervisor, data_dir, clock).await
     })
 }
 
@@ -127,7 +127,7 @@ async fn serve(
     root: OwnedFd,
     bus: Bus,
     supervisor: Supervisor,
-    home: &Path,
+    data_dir: &Path,
     clock: Clock,
 ) -> Result<(), Error> {
     let (roster_sender, roster) = watch::channel(None);
@@ -146,7 +146,7 @@ async fn serve(
         key: settings.node_key,
         initial_copies: settings.copies,
     };
-    let opened = Parts::open(settings.shards, context, home, clock, root, bus).await;
+    let opened = Parts::open(settings.shards, context, data_dir, clock, root, bus).await;
     let (parts, requests) = match opened {
         Ok(opened) => opened,
         Err(error) if error.is_permanent() => {
@@ -188,12 +188,12 @@ struct Parts {
 }
 
 impl Parts {
-    /// Opens the database in `home` and builds the service. Also returns the receiver of requested
+    /// Opens the database in `data_dir` and builds the service. Also returns the receiver of requested
     /// sweeps.
     async fn open(
         shards: u32,
         context: NodeContext,
-        home: &Path,
+        data_dir: &Path,
         clock: Clock,
         root: OwnedFd,
         bus: Bus,
@@ -205,10 +205,10 @@ impl Parts {
         } = context;
         let is_founder = local_node.is_founder;
         let peer_links = local_node.peer_links.clone();
-        let store = metadata_raft::Store::open(home, shards, local_node).await?;
-        let keyring = Keyring::open(home)?;
+        let store = metadata_raft::Store::open(data_dir, shards, local_node).await?;
+        let keyring = Keyring::open(data_dir)?;
         let store = Rc::new(store);
-        let proposer = Rc::new(Proposer::new(store.clone(), home, clock, peer_links));
+        let proposer = Rc::new(Proposer::new(store.clone(), data_dir, clock, peer_links));
         let registry_lease = Rc::new(RegistryLease::new(proposer.clone()));
         let fence = Rc::new(Fence::default());
         let blocks = || Link::in_scope(bus.clone(), "block-store", UPKEEP);

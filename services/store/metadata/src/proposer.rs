@@ -103,14 +103,14 @@ pub(crate) struct Proposer {
 impl Proposer {
     pub(crate) fn new(
         store: Rc<Store>,
-        home: &Path,
+        data_dir: &Path,
         clock: Clock,
         peer_links: Rc<PeerLinks>,
     ) -> Self {
         Self {
             store,
-            clock: StoreClock::open(home, clock),
-            releases: Releases::open(home),
+            clock: StoreClock::open(data_dir, clock),
+            releases: Releases::open(data_dir),
             peer_links,
             leader_hints: RefCell::default(),
             next_peer: Cell::new(0),

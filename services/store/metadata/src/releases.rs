@@ -14,8 +14,8 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
-    pub(crate) fn open(home: &Path) -> Self {
-        let file = StateFile::new(home, "releases");
+    pub(crate) fn open(data_dir: &Path) -> Self {
+        let file = StateFile::new(data_dir, "releases");
         // Without the file, a member counts as old until gossip reports it.
         let stored = RefCell::new(file.read().ok().flatten().unwrap_or_default());
         Self { file, stored }

@@ -13,15 +13,15 @@ const BYTES_MAX: u64 = 64 * 1024;
 
 /// A state file with JSON content.
 pub(crate) struct StateFile {
-    home: PathBuf,
+    data_dir: PathBuf,
     name: &'static str,
     writing: Mutex<()>,
 }
 
 impl StateFile {
-    pub(crate) fn new(home: &Path, name: &'static str) -> Self {
+    pub(crate) fn new(data_dir: &Path, name: &'static str) -> Self {
         Self {
-            home: home.to_owned(),
+            data_dir: data_dir.to_owned(),
             name,
             writing: Mutex::new(()),
         }
@@ -29,7 +29,7 @@ impl StateFile {
 
     /// The content; `None` if the file does not exist.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {
-        let bytes = read(&self.home.join(self.name), BYTES_MAX)?;
+        let bytes = read(&self.data_dir.join(self.name), BYTES_MAX)?;
         Ok(bytes
             .map(|bytes| serde_json::from_slice(&bytes))
             .transpose()?)
@@ -39,8 +39,8 @@ impl StateFile {
     pub(crate) async fn write(&self, content: &impl Serialize) -> io::Result<()> {
         let bytes = serde_json::to_vec(content)?;
         let _guard = self.writing.lock().await;
-        let (home, name) = (self.home.clone(), self.name);
-        tokio::task::spawn_blocking(move || replace(&home, name, &bytes)).await?
+        let (data_dir, name) = (self.data_dir.clone(), self.name);
+        tokio::task::spawn_blocking(move || replace(&data_dir, name, &bytes)).await?
     }
 }
 
@@ -57,9 +57,9 @@ pub(crate) fn read(path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Replaces a file atomically: a power cut leaves the previous content or the new one.
-pub(crate) fn replace(home: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn replace(data_dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let directory = openat(CWD, home, flags, Mode::empty())?;
+    let directory = openat(CWD, data_dir, flags, Mode::empty())?;
     let unfinished = format!("{name}.new");
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
     let mode = Mode::RUSR | Mode::WUSR;

@@ -3,7 +3,7 @@
 use crate::{assert_contains, container, file, problems, project, with_files};
 use container_spec::{Condition, HealthCheck, Restart, Source};
 
-fn words(words: &[&str]) -> Option<Vec<String>> {
+fn args(words: &[&str]) -> Option<Vec<String>> {
     Some(words.iter().map(ToString::to_string).collect())
 }
 
@@ -52,11 +52,11 @@ fn deploy_sets_memory_and_restart() {
 #[test]
 fn commands_are_split_as_by_a_shell() {
     let app = container(r#"entrypoint: '', command: 'sh -c "echo $$A" b\ c'"#);
-    assert_eq!(app.entrypoint, words(&[]));
-    assert_eq!(app.command, words(&["sh", "-c", "echo $A", "b c"]));
+    assert_eq!(app.entrypoint, args(&[]));
+    assert_eq!(app.command, args(&["sh", "-c", "echo $A", "b c"]));
     assert_eq!(
         container("command: [a b, 1, '']").command,
-        words(&["a b", "1", ""])
+        args(&["a b", "1", ""])
     );
     assert_eq!(container("command: null").command, None);
 }
@@ -64,11 +64,11 @@ fn commands_are_split_as_by_a_shell() {
 #[test]
 fn health_checks_have_all_forms() {
     let check = |keys| container(&format!("healthcheck: {{{keys}}}")).health_check;
-    assert_eq!(check("test: a b").command, words(&["/bin/sh", "-c", "a b"]));
+    assert_eq!(check("test: a b").command, args(&["/bin/sh", "-c", "a b"]));
     assert_eq!(check("test: [CMD-SHELL, a b]"), check("test: a b"));
-    assert_eq!(check("test: [CMD, a, b]").command, words(&["a", "b"]));
-    assert_eq!(check("test: [NONE]").command, words(&[]));
-    assert_eq!(check("disable: true").command, words(&[]));
+    assert_eq!(check("test: [CMD, a, b]").command, args(&["a", "b"]));
+    assert_eq!(check("test: [NONE]").command, args(&[]));
+    assert_eq!(check("disable: true").command, args(&[]));
     let expected = HealthCheck {
         interval_ms: Some(1500),
         timeout_ms: Some(250),
@@ -179,7 +179,7 @@ services:
     );
     assert_eq!(Vec::from_iter(&db.aliases), ["shop_db", "sql", "store"]);
     assert_eq!(db.health_check.command, None);
-    assert_eq!(job.health_check.command, words(&[]));
+    assert_eq!(job.health_check.command, args(&[]));
     let warnings = [
         "services.debug.profiles: the service is left out; `--env COMPOSE_PROFILES=tools` includes it",
         "app and job both declare port 80, but only one can listen on it",

@@ -101,10 +101,10 @@ fn send(mut stream: &TcpStream, reply: &Reply) -> io::Result<()> {
     let (status, headers, bytes) = (reply.status, &reply.headers, reply.body.len());
     let framing = format!("content-length: {bytes}\r\nconnection: close\r\n");
     stream.write_all(format!("HTTP/1.1 {status} X\r\n{headers}{framing}\r\n").as_bytes())?;
-    let piece_bytes = if reply.pause.is_zero() { 1 << 20 } else { 100 };
-    for piece in reply.body[..reply.cut.unwrap_or(bytes).min(bytes)].chunks(piece_bytes) {
+    let chunk_bytes = if reply.pause.is_zero() { 1 << 20 } else { 100 };
+    for chunk in reply.body[..reply.cut.unwrap_or(bytes).min(bytes)].chunks(chunk_bytes) {
         std::thread::sleep(reply.pause);
-        stream.write_all(piece)?;
+        stream.write_all(chunk)?;
     }
     if reply.hangs {
         io::copy(&mut stream, &mut io::sink())?;

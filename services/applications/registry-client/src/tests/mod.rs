@@ -74,7 +74,7 @@ impl Client {
     }
 
     #[track_caller]
-    fn fails(&mut self, server: &Server, version: &str, expected: &str) {
+    fn assert_pull_fails(&mut self, server: &Server, version: &str, expected: &str) {
         let error = self.pull(server, version).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
@@ -135,9 +135,9 @@ fn other_platforms_are_named_before_any_layer_is_pulled() {
     let entries = ["arm64", "s390x"].map(|name| repository.add_image(name, &[&layer()]));
     repository.add_manifest(&json!({"manifests": entries}));
     let (server, mut client) = (repository.serve(), Client::new());
-    client.fails(&server, ":1", "only for: linux/arm64, linux/s390x");
+    client.assert_pull_fails(&server, ":1", "only for: linux/arm64, linux/s390x");
     let single = format!("@{}", entries[0]["digest"].as_str().unwrap());
-    client.fails(&server, &single, "linux/amd64, only for: linux/arm64");
+    client.assert_pull_fails(&server, &single, "linux/amd64, only for: linux/arm64");
     assert!(server.requests(&digest(&layer())).is_empty());
 }
 
@@ -155,7 +155,7 @@ fn cached_tag_needs_one_request_and_a_cached_digest_none() {
     let pinned = format!(":2@{}", index["digest"].as_str().unwrap());
     assert_eq!(client.pull(&server, &pinned).unwrap(), first);
     assert_eq!(server.requests("").len(), 5);
-    client.fails(&server, ":1", "SSL_CERT_FILE: /dev/null: it has no");
+    client.assert_pull_fails(&server, ":1", "SSL_CERT_FILE: /dev/null: it has no");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn changed_content_is_refused_and_not_cached() {
         for damage in damages {
             let (mut repository, mut client) = (intact.clone(), Client::new());
             damage(repository.0.get_mut(name).unwrap());
-            client.fails(&repository.serve(), &pinned, &format!("digest of {name}"));
+            client.assert_pull_fails(&repository.serve(), &pinned, &format!("digest of {name}"));
             assert!(!client.cache.entries.borrow().contains_key(name));
         }
     }
@@ -192,7 +192,7 @@ fn changed_content_is_refused_and_not_cached() {
         let reply = intact.answer(request);
         reply.with("docker-content-digest", &digest(b"other"))
     };
-    Client::new().fails(&Server::start(announces), ":1", "does not match");
+    Client::new().assert_pull_fails(&Server::start(announces), ":1", "does not match");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn unusable_manifests_are_refused_with_the_reason() {
         let mut manifest = serde_json::from_slice(&repository.0["1"]).unwrap();
         change(&mut manifest);
         repository.add_manifest(&manifest);
-        Client::new().fails(&repository.serve(), ":1", expected);
+        Client::new().assert_pull_fails(&repository.serve(), ":1", expected);
     };
     check(|m| *m = json!({"schemaVersion": 1}), "schema 2");
     check(|m| *m = json!({"manifests": []}), "lists no image");
@@ -221,7 +221,7 @@ fn unusable_manifests_are_refused_with_the_reason() {
     for _ in 0..5 {
         entry = repository.add_manifest(&json!({"manifests": [entry]}));
     }
-    Client::new().fails(&repository.serve(), ":1", "nested indexes");
+    Client::new().assert_pull_fails(&repository.serve(), ":1", "nested indexes");
 }
 
 #[test]
@@ -234,8 +234,8 @@ fn basic_authentication_uses_the_stored_login() {
     let mut client = Client::with_login(&server, "secret");
     client.pull(&server, ":1").unwrap();
     assert_eq!(server.requests("").len(), 4);
-    Client::with_login(&server, "wrong").fails(&server, ":1", "with the stored login");
-    Client::new().fails(&server, ":1", "it needs `docker login 127.0.0.1:");
+    Client::with_login(&server, "wrong").assert_pull_fails(&server, ":1", "with the stored login");
+    Client::new().assert_pull_fails(&server, ":1", "it needs `docker login 127.0.0.1:");
 }
 
 #[test]
@@ -265,8 +265,8 @@ fn bearer_token_is_renewed_when_it_expires() {
     client.pull(&server, ":1").unwrap();
     let path = "/t?scope=repository%3Ateam%2Fapp%3Apull&service=a%20b";
     assert_eq!(tokens.requests(path).len(), 2);
-    Client::with_login(&server, "wrong").fails(&server, ":1", "with the stored login");
-    Client::new().fails(&server, ":1", "it needs `docker login");
+    Client::with_login(&server, "wrong").assert_pull_fails(&server, ":1", "with the stored login");
+    Client::new().assert_pull_fails(&server, ":1", "it needs `docker login");
 }
 
 #[test]
@@ -292,7 +292,7 @@ fn target_of_a_redirect_gets_no_credentials() {
 
     let storage = Server::start(|_| reply(401, "").with("www-authenticate", "Bearer realm=/t"));
     let server = redirect_to(&storage);
-    Client::with_login(&server, "secret").fails(&server, ":1", "HTTP status 401");
+    Client::with_login(&server, "secret").assert_pull_fails(&server, ":1", "HTTP status 401");
     assert_eq!(storage.requests("").len(), 1);
 }
 
@@ -300,7 +300,7 @@ fn target_of_a_redirect_gets_no_credentials() {
 fn error_statuses_are_explained_and_attempts_are_limited() {
     let check = |answer: fn(&Request) -> Reply, expected, requests| {
         let server = Server::start(answer);
-        Client::new().fails(&server, ":1", expected);
+        Client::new().assert_pull_fails(&server, ":1", expected);
         assert_eq!(server.requests("").len(), requests, "{expected}");
     };
     let absent = |request: &Request| Repository::default().answer(request);
@@ -333,7 +333,7 @@ fn download_restarts_if_the_server_ignores_ranges() {
     let server = serve_layer(move |_, _| whole(first.take()));
     Client::new().pull(&server, ":1").unwrap();
     let server = serve_layer(move |_, _| whole(Some(100)));
-    Client::new().fails(&server, ":1", "the connection to 127.0.0.1:");
+    Client::new().assert_pull_fails(&server, ":1", "the connection to 127.0.0.1:");
 }
 
 #[test]

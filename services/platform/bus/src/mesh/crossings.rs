@@ -46,7 +46,7 @@ impl Crossings {
 
     /// Takes a connection that has presented `ticket`, or closes it if none is expected. Returns
     /// the crossing that it completes.
-    pub(super) fn arrive(&mut self, ticket: Ticket, socket: OwnedFd) -> Option<Crossing> {
+    pub(super) fn add_connection(&mut self, ticket: Ticket, socket: OwnedFd) -> Option<Crossing> {
         let mut ends = self.0.iter_mut().flat_map(|(ends, _)| ends);
         let end = ends.find(|end| end.ticket == ticket && end.socket.is_none())?;
         end.socket = Some(socket);
@@ -78,9 +78,9 @@ mod tests {
         let mut crossings = Crossings::default();
         assert!(crossings.expect([(A, [1; 16]), (B, [2; 16])], Instant::now()));
         for ticket in [3, 2, 2] {
-            assert!(crossings.arrive([ticket; 16], socket()).is_none());
+            assert!(crossings.add_connection([ticket; 16], socket()).is_none());
         }
-        let [(first, _), (second, _)] = crossings.arrive([1; 16], socket()).unwrap();
+        let [(first, _), (second, _)] = crossings.add_connection([1; 16], socket()).unwrap();
         assert_eq!((first, second), (A, B));
         assert!(crossings.0.is_empty());
     }

@@ -1,7 +1,7 @@
 //! Incoming sessions, from accept(2) to the response. Their limits ensure that non-members cannot
 //! block members.
 
-use super::session::{Opening, Session, present_ticket};
+use super::session::{FirstRecord, Session, present_ticket};
 use super::{Identity, MeshError};
 use crate::sockets;
 use protocol::addresses::subscriber;
@@ -24,7 +24,7 @@ const UNKNOWN_MAX: usize = 16;
 /// The maximum number of incoming sessions from one non-member address.
 const PER_UNKNOWN_ADDRESS_MAX: usize = 4;
 /// The maximum number of connections accepted per loop iteration.
-const ACCEPTED_PER_TURN_MAX: usize = 16;
+const ACCEPTS_PER_ITERATION_MAX: usize = 16;
 /// How long a session waits for a restarting service. It is shorter than [`REMOTE_TIMEOUT_MS`], so
 /// that the peer gets the reason.
 const SERVICE_TIMEOUT: Duration = Duration::from_millis(REMOTE_TIMEOUT_MS * 6 / 10);
@@ -48,7 +48,7 @@ pub(crate) struct AuthorizedSession {
 }
 
 /// A connection that has completed the incoming phase.
-pub(super) enum Arrival {
+pub(super) enum AcceptedConnection {
     Service(Box<AuthorizedSession>),
     /// A link from this member, with its source address.
     Link(NodeKey, IpAddr, Box<Session>),
@@ -102,7 +102,7 @@ impl IncomingSessions {
         now: Instant,
     ) -> Problems {
         let mut problems = Vec::new();
-        for _ in 0..ACCEPTED_PER_TURN_MAX {
+        for _ in 0..ACCEPTS_PER_ITERATION_MAX {
             if self.all.len() >= INCOMING_MAX {
                 break;
             }
@@ -187,7 +187,7 @@ impl IncomingSessions {
         roster: Option<&Roster>,
         mut authorize: impl FnMut(&NodeKey, Option<&Roster>, &OpenRemote) -> Authorization,
         now: Instant,
-    ) -> (Vec<Arrival>, Problems) {
+    ) -> (Vec<AcceptedConnection>, Problems) {
         let (mut arrivals, mut problems) = (Vec::new(), Vec::new());
         for mut entry in std::mem::take(&mut self.all) {
             let authorize_request = |key: &NodeKey, open: &OpenRemote| match is_link(open) {
@@ -196,7 +196,7 @@ impl IncomingSessions {
             };
             match entry.advance(authorize_request, now) {
                 Ok(false) => self.all.push(entry),
-                Ok(true) => arrivals.extend(entry.into_arrival()),
+                Ok(true) => arrivals.extend(entry.into_accepted()),
                 Err(error) => {
                     let address = entry.address;
                     problems.push((address, format!("connection from {address}: {error}")));
@@ -262,12 +262,12 @@ impl IncomingSession {
             self.stage = Stage::Handshake;
         }
         if let Stage::Accepted = self.stage {
-            match self.session.receive_opening()? {
-                Some(Opening::Ticket(ticket)) => {
+            match self.session.receive_first_record()? {
+                Some(FirstRecord::Ticket(ticket)) => {
                     self.stage = Stage::Presented(ticket);
                     return Ok(true);
                 }
-                Some(Opening::Handshake) => self.stage = Stage::Handshake,
+                Some(FirstRecord::Handshake) => self.stage = Stage::Handshake,
                 None => {}
             }
         }
@@ -316,20 +316,27 @@ impl IncomingSession {
         }
     }
 
-    fn into_arrival(self) -> Option<Arrival> {
+    fn into_accepted(self) -> Option<AcceptedConnection> {
         let (key, origin, open) = match self.stage {
             Stage::Presented(ticket) => {
-                return Some(Arrival::Ticket(ticket, self.session.into_socket()));
+                return Some(AcceptedConnection::Ticket(
+                    ticket,
+                    self.session.into_socket(),
+                ));
             }
             Stage::Answered(granted) => granted?,
             _ => return None,
         };
         if is_link(&open) {
-            return Some(Arrival::Link(key, self.address, Box::new(self.session)));
+            return Some(AcceptedConnection::Link(
+                key,
+                self.address,
+                Box::new(self.session),
+            ));
         }
         // Rejects a peer that sent extra data after its request.
         let (socket, keys) = self.session.into_keys().ok()?;
-        Some(Arrival::Service(Box::new(AuthorizedSession {
+        Some(AcceptedConnection::Service(Box::new(AuthorizedSession {
             key,
             origin,
             open,

@@ -79,14 +79,17 @@ impl Mesh {
 
     /// Takes a connection that has presented a ticket. It is closed unless a session or a crossing
     /// expects it.
-    pub(super) fn redeem(&mut self, ticket: Ticket, socket: OwnedFd) -> Option<Event> {
+    pub(super) fn redeem_ticket(&mut self, ticket: Ticket, socket: OwnedFd) -> Option<Event> {
         let mut states = self.calls.iter_mut().map(|call| &mut call.state);
         match states.find(|state| matches!(state, State::AwaitingCallback(one) if *one == ticket)) {
             Some(state) => {
                 *state = State::Connected(socket);
                 None
             }
-            None => self.crossings.arrive(ticket, socket).map(Event::Crossing),
+            None => self
+                .crossings
+                .add_connection(ticket, socket)
+                .map(Event::Crossing),
         }
     }
 }

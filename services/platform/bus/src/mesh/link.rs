@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 /// The interval of pings. They also keep NAT mappings alive.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A link is closed after this time without a message.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum age at which a link may be used for relaying.
 const RELAY_AGE_MIN: Duration = Duration::from_secs(2);
 /// The maximum number of messages per loop iteration, so that one member cannot block the bus.
-const MESSAGES_PER_TURN_MAX: usize = 16;
+const MESSAGES_PER_ITERATION_MAX: usize = 16;
 
 /// An open link.
 pub(super) struct Link {
@@ -76,7 +76,7 @@ impl Link {
             return Err(failure);
         }
         let mut messages = Vec::new();
-        for _ in 0..MESSAGES_PER_TURN_MAX {
+        for _ in 0..MESSAGES_PER_ITERATION_MAX {
             let Some(message) = self.session.receive()? else {
                 break;
             };
@@ -89,7 +89,7 @@ impl Link {
                 other => messages.push(other),
             }
         }
-        match now < self.last_received + SILENCE_TIMEOUT {
+        match now < self.last_received + IDLE_TIMEOUT {
             true => Ok(messages),
             false => Err(MeshError::Timeout),
         }

@@ -27,7 +27,7 @@ pub(crate) use kernel::Records;
 pub(crate) use outgoing::{Dial, Purpose};
 
 use crossings::Crossings;
-use incoming::{Arrival, IncomingSessions};
+use incoming::{AcceptedConnection, IncomingSessions};
 use links::Links;
 use outgoing::{Outgoing, State};
 use protocol::bus::{BusError, REASON_BYTES_MAX};
@@ -300,11 +300,13 @@ impl Mesh {
         self.crossings.remove_expired(now);
         for arrival in self.advance_incoming(listener, authorize, now) {
             match arrival {
-                Arrival::Service(session) => events.push(Event::Authorized(session)),
-                Arrival::Link(key, ip, session) => {
+                AcceptedConnection::Service(session) => events.push(Event::Authorized(session)),
+                AcceptedConnection::Link(key, ip, session) => {
                     self.links.add_incoming((key, (ip, 0).into()), *session);
                 }
-                Arrival::Ticket(ticket, socket) => events.extend(self.redeem(ticket, socket)),
+                AcceptedConnection::Ticket(ticket, socket) => {
+                    events.extend(self.redeem_ticket(ticket, socket))
+                }
             }
         }
         for call in std::mem::take(&mut self.calls) {
@@ -327,7 +329,7 @@ impl Mesh {
         listener: BorrowedFd<'_>,
         authorize: impl FnMut(&NodeKey, Option<&Roster>, &OpenRemote) -> Authorization,
         now: Instant,
-    ) -> Vec<Arrival> {
+    ) -> Vec<AcceptedConnection> {
         let mut incoming = std::mem::take(&mut self.incoming);
         let is_known = |ip: &IpAddr| self.member_addresses().any(|one| one == *ip);
         let refused = incoming.accept(listener, &self.identity, is_known, now);

@@ -35,7 +35,7 @@ const BODY_BYTES_MAX: usize = 16_384 + 256;
 const SESSION_BYTES_MAX: usize = 16 * 1024;
 
 /// What the peer sent first on an accepted connection.
-pub(super) enum Opening {
+pub(super) enum FirstRecord {
     Handshake,
     Ticket(Ticket),
 }
@@ -71,14 +71,14 @@ impl Session {
     }
 
     /// Reads the first record of an accepted connection; `None` if it has not arrived.
-    pub(super) fn receive_opening(&mut self) -> Result<Option<Opening>, MeshError> {
+    pub(super) fn receive_first_record(&mut self) -> Result<Option<FirstRecord>, MeshError> {
         let Some(record) = self.read_record()? else {
             return Ok(None);
         };
         let ticket = record.strip_prefix(&TICKET_HEADER);
         match ticket.and_then(|ticket| ticket.try_into().ok()) {
-            Some(ticket) => Ok(Some(Opening::Ticket(ticket))),
-            None => self.process(&record).map(|()| Some(Opening::Handshake)),
+            Some(ticket) => Ok(Some(FirstRecord::Ticket(ticket))),
+            None => self.process(&record).map(|()| Some(FirstRecord::Handshake)),
         }
     }
 

@@ -11,7 +11,7 @@ mod remote_services;
 
 use crate::mesh::Records;
 use crate::tests::{answer, open, received};
-use node::{Node, ask_on, request_as, roster, two};
+use node::{Node, ask_on, request_as, roster, two_nodes};
 use protocol::bus::{BusError, Origin, REMOTE_TIMEOUT_MS};
 use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::membership::MembershipAnswer;
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the connection ends within the time limit. Ignores the data before the end.
-fn ends(stream: &UnixStream) -> bool {
+fn is_closed(stream: &UnixStream) -> bool {
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut bytes = [0; 4_096];
     loop {
@@ -44,7 +44,7 @@ fn close(stream: UnixStream) {
 }
 
 /// Writes at one end and reads at the other at the same time.
-fn passes(from: &UnixStream, to: &UnixStream, bytes: &[u8]) {
+fn assert_transfers(from: &UnixStream, to: &UnixStream, bytes: &[u8]) {
     std::thread::scope(|scope| {
         scope.spawn(|| (&*from).write_all(bytes).unwrap());
         let mut found = vec![0; bytes.len()];
@@ -60,7 +60,7 @@ fn megabytes(seed: u8) -> Vec<u8> {
 
 #[test]
 fn megabytes_between_nodes_arrive_unchanged() {
-    let (a, b) = two();
+    let (a, b) = two_nodes();
     let client = a.open_with_retry("b");
     let (accept, server) = b.accept_client();
     assert_eq!(
@@ -70,28 +70,28 @@ fn megabytes_between_nodes_arrive_unchanged() {
     let name = "a".to_owned();
     assert_eq!(accept.origin, Origin::Member { name, key: a.key });
     std::thread::scope(|scope| {
-        scope.spawn(|| passes(&client, &server, &megabytes(1)));
-        passes(&server, &client, &megabytes(2));
+        scope.spawn(|| assert_transfers(&client, &server, &megabytes(1)));
+        assert_transfers(&server, &client, &megabytes(2));
     });
     // Each direction ends separately.
-    passes(&client, &server, b"last");
+    assert_transfers(&client, &server, b"last");
     client.shutdown(Shutdown::Write).unwrap();
-    assert!(ends(&server));
-    passes(&server, &client, b"still");
+    assert!(is_closed(&server));
+    assert_transfers(&server, &client, b"still");
     close(server);
-    assert!(ends(&client));
+    assert!(is_closed(&client));
     // The same in the other direction.
     let back = b.open_with_retry("a");
     let (accept, server) = a.accept_client();
     assert!(matches!(accept.origin, Origin::Member { name, .. } if name == "b"));
-    passes(&back, &server, b"hello");
+    assert_transfers(&back, &server, b"hello");
     close(back);
-    assert!(ends(&server), "the bus's duplicates keep nothing open");
+    assert!(is_closed(&server), "the bus's duplicates keep nothing open");
 }
 
 #[test]
 fn both_nodes_deny_calls_outside_their_manifests() {
-    let (mut a, b) = two();
+    let (mut a, b) = two_nodes();
     drop(a.open_with_retry("b"));
     for (service, conversation, expected) in [
         ("metadata", "metadata", BusError::Denied),
@@ -126,8 +126,8 @@ fn both_nodes_deny_calls_outside_their_manifests() {
         (["metadata", "nobody", "peers"], BusError::Unknown),
         (["metadata", &"x".repeat(900), "peers"], BusError::Unknown),
     ] {
-        let answer_of_b = a.request(&b.mesh, b.key, open).unwrap();
-        assert_eq!(answer_of_b.unwrap_err(), expected, "{open:?}");
+        let response_of_b = a.request(&b.mesh, b.key, open).unwrap();
+        assert_eq!(response_of_b.unwrap_err(), expected, "{open:?}");
     }
     a.request(&b.mesh, b.key, ["metadata", "metadata", "peers"])
         .unwrap()
@@ -136,7 +136,7 @@ fn both_nodes_deny_calls_outside_their_manifests() {
 
 #[test]
 fn non_member_may_only_request_admission() {
-    let (a, b) = two();
+    let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
     let (_, _) = b.accept_client();
     // The roster of `b` does not contain this key. Nothing else matters, such as the cluster of the
@@ -149,22 +149,22 @@ fn non_member_may_only_request_admission() {
         (["membership", "metadata", "metadata"], BusError::Denied),
         (["console", "init", "inspect"], BusError::Denied),
     ] {
-        let answer_of_b = request_as(non_member, &b.mesh, b.key, open).unwrap();
-        assert_eq!(answer_of_b.unwrap_err(), expected, "{open:?}");
+        let response_of_b = request_as(non_member, &b.mesh, b.key, open).unwrap();
+        assert_eq!(response_of_b.unwrap_err(), expected, "{open:?}");
     }
     let admission = ["membership", "metadata", "admission"];
     let held: Vec<_> = (0..8)
         .map(|_| {
-            let answer_of_b = request_as(non_member, &b.mesh, b.key, admission).unwrap();
-            let held = answer_of_b.unwrap();
+            let response_of_b = request_as(non_member, &b.mesh, b.key, admission).unwrap();
+            let held = response_of_b.unwrap();
             let (accept, end) = b.accept_client();
             assert!(matches!(accept.origin, Origin::Stranger { .. }));
             (held, end)
         })
         .collect();
-    let answer_of_b = request_as(non_member, &b.mesh, b.key, admission).unwrap();
+    let response_of_b = request_as(non_member, &b.mesh, b.key, admission).unwrap();
     assert_eq!(
-        answer_of_b.unwrap_err(),
+        response_of_b.unwrap_err(),
         BusError::Quota,
         "admission connections are limited"
     );
@@ -211,7 +211,7 @@ fn time_to_close(mesh: &str, bytes: &[u8]) -> Duration {
 }
 
 /// A ClientHello that offers TLS 1.2 as the newest version (RFC 5246, 7.4.1.2).
-fn hello_of_tls_12() -> Vec<u8> {
+fn tls_12_client_hello() -> Vec<u8> {
     let mut body = vec![3, 3];
     body.extend([7; 32]); // random
     body.push(0); // no session
@@ -228,13 +228,13 @@ fn hello_of_tls_12() -> Vec<u8> {
 
 #[test]
 fn other_protocols_are_disconnected_without_delaying_members() {
-    let (a, b) = two();
+    let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
-    let silent = TcpStream::connect(&b.mesh).unwrap();
+    let idle_peer = TcpStream::connect(&b.mesh).unwrap();
     let since = Instant::now();
     for bytes in [
         b"GET / HTTP/1.1\r\nHost: b\r\n\r\n".to_vec(),
-        hello_of_tls_12(),
+        tls_12_client_hello(),
         vec![0xff; 40_000],
         vec![22, 3, 1, 0, 4, 2, 0, 0, 0],
         vec![0; 100],
@@ -249,8 +249,8 @@ fn other_protocols_are_disconnected_without_delaying_members() {
         drop(a.open_on("b", "metadata", "peers").unwrap());
     }
     // A peer that sends nothing is disconnected after the time limit.
-    silent.set_read_timeout(Some(TIMEOUT)).unwrap();
-    assert_eq!((&silent).read(&mut [0]).unwrap(), 0);
+    idle_peer.set_read_timeout(Some(TIMEOUT)).unwrap();
+    assert_eq!((&idle_peer).read(&mut [0]).unwrap(), 0);
     let after = since.elapsed();
     assert!(
         after >= Duration::from_millis(REMOTE_TIMEOUT_MS),
@@ -261,12 +261,12 @@ fn other_protocols_are_disconnected_without_delaying_members() {
 #[test]
 fn connections_of_non_members_are_limited() {
     let b = Node::start("b", 2);
-    let crowd: Vec<TcpStream> = (0..4)
+    let connections: Vec<TcpStream> = (0..4)
         .map(|_| TcpStream::connect(&b.mesh).unwrap())
         .collect();
     // A further connection from this address is refused at once. The others stay open.
     assert!(time_to_close(&b.mesh, b"") < Duration::from_millis(REMOTE_TIMEOUT_MS));
-    for one in &crowd {
+    for one in &connections {
         one.set_nonblocking(true).unwrap();
         let still = (&*one).read(&mut [0]).unwrap_err();
         assert_eq!(still.kind(), ErrorKind::WouldBlock);
@@ -280,26 +280,26 @@ fn connections_of_non_members_are_limited() {
 }
 
 /// A connection from `a` to `b` and one from `b` to `a`, with both ends of each.
-fn both_ways(a: &Node, b: &Node) -> [UnixStream; 4] {
+fn connect_both_ways(a: &Node, b: &Node) -> [UnixStream; 4] {
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
     let back = b.open_with_retry("a");
     let (_, theirs) = a.accept_client();
-    passes(&client, &server, b"hello");
-    passes(&back, &theirs, b"hello");
+    assert_transfers(&client, &server, b"hello");
+    assert_transfers(&back, &theirs, b"hello");
     [client, server, back, theirs]
 }
 
 #[test]
 fn revoked_node_loses_every_connection_on_both_sides() {
-    let (a, b) = two();
-    let [client, server, back, theirs] = both_ways(&a, &b);
+    let (a, b) = two_nodes();
+    let [client, server, back, theirs] = connect_both_ways(&a, &b);
     let mut revoked = a.entry();
     revoked.standing = NodeStatus::Revoked;
     b.set_answer(roster(2, vec![revoked, b.entry()]));
     // `b` has the new roster, `a` does not.
     for end in [&client, &server, &back, &theirs] {
-        assert!(ends(end));
+        assert!(is_closed(end));
     }
     let refused = a.open_on("b", "metadata", "peers").unwrap_err();
     assert_eq!(refused, BusError::Denied);
@@ -317,17 +317,17 @@ fn revoked_node_loses_every_connection_on_both_sides() {
 }
 
 /// A proxy in front of `to` that records all bytes.
-fn recorder(to: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
+fn recording_proxy(to: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (seen, to) = (Arc::new(Mutex::new(Vec::new())), to.to_owned());
     let kept = seen.clone();
     std::thread::spawn(move || {
         while let Ok((here, _)) = listener.accept() {
-            let there = TcpStream::connect(&to).unwrap();
+            let upstream = TcpStream::connect(&to).unwrap();
             for (mut from, mut into) in [
-                (here.try_clone().unwrap(), there.try_clone().unwrap()),
-                (there, here),
+                (here.try_clone().unwrap(), upstream.try_clone().unwrap()),
+                (upstream, here),
             ] {
                 let kept = kept.clone();
                 std::thread::spawn(move || {
@@ -349,19 +349,19 @@ fn recorder(to: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
 #[test]
 fn traffic_between_nodes_is_encrypted() {
     let (a, b) = (Node::start("anna", 1), Node::start("berta", 2));
-    let (address, seen) = recorder(&b.mesh);
-    let mut on_the_way = b.entry();
-    on_the_way.mesh = address;
-    a.set_answer(roster(1, vec![a.entry(), on_the_way]));
+    let (address, seen) = recording_proxy(&b.mesh);
+    let mut via_proxy = b.entry();
+    via_proxy.mesh = address;
+    a.set_answer(roster(1, vec![a.entry(), via_proxy]));
     // Otherwise `b` could connect back, past the recorder.
     b.set_answer(roster(1, vec![a.unreachable_entry(), b.entry()]));
     let client = a.open_with_retry("berta");
     let (_, server) = b.accept_client();
     let secret = b"a secret between the voters ".repeat(4_000);
-    passes(&client, &server, &secret);
-    passes(&server, &client, &secret);
+    assert_transfers(&client, &server, &secret);
+    assert_transfers(&server, &client, &secret);
     close(client);
-    assert!(ends(&server));
+    assert!(is_closed(&server));
     let seen = seen.lock().unwrap();
     assert!(seen.len() > 2 * secret.len(), "{} bytes seen", seen.len());
     let key = a.key.0;
@@ -381,7 +381,7 @@ fn traffic_between_nodes_is_encrypted() {
 
 #[test]
 fn changed_byte_ends_the_connection_and_is_not_delivered() {
-    let (a, b) = two();
+    let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
     let (_, _) = b.accept_client();
     let peers = ["metadata", "metadata", "peers"];
@@ -417,8 +417,8 @@ fn new_node_connects_to_the_inviting_node_until_admitted() {
     assert_eq!(accept.origin, Origin::Stranger { key: a.key });
     let ours = UnixStream::from(ours);
     ours.set_nonblocking(false).unwrap();
-    passes(&ours, &theirs, b"let me in");
-    passes(&theirs, &ours, b"come in");
+    assert_transfers(&ours, &theirs, b"let me in");
+    assert_transfers(&theirs, &ours, b"come in");
     // There is one attempt at a time.
     let again = a.joins.recv_timeout(Duration::from_millis(2_500));
     assert!(again.is_err());
@@ -428,7 +428,7 @@ fn new_node_connects_to_the_inviting_node_until_admitted() {
     drop(ours);
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
-    passes(&client, &server, b"hello");
+    assert_transfers(&client, &server, b"hello");
 }
 
 #[test]
@@ -436,26 +436,26 @@ fn relay_restart_cuts_its_connections_and_new_ones_work() {
     if matches!(Records::detect(), Records::Kernel) {
         return; // this kernel has TLS, so there is no relay
     }
-    let (mut a, b) = two();
+    let (mut a, b) = two_nodes();
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
-    passes(&client, &server, b"hello");
+    assert_transfers(&client, &server, b"hello");
     a.kill_relay();
-    assert!(ends(&client) && ends(&server));
+    assert!(is_closed(&client) && is_closed(&server));
     a.start_relay();
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
-    passes(&client, &server, b"again");
+    assert_transfers(&client, &server, b"again");
 }
 
 #[test]
 fn unresponsive_node_delays_no_other_connections() {
-    let (mut a, b) = two();
+    let (mut a, b) = two_nodes();
     drop(a.open_with_retry("b"));
     // The kernel accepts the connection, but no process responds.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let idle_peer = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut entry = b.entry();
-    entry.mesh = silent.local_addr().unwrap().to_string();
+    entry.mesh = idle_peer.local_addr().unwrap().to_string();
     entry.name = "c".into();
     let closed_port = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut closed = b.entry();
@@ -499,14 +499,14 @@ fn unresponsive_node_delays_no_other_connections() {
 
 #[test]
 fn connections_to_a_former_address_are_cut_at_once() {
-    let (a, b) = two();
-    let [client, server, back, theirs] = both_ways(&a, &b);
+    let (a, b) = two_nodes();
+    let [client, server, back, theirs] = connect_both_ways(&a, &b);
     let mut elsewhere = b.entry();
     elsewhere.mesh = "127.0.0.1:1".into();
     a.set_answer(roster(2, vec![a.entry(), elsewhere]));
-    assert!(ends(&client) && ends(&server));
+    assert!(is_closed(&client) && is_closed(&server));
     // Connections that `b` has opened are not cut, although its address has changed.
-    passes(&back, &theirs, b"still");
+    assert_transfers(&back, &theirs, b"still");
     // A connection to an unchanged address is not cut.
     a.set_answer(roster(3, vec![a.entry(), b.entry()]));
     std::thread::sleep(Duration::from_millis(2_500)); // the reverse path works before it is applied
@@ -514,22 +514,22 @@ fn connections_to_a_former_address_are_cut_at_once() {
     let (_, server) = b.accept_client();
     a.set_answer(roster(4, vec![a.entry(), b.entry()]));
     std::thread::sleep(Duration::from_millis(1_500));
-    passes(&client, &server, b"still");
+    assert_transfers(&client, &server, b"still");
 }
 
 #[test]
 fn calls_to_a_revoked_node_fail_at_once() {
-    let (a, b) = two();
+    let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let idle_peer = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut entry = b.entry();
-    entry.mesh = silent.local_addr().unwrap().to_string();
+    entry.mesh = idle_peer.local_addr().unwrap().to_string();
     drop(b); // and its links, which would be another path
     a.set_answer(roster(2, vec![a.entry(), entry]));
     // The bus tries a link at the new address as soon as it has the roster.
-    let _link = silent.accept().unwrap();
+    let _link = idle_peer.accept().unwrap();
     a.ask_on("b", "metadata", "peers");
-    let _call = silent.accept().unwrap();
+    let _call = idle_peer.accept().unwrap();
     let begun = Instant::now();
     a.set_answer(roster(3, vec![a.entry()]));
     let refused = answer(&a.metadata["bus"]).unwrap_err();
@@ -539,7 +539,7 @@ fn calls_to_a_revoked_node_fail_at_once() {
 
 #[test]
 fn call_waits_for_a_restarting_service_on_another_node() {
-    let (a, mut b) = two();
+    let (a, mut b) = two_nodes();
     drop(a.open_with_retry("b"));
     let (_, _) = b.accept_client();
     b.metadata.clear();
@@ -548,12 +548,12 @@ fn call_waits_for_a_restarting_service_on_another_node() {
     b.restart_metadata();
     let client = crate::mesh::tests::node::blocking(answer(&a.metadata["bus"]).unwrap());
     let (_, server) = b.accept_client();
-    passes(&client, &server, b"hello");
+    assert_transfers(&client, &server, b"hello");
 }
 
 #[test]
 fn only_members_get_a_link() {
-    let (a, b) = two();
+    let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
     let link = ["bus", "bus", "link"];
     let refused = node::request_as([9; 32], &b.mesh, b.key, link).unwrap();
@@ -575,7 +575,7 @@ fn connection_with_an_unknown_ticket_is_closed() {
 
 #[test]
 fn oversized_frame_on_a_link_is_refused_before_it_is_complete() {
-    let (a, b) = two();
+    let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
     let link = a.request(&b.mesh, b.key, ["bus", "bus", "link"]);
     let (socket, keys) = link.unwrap().unwrap();
@@ -603,14 +603,14 @@ fn unreachable_node_connects_back() {
     let client = a.open_with_retry("b");
     let (accept, server) = b.accept_client();
     assert!(matches!(accept.origin, Origin::Member { key, .. } if key == a.key));
-    passes(&client, &server, b"hello");
-    passes(&server, &client, b"again");
+    assert_transfers(&client, &server, b"hello");
+    assert_transfers(&server, &client, b"again");
 }
 
 #[test]
 fn relaying_member_sees_no_plain_text_and_cuts_a_revoked_node() {
     let [a, b, c] = [("a", 1), ("b", 2), ("c", 3)].map(|(name, seed)| Node::start(name, seed));
-    let (address, seen) = recorder(&c.mesh);
+    let (address, seen) = recording_proxy(&c.mesh);
     let relay = NodeEntry {
         mesh: address,
         ..c.entry()
@@ -623,10 +623,10 @@ fn relaying_member_sees_no_plain_text_and_cuts_a_revoked_node() {
     let (accept, server) = b.accept_client();
     assert!(matches!(accept.origin, Origin::Member { key, .. } if key == a.key));
     let secret = b"a secret between the voters ".repeat(4_000);
-    passes(&client, &server, &secret);
+    assert_transfers(&client, &server, &secret);
     let seen = seen.lock().unwrap().clone();
     assert!(seen.len() > 2 * secret.len(), "it enters and leaves `c`");
     assert!(!seen.windows(16).any(|part| part == b"a secret between"));
     c.set_answer(roster(2, entries[..2].to_vec()));
-    assert!(ends(&client) && ends(&server));
+    assert!(is_closed(&client) && is_closed(&server));
 }

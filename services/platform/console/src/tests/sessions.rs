@@ -51,20 +51,20 @@ fn send(client: &Channel, words: &[&str], json: bool) {
 
 /// The chunks of one response; `None`: the `console` service has closed the connection.
 async fn receive(client: &Channel) -> Option<Vec<Outcome>> {
-    let mut pieces = Vec::new();
+    let mut chunks = Vec::new();
     let mut buffer = ReceiveBuffer::new();
     loop {
-        let piece =
+        let chunk =
             client.receive_message::<Operator, Numbered<Outcome>>(&mut buffer, RecvFlags::DONTWAIT);
-        match piece {
+        match chunk {
             Ok(None) => return None,
             Ok(Some((Numbered { id, body }, _))) => {
                 assert_eq!(id, 3);
                 assert!(body.text.len() <= TEXT_BYTES_MAX);
                 let more = body.more;
-                pieces.push(body);
+                chunks.push(body);
                 if !more {
-                    return Some(pieces);
+                    return Some(chunks);
                 }
             }
             Err(error) if error.would_block() => {
@@ -81,20 +81,20 @@ fn long_response_is_split_at_character_boundaries() {
         let mock = MockNode::new();
         let line = "ä€😀".repeat(7); // near the limit for init's response
         mock.log.borrow_mut().extend(vec![line.clone(); LIST_MAX]);
-        let home = tempfile::tempdir().unwrap();
-        let path = home.path().join("control");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("control");
         open(&mock, &path);
         let client = client(&path);
         send(&client, &["logs", "--lines", "1000"], true);
-        let pieces = receive(&client).await.unwrap();
-        assert!(pieces.len() > 1);
-        let text: String = pieces.iter().map(|piece| piece.text.as_str()).collect();
+        let chunks = receive(&client).await.unwrap();
+        assert!(chunks.len() > 1);
+        let text: String = chunks.iter().map(|chunk| chunk.text.as_str()).collect();
         let lines: Vec<String> = serde_json::from_str(&text).unwrap();
         assert_eq!(lines, vec![line; LIST_MAX]);
         // The connection stays open for more commands.
         send(&client, &["status"], false);
-        let pieces = receive(&client).await.unwrap();
-        assert_eq!((pieces.len(), pieces[0].status), (1, 0));
+        let chunks = receive(&client).await.unwrap();
+        assert_eq!((chunks.len(), chunks[0].status), (1, 0));
     });
 }
 
@@ -102,8 +102,8 @@ fn long_response_is_split_at_character_boundaries() {
 fn malformed_message_closes_only_its_connection() {
     run(async {
         let mock = MockNode::new();
-        let home = tempfile::tempdir().unwrap();
-        let path = home.path().join("control");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("control");
         open(&mock, &path);
         let other = client(&path);
         let header = [Operator::NUMBER, Operator::VERSION];
@@ -127,8 +127,8 @@ fn malformed_message_closes_only_its_connection() {
 fn connection_above_the_limit_waits() {
     run(async {
         let mock = MockNode::new();
-        let home = tempfile::tempdir().unwrap();
-        let path = home.path().join("control");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("control");
         open(&mock, &path);
         let idle: Vec<Channel> = (0..40).map(|_| client(&path)).collect();
         let next = client(&path);

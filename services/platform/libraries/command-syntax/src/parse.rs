@@ -34,10 +34,10 @@ struct Single;
 
 impl ArgExt for Single {}
 
-/// Parses `words` as one of the commands of `root`, whose name is the program name or empty. Help
+/// Parses `args` as one of the commands of `root`, whose name is the program name or empty. Help
 /// lists the commands of `role` only. The caller must check [`Parsed::access`] against `role`.
-pub fn parse(root: &Command, words: &[String], role: Role) -> Result<Parsed, Rejection> {
-    if let Some(("help", topic)) = words.split_first().map(|(first, rest)| (&**first, rest)) {
+pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Rejection> {
+    if let Some(("help", topic)) = args.split_first().map(|(first, rest)| (&**first, rest)) {
         return Err(match (locate(root, topic), topic.first()) {
             (([], _), Some(word)) if !word.starts_with('-') => {
                 return parse(root, topic.get(..1).unwrap_or_default(), role);
@@ -50,12 +50,12 @@ pub fn parse(root: &Command, words: &[String], role: Role) -> Result<Parsed, Rej
         .args_override_self(true)
         .disable_help_subcommand(true)
         .subcommand_required(true);
-    let (path, command) = locate(root, words);
+    let (path, command) = locate(root, args);
     let usage = |message: String| {
         let hint = help::hint(root, path, command);
         Rejection::Usage(format!("{message}\n{hint}"))
     };
-    let matches = match parser.try_get_matches_from_mut(words) {
+    let matches = match parser.try_get_matches_from_mut(args) {
         Ok(matches) => matches,
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             return Err(Rejection::Help(help::text(root, path, command, role)));
@@ -82,12 +82,12 @@ pub fn parse(root: &Command, words: &[String], role: Role) -> Result<Parsed, Rej
 }
 
 /// The leading arguments that name a command or a group of commands, and its definition.
-fn locate<'a>(root: &'a Command, words: &'a [String]) -> (&'a [String], &'a Command) {
+fn locate<'a>(root: &'a Command, args: &'a [String]) -> (&'a [String], &'a Command) {
     let (mut depth, mut command) = (0, root);
-    while let Some(found) = words.get(depth).and_then(|w| command.find_subcommand(w)) {
+    while let Some(found) = args.get(depth).and_then(|w| command.find_subcommand(w)) {
         (depth, command) = (depth + 1, found);
     }
-    (words.split_at(depth).0, command)
+    (args.split_at(depth).0, command)
 }
 
 /// Lets every option repeat, because scripts may give the same value twice, and lets its value
@@ -159,9 +159,9 @@ fn describe(error: &clap::Error, command: &str) -> String {
             format!("{name} needs a value")
         }
         (ErrorKind::InvalidSubcommand, _) => {
-            let words = format!("{command} {}", context(ContextKind::InvalidSubcommand));
+            let args = format!("{command} {}", context(ContextKind::InvalidSubcommand));
             let suggestion = suggestion(ContextKind::SuggestedSubcommand);
-            format!("`{}` is not a command{suggestion}", words.trim_start())
+            format!("`{}` is not a command{suggestion}", args.trim_start())
         }
         (ErrorKind::UnknownArgument, _) if command.is_empty() => {
             format!("`{argument}` is not a command")

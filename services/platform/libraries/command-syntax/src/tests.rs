@@ -30,8 +30,8 @@ enum Key {
 
 fn run(line: &str, role: Role) -> Result<Parsed, Rejection> {
     let root = extend::<Example>(&Command::new("")).name("program");
-    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    parse(&root, &words, role)
+    let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    parse(&root, &args, role)
 }
 
 #[test]

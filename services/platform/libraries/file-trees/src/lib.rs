@@ -101,20 +101,20 @@ pub fn walk(
 /// Reads a file in chunks.
 pub fn pieces(file: &File) -> impl Iterator<Item = Result<Vec<u8>>> {
     std::iter::from_fn(move || {
-        let mut piece = Vec::with_capacity(CHUNK_BYTES as usize);
-        let count = file.take(CHUNK_BYTES).read_to_end(&mut piece);
-        count.map(|count| (count > 0).then_some(piece)).transpose()
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
+        let count = file.take(CHUNK_BYTES).read_to_end(&mut chunk);
+        count.map(|count| (count > 0).then_some(chunk)).transpose()
     })
 }
 
 /// Writes the content of a new file.
 pub fn fill(mut file: &File, pieces: impl Iterator<Item = Result<Vec<u8>>>) -> Result<()> {
-    for piece in pieces {
-        match piece? {
+    for chunk in pieces {
+        match chunk? {
             zeros if zeros.iter().all(|byte| *byte == 0) => {
                 file.seek_relative(zeros.len() as i64)?
             }
-            piece => file.write_all(&piece)?,
+            chunk => file.write_all(&chunk)?,
         }
     }
     file.set_len(file.stream_position()?)

@@ -20,7 +20,7 @@ const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of messages in a batch. sendmsg(2) takes up to 1,024 slices.
 pub(crate) const BATCH_MESSAGES_MAX: usize = 256;
 /// Gathering ends after this many consecutive event loop iterations without a new message.
-const GATHER_IDLE_TURNS: u32 = 2;
+const GATHER_IDLE_ITERATIONS: u32 = 2;
 /// Gathering also ends with the first iteration that finishes after this much time.
 const GATHER_MAX: Duration = Duration::from_micros(500);
 
@@ -61,13 +61,13 @@ impl<T> Outgoing<T> {
     /// Yields to the event loop while new messages keep arriving. Never sleeps. An iteration costs
     /// one system call, whereas an extra packet costs a wake-up on each side and cold caches.
     pub(crate) async fn gather(&self) {
-        let (start, mut idle_turns) = (Instant::now(), 0);
+        let (start, mut idle_iterations) = (Instant::now(), 0);
         loop {
             let before = self.messages.borrow().len();
             tokio::task::yield_now().await;
             let has_grown = self.messages.borrow().len() > before;
-            idle_turns = if has_grown { 0 } else { idle_turns + 1 };
-            if idle_turns == GATHER_IDLE_TURNS || start.elapsed() > GATHER_MAX {
+            idle_iterations = if has_grown { 0 } else { idle_iterations + 1 };
+            if idle_iterations == GATHER_IDLE_ITERATIONS || start.elapsed() > GATHER_MAX {
                 return;
             }
         }

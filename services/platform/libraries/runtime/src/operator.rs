@@ -29,13 +29,13 @@ pub async fn ask_console(
             .await
             .map_err(describe)?
             .ok_or(incomplete)?;
-        let piece = wire::decode::<Operator, Numbered<Outcome>>(&packet.bytes);
-        let piece = piece.map_err(describe)?.body;
+        let chunk = wire::decode::<Operator, Numbered<Outcome>>(&packet.bytes);
+        let chunk = chunk.map_err(describe)?.body;
         bytes_left = bytes_left
-            .checked_sub(piece.text.len())
+            .checked_sub(chunk.text.len())
             .ok_or_else(too_long)?;
-        let more = piece.more;
-        take(piece).await;
+        let more = chunk.more;
+        take(chunk).await;
         if !more {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// The maximum number of calls of one connection per loop iteration, so that every client is
 /// served.
-const CALLS_PER_TURN_MAX: usize = 16;
+const CALLS_PER_ITERATION_MAX: usize = 16;
 
 /// A door and its connections in conversation `C`.
 pub struct PollServer<C: Conversation> {
@@ -131,7 +131,7 @@ impl Connection {
             granted,
             channel,
         } = self;
-        for _ in 0..CALLS_PER_TURN_MAX {
+        for _ in 0..CALLS_PER_ITERATION_MAX {
             let received =
                 channel.receive_message::<C, Numbered<C::Call>>(buffer, RecvFlags::DONTWAIT);
             let (Numbered { id, body }, descriptors) = match received {

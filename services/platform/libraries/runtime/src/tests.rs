@@ -90,7 +90,7 @@ fn pair() -> (OwnedFd, OwnedFd) {
 }
 
 /// A client over a byte stream, as for another node.
-fn across<C: Conversation>(socket: OwnedFd) -> Client<C> {
+fn stream_client<C: Conversation>(socket: OwnedFd) -> Client<C> {
     Client::over(AsyncChannel::on_stream(socket).unwrap())
 }
 
@@ -133,7 +133,7 @@ fn run(test: impl Future<Output = ()>) {
 fn with_service(test: impl AsyncFnOnce(Channel)) {
     run(async {
         let (door, theirs) = Channel::pair().unwrap();
-        let (_supervises, supervisor) = supervisor();
+        let (_supervisor_end, supervisor) = supervisor();
         let service = Rc::new(Both);
         let conversations = Conversations::of::<Echo, _>(service.clone())
             .and::<WhoAmI, _>(service.clone())
@@ -155,20 +155,20 @@ fn door_serves_all_conversations_over_both_transports() {
         let (ours, theirs) = pair();
         connect(&door, "whence", member(), &theirs);
         drop(theirs);
-        let there = across::<WhoAmI>(ours);
+        let there = stream_client::<WhoAmI>(ours);
         let origin = there.call(&(), &[]).await.unwrap().0;
         assert!(origin.starts_with("Member { name: \"n2\""), "{origin}");
         let (ours, theirs) = pair();
         connect(&door, "echo", member(), &theirs);
         drop(theirs);
-        let echo = across::<Echo>(ours);
+        let echo = stream_client::<Echo>(ours);
         assert_eq!(echo.call(&vec![1], &[]).await.unwrap().0, [1]);
         // A client that requests another conversation sees a hang-up. The other clients are not
         // affected.
         let (ours, theirs) = pair();
         connect(&door, "blocks", member(), &theirs);
         drop(theirs);
-        let blocks = across::<Echo>(ours);
+        let blocks = stream_client::<Echo>(ours);
         assert!(blocks.call(&vec![1], &[]).await.is_err());
         assert_eq!(echo.call(&vec![2], &[]).await.unwrap().0, [2]);
     });
@@ -180,7 +180,7 @@ fn long_concurrent_calls_over_a_stream_are_answered() {
         let (ours, theirs) = pair();
         connect(&door, "echo", member(), &theirs);
         drop(theirs);
-        let echo = across::<Echo>(ours);
+        let echo = stream_client::<Echo>(ours);
         let tasks: Vec<_> = (0..40_u8)
             .map(|number| {
                 let echo = echo.clone();
@@ -203,7 +203,7 @@ fn long_concurrent_calls_over_a_stream_are_answered() {
 fn cancelled_call_does_not_disturb_the_next() {
     with_service(async |door| {
         let (ours, theirs) = pair();
-        let echo = across::<Echo>(ours);
+        let echo = stream_client::<Echo>(ours);
         // Nobody reads yet, so only a part of this frame is sent.
         let long = vec![3; FRAME_BYTES_MAX - 100];
         let begun = tokio::time::timeout(std::time::Duration::from_millis(50), async {
@@ -264,20 +264,20 @@ fn streams_carry_no_descriptors() {
     run(async {
         let (ours, theirs) = pair();
         let channel = AsyncChannel::on_stream(ours).unwrap();
-        let (gift, witness) = pair();
+        let (descriptor, other_end) = pair();
         let frame = stream::frame(b"with a gift").unwrap();
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
-        let rights = [gift.as_fd()];
+        let rights = [descriptor.as_fd()];
         assert!(control.push(SendAncillaryMessage::ScmRights(&rights)));
         let parts = [IoSlice::new(&frame)];
         sendmsg(&theirs, &parts, &mut control, SendFlags::empty()).unwrap();
-        drop(gift);
+        drop(descriptor);
         let packet = channel.receive().await.unwrap().unwrap();
         assert_eq!(packet.bytes, b"with a gift");
         assert!(packet.descriptors.is_empty());
         let mut byte = [0];
-        let end = UnixStream::from(witness).read(&mut byte).unwrap();
+        let end = UnixStream::from(other_end).read(&mut byte).unwrap();
         assert_eq!(end, 0, "the received descriptor was closed");
         let refused = channel.send(b"message", &[theirs.as_fd()]).await;
         let unsent = matches!(refused, Err(MessageError::Send(Errno::OPNOTSUPP)));
@@ -311,7 +311,7 @@ fn descriptor_for_another_node_is_refused_at_once() {
     with_service(async |door| {
         let (ours, theirs) = pair();
         connect(&door, "echo", member(), &theirs);
-        let echo = across::<Echo>(ours);
+        let echo = stream_client::<Echo>(ours);
         let refused = echo.call(&vec![1], &[theirs.as_fd()]).await;
         assert_eq!(refused.unwrap_err(), CallError::Descriptors);
         assert_eq!(
@@ -322,7 +322,7 @@ fn descriptor_for_another_node_is_refused_at_once() {
     });
     run(async {
         let (door, theirs) = Channel::pair().unwrap();
-        let (_supervises, supervisor) = supervisor();
+        let (_supervisor_end, supervisor) = supervisor();
         let (here, there) = (Channel::pair().unwrap(), pair());
         connect(&door, "gift", Origin::Here, &here.1.into_socket());
         connect(&door, "gift", member(), &there.1);
@@ -330,7 +330,9 @@ fn descriptor_for_another_node_is_refused_at_once() {
         let test = async {
             let here = Client::<WithDescriptor>::new(here.0).unwrap();
             assert_eq!(here.call(&(), &[]).await.unwrap().1.len(), 1);
-            let lost = across::<WithDescriptor>(there.0).call(&(), &[]).await;
+            let lost = stream_client::<WithDescriptor>(there.0)
+                .call(&(), &[])
+                .await;
             assert_eq!(lost.unwrap_err(), CallError::Lost, "no answer without it");
         };
         tokio::select! {
@@ -368,7 +370,7 @@ fn poll_server_refuses_clients_on_other_nodes() {
 }
 
 #[test]
-fn long_message_is_flushed_in_pieces_without_tokio() {
+fn long_message_is_flushed_in_chunks_without_tokio() {
     let (ours, theirs) = pair();
     let (writer, reader) = (Stream::new(ours), Stream::new(theirs));
     let long = vec![9_u8; FRAME_BYTES_MAX - 10];
@@ -407,7 +409,7 @@ proptest! {
             let (bad_client, theirs) = pair();
             connect(&door, "echo", member(), &theirs);
             drop(theirs);
-            let echo = across::<Echo>(good);
+            let echo = stream_client::<Echo>(good);
             let mut bad_client = UnixStream::from(bad_client);
             let bytes = if framed { stream::frame(&bytes).unwrap() } else { bytes };
             bad_client.write_all(&bytes).unwrap();

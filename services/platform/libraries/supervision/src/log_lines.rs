@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 const LINE_BYTES_MAX: usize = 4_096;
 /// The maximum number of bytes read per loop iteration, so that a process that floods its log does
 /// not block its supervisor.
-const TURN_BYTES_MAX: usize = 64 * 1024;
+const BYTES_PER_ITERATION_MAX: usize = 64 * 1024;
 
 /// The bytes of the incomplete last line.
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl LogLines {
     pub(crate) fn read(&mut self, pipe: &OwnedFd, mut line: impl FnMut(String)) {
         let mut buffer = [0; 4_096];
         let mut total = 0;
-        while total < TURN_BYTES_MAX {
+        while total < BYTES_PER_ITERATION_MAX {
             let count = match rustix::io::read(pipe, &mut buffer) {
                 Err(Errno::INTR) => continue,
                 Ok(0) | Err(_) => return,

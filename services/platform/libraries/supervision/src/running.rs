@@ -23,7 +23,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of messages and trapped calls of one process per loop iteration, so that a
 /// flood from one process does not starve the others.
-const PER_TURN_MAX: usize = 256;
+const EVENTS_PER_ITERATION_MAX: usize = 256;
 
 /// The maximum number of distinct denied system calls logged per process.
 const DENIED_LINES_MAX: usize = 64;
@@ -200,7 +200,7 @@ impl Running {
         events: &mut Vec<Event>,
         trace: &mut Option<Tracing>,
     ) {
-        for _ in 0..PER_TURN_MAX {
+        for _ in 0..EVENTS_PER_ITERATION_MAX {
             let watch = self.child.watch.as_ref();
             if !watch.is_some_and(|watch| is_readable(watch.as_fd())) {
                 return;
@@ -234,7 +234,7 @@ impl Running {
         events: &mut Vec<Event>,
         trace: &mut Option<Tracing>,
     ) {
-        for _ in 0..PER_TURN_MAX {
+        for _ in 0..EVENTS_PER_ITERATION_MAX {
             match self
                 .start
                 .receive_message::<Start, ProcessMessage>(buffer, RecvFlags::DONTWAIT)

@@ -56,7 +56,7 @@ pub fn receive(messages: &[&[u8]]) -> bool {
     for message in messages {
         assert!(own.open(message).is_none(), "no member has encrypted it");
         any_valid |= gossip.receive(key(2), message);
-        gossip.turn(gossip.now + Duration::from_secs(1));
+        gossip.tick(gossip.now + Duration::from_secs(1));
         while let Some((to, _, sent)) = gossip.take_message() {
             let sealed = own.seal(&to, &sent).ok().flatten();
             let fits = sealed.is_none_or(|datagram| datagram.len() <= DATAGRAM_BYTES_MAX);
@@ -98,7 +98,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     for _ in 0..60 {
         for node in &mut nodes {
-            node.turn(node.now + Duration::from_secs(1));
+            node.tick(node.now + Duration::from_secs(1));
             let _ = node.foca.gossip(&mut node.runtime);
         }
         let [one, other] = &mut nodes;

@@ -76,16 +76,16 @@ impl Simulation {
         let end = self.now + Duration::from_secs(seconds);
         while self.now < end {
             self.now += Duration::from_millis(100);
-            let mut mail = Vec::new();
+            let mut outbox = Vec::new();
             for (gossip, alive) in &mut self.nodes {
                 if *alive {
-                    gossip.turn(self.now);
+                    gossip.tick(self.now);
                     let from = gossip.own().key;
                     let sent = std::iter::from_fn(|| gossip.take_message());
-                    mail.extend(sent.map(|(to, at, message)| (from, to, at, message)));
+                    outbox.extend(sent.map(|(to, at, message)| (from, to, at, message)));
                 }
             }
-            for (from, to, at, message) in mail {
+            for (from, to, at, message) in outbox {
                 (to, &message).hash(&mut self.sent);
                 let number = usize::from(to.0[0]) - 1;
                 let (gossip, alive) = &mut self.nodes[number];
@@ -123,7 +123,7 @@ fn members_that_start_together_find_each_other() {
 }
 
 #[test]
-fn silent_member_is_declared_gone_and_can_return() {
+fn unresponsive_member_is_declared_dead_and_can_return() {
     let mut cluster = Simulation::of(3, 7);
     cluster.run_for(60);
     assert!(cluster.all_see_all_alive());
@@ -145,12 +145,12 @@ fn restarted_member_is_recognized() {
     // generations were renewed as well.
     let mut cluster = Simulation::of(3, 8);
     cluster.run_for(60);
-    for silent_seconds in [0, 120, 0, 0, 120, 120, 1] {
+    for offline_seconds in [0, 120, 0, 0, 120, 120, 1] {
         cluster.nodes[2].1 = false;
-        cluster.run_for(silent_seconds);
+        cluster.run_for(offline_seconds);
         cluster.nodes[2] = (cluster.start(2, false), true);
         cluster.run_for(60);
-        assert!(cluster.all_see_all_alive(), "after {silent_seconds} s");
+        assert!(cluster.all_see_all_alive(), "after {offline_seconds} s");
     }
 }
 
@@ -234,7 +234,7 @@ fn non_member_sends_nothing() {
     alone.set_addresses(Some(address(5, false)), None);
     alone.update_roster(&roster([entry(1), entry(2)]));
     for seconds in 0..100 {
-        alone.turn(now + Duration::from_secs(seconds));
+        alone.tick(now + Duration::from_secs(seconds));
         assert_eq!(alone.take_message(), None);
     }
     assert_eq!(alone.deadline(), None, "and sleeps");
@@ -296,7 +296,7 @@ fn updates_about_unknown_nodes_are_ignored() {
             !victim.receive(key(2), &message),
             "another node has encrypted it"
         );
-        victim.turn(now);
+        victim.tick(now);
         while let Some((to, ..)) = victim.take_message() {
             assert!(usize::from(to.0[0]) <= 3, "it contacts only members");
         }
@@ -313,7 +313,7 @@ fn real_messages() -> Vec<Vec<u8>> {
         cluster.run_for(1);
         for (gossip, _) in &mut cluster.nodes {
             let _ = gossip.foca.gossip(&mut gossip.runtime);
-            let peer = NodeId::to_announce(key(0), address(0, false));
+            let peer = NodeId::for_announcement(key(0), address(0, false));
             let _ = gossip.foca.announce(peer, &mut gossip.runtime);
             let sent = std::iter::from_fn(|| gossip.take_message());
             all.extend(sent.map(|(_, _, message)| message));
@@ -359,7 +359,7 @@ proptest! {
             }
             gossip.receive(key(1), &message);
             now += Duration::from_millis(300);
-            gossip.turn(now);
+            gossip.tick(now);
             while gossip.take_message().is_some() {}
         }
         let mut known = gossip.foca.iter_membership_state();

@@ -57,8 +57,8 @@ pub(crate) struct StoreClock {
 }
 
 impl StoreClock {
-    pub(crate) fn open(home: &Path, clock: Clock) -> Self {
-        let file = StateFile::new(home, "clock");
+    pub(crate) fn open(data_dir: &Path, clock: Clock) -> Self {
+        let file = StateFile::new(data_dir, "clock");
         let record = file.read().unwrap_or_else(|error| {
             runtime::warn!("cannot read the last stored time from metadata/clock: {error}");
             Some(Record::unknown())

@@ -109,8 +109,8 @@ impl<'a> Choice<'a> {
             let is_chosen = chosen.iter().any(|one| one.key == node.key);
             !is_chosen && node.may_run.contains(&self.target.service)
         };
-        let taken = chosen.len() + self.nodes.iter().filter(also_runs).count();
-        for _ in taken..count {
+        let occupied = chosen.len() + self.nodes.iter().filter(also_runs).count();
+        for _ in occupied..count {
             let best = free.iter().enumerate();
             let runs = |node: &Node| node.may_run.contains(&self.target.service);
             let best = best.min_by_key(|(_, node)| {

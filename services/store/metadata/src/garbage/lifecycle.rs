@@ -136,10 +136,10 @@ impl Worker {
     }
 
     /// Removes the expired versions and uploads, and returns the number of removals.
-    async fn remove(&self, bucket: BucketId, due: Vec<Due>) -> Result<u64, MetadataError> {
+    async fn remove(&self, bucket: BucketId, expired: Vec<Due>) -> Result<u64, MetadataError> {
         let shard = self.proposer.shard(bucket);
-        let mut removals = futures_util::stream::iter(due)
-            .map(|due| self.proposer.propose(shard, due.removal(bucket)))
+        let mut removals = futures_util::stream::iter(expired)
+            .map(|expired| self.proposer.propose(shard, expired.removal(bucket)))
             .buffer_unordered(REMOVALS_MAX);
         let mut removed = 0;
         while let Some(outcome) = removals.next().await {

@@ -130,7 +130,7 @@ pub(crate) struct Sweep {
     /// yet.
     is_rolled_back: Cell<bool>,
     /// The number of blocks to report in the next log message; see `inquiries.rs`.
-    leftovers: Cell<usize>,
+    leftover_count: Cell<usize>,
 }
 
 /// Blocks that the block-store has condemned.
@@ -182,7 +182,7 @@ impl Sweep {
             blocks,
             reported: RefCell::default(),
             is_rolled_back: Cell::new(false),
-            leftovers: Cell::new(0),
+            leftover_count: Cell::new(0),
         }
     }
 

@@ -30,7 +30,7 @@ const FILE_BYTES_MAX: usize = 64 * 1024;
 
 /// The master keys, and the directory of their file.
 pub(crate) struct Keyring {
-    home: PathBuf,
+    data_dir: PathBuf,
     keys: RefCell<Keys>,
 }
 
@@ -41,18 +41,18 @@ struct Keys {
 }
 
 impl Keyring {
-    /// Reads the keys from `home`, or creates the first one there.
+    /// Reads the keys from `data_dir`, or creates the first one there.
     ///
     /// # Errors
     /// [`Error::Keys`] for a file that does not contain keys; it is never replaced.
     /// [`Error::Shards`] if the file cannot be read or written.
-    pub(crate) fn open(home: &Path) -> Result<Self, Error> {
-        let text = match state_file::read(&home.join(FILE), FILE_BYTES_MAX as u64 + 1)? {
+    pub(crate) fn open(data_dir: &Path) -> Result<Self, Error> {
+        let text = match state_file::read(&data_dir.join(FILE), FILE_BYTES_MAX as u64 + 1)? {
             Some(text) => text,
-            None => Self::create(home)?.into_bytes(),
+            None => Self::create(data_dir)?.into_bytes(),
         };
         Ok(Self {
-            home: home.to_owned(),
+            data_dir: data_dir.to_owned(),
             keys: RefCell::new(Keys::parse(&text)?),
         })
     }
@@ -88,14 +88,14 @@ impl Keyring {
             newest: imported.newest,
         };
         if merged.all() != self.keys.borrow().all() {
-            state_file::replace(&self.home, FILE, merged.lines().as_bytes())?;
+            state_file::replace(&self.data_dir, FILE, merged.lines().as_bytes())?;
             *self.keys.borrow_mut() = merged;
         }
         Ok(())
     }
 
     /// Writes a file with one random key, and returns its text.
-    fn create(home: &Path) -> std::io::Result<String> {
+    fn create(data_dir: &Path) -> std::io::Result<String> {
         let mut random = [0; KEY_BYTES + 4];
         getrandom::fill(&mut random).map_err(|error| std::io::Error::other(error.to_string()))?;
         // The number is random, so that a key that replaces a lost file is not mistaken for the
@@ -103,7 +103,7 @@ impl Keyring {
         let (number, key) = random.split_at(4);
         let number = number.iter().fold(0, |all, one| all << 8 | u32::from(*one));
         let text = format!("{number} {}\n", hex::encode(key));
-        state_file::replace(home, FILE, text.as_bytes())?;
+        state_file::replace(data_dir, FILE, text.as_bytes())?;
         Ok(text)
     }
 
@@ -342,22 +342,22 @@ mod tests {
 
     fn parse_keyring(text: &[u8]) -> Result<Keyring, Error> {
         Ok(Keyring {
-            home: PathBuf::new(),
+            data_dir: PathBuf::new(),
             keys: RefCell::new(Keys::parse(text)?),
         })
     }
 
     #[test]
     fn cluster_keys_wrap_new_data_keys_and_own_keys_stay() {
-        let (home, founder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (data_dir, founder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let founder = Keyring::open(founder.path()).unwrap();
-        let new_node = Keyring::open(home.path()).unwrap();
+        let new_node = Keyring::open(data_dir.path()).unwrap();
         let own = new_node.lines();
         for _ in 0..2 {
             new_node.import(&founder.lines().0).unwrap();
             let expected = [own.0.clone(), founder.lines().0].concat();
             assert_eq!(new_node.lines().0, expected);
-            let read = Keyring::open(home.path()).unwrap();
+            let read = Keyring::open(data_dir.path()).unwrap();
             assert_eq!(read.lines().0, expected);
         }
         let mut stored = upload(KeySource::Managed(DataKey([9; 32])));
@@ -369,14 +369,14 @@ mod tests {
 
     #[test]
     fn different_key_with_a_known_number_is_refused() {
-        let home = tempfile::tempdir().unwrap();
-        let keys = Keyring::open(home.path()).unwrap();
+        let data_dir = tempfile::tempdir().unwrap();
+        let keys = Keyring::open(data_dir.path()).unwrap();
         let before = keys.lines();
         let text = String::from_utf8(before.0.clone()).unwrap();
         let number = text.split(' ').next().unwrap();
         let other = format!("{number} {}\n", hex::encode([7; 32]));
         assert!(keys.import(other.as_bytes()).is_err() && keys.import(b"").is_err());
-        assert_eq!(Keyring::open(home.path()).unwrap().lines(), before);
+        assert_eq!(Keyring::open(data_dir.path()).unwrap().lines(), before);
     }
 
     fn reply_of(change: Change) -> Reply {
@@ -395,13 +395,13 @@ mod tests {
 
     #[test]
     fn first_key_is_created_only_once() {
-        let home = tempfile::tempdir().unwrap();
-        let first = Keyring::open(home.path()).unwrap();
-        let text = std::fs::read(home.path().join(FILE)).unwrap();
-        let again = Keyring::open(home.path()).unwrap();
+        let data_dir = tempfile::tempdir().unwrap();
+        let first = Keyring::open(data_dir.path()).unwrap();
+        let text = std::fs::read(data_dir.path().join(FILE)).unwrap();
+        let again = Keyring::open(data_dir.path()).unwrap();
         assert_eq!(first.lines(), again.lines());
-        assert_eq!(text, std::fs::read(home.path().join(FILE)).unwrap());
-        assert!(!home.path().join("encryption-keys.new").exists());
+        assert_eq!(text, std::fs::read(data_dir.path().join(FILE)).unwrap());
+        assert!(!data_dir.path().join("encryption-keys.new").exists());
     }
 
     #[test]
@@ -432,8 +432,8 @@ mod tests {
 
     #[test]
     fn vault_secret_decrypts_only_under_its_own_name() {
-        let home = tempfile::tempdir().unwrap();
-        let keys = Keyring::open(home.path()).unwrap();
+        let data_dir = tempfile::tempdir().unwrap();
+        let keys = Keyring::open(data_dir.path()).unwrap();
         let plain = VaultSecret::Plain(b"private".to_vec());
         let entry = VaultEntry {
             name: "a".into(),

@@ -60,7 +60,7 @@ pub(crate) struct RegistryLease {
     /// Each bucket write holds a read lock from its revision check until it completes. Before the
     /// node confirms a revision, it takes the lock exclusively once. After that, no write that was
     /// admitted under an older revision is in progress.
-    admitted: RwLock<()>,
+    admitted_writes: RwLock<()>,
     /// When this node's lease expires.
     until: Cell<Option<Instant>>,
     renewed: Notify,
@@ -94,7 +94,7 @@ impl RegistryLease {
     pub(crate) fn new(proposer: Rc<Proposer>) -> Self {
         Self {
             proposer,
-            admitted: RwLock::new(()),
+            admitted_writes: RwLock::new(()),
             until: Cell::new(None),
             renewed: Notify::new(),
             drained_revision: Cell::new(None),
@@ -124,7 +124,7 @@ impl RegistryLease {
     /// Admits a write. The caller keeps the guard from its check of the revision to the end of the
     /// write.
     pub(crate) async fn admit(&self) -> RwLockReadGuard<'_, ()> {
-        self.admitted.read().await
+        self.admitted_writes.read().await
     }
 
     /// Waits up to [`WAIT_TIMEOUT`] for the lease, and for a revision that the caller has seen on
@@ -212,7 +212,7 @@ impl RegistryLease {
 
     /// Waits until every write that has been admitted so far has ended.
     async fn drain_writes(&self) {
-        drop(self.admitted.write().await);
+        drop(self.admitted_writes.write().await);
     }
 
     /// On the leader of shard 0: grants a lease to `holder`, whose copy has `revision`. `name` is

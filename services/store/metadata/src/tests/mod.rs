@@ -108,14 +108,14 @@ impl PeerTransport for Port {
                 call,
                 PeersCall::Ask { .. } | PeersCall::Propose { .. } | PeersCall::Bring { .. }
             );
-            let fate = net.roll(1_000);
-            if fate < net.lost.get() / 2 {
+            let outcome = net.roll(1_000);
+            if outcome < net.lost.get() / 2 {
                 return Err(CallError::Lost);
             }
             let answer = target.deliver(&self.from, &bytes);
             // Only the network may have a lasting reference to a node.
             drop(target);
-            if fate < net.lost.get() {
+            if outcome < net.lost.get() {
                 return Err(CallError::Lost);
             }
             if !once && net.roll(1_000) < net.duplicated.get() {
@@ -172,7 +172,7 @@ pub(crate) struct World {
     pub(crate) net: Rc<Net>,
     disks: RefCell<BTreeMap<String, TempDir>>,
     /// Killed nodes whose tasks may still exist: they are dropped a moment later.
-    dying: RefCell<BTreeMap<String, Weak<RunningNode>>>,
+    killed_nodes: RefCell<BTreeMap<String, Weak<RunningNode>>>,
     roster: watch::Sender<Option<Roster>>,
     began: Instant,
     shards: u32,
@@ -207,7 +207,7 @@ impl World {
                     calls: Cell::new(0),
                 }),
                 disks: RefCell::default(),
-                dying: RefCell::default(),
+                killed_nodes: RefCell::default(),
                 roster: watch::channel(Some(roster)).0,
                 began: Instant::now(),
                 shards,
@@ -270,13 +270,16 @@ impl World {
     }
 
     pub(crate) async fn start(&self, name: &str) {
-        let home = {
+        let directory = {
             let mut disks = self.disks.borrow_mut();
-            let home = disks.entry(name.into());
-            home.or_insert_with(new_disk).path().to_owned()
+            let directory = disks.entry(name.into());
+            directory.or_insert_with(new_disk).path().to_owned()
         };
-        let dying = self.dying.borrow_mut().remove(name);
-        while dying.as_ref().is_some_and(|dying| dying.strong_count() > 0) {
+        let killed_nodes = self.killed_nodes.borrow_mut().remove(name);
+        while killed_nodes
+            .as_ref()
+            .is_some_and(|killed_nodes| killed_nodes.strong_count() > 0)
+        {
             // Without a timer, because virtual time may stand still.
             tokio::task::yield_now().await;
         }
@@ -284,7 +287,7 @@ impl World {
         let mut attempts = 0;
         let (parts, requests) = loop {
             let (bus, _other) = Channel::pair().unwrap();
-            let root = std::fs::File::open(&home).unwrap().into();
+            let root = std::fs::File::open(&directory).unwrap().into();
             let bus = set.run_until(async { Bus::new(bus).unwrap() }).await;
             let context = NodeContext {
                 initial_copies: None,
@@ -315,7 +318,7 @@ impl World {
                     since_boot_ms,
                 }
             };
-            let opening = Parts::open(self.shards, context, &home, Rc::new(clock), root, bus);
+            let opening = Parts::open(self.shards, context, &directory, Rc::new(clock), root, bus);
             match set.run_until(opening).await {
                 Ok(opened) => break opened,
                 // The threads of the killed node release the directory a moment later.
@@ -358,8 +361,10 @@ impl World {
         running.parts.store.kill();
         let driver = running.driver.take().unwrap();
         driver.abort();
-        let dying = Rc::downgrade(&running);
-        self.dying.borrow_mut().insert(name.into(), dying);
+        let killed_nodes = Rc::downgrade(&running);
+        self.killed_nodes
+            .borrow_mut()
+            .insert(name.into(), killed_nodes);
     }
 
     /// Copies the current disk of a node. No write may be in progress there.

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 pub(super) struct Node {
-    home: TestBus,
+    test_bus: TestBus,
     pub(super) key: NodeKey,
     seed: [u8; 32],
     pub(super) name: String,
@@ -48,17 +48,17 @@ impl Node {
     /// With additional services: the names and contents of their manifests.
     pub(super) fn start_with(name: &str, seed: u8, extra: &[(&str, &str)]) -> Self {
         let seed = [seed; 32];
-        let mut home = TestBus::start_meshed(seed, extra);
+        let mut test_bus = TestBus::start_meshed(seed, extra);
         let answer = Arc::new(Mutex::new(MembershipAnswer::Roster(None)));
         let (addresses, address) = channel();
         let (streams, joins) = channel();
-        let (_, connection) = accept_client(&home.membership);
+        let (_, connection) = accept_client(&test_bus.membership);
         let shared_answer = answer.clone();
         std::thread::spawn(move || membership(&connection, &shared_answer, &addresses, &streams));
-        let metadata = home.pack("metadata");
+        let metadata = test_bus.pack("metadata");
         let mut node = Self {
             key: Identity::from_seed(&seed).unwrap().key(),
-            home,
+            test_bus,
             seed,
             name: name.into(),
             mesh: address.recv().unwrap(),
@@ -73,7 +73,7 @@ impl Node {
 
     /// Runs the relay in a thread. A former relay sees its supervisor hang up and exits.
     pub(super) fn start_relay(&mut self) {
-        let door = self.home.pack("relay").remove("door").unwrap();
+        let door = self.test_bus.pack("relay").remove("door").unwrap();
         let (ours, theirs) = Channel::pair().unwrap();
         let packed = StartupGrants {
             service: "relay".into(),
@@ -97,22 +97,22 @@ impl Node {
     }
 
     pub(super) fn restart_metadata(&mut self) {
-        self.metadata = self.home.pack("metadata");
+        self.metadata = self.test_bus.pack("metadata");
     }
 
     /// The descriptors for a service that starts now.
     pub(super) fn pack(&mut self, service: &str) -> BTreeMap<String, Channel> {
-        self.home.pack(service)
+        self.test_bus.pack(service)
     }
 
     /// Makes a call as the orchestrator.
     pub(super) fn supply(&mut self, call: SupplyCall) {
-        self.home.supply(call).0.unwrap();
+        self.test_bus.supply(call).0.unwrap();
     }
 
     /// A service's own channel to the bus.
     pub(super) fn bus_of(&mut self, service: &str) -> Channel {
-        self.home.pack(service).remove("bus").unwrap()
+        self.test_bus.pack(service).remove("bus").unwrap()
     }
 
     pub(super) fn entry(&self) -> NodeEntry {
@@ -240,7 +240,7 @@ pub(super) fn roster(version: u64, nodes: Vec<NodeEntry>) -> MembershipAnswer {
 }
 
 /// Two nodes that know each other.
-pub(super) fn two() -> (Node, Node) {
+pub(super) fn two_nodes() -> (Node, Node) {
     let (a, b) = (Node::start("a", 1), Node::start("b", 2));
     for node in [&a, &b] {
         node.set_answer(roster(1, vec![a.entry(), b.entry()]));

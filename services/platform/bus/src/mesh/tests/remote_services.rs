@@ -1,7 +1,7 @@
 //! Tests with clients of a placed service, which runs on some nodes only and may move.
 
 use super::node::{Node, blocking, roster};
-use super::{close, ends, passes};
+use super::{assert_transfers, close, is_closed};
 use crate::tests::{accept_client, ask, full_answer};
 use protocol::Channel;
 use protocol::bus::{Accept, BusError, ConnectAnswer, Origin, REMOTE_TIMEOUT_MS, SupplyCall};
@@ -39,12 +39,12 @@ fn node(name: &str, seed: u8, client: &str) -> Node {
 }
 
 /// Two such nodes that know each other, and the bus channel of the client on the first.
-fn two() -> (Node, Node, Channel) {
-    two_of("caller")
+fn two_nodes() -> (Node, Node, Channel) {
+    two_nodes_for("caller")
 }
 
-/// As `two`, but the greeter on the second node accepts `client`.
-fn two_of(client: &str) -> (Node, Node, Channel) {
+/// As `two_nodes`, but the greeter on the second node accepts `client`.
+fn two_nodes_for(client: &str) -> (Node, Node, Channel) {
     let (mut a, b) = (node("a", 1, "caller"), node("b", 2, client));
     for node in [&a, &b] {
         node.set_answer(roster(1, vec![a.entry(), b.entry()]));
@@ -57,7 +57,7 @@ fn two_of(client: &str) -> (Node, Node, Channel) {
 
 impl Node {
     /// Sets the other nodes on which the greeter runs. `None`: it runs here.
-    fn greeter_is_on(&mut self, nodes: Option<&[&str]>) {
+    fn place_greeter(&mut self, nodes: Option<&[&str]>) {
         let nodes = nodes.map(|nodes| nodes.iter().map(|node| (*node).to_owned()).collect());
         let services = nodes.map(|nodes| ("greeter".to_owned(), nodes));
         self.supply(SupplyCall::Elsewhere {
@@ -85,7 +85,7 @@ fn accept_greeting(greeter: &BTreeMap<String, Channel>) -> (Accept, UnixStream) 
 }
 
 /// A roster entry for a node `c` that accepts connections and never responds.
-fn silent(like: &Node) -> (NodeEntry, TcpListener) {
+fn unresponsive_node(like: &Node) -> (NodeEntry, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let entry = NodeEntry {
         name: "c".into(),
@@ -98,9 +98,9 @@ fn silent(like: &Node) -> (NodeEntry, TcpListener) {
 
 #[test]
 fn client_reaches_a_placed_service_on_any_node() {
-    let (mut a, mut b, caller) = two();
+    let (mut a, mut b, caller) = two_nodes();
     let greeter = b.pack("greeter");
-    a.greeter_is_on(Some(&["b"]));
+    a.place_greeter(Some(&["b"]));
     ask_for_greeter(&caller);
     let client = stream(&caller);
     let (accept, server) = accept_greeting(&greeter);
@@ -110,43 +110,43 @@ fn client_reaches_a_placed_service_on_any_node() {
     );
     let name = "a".to_owned();
     assert_eq!(accept.origin, Origin::Member { name, key: a.key });
-    passes(&client, &server, b"hello");
+    assert_transfers(&client, &server, b"hello");
     // As soon as the service is placed on the client's own node, new connections go there. The
     // existing connection stays open.
-    a.greeter_is_on(None);
+    a.place_greeter(None);
     let own = a.pack("greeter");
     ask_for_greeter(&caller);
     let (how, _end) = full_answer(&caller).unwrap();
     assert_eq!(how, ConnectAnswer::Opened);
     assert_eq!(accept_client(&own["door"]).0.origin, Origin::Here);
-    passes(&server, &client, b"still");
+    assert_transfers(&server, &client, b"still");
     // The call does not wait for a service that is about to stop here.
-    a.greeter_is_on(Some(&["b"]));
+    a.place_greeter(Some(&["b"]));
     ask_for_greeter(&caller);
     let again = stream(&caller);
-    passes(&again, &accept_greeting(&greeter).1, b"hello");
+    assert_transfers(&again, &accept_greeting(&greeter).1, b"hello");
     close(client);
-    assert!(ends(&server));
+    assert!(is_closed(&server));
 }
 
 #[test]
 fn call_during_a_move_connects_to_the_new_node() {
-    let (mut a, mut b, caller) = two();
+    let (mut a, mut b, caller) = two_nodes();
     // The nodes are still unknown. Then the service is placed on a node that does not run it yet.
     ask_for_greeter(&caller);
-    a.greeter_is_on(Some(&[]));
-    a.greeter_is_on(Some(&["b"]));
+    a.place_greeter(Some(&[]));
+    a.place_greeter(Some(&["b"]));
     std::thread::sleep(Duration::from_millis(500));
     let greeter = b.pack("greeter");
     let client = stream(&caller);
     let (_, server) = accept_greeting(&greeter);
-    passes(&client, &server, b"hello");
+    assert_transfers(&client, &server, b"hello");
     // The service stops there, so its clients see a hang-up, and starts here.
     drop(greeter);
-    assert!(ends(&client));
+    assert!(is_closed(&client));
     ask_for_greeter(&caller);
     std::thread::sleep(Duration::from_millis(500));
-    a.greeter_is_on(None);
+    a.place_greeter(None);
     let _own = a.pack("greeter");
     assert_eq!(full_answer(&caller).unwrap().0, ConnectAnswer::Opened);
 }
@@ -157,7 +157,7 @@ fn call_is_repeated_until_the_other_node_knows_this_one() {
     let (caller, greeter) = (a.bus_of("caller"), b.pack("greeter"));
     a.set_answer(roster(1, vec![a.entry(), b.entry()]));
     b.set_answer(roster(1, vec![b.entry()]));
-    a.greeter_is_on(Some(&["b"]));
+    a.place_greeter(Some(&["b"]));
     let limit = Instant::now() + Duration::from_secs(60);
     while a.open_on("b", "metadata", "peers").unwrap_err() != BusError::UnknownToPeer {
         assert!(
@@ -168,22 +168,22 @@ fn call_is_repeated_until_the_other_node_knows_this_one() {
     ask_for_greeter(&caller);
     std::thread::sleep(Duration::from_millis(500));
     b.set_answer(roster(2, vec![a.entry(), b.entry()]));
-    passes(&stream(&caller), &accept_greeting(&greeter).1, b"hello");
+    assert_transfers(&stream(&caller), &accept_greeting(&greeter).1, b"hello");
 }
 
 #[test]
 fn call_to_an_unavailable_service_fails_after_the_time_limit() {
-    let (mut a, _b, caller) = two();
-    a.greeter_is_on(Some(&["b"]));
+    let (mut a, _b, caller) = two_nodes();
+    a.place_greeter(Some(&["b"]));
     ask_for_greeter(&caller);
     assert_eq!(full_answer(&caller).unwrap_err(), BusError::Unavailable);
 }
 
 #[test]
 fn callee_node_applies_its_own_manifests() {
-    let (mut a, mut b, caller) = two_of("friend");
+    let (mut a, mut b, caller) = two_nodes_for("friend");
     let _greeter = b.pack("greeter");
-    a.greeter_is_on(Some(&["b"]));
+    a.place_greeter(Some(&["b"]));
     ask_for_greeter(&caller);
     assert_eq!(full_answer(&caller).unwrap_err(), BusError::Denied);
     // A service without a placement is only on its own node, whatever the orchestrator sends.
@@ -197,36 +197,40 @@ fn callee_node_applies_its_own_manifests() {
 
 #[test]
 fn call_falls_back_from_an_unresponsive_node_to_another() {
-    let (mut a, mut b, caller) = two();
-    let (dead, _listener) = silent(&a);
+    let (mut a, mut b, caller) = two_nodes();
+    let (dead, _listener) = unresponsive_node(&a);
     let all = vec![a.entry(), b.entry(), dead];
     a.set_answer(roster(2, all));
     let greeter = b.pack("greeter");
-    a.greeter_is_on(Some(&["c", "b"]));
+    a.place_greeter(Some(&["c", "b"]));
     for _ in 0..2 {
         ask_for_greeter(&caller);
         let client = stream(&caller);
-        passes(&client, &accept_greeting(&greeter).1, b"hello");
+        assert_transfers(&client, &accept_greeting(&greeter).1, b"hello");
     }
 }
 
 #[test]
 fn attempts_for_an_unresponsive_service_are_limited() {
-    let (mut a, b, caller) = two();
-    let (dead, listener) = silent(&a);
+    let (mut a, b, caller) = two_nodes();
+    let (dead, listener) = unresponsive_node(&a);
     a.set_answer(roster(2, vec![a.entry(), b.entry(), dead]));
-    a.greeter_is_on(Some(&["c"]));
+    a.place_greeter(Some(&["c"]));
     let begun = Instant::now();
     (0..40).for_each(|_| ask_for_greeter(&caller));
-    let mut under_way = vec![listener.accept().unwrap()];
+    let mut in_progress = vec![listener.accept().unwrap()];
     std::thread::sleep(Duration::from_millis(500));
     listener.set_nonblocking(true).unwrap();
-    under_way.extend(std::iter::from_fn(|| listener.accept().ok()));
+    in_progress.extend(std::iter::from_fn(|| listener.accept().ok()));
     // Four for the calls, and one for a link.
-    assert!(under_way.len() <= 4 + 1, "{} at a time", under_way.len());
+    assert!(
+        in_progress.len() <= 4 + 1,
+        "{} at a time",
+        in_progress.len()
+    );
     // No call waits for the unresponsive node any longer, including those with an attempt in
     // progress.
-    a.greeter_is_on(None);
+    a.place_greeter(None);
     let _own = a.pack("greeter");
     for _ in 0..40 {
         assert_eq!(full_answer(&caller).unwrap().0, ConnectAnswer::Opened);
@@ -240,16 +244,17 @@ fn attempts_for_an_unresponsive_service_are_limited() {
 
 #[test]
 fn connection_to_a_placed_service_ends_when_either_is_revoked() {
-    let (mut a, mut b, mut caller) = two();
+    let (mut a, mut b, mut caller) = two_nodes();
     let mut greeter = b.pack("greeter");
-    a.greeter_is_on(Some(&["b"]));
+    a.place_greeter(Some(&["b"]));
     let connect = |caller: &Channel, greeter: &BTreeMap<String, Channel>| {
         ask_for_greeter(caller);
         let both = (stream(caller), accept_greeting(greeter).1);
-        passes(&both.0, &both.1, b"hello");
+        assert_transfers(&both.0, &both.1, b"hello");
         both
     };
-    let both_end = |(client, server): (UnixStream, UnixStream)| ends(&client) && ends(&server);
+    let both_end =
+        |(client, server): (UnixStream, UnixStream)| is_closed(&client) && is_closed(&server);
     let of = |service: &str| SupplyCall::Revoke {
         service: service.into(),
     };

@@ -5,7 +5,7 @@ use crate::testing;
 
 /// A node with a placed service and its client. `calls` and `serves` are additional
 /// keys of the two sides.
-fn placed(calls: &str, serves: &str) -> Result<Policy, String> {
+fn policy_with_placed_service(calls: &str, serves: &str) -> Result<Policy, String> {
     let text = |name: &str, rank: u8, more: &str| {
         format!(
             "name = {name:?}\nabout = \"x\"\nrank = {rank}\nprofile = \"console\"\n{more}\n\
@@ -30,7 +30,7 @@ fn placed(calls: &str, serves: &str) -> Result<Policy, String> {
 
 #[test]
 fn calls_to_placed_services_must_be_across_nodes() {
-    let policy = placed("across = true", "across = true").unwrap();
+    let policy = policy_with_placed_service("across = true", "across = true").unwrap();
     assert!(policy.allows("caller", "greeter", "greeting"));
     assert!(policy.allows_across("caller", "greeter", "greeting"));
     let Reach::Path(path) = policy.can("caller", "elsewhere:greeter") else {
@@ -57,7 +57,7 @@ fn calls_to_placed_services_must_be_across_nodes() {
         ),
         ("across = false", "across = true", "on its own node only"),
     ] {
-        let error = placed(calls, serves).unwrap_err();
+        let error = policy_with_placed_service(calls, serves).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }

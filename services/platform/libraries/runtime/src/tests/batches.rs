@@ -33,7 +33,7 @@ fn message<C: Conversation>(id: u8) -> Vec<u8> {
     wire::encode::<C>(&Numbered { id, body }).unwrap()
 }
 
-fn served(door: &Channel, conversation: &str) -> AsyncChannel {
+fn connect_to_server(door: &Channel, conversation: &str) -> AsyncChannel {
     let (ours, theirs) = Channel::pair().unwrap();
     connect(door, conversation, Origin::Here, &theirs.into_socket());
     AsyncChannel::new(ours).unwrap()
@@ -49,7 +49,7 @@ async fn packet(channel: &AsyncChannel) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn calls_of_one_turn_share_a_packet() {
+fn calls_of_one_iteration_share_a_packet() {
     run(async {
         let (ours, theirs) = Channel::pair().unwrap();
         let client = Client::new(ours).unwrap();
@@ -107,12 +107,12 @@ fn call_that_is_cancelled_in_the_queue_is_never_sent() {
 #[test]
 fn server_stops_reading_while_its_batches_are_not_read() {
     with_service(async |door| {
-        let channel = served(&door, "batched");
+        let channel = connect_to_server(&door, "batched");
         let (id, body) = (0, vec![0; 8_000]);
         let one = wire::encode::<Batched>(&Numbered { id, body }).unwrap();
-        let (two, patience) = (one.repeat(2), std::time::Duration::from_millis(200));
+        let (two, timeout) = (one.repeat(2), std::time::Duration::from_millis(200));
         let mut calls = 0;
-        while let Ok(sent) = tokio::time::timeout(patience, channel.send(&two, &[])).await {
+        while let Ok(sent) = tokio::time::timeout(timeout, channel.send(&two, &[])).await {
             sent.unwrap();
             calls += 2;
             assert!(
@@ -130,7 +130,7 @@ fn server_stops_reading_while_its_batches_are_not_read() {
 #[test]
 fn server_sends_batches_only_after_it_has_read_one() {
     with_service(async |door| {
-        let channel = served(&door, "batched");
+        let channel = connect_to_server(&door, "batched");
         let messages = [0, 1].map(message::<Batched>);
         for one in &messages {
             channel.send(one, &[]).await.unwrap();
@@ -149,7 +149,7 @@ fn invalid_batch_ends_the_connection() {
         let not_batched = [0, 1].map(message::<Echo>).concat();
         let mixed = [message::<Batched>(0), message::<Echo>(1)].concat();
         for (conversation, bytes) in [("echo", not_batched), ("batched", mixed)] {
-            let channel = served(&door, conversation);
+            let channel = connect_to_server(&door, conversation);
             channel.send(&bytes, &[]).await.unwrap();
             assert_eq!(packet(&channel).await, None, "{conversation}");
         }

@@ -57,11 +57,11 @@ impl Sweep {
             }
             attempts += 1;
         };
-        let mut leftovers = inquiry.local_only;
-        leftovers.retain(|block| garbage.contains(&block.id));
-        if !leftovers.is_empty() {
-            self.log_leftovers(leftovers.len());
-            self.queue_garbage(leftovers);
+        let mut leftover_count = inquiry.local_only;
+        leftover_count.retain(|block| garbage.contains(&block.id));
+        if !leftover_count.is_empty() {
+            self.log_leftovers(leftover_count.len());
+            self.queue_garbage(leftover_count);
         }
         let call = BlockCall::AnswerInquiry {
             number: inquiry.number,
@@ -75,13 +75,17 @@ impl Sweep {
     /// Logs the number of blocks that were deleted while this node was offline: at most once per
     /// [`LOG_DELAY`], because there is one inquiry per partition.
     fn log_leftovers(self: &Rc<Self>, count: usize) {
-        if self.leftovers.replace(self.leftovers.get() + count) > 0 {
+        if self
+            .leftover_count
+            .replace(self.leftover_count.get() + count)
+            > 0
+        {
             return;
         }
         let this = self.clone();
         tokio::task::spawn_local(async move {
             sleep(LOG_DELAY).await;
-            let blocks = protocol::text::count(this.leftovers.take(), "block");
+            let blocks = protocol::text::count(this.leftover_count.take(), "block");
             runtime::info!("removing {blocks} deleted while this node was offline");
         });
     }
