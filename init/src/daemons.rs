@@ -286,7 +286,7 @@ impl Daemons {
             .min()
     }
 
-    /// Handles the events of all daemons since the last turn: collects their logs, and logs their
+    /// Handles the events of all daemons since the last call: collects their logs, and logs their
     /// starts and exits.
     pub(crate) fn handle_events(&mut self, log: &mut Log, buffer: &mut ReceiveBuffer) -> Events {
         let mut events = Events::default();

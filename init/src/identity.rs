@@ -56,7 +56,7 @@ impl Keys {
         }
     }
 
-    /// For [`crate::trust`].
+    /// The signing key that [`crate::trust`] uses.
     pub(crate) fn signing_key(&self) -> SigningKey {
         SigningKey::from_bytes(&self.identity)
     }

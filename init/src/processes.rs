@@ -114,8 +114,8 @@ impl Processes {
         let number = |name| parsed::<u32>(status, name).unwrap_or(0);
         let file =
             |name: &str| read(self.proc.as_fd(), &format!("{host_pid}/{name}")).unwrap_or_default();
-        // NSpid lists the pid in each PID namespace, from that of /proc inwards. Init's namespace
-        // is the first on an appliance, and the second elsewhere.
+        // NSpid lists the pid in each PID namespace, from the namespace of /proc inwards. Init's
+        // namespace is the first on an appliance, and the second elsewhere.
         let pids = status
             .lines()
             .find_map(|line| line.strip_prefix("NSpid:"))

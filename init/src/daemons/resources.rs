@@ -159,7 +159,7 @@ impl DaemonResources {
         listeners.map(|(name, one)| (format!("listener:{name}"), one.as_fd()))
     }
 
-    /// The listeners that a reload can add: those of web sites and guests.
+    /// The web site and guest listeners, which a reload can add.
     pub(super) fn added_listeners(&self) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
         let web = self
             .node_listeners()

@@ -35,7 +35,7 @@ pub trait ProjectContext {
     /// # Errors
     /// The file exists, but cannot be read.
     fn read(&self, path: &str) -> Result<Option<String>, String>;
-    /// The value that an earlier installation has generated for this variable.
+    /// The value that an earlier installation generated for this variable.
     fn kept(&self, name: &str) -> Option<String>;
     /// Fills `bytes` from a secure random source.
     fn random(&self, bytes: &mut [u8]);

@@ -76,7 +76,7 @@ pub(crate) struct Network {
     https: Link<Handshakes>,
     granted: Connectivity,
     pub(crate) loopback_clients: LoopbackClients,
-    /// Where the program may listen: the loopback address, or that of a container.
+    /// Where the program may listen: the loopback address, or a container's address.
     targets: Vec<Ipv4Addr>,
     /// When the main port began to accept connections.
     listening_since: Cell<Instant>,

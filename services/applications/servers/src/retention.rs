@@ -14,7 +14,7 @@ pub struct Origin {
     pub node_key: String,
     /// The name of the node, for messages.
     pub node: String,
-    /// A sequence number higher than that of any backup that existed when this backup started.
+    /// A sequence number higher than any that existed when this backup started.
     pub sequence: u64,
 }
 

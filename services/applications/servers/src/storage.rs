@@ -76,7 +76,7 @@ impl StorageOptions {
     /// Gives `server` a replicated volume with these options.
     ///
     /// # Errors
-    /// The volume would be too large, or smaller than that of the `previous` version.
+    /// The volume would be too large, or smaller than in the `previous` version.
     pub fn apply(&self, server: &mut Server, previous: Option<&Server>) -> Result<(), String> {
         let current_mb = previous
             .filter(|one| one.volume.is_some())

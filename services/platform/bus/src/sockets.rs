@@ -169,7 +169,7 @@ impl Sockets {
     }
 }
 
-/// Replaces the IPv6 wildcard address with that of IPv4 on a kernel without IPv6.
+/// Replaces the IPv6 wildcard address with the IPv4 one on a kernel without IPv6.
 fn supported(address: SocketAddr) -> SocketAddr {
     let lacks_ipv6 = || inet_socket(&address, SocketType::DGRAM).err() == Some(Errno::AFNOSUPPORT);
     match address.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6() {

@@ -450,7 +450,11 @@ fn services_can_dial_only_configured_addresses() {
     let refused = dial(&front["bus"], "webhook", "orders").unwrap_err();
     assert_eq!(refused, BusError::Denied, "its manifest has no `dials`");
     let refused = dial(&test_bus.ssh, "webhook", "orders").unwrap_err();
-    assert_eq!(refused, BusError::Denied, "nor has a daemon's");
+    assert_eq!(
+        refused,
+        BusError::Denied,
+        "a daemon's manifest has no `dials` either"
+    );
 }
 
 #[test]
@@ -468,9 +472,12 @@ fn dialled_connections_are_cut_and_closed_ones_forgotten() {
     assert_eq!(
         server_end.read(&mut byte).unwrap(),
         0,
-        "hung up for the one"
+        "the remote peer sees the hang-up"
     );
-    assert!(matches!(stream.read(&mut byte), Ok(0)), "and for the other");
+    assert!(
+        matches!(stream.read(&mut byte), Ok(0)),
+        "the service sees the hang-up"
+    );
 
     // There is no limit on connections that are shut down one after the other.
     for _ in 0..3 * CONNECTIONS_MAX {

@@ -16,7 +16,8 @@ pub(crate) struct CommandLine {
 }
 
 impl CommandLine {
-    /// Splits `line` at blanks; `'…'` and `"…"` keep them. Errors are messages for the user.
+    /// Splits `line` at whitespace, except inside `'…'` and `"…"`. Errors are messages for the
+    /// user.
     pub(crate) fn parse(line: &str) -> Result<Self, String> {
         if line.len() > LINE_BYTES_MAX {
             return Err(format!("line is longer than {LINE_BYTES_MAX} bytes"));

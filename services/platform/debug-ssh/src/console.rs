@@ -1,4 +1,4 @@
-//! The client of the `console` service: sends it commands and receives the responses in pieces.
+//! The client of the `console` service: sends it commands and receives the responses in chunks.
 
 use protocol::Conversation;
 use protocol::inspect::{Operator, OperatorCommand, Outcome};
@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 /// The maximum number of concurrent commands; further ones wait.
 const REQUESTS_MAX: usize = 16;
-/// The maximum number of response pieces (64 KiB each) that wait for a slow reader; then the
+/// The maximum number of response chunks (64 KiB each) that wait for a slow reader; then the
 /// `console` service waits.
 const CHUNKS_MAX: usize = 2;
 
@@ -52,8 +52,8 @@ impl Console {
         Self { requests }
     }
 
-    /// Runs a command, and returns the pieces of its response; the last one has
-    /// `more == false`. Dropping the receiver ends the request.
+    /// Runs a command, and returns the chunks of its response; the last one has `more == false`.
+    /// Dropping the receiver ends the request.
     pub(crate) async fn ask(&self, command: OperatorCommand) -> mpsc::Receiver<Outcome> {
         let (answer, chunks) = mpsc::channel(CHUNKS_MAX);
         // The I/O task runs until the process exits. If it is gone, the caller sees a truncated

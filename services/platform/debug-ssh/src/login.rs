@@ -64,7 +64,7 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// The next piece; the last one has `more == false`. `None` if the response is truncated.
+    /// The next chunk; the last one has `more == false`. `None` if the response is truncated.
     pub(crate) async fn next(&mut self) -> Option<Outcome> {
         let chunk = self.chunks.recv().await;
         if let Some(last) = chunk.as_ref().filter(|chunk| !chunk.more)

@@ -24,7 +24,7 @@ impl SessionOutput {
         }
     }
 
-    /// Writes a piece of a response, and returns `status`. Without a terminal, errors (a `status`
+    /// Writes a chunk of a response, and returns `status`. Without a terminal, errors (a `status`
     /// other than 0) go to standard error. A terminal has one output, whose lines end with CR LF.
     pub(crate) async fn show(&self, status: u8, text: &str) -> u8 {
         let (handle, channel) = (&self.handle, self.channel);

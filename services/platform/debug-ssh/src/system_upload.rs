@@ -1,5 +1,5 @@
 //! `install` and `server upload`: sends the client's standard input to the `console` service in
-//! pieces. Every piece is a command, so this process needs no extra permission.
+//! chunks. Every chunk is a command, so this process needs no extra permission.
 
 use crate::command_line::CommandLine;
 use crate::console::{Console, failure};
@@ -10,9 +10,9 @@ use base64::prelude::BASE64_STANDARD;
 use protocol::inspect::{OperatorCommand, Outcome};
 use tokio::sync::mpsc;
 
-/// The size of a piece. Encoded as base64, it fits into the input of a command.
+/// The size of a chunk. Encoded as base64, it fits into the input of a command.
 const CHUNK_BYTES: usize = 24_000;
-/// The maximum number of inputs queued while a piece is sent. Beyond that, the client blocks.
+/// The maximum number of inputs queued while a chunk is sent. Beyond that, the client blocks.
 pub(crate) const INPUTS_MAX: usize = 8;
 
 /// Reads all of `inputs`. Returns the response to the last command.

@@ -360,7 +360,7 @@ fn admit(mut stream: UnixStream, answer: Result<Roster, AdmissionError>) -> Admi
         frames.push(&bytes[..count]);
     };
     let answer = wire::encode::<Admission>(&Numbered { id, body: answer }).unwrap();
-    // In pieces, as they may arrive over a network.
+    // Send the response in chunks, as a network may deliver it.
     for piece in frame(&answer).unwrap().chunks(11) {
         stream.write_all(piece).unwrap();
     }
@@ -378,7 +378,11 @@ fn invited_node_requests_admission_and_saves_the_roster() {
     let connection_request =
         MembershipAnswer::JoinRequired(vec![(entry(1).key, "127.0.0.1:4100".parse().unwrap())]);
     assert_eq!(ask(), connection_request);
-    assert_eq!(ask(), MembershipAnswer::Roster(None), "one try at a time");
+    assert_eq!(
+        ask(),
+        MembershipAnswer::Roster(None),
+        "one attempt at a time"
+    );
 
     // The first stream ends at once, as if the other node had been killed.
     let (gone, theirs) = UnixStream::pair().unwrap();
@@ -581,7 +585,10 @@ fn flood_of_datagrams_delays_neither_calls_nor_heartbeats() {
     let (mut calls, mut heartbeats) = (0, 0);
     let limit = Instant::now() + Duration::from_secs(60);
     while calls < 100 || heartbeats < 3 {
-        assert!(Instant::now() < limit, "{calls} calls, {heartbeats} beats");
+        assert!(
+            Instant::now() < limit,
+            "{calls} calls, {heartbeats} heartbeats"
+        );
         call(&client, MembershipCall::Members, &[]);
         calls += 1;
         let mut buffer = ReceiveBuffer::new();

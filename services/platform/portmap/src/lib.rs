@@ -233,7 +233,7 @@ impl State {
             router.open_firewall(port, ip).await;
         }
         // The router forwards to this host's address in its network. If the mesh uses another
-        // address, such as that of a VPN, the mapping would expose some other program.
+        // address, such as a VPN address, the mapping would expose some other program.
         if !ip.is_unspecified() && Some(ip) != router.own_address() {
             return;
         }

@@ -203,10 +203,18 @@ mod tests {
             nonce: [0; 12],
             ..PCP
         };
-        assert_eq!(other.decode(&bytes(OPENED)), None, "of another request");
+        assert_eq!(
+            other.decode(&bytes(OPENED)),
+            None,
+            "a response to a different request"
+        );
         let mut udp = PCP;
         udp.port.transport = Transport::Udp;
-        assert_eq!(udp.decode(&bytes(OPENED)), None, "of another protocol");
+        assert_eq!(
+            udp.decode(&bytes(OPENED)),
+            None,
+            "a response for a different protocol"
+        );
         let port = Port {
             external: 443,
             internal: 443,
@@ -214,7 +222,11 @@ mod tests {
         };
         let mapped = bytes("008200000000000101bb01bb00000258");
         assert_eq!(NatPmp(port).decode(&mapped), Some(Ok(443)));
-        assert_eq!(NatPmp(PORT).decode(&mapped), None, "of another port");
+        assert_eq!(
+            NatPmp(PORT).decode(&mapped),
+            None,
+            "a response for a different port"
+        );
         let address = bytes("008000000000000109090007");
         assert_eq!(
             NatPmp::decode_address(&address),

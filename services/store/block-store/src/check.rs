@@ -1,4 +1,4 @@
-//! Checks whether a block's bytes match its id. Blocks are read in pieces, so that other tasks can
+//! Checks whether a block's bytes match its id. Blocks are read in chunks, so that other tasks can
 //! run in between.
 
 use crate::disk::DiskFile;
@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use std::cell::RefCell;
 use tokio::sync::Semaphore;
 
-/// Bytes that are read and hashed at a time. Hashing a piece takes well below a millisecond, even
+/// Bytes that are read and hashed at a time. Hashing a chunk takes well below a millisecond, even
 /// on a slow CPU.
 pub(crate) const CHUNK_BYTES: usize = 128 * 1024;
 
@@ -26,7 +26,7 @@ pub(crate) enum Verdict {
 
 /// Limits the rate of a check.
 pub(crate) trait Throttle {
-    /// Called after each piece.
+    /// Called after each chunk.
     async fn after_read(&self, bytes: usize);
 
     /// Called between two directories or packs.
@@ -35,7 +35,7 @@ pub(crate) trait Throttle {
     }
 }
 
-/// Checks at full speed, but yields to other calls after each piece.
+/// Checks at full speed, but yields to other calls after each chunk.
 pub(crate) struct Unthrottled;
 
 impl Throttle for Unthrottled {

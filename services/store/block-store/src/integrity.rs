@@ -118,7 +118,7 @@ impl DamagedBlocks {
         self.blocks.insert(local_id)
     }
 
-    /// Notes that the block of a damaged record has been restored as a file.
+    /// Records that the block of a damaged record has been restored as a file.
     pub(crate) fn replace(&mut self, local_id: LocalId) {
         if self.blocks.remove(&local_id) && self.replaced.len() < DAMAGED_MAX {
             self.replaced.insert(local_id);

@@ -20,7 +20,7 @@ pub(crate) fn check_list<T>(list: &[T]) -> Result<(), BlockError> {
     Ok(())
 }
 
-/// The error for a reference whose length differs from that of its block.
+/// The error for a reference whose length does not match its block.
 pub(crate) fn length_mismatch(actual: impl Display, expected: impl Display) -> BlockError {
     BlockError::Refused(format!("the block's length is {actual}, not {expected}"))
 }

@@ -1,5 +1,5 @@
 //! Access to the shards: selects the shard, stamps commands with the time, and translates errors
-//! into those of the protocol. If another node leads the shard, the request goes to that node.
+//! into protocol errors. If another node leads the shard, the request goes to that node.
 
 use crate::clock::{Clock, StoreClock};
 use crate::error::{refused, unavailable};
@@ -24,14 +24,14 @@ use tokio::time::Instant;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 /// The retry interval while looking for the leader.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
-/// The timeout for another node's answer to a read, which is safe to retry.
+/// The timeout for another node's response to a read, which is safe to retry.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for the answer to a write, which is not safe to retry. It exceeds the leader's own
+/// The timeout for the response to a write, which is not safe to retry. It exceeds the leader's own
 /// timeout for a majority.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// How long to wait for the answer of a former leader after another node has become the leader. The
-/// answer may already be on its way.
+/// How long to wait for a former leader's response after another node has become the leader. The
+/// response may already be in flight.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why this node did not carry out a request.
@@ -182,7 +182,7 @@ impl Proposer {
         supporting.map(|one| one.1).collect()
     }
 
-    /// The numbers and names of the other members.
+    /// The Raft IDs and names of the other members.
     pub(crate) fn other_members(&self) -> Vec<(u64, String)> {
         let roster = self.roster().borrow();
         let members = roster.iter().flat_map(Roster::members);
@@ -303,11 +303,11 @@ impl Proposer {
     }
 
     /// Sends a call to the leader of a shard, and searches for the leader until `until`. A call
-    /// with `is_idempotent` is sent again if its answer was lost.
+    /// with `is_idempotent` is sent again if its response was lost.
     ///
     /// # Errors
     /// [`MetadataError::Unavailable`]: no leader was found before `until`, and the call had no
-    /// effect; or an answer was lost, and the call may have taken effect.
+    /// effect; or a response was lost, and the call may have taken effect.
     pub(crate) async fn ask_leader(
         &self,
         group: &Group,
@@ -360,7 +360,7 @@ impl Proposer {
     }
 
     /// Asks the leader of shard 0 on behalf of this node, which has no replica. `None` if this node
-    /// leads, or if the leader's answer is of another kind.
+    /// leads, or if the leader's response has a different type.
     pub(crate) async fn ask_registry<R: Request>(
         &self,
         request: R,
@@ -394,12 +394,12 @@ impl Proposer {
 }
 
 /// Returns the name of the new leader, once a node other than `asked` has led the shard for a
-/// while, as far as this node knows. A disconnected leader sends no answer, and without this
+/// while, as far as this node knows. A disconnected leader sends no response, and without this
 /// function a caller would wait for it long after its replacement.
 async fn wait_for_new_leader(group: &Group, asked: &str) -> String {
     let before = group.leader();
     loop {
-        // Most answers arrive before this check. Also, this node learns of a new leader a moment
+        // Most responses arrive before this check. Also, this node learns of a new leader a moment
         // before it knows the leader's name.
         tokio::time::sleep(SEARCH_INTERVAL).await;
         let now = group.leader();

@@ -1,4 +1,4 @@
-//! Remembers the release of each member across restarts. Gossip says nothing about a node that is
+//! Remembers the release of each member across restarts. Gossip does not report a node that is
 //! down, and the features of a release must stay enabled during its downtime.
 
 use crate::state_file::StateFile;
@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The last known release of the other members, by their numbers.
+/// The last known release of the other members, by Raft ID.
 pub(crate) struct Releases {
     file: StateFile,
     stored: RefCell<BTreeMap<u64, u32>>,
@@ -16,7 +16,7 @@ pub(crate) struct Releases {
 impl Releases {
     pub(crate) fn open(data_dir: &Path) -> Self {
         let file = StateFile::new(data_dir, "releases");
-        // Without the file, a member counts as old until gossip reports it.
+        // Without the file, a member is assumed to run an old release until gossip reports it.
         let stored = RefCell::new(file.read().ok().flatten().unwrap_or_default());
         Self { file, stored }
     }

@@ -1,4 +1,4 @@
-//! Data keys of encrypted objects: in the clear in calls and answers, wrapped on disk.
+//! Data keys of encrypted objects: in plaintext in calls and responses, wrapped on disk.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -99,7 +99,7 @@ fn data_keys_are_returned_but_never_on_disk() {
     test_node.stop();
     assert!(
         is_in_a_file(directory.path(), &[8; 32]),
-        "the salt is there"
+        "the salt is stored"
     );
     assert!(!is_in_a_file(directory.path(), &KEY));
 

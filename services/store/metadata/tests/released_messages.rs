@@ -3,9 +3,9 @@
 //! bytes.
 //!
 //! `released/*.txt` has messages of each release, enough for every variant of every type in them.
-//! Each line has the kind, the bytes and the meaning. A failure means that a field was added or
-//! removed, or that a variant was not added after the others. Nodes would then misunderstand each
-//! other during an upgrade. If only a name has changed, change it in the file, too.
+//! Each line has the kind, the bytes and the decoded value. A failure means that a field was added
+//! or removed, or that a variant was not added after the others. Nodes would then misunderstand
+//! each other during an upgrade. If only a name has changed, change it in the file, too.
 //!
 //! `RECORD=FILE cargo test -p metadata --test released_messages` writes such a file for a new
 //! release.
@@ -64,15 +64,15 @@ impl Visit for Read {
             let bytes = hex::decode(bytes).unwrap();
             let read = postcard::take_from_bytes::<T>(&bytes);
             let Ok((message, [])) = read else {
-                panic!("{name}: cannot be read any more: {meaning}");
+                panic!("{name}: no longer decodes: {meaning}");
             };
             assert_eq!(
                 format!("{message:?}"),
                 *meaning,
-                "{name}: has another meaning"
+                "{name}: decodes differently"
             );
             let again = postcard::to_allocvec(&message).unwrap();
-            assert_eq!(again, bytes, "{name}: has other bytes: {meaning}");
+            assert_eq!(again, bytes, "{name}: encodes differently: {meaning}");
             self.checked += 1;
         }
     }

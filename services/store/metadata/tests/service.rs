@@ -430,7 +430,7 @@ fn frontends_learn_at_once_that_a_bucket_has_versions() {
         panic!("no bucket")
     };
     assert!(found.versioned);
-    // A bucket that has had versions keeps this property, so frontends learn nothing new.
+    // A bucket stays versioned once versioning was enabled, so nothing changes for frontends.
     client.call(versioning(Versioning::Suspended)).unwrap();
     assert!(
         client

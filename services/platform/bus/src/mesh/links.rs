@@ -107,8 +107,8 @@ impl Links {
         }
     }
 
-    /// Whether `address` belongs to this node as well as to `to`. Many homes use the same private
-    /// addresses.
+    /// Whether `address` belongs to this node as well as to `to`. Many home networks use the same
+    /// private addresses.
     pub(super) fn is_ambiguous(&self, to: &NodeKey, address: &SocketAddr) -> bool {
         *to != self.topology.own && self.own_addresses.contains(address)
     }

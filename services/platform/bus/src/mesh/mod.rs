@@ -409,7 +409,7 @@ impl Mesh {
         self.calls.retain(|call| call.dial.purpose != Purpose::Join);
     }
 
-    /// The IP addresses of the members: those in the roster, and those of the links.
+    /// The IP addresses of the members: from the roster and from the links.
     pub(crate) fn member_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let members = self.roster.iter().flat_map(Roster::members);
         let listed = members.filter_map(|node| Some(address_of(&node.mesh)?.ip()));

@@ -112,7 +112,7 @@ fn both_nodes_deny_calls_outside_their_manifests() {
     assert_eq!(
         here,
         BusError::Denied,
-        "a service calls itself elsewhere only"
+        "a service can call itself only on other nodes"
     );
 
     // A node whose bus accepts every request.
@@ -586,7 +586,7 @@ fn oversized_frame_on_a_link_is_refused_before_it_is_complete() {
     let mut sealer = tls_records::Sealer::new(&keys.seal).unwrap();
     sealer.seal(&start, &mut sealed).unwrap();
     stream.write_all(&sealed).unwrap();
-    // Shorter than the timeout of a silent link.
+    // Shorter than the idle timeout of a link.
     stream
         .set_read_timeout(Some(Duration::from_secs(8)))
         .unwrap();

@@ -14,7 +14,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Files are read in pieces of this size. An all-zero piece becomes a hole.
+/// Files are read in chunks of this size. An all-zero chunk becomes a hole.
 const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The number of ids in a range of [`Owners`].

@@ -18,7 +18,7 @@ pub const USUAL_KIB: usize = 3 * 1024;
 /// The smallest block, in bytes. A cached block contains its layout and the address of the next
 /// one.
 const BYTES_MIN: usize = 24;
-/// Up to this size the classes are those of glibc: 24, 40, 56 and so on.
+/// Up to this size, the classes match glibc's: 24, 40, 56 and so on.
 const SMALL_BYTES_MAX: usize = 1_032;
 const SMALL_CLASSES: usize = SMALL_BYTES_MAX / 16;
 /// Above that, the number of size classes per power of two, so a block is at most a sixteenth too

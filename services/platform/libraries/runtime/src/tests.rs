@@ -222,7 +222,7 @@ fn read_all(bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReceiveError> {
     let reader = Stream::new(ours.into());
     let mut writer = theirs;
     let mut found = Vec::new();
-    // In pieces, because a socket has limited room.
+    // Write in chunks, because the socket buffer is limited.
     for piece in bytes.chunks(1_000) {
         writer.write_all(piece).unwrap();
         loop {
@@ -333,7 +333,11 @@ fn descriptor_for_another_node_is_refused_at_once() {
             let lost = stream_client::<WithDescriptor>(there.0)
                 .call(&(), &[])
                 .await;
-            assert_eq!(lost.unwrap_err(), CallError::Lost, "no answer without it");
+            assert_eq!(
+                lost.unwrap_err(),
+                CallError::Lost,
+                "the response is not sent without its descriptor"
+            );
         };
         tokio::select! {
             ended = crate::serve::<WithDescriptor, _>(theirs, supervisor, Rc::new(Both)) => panic!("{ended:?}"),

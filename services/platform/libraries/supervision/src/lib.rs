@@ -7,7 +7,7 @@
 //! 1. [`SupervisedProcess::due`]: the back-off is over, so the supervisor calls
 //!    [`SupervisedProcess::start`] with its [`StartOptions`].
 //! 2. [`SupervisedProcess::descriptors`] and [`SupervisedProcess::deadline`] go into poll(2).
-//! 3. [`SupervisedProcess::turn`] returns the [`Event`]s since the last turn.
+//! 3. [`SupervisedProcess::turn`] returns the [`Event`]s since the last call.
 //!
 //! This crate knows nothing about the purpose of a service, and writes no log.
 #![forbid(unsafe_code)]

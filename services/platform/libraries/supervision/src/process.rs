@@ -266,7 +266,8 @@ impl SupervisedProcess {
         self.running.iter().flat_map(Running::descriptors)
     }
 
-    /// The latest time of the next turn, even if no descriptor becomes readable.
+    /// The deadline for the next call to [`SupervisedProcess::turn`], even if no descriptor becomes
+    /// readable.
     pub fn deadline(&self) -> Option<Instant> {
         match &self.running {
             None => self.starts.next(),
@@ -274,7 +275,7 @@ impl SupervisedProcess {
         }
     }
 
-    /// Everything that has happened since the last turn. Never blocks.
+    /// Everything that has happened since the last call. Never blocks.
     pub fn turn(&mut self, now: Instant, buffer: &mut ReceiveBuffer) -> Vec<Event> {
         let mut events = Vec::new();
         let Some(running) = &mut self.running else {

@@ -167,7 +167,7 @@ impl Running {
         }
     }
 
-    /// Handles everything that has happened since the last turn. Returns the reason once the
+    /// Handles everything that has happened since the last call. Returns the reason once the
     /// process has exited and is reaped.
     pub(crate) fn turn(
         &mut self,

@@ -16,7 +16,7 @@ use protocol::cluster::NodeStatus;
 use rand::RngExt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Nodes whose messages arrive at the next turn, unless they are lost.
+/// Nodes whose messages arrive at the next tick, unless they are lost.
 struct Simulation {
     nodes: Vec<(Gossip, bool)>,
     roster: Roster,
@@ -141,7 +141,7 @@ fn unresponsive_member_is_declared_dead_and_can_return() {
 
 #[test]
 fn restarted_member_is_recognized() {
-    // Restarts at once and after it was declared gone, several times, so that its earlier
+    // Restarts at once and after it was declared dead, several times, so that its earlier
     // generations were renewed as well.
     let mut cluster = Simulation::of(3, 8);
     cluster.run_for(60);

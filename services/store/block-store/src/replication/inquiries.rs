@@ -6,7 +6,7 @@
 //! cases apart.
 //!
 //! The block-store calls no service on its own node, so metadata polls for inquiries. If metadata
-//! does not answer, all blocks are copied: a superfluous block is swept again, but a missing one
+//! does not respond, all blocks are copied: a superfluous block is swept again, but a missing one
 //! could be lost.
 
 use crate::pins::SessionId;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-/// How long a repair waits for the answer. Metadata itself may have to wait for a leader.
+/// How long a repair waits for the response. Metadata itself may have to wait for a leader.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Backoff after an unanswered inquiry. Without it, each batch of a long repair would wait for the
 /// timeout.
@@ -40,7 +40,7 @@ pub(crate) struct Inquiries {
 
 impl Inquiries {
     /// Returns the subset of the given blocks (at most [`LIST_MAX`]) that no shard refers to; empty
-    /// if metadata does not answer.
+    /// if metadata does not respond.
     pub(super) async fn unreferenced(
         &self,
         shared: Vec<BlockRef>,

@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The markers in `owed/`.
 pub(crate) struct PendingCopies {
     pub(super) blocks: RefCell<BTreeMap<BlockId, PendingBlock>>,
-    /// When the store started, as an instant and as an epoch number.
+    /// When the store started, as an `Instant` and as an epoch number.
     pub(super) start_time: Instant,
     pub(super) first_epoch: u64,
     /// Callers waiting for their markers to be synced.

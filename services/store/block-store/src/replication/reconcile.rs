@@ -64,7 +64,7 @@ impl<D: Disk> Replication<D> {
         remaining
     }
 
-    /// Asks a node which of these blocks it has; `None` if it does not answer. Blocks that are
+    /// Asks a node which of these blocks it has; `None` if it does not respond. Blocks that are
     /// being sent to it are neither asked about nor sent again.
     async fn compare_with<'a>(
         &self,

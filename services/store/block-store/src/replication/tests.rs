@@ -35,7 +35,7 @@ struct Network {
     stores: RefCell<BTreeMap<String, Rc<Store<TestDisk>>>>,
     /// Pairs of nodes (from, to) between which all messages are dropped.
     cut: RefCell<BTreeSet<(String, String)>>,
-    /// How long a node takes to answer.
+    /// How long a node takes to respond.
     delays: RefCell<BTreeMap<String, Duration>>,
     /// How many bytes of an unfinished response each node sends per second.
     rates: RefCell<BTreeMap<String, u64>>,

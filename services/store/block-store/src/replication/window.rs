@@ -1,8 +1,8 @@
 //! Limits the bytes in flight to or from one node, so that the queue in a home router stays short.
 //!
 //! TCP alone fills that queue, and all other traffic of the home network then waits in it. A window
-//! compares the round trip time of each part with that of an idle path, and adjusts its size until
-//! the difference is its target delay (compare FAST TCP, and LEDBAT in RFC 6817).
+//! compares the round trip time of each part with the idle path's, and adjusts its size until the
+//! difference is its target delay (compare FAST TCP, and LEDBAT in RFC 6817).
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -183,8 +183,8 @@ proptest! {
             assert_eq!(delete(&client, &marked).await, marked);
             let next = BlockCall::CondemnNext { after: None, limit: 1_000 };
             call(&client, next).await.unwrap();
-            let rewrite = put_small(&client, b"it goes on").await.unwrap();
-            assert_eq!(get(&client, rewrite).await.unwrap(), b"it goes on");
+            let rewrite = put_small(&client, b"the store still accepts writes").await.unwrap();
+            assert_eq!(get(&client, rewrite).await.unwrap(), b"the store still accepts writes");
         });
     }
 }

@@ -67,8 +67,8 @@ pub(crate) struct DataDir {
 #[derive(Debug, Clone)]
 pub(crate) struct NodeConfig {
     pub(crate) shards: u32,
-    /// The node's number. `None` means the number in the directory or, for a new directory, a
-    /// random one.
+    /// The node's Raft ID. `None` means the ID in the directory or, for a new directory, a random
+    /// one.
     pub(crate) node: Option<u64>,
     /// The operator's token for accepting data loss; empty if there is none.
     pub(crate) accept_loss_token: String,

@@ -4,10 +4,9 @@
 //!   votes and acknowledged entries (`disk_rollback` of the metadata service).
 //! - If it has lost promises, it may do neither until the other members have removed its vote. Then
 //!   it rejoins as a new member, and follows no leader from before the removal.
-//! - After startup it withholds its vote for one lease period, unless the leader itself transfers
-//!   its leadership. A leader may still answer reads under a lease that this node confirmed before
-//!   it restarted. openraft keeps leases only in memory, so this node no longer knows of that
-//!   lease.
+//! - After startup it does not vote for one lease period, unless the leader itself transfers its
+//!   leadership. A leader may still answer reads under a lease that this node confirmed before it
+//!   restarted. openraft keeps leases only in memory, so this node no longer knows of that lease.
 
 use super::types::Vote;
 use crate::Error;
@@ -101,8 +100,7 @@ impl Gate {
         }
     }
 
-    /// Like [`Self::admit`], for a candidate that stands for election without the consent of the
-    /// current leader.
+    /// Like [`Self::admit`], for a candidate that the current leader has not asked to take over.
     pub(crate) async fn admit_candidate(&self, vote: &Vote) -> Result<(), Error> {
         self.admit(vote).await?;
         match Instant::now() < self.votes_from {

@@ -42,7 +42,7 @@ impl Members {
 }
 
 impl Group {
-    /// The members by number, with their names.
+    /// The members by Raft ID, with their names.
     pub fn peers(&self) -> BTreeMap<u64, Peer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -112,7 +112,7 @@ pub struct PeerLinks {
     /// The nodes that could not be reached, with the time until which calls to them fail
     /// immediately, and the reason.
     paused: RefCell<HashMap<String, (Instant, String)>>,
-    /// The release of each node by its number, according to gossip.
+    /// The release of each node by Raft ID, according to gossip.
     releases: RefCell<HashMap<u64, u32>>,
     /// The assumed release of a node that gossip has not reported yet.
     assumed_release: Cell<u32>,
@@ -158,8 +158,8 @@ impl PeerLinks {
         &self.roster
     }
 
-    /// Returns the current name of the node with this number, or `known` if the roster does not
-    /// contain it. Names may change, numbers do not.
+    /// Returns the current name of the node with this Raft ID, or `known` if the roster does not
+    /// contain it. Names may change, IDs do not.
     pub fn name(&self, raft_id: u64, known: &str) -> String {
         let roster = self.roster.borrow();
         let mut members = roster.iter().flat_map(Roster::members);
@@ -167,7 +167,7 @@ impl PeerLinks {
         node.map_or_else(|| known.to_owned(), |node| node.name.clone())
     }
 
-    /// Returns the [`release`] of the node with this number, which determines the messages that it
+    /// Returns the [`release`] of the node with this Raft ID, which determines the messages that it
     /// supports. [`release::FIRST`] until gossip has reported it.
     pub fn release_of(&self, raft_id: u64) -> u32 {
         let known = self.releases.borrow().get(&raft_id).copied();

@@ -1,9 +1,8 @@
 //! Forces a new membership on a group that has permanently lost its majority.
 //!
-//! To openraft, a recovery looks like a leader whose term and number are those of its [`Ballot`].
-//! So its steps are ordinary appends: they are durable, a later ballot or leader overrides an
-//! earlier one, and the process need not restart. `docs/internals/raft.md` explains why this is
-//! correct.
+//! To openraft, a recovery looks like a leader whose term and ID come from its [`Ballot`]. So its
+//! steps are ordinary appends: they are durable, a later ballot or leader overrides an earlier one,
+//! and the process need not restart. `docs/internals/raft.md` explains why this is correct.
 
 use super::gate::PromiseState;
 use super::group::{Group, raft_error};

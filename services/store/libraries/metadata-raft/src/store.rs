@@ -21,7 +21,7 @@ pub struct LocalNode {
     /// Its name in the cluster.
     pub name: String,
     /// Its Raft ID in every group ([`raft_id_of`] its key). `None` for a node that will never have
-    /// other members in its groups: it uses the number in the directory or a random one.
+    /// other members in its groups: it uses the ID in the directory or a random one.
     pub raft_id: Option<u64>,
     /// Whether this node creates a cluster. If so, and the directory is empty, each group starts
     /// with this node as its only voter. Otherwise the groups wait until a leader adds this node.

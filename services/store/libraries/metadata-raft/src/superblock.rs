@@ -34,7 +34,7 @@ pub(crate) struct Contents {
     pub(crate) format: u32,
     /// The number of shards.
     pub(crate) shards: u32,
-    /// This node's number in every group.
+    /// This node's Raft ID in every group.
     pub(crate) node: u64,
     /// Whether peers exist to copy the state from: a group has other members, or this node is
     /// waiting to be added to one.

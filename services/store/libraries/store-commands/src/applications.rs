@@ -29,14 +29,14 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(110);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// The sum of the revisions of the vault entries that the last run has seen, and when that run
-    /// must be repeated. The entries are never deleted, so each change raises the sum.
+    /// The sum of the vault entry revisions at the last sync, and when to retry that sync. The
+    /// entries are never deleted, so each change raises the sum.
     static SYNCED: Cell<(u64, Option<Instant>)> = const { Cell::new((0, None)) };
-    /// Why that run has failed.
+    /// Why the last sync failed.
     static PROBLEM: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Has init install the cluster's applications on this node whenever they change.
+/// Asks init to install the cluster's applications on this node whenever they change.
 pub(crate) async fn follow(console: Rc<Console>) {
     while record_initial_trust(&console).await.is_none() {
         sleep(SYNC_INTERVAL).await;

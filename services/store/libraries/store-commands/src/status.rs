@@ -31,7 +31,7 @@ use tokio::time::timeout;
 /// Timeout for metadata: its own timeout for polling the other nodes, plus one second.
 const METADATA_TIMEOUT: Duration = Duration::from_millis(HEALTH_TIMEOUT_MS + 1_000);
 
-/// A new leader hears from all voters that it reaches within this time.
+/// All reachable voters respond to a new leader within this time.
 const HANDOVER_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum number of findings for alerts, so that they fit in a message.
@@ -56,7 +56,7 @@ enum Membership {
     /// A standalone node, or the membership service does not respond.
     Alone {
         disk: disk::Disk,
-        /// Empty if metadata does not answer.
+        /// Empty if metadata does not respond.
         backlog: Backlog,
         damage: Damage,
     },

@@ -1,4 +1,4 @@
-//! The store's commands and the platform's together, with stand-ins for all other services.
+//! The store's commands and the platform's together, with mocks of all other services.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -484,7 +484,7 @@ fn output_has_no_control_characters_from_services() {
     });
 }
 
-/// Generates command words and arbitrary words.
+/// Generates command names and arbitrary arguments.
 fn argument() -> impl Strategy<Value = String> {
     const KNOWN: &[&str] = &[
         "status",

@@ -23,7 +23,7 @@ use timeline::{Record, SAVE_INTERVAL_MS, Timeline};
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between comparisons with peers while they confirm a steady clock, in milliseconds.
 const COMPARE_INTERVAL_MS: u64 = 30_000;
-/// The timeout for another node's answer.
+/// The timeout for another node's response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A reading of the wall clock and the monotonic clock.

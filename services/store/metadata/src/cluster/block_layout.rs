@@ -106,8 +106,8 @@ impl BlockLayout {
         }
     }
 
-    /// Tells the block-store which nodes support its newer messages. Repeated even without a change,
-    /// because the store may have restarted.
+    /// Tells the block-store which nodes support its newer messages. The call is repeated even
+    /// without a change, because the store may have restarted.
     async fn report_upgraded_peers(&self) {
         if self.shared.get() == Some(true) {
             let nodes = self.proposer.peers_supporting(protocol::release::V0_3);

@@ -137,7 +137,7 @@ impl DamageSearch {
     }
 
     /// The blocks that a shard references and that cannot be read here. Blocks whose references
-    /// cannot be checked in time count as referenced. `None` if the block-store does not answer.
+    /// cannot be checked in time count as referenced. `None` if the block-store does not respond.
     async fn unreadable(&self) -> Option<Vec<BlockRef>> {
         let asked = block_store::ask(&self.blocks, &BlockCall::Unreadable);
         let Ok(Ok(BlockAnswer::Unreadable(mut blocks))) = timeout(STEP_TIMEOUT, asked).await else {

@@ -31,7 +31,7 @@
 //!    node, so nothing relies on its promises any more.
 //! 3. The node rejoins as a learner, and is promoted to voter like any new member.
 //!
-//! If the others have no majority without this node, step 2 is impossible, and
+//! If the other nodes have no majority without this node, step 2 is impossible, and
 //! [`RollbackDetector::problem`] reports it.
 
 use crate::garbage::sweep::Sweep;
@@ -56,7 +56,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
 /// The shorter send interval that applies until this node's disk is verified.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout for another node's answer.
+/// The timeout for another node's response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A warning is logged if this node is still inactive after this time.
 const WARNING_DELAY: Duration = Duration::from_secs(15);
@@ -66,7 +66,7 @@ pub(crate) struct RollbackDetector {
     proposer: Rc<Proposer>,
     blocks: Rc<Link<Blocks>>,
     sweep: Rc<Sweep>,
-    /// The marks of the other nodes, by number, as they have reported them.
+    /// The marks that the other nodes have reported, by Raft ID.
     peer_marks: RefCell<BTreeMap<u64, Marks>>,
     /// Whether marks have arrived since they were written to disk.
     is_dirty: Cell<bool>,
@@ -143,7 +143,7 @@ impl RollbackDetector {
         self.proposer.groups().iter()
     }
 
-    /// The peers that may hold this node's marks, by number. Uses the roster, or the Raft group
+    /// The peers that may hold this node's marks, by Raft ID. Uses the roster, or the Raft group
     /// members until the roster is known.
     fn others(&self) -> BTreeMap<u64, String> {
         if self.proposer.roster().borrow().is_some() {

@@ -5,7 +5,7 @@
 //! - [`backlog`] sums the copies that are pending between nodes.
 //! - [`comparison`] decides over several rounds which nodes have all remaining blocks.
 //! - Peers must report within [`PEER_TIMEOUT`]. The last report of a node is kept, and shown while
-//!   the node does not answer.
+//!   the node does not respond.
 //! - If the block tallies keep differing, this node's block-store starts an audit. This refills a
 //!   replaced disk.
 
@@ -570,7 +570,7 @@ pub(crate) fn block_placement(layout: &metadata_state::Layout) -> BlockPlacement
     }
 }
 
-/// Combines the shard reports of the reachable nodes. Each is paired with its node number.
+/// Combines the shard reports of the reachable nodes. Each is paired with its node's Raft ID.
 fn shards(parts: &[(u64, &[ShardHealth])], wanted: u8) -> Vec<ShardReport> {
     let numbers = parts.iter().flat_map(|(_, shards)| shards.iter());
     let numbers: BTreeSet<u16> = numbers.map(|one| one.shard).collect();

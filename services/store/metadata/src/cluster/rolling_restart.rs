@@ -1,13 +1,13 @@
 //! The next step of a rolling restart: zone by zone, node by node, and only while every shard keeps
 //! its majority. Pure.
 //!
-//! Each node's turn has three steps:
+//! Each node is restarted in three steps:
 //! 1. The node hands over the leadership of its shards.
 //! 2. Its services restart, metadata last.
 //! 3. The node catches up in every shard, and the blocks that were written meanwhile are
 //!    replicated.
 //!
-//! Then the next node has its turn.
+//! Then the next node follows.
 
 use metadata_raft::raft_id_of;
 use metadata_state::{RollingRestart, Schedule};
@@ -16,8 +16,8 @@ use protocol::schedule::{LedShard, Report};
 use protocol::text::count;
 use std::collections::BTreeSet;
 
-/// The maximum number of under-replicated blocks per node at the end of a turn. While clients
-/// write, some copies are always in progress.
+/// The maximum number of under-replicated blocks per node before the next node restarts. While
+/// clients write, some copies are always in progress.
 const BEHIND_MAX: u64 = 64;
 
 /// A member of the cluster.
@@ -79,7 +79,7 @@ impl<'a> ClusterView<'a> {
         self.members.iter().find(|member| member.entry.key == *key)
     }
 
-    /// Begins the turn of the next node, or returns the reason to wait.
+    /// Begins to restart the next node, or returns the reason to wait.
     fn begin_next_node(&self, rolling: &RollingRestart) -> Result<Step, String> {
         let Some(next) = self.remaining(rolling).first().copied() else {
             return Ok(Step::Finish);
@@ -92,7 +92,7 @@ impl<'a> ClusterView<'a> {
         }))
     }
 
-    /// The next step in the turn of `member`, or the reason to wait.
+    /// The next step in the restart of `member`, or the reason to wait.
     fn next_node_step(
         &self,
         rolling: &RollingRestart,

@@ -130,7 +130,7 @@ impl Cluster {
             self.publish(&known, stored);
             match self.update_own_entry().await {
                 Ok(true) => break,
-                // Not yet: a joining node waits here for its replica.
+                // A joining node waits here until it has its replica.
                 Ok(false) => {}
                 Err(error) if last_error.as_ref() == Some(&error) => {}
                 Err(error) => {
@@ -253,7 +253,7 @@ impl Cluster {
         }
     }
 
-    /// All nodes, with their state according to gossip. `None` if membership does not answer.
+    /// All nodes, with their state according to gossip. `None` if membership does not respond.
     pub(crate) async fn members(&self) -> Option<Vec<Member>> {
         match self.ask(&MembershipCall::Members).await? {
             MembershipAnswer::Members(members) => Some(members),

@@ -5,7 +5,7 @@
 //! are chosen. A service moves only if it must.
 //!
 //! A node that may still run a service counts as an instance, even if it is no longer supposed to
-//! run it. Another node gets the service only when the first one has stopped it. So there are never
+//! run it. A replacement gets the service only after that node has stopped it. So there are never
 //! more instances than wanted.
 
 use protocol::cluster::NodeKey;
@@ -78,7 +78,7 @@ fn targets(nodes: &[Node]) -> BTreeMap<&str, Offer> {
     targets
 }
 
-/// The choice of the nodes for one service.
+/// Chooses the nodes for one service.
 struct Choice<'a> {
     target: &'a Offer,
     nodes: &'a [Node],

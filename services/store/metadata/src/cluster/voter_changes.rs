@@ -19,10 +19,10 @@ use tokio::time::Instant;
 
 /// The interval at which the leader checks for a next step.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A voter that does not answer for this long is replaced, if another node can take its place. A
+/// A voter that does not respond for this long is replaced, if another node can take its place. A
 /// restart is far shorter.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// A learner that does not answer for this long is skipped, if another node can take its place.
+/// A learner that does not respond for this long is skipped, if another node can take its place.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between two attempts to hand over the leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ const KEYS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The state of one shard that is kept between checks.
 #[derive(Default)]
 struct ShardState {
-    /// The members that do not answer, and when each stopped answering.
+    /// The members that do not respond, and when each stopped responding.
     unresponsive: BTreeMap<u64, Instant>,
     /// The last attempt to hand over the leadership.
     transfer: Option<Instant>,

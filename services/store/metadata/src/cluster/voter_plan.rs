@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A node that belongs to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
-    /// Its number in every Raft group.
+    /// Its ID in every Raft group.
     pub raft_id: u64,
     /// Its zone.
     pub zone: String,
@@ -36,7 +36,7 @@ pub(crate) struct Node {
 pub(crate) struct ShardView<'a> {
     /// The shard.
     pub shard: u16,
-    /// The number of the leader.
+    /// The leader's Raft ID.
     pub leader: u64,
     /// All members of the cluster.
     pub nodes: &'a [Node],
@@ -47,7 +47,7 @@ pub(crate) struct ShardView<'a> {
     /// The nodes that should not lead if another one can: they are being drained, are about to
     /// restart, or have a full disk.
     pub avoided_leaders: &'a BTreeSet<u64>,
-    /// The number of recent calls for this shard that arrived through each node, by its number.
+    /// The number of recent calls for this shard that arrived through each node, by Raft ID.
     pub demand: &'a BTreeMap<u64, u64>,
     /// Whether `demand` is reliable: this node has been leader long enough, or from the start.
     pub is_demand_known: bool,
@@ -158,7 +158,7 @@ fn change_voters(
 }
 
 /// Removes the vote of nodes that no longer belong to the cluster, before other nodes are ready to
-/// take their place. They do not answer, so they only make a majority harder to reach.
+/// take their place. They do not respond, so they only make a majority harder to reach.
 fn remove_former_members(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
     let belongs = |raft_id: &&u64| view.nodes.iter().any(|node| node.raft_id == **raft_id);
     let rest: BTreeSet<u64> = voters.iter().filter(belongs).copied().collect();
@@ -276,14 +276,14 @@ fn transfer(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
 enum LeaderPreference {
     /// The calls have no effect.
     None,
-    /// The calls keep the leadership where it is.
+    /// The leadership should stay where it is.
     Stay,
-    /// The calls attract the leadership to this node.
+    /// The leadership should move to this node.
     MoveTo(u64),
 }
 
-/// Two thirds of the calls pull the leadership into their zone, and a third holds it there. This
-/// hysteresis prevents flapping between zones.
+/// The leadership moves to a zone that sends two thirds of the calls, and stays while that zone
+/// sends one third. This hysteresis prevents flapping between zones.
 fn leader_preference(view: &ShardView<'_>, eligible: &[u64]) -> LeaderPreference {
     let zone_of = |raft_id: u64| {
         let node = view.nodes.iter().find(|node| node.raft_id == raft_id);

@@ -7,7 +7,7 @@
 //! 2. The sweep calls [`Fence::begin`] before it checks for references, and deletes only the blocks
 //!    that no write holds.
 //! 3. The sweep calls [`Fence::end`] when the block-store has answered. The waiting writes
-//!    continue, and learn which of their blocks may be gone.
+//!    continue, and learn which of their blocks may have been deleted.
 //!
 //! The module documentation of `sweep.rs` has the full correctness argument. Writes and the sweep
 //! run on the same thread, so no other task runs between two awaits of a function.
@@ -103,8 +103,8 @@ impl Fence {
         (Entry { fence, blocks }, recently_swept)
     }
 
-    /// Begins to delete those of `blocks` that no write holds, and returns them. Writes that
-    /// reference them wait until [`Fence::end`].
+    /// Begins to delete the `blocks` that no write holds, and returns them. Writes that reference
+    /// them wait until [`Fence::end`].
     pub(crate) fn begin(&self, blocks: impl IntoIterator<Item = BlockRef>) -> Vec<BlockRef> {
         let mut state = self.state.borrow_mut();
         let free: Vec<BlockRef> = blocks

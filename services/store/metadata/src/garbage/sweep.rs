@@ -27,12 +27,12 @@
 //!
 //! 1. The put has taken effect before step 2. Then the check of step 2 finds the reference.
 //! 2. The put is in the fence when step 2 begins, and has not taken effect yet. Then step 2 finds
-//!    the put there, and spares the block.
+//!    the put there, and keeps the block.
 //! 3. The put reaches the fence after the start of step 2 and before the answer to step 3. Then the
 //!    fence makes the put wait for this answer, and case 4 applies.
 //! 4. The put reaches the fence after the answer to step 3. If the writer's pin has held since step
 //!    1, the block-store has not deleted the block. If the pin was lost, because the frontend or
-//!    the block-store died while the put was on its way, the block may be gone. The fence remembers
+//!    the block-store died while the put was in flight, the block may be gone. The fence remembers
 //!    deleted blocks for longer than a call can stay unread. For such a block, the service asks the
 //!    block-store whether the block exists (again). The block cannot vanish after this query,
 //!    because the put is in the fence by then. If the block is gone, the service refuses the put,
@@ -205,7 +205,7 @@ impl Sweep {
                 request = pass_requests.recv() => {
                     let Some(PassRequest { grace_ms, done }) = request else { return };
                     let outcome = self.run_requested_pass(grace_ms, &mut orphans).await;
-                    // The requester may have ended.
+                    // The requester may have stopped waiting.
                     let _ = done.send(outcome);
                 }
                 _ = timer.tick() => {
@@ -508,10 +508,10 @@ impl Sweep {
         }
     }
 
-    /// Returns those of `blocks` that no shard references. A block ID depends on the key of its
-    /// bucket, but does not identify the bucket. So every shard must answer, whichever node leads
-    /// it. If one does not, the result is an error, and nothing is deleted. With `since`, the
-    /// answers are as of this barrier or later, instead of now.
+    /// Returns the `blocks` that no shard references. A block ID depends on the key of its bucket,
+    /// but does not identify the bucket. So every shard must answer, whichever node leads it. If
+    /// one does not, the result is an error, and nothing is deleted. With `since`, the answers are
+    /// as of this barrier or later, instead of now.
     pub(crate) async fn unreferenced(
         &self,
         mut blocks: Vec<BlockRef>,
@@ -523,7 +523,7 @@ impl Sweep {
             }
             let referenced = self.referenced(group, &blocks, since).await?;
             let mut referenced = referenced.into_iter();
-            // A missing answer counts as a reference.
+            // A missing response counts as a reference.
             blocks.retain(|_| !referenced.next().unwrap_or(true));
         }
         Ok(blocks)
@@ -588,7 +588,7 @@ impl Sweep {
         &self,
         call: &BlockCall,
     ) -> Result<Result<BlockAnswer, BlockError>, MetadataError> {
-        // A Delete whose answer was lost is not repeated: a restarted block-store has no marks.
+        // A Delete whose response was lost is not repeated: a restarted block-store has no marks.
         match self.blocks.call(call).await {
             Ok((answer, _descriptors)) => Ok(answer),
             Err(error) => Err(MetadataError::Unavailable(format!("block-store: {error}"))),

@@ -13,7 +13,7 @@
 //!
 //! So a bucket with a name always exists in its own shard. A crash leaves at most a bucket without
 //! a name, or a name whose bucket is empty and closed. [`Buckets::repair`] finds both. In neither
-//! case has a client received an answer.
+//! case has a client received a response.
 //!
 //! The leader of shard 0 takes all these steps, and can change shard 0 only while it leads. So a
 //! former leader can neither add nor remove a name, even if the new leader has reused the bucket's

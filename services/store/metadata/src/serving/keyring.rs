@@ -62,7 +62,7 @@ impl Keyring {
         MasterKeys(self.keys.borrow().lines().into_bytes())
     }
 
-    /// Adds the keys of the cluster to those of this node, which is about to receive a replica.
+    /// Imports the cluster's keys before this node receives a replica.
     /// From then on, the last key of `lines` wraps new data keys here, too. The previous keys of
     /// this node stay first in the file. The file is on disk when this function returns.
     /// Idempotent.

@@ -21,7 +21,7 @@
 //!    that, every write that was in a log has taken effect, or never will.
 //! 5. The leader acknowledges the change.
 //!
-//! A write that is still on its way to a log in step 4 finds no lease: its node checks
+//! A write that has not reached a log by step 4 finds no lease: its node checks
 //! [`RegistryLease::is_held`] again at the last moment, and a group that has lost its leader
 //! accepts nothing.
 //!
@@ -192,7 +192,7 @@ impl RegistryLease {
         match answer {
             PeersAnswer::Leased => true,
             PeersAnswer::Behind { revision } => {
-                // The missing rows are on their way. With them, the next attempt succeeds.
+                // The missing rows are being replicated. With them, the next attempt succeeds.
                 let _ = timeout(RETRY_DELAY, self.wait_until_applied(registry, revision)).await;
                 false
             }

@@ -86,7 +86,7 @@ impl Service {
     }
 
     /// Checks that every member supports release 0.2. The first success is recorded in the
-    /// registry, because gossip says nothing about a node that is down.
+    /// registry, because gossip does not report a node that is down.
     async fn check_releases(&self, operation: &Operation) -> Result<(), MetadataError> {
         let registry = self.proposer.registry();
         if metadata_state::has_kms_keys(registry.rows()).unwrap_or(false) {
@@ -180,7 +180,8 @@ impl Service {
         Answer { revision, ..answer }
     }
 
-    /// Carries out a call that the node with the number `sender` has sent to the leader of a shard.
+    /// Carries out a call that the node with the Raft ID `sender` has sent to the leader of a
+    /// shard.
     pub(crate) async fn answer_forwarded(
         &self,
         sender: u64,

@@ -1,4 +1,4 @@
-//! A jump of a clock deletes nothing, and things expire again once the time is known.
+//! A clock jump deletes nothing, and expiry resumes once the time is known.
 
 use super::*;
 use protocol::bucket_settings::{Expiration, Lifecycle, LifecycleRule, SettingKind};
@@ -181,7 +181,7 @@ fn timestamps_never_go_behind_the_stored_time() {
     World::run(3, 1, |world| async move {
         world.create_cluster(1).await;
         let before_ms = clock_of(&world, "n1").await.clock_ms;
-        // A month without power, and a flat battery.
+        // A month without power, and a dead clock battery.
         restart(&world, TO_2010).await;
         let stored = ExpiringItems::store(&world, "n1").await;
         let Ok(Reply::Object(object)) = world.call("n1", get(stored.bucket, "k")).await else {

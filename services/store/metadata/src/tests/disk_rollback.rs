@@ -66,7 +66,7 @@ async fn restore_disk(world: &World, bucket: BucketId, is_running: bool, restart
         world.start("n3").await;
     }
     world
-        .wait_until("all are there", || {
+        .wait_until("all nodes are ready", || {
             world.voters_are(3) && intact_shards(world, "n3") == 4
         })
         .await;
@@ -115,16 +115,15 @@ fn restored_disk_loses_no_acknowledged_write() {
             world.start("n3").await;
             tokio::time::sleep(Duration::from_secs(10)).await;
             assert!(intact_shards(&world, "n3") < 4);
-            // The two nodes that remember remove the vote of n3, and give it back together with all
-            // rows.
+            // The two intact nodes remove n3 as a voter, then resend all rows and promote it again.
             world.start("n1").await;
             world
-                .wait_until("n3 is whole again", || {
+                .wait_until("n3 has recovered", || {
                     intact_shards(&world, "n3") == 4 && world.voters_are(3)
                 })
                 .await;
             world
-                .wait_until("and knows it", || {
+                .wait_until("n3 reports that it has recovered", || {
                     !world.node("n3").parts.service.rollback.is_rolled_back()
                 })
                 .await;
@@ -139,7 +138,7 @@ fn restored_disk_loses_no_acknowledged_write() {
     }
 }
 
-/// Only a node that has restarted since knows that the disk is older: the others are offline.
+/// The only node that can detect the rollback has restarted since; the others are offline.
 #[test]
 fn restarted_node_still_knows_the_progress_of_the_others() {
     World::run(10, 4, |world| async move {
@@ -172,7 +171,7 @@ fn restarted_node_still_knows_the_progress_of_the_others() {
         );
         world.start("n1").await;
         world
-            .wait_until("n3 is whole again", || {
+            .wait_until("n3 has recovered", || {
                 intact_shards(&world, "n3") == 4 && world.voters_are(3)
             })
             .await;
@@ -200,7 +199,9 @@ fn followers_know_the_latest_progress_of_their_leader() {
             let node = world.node(&leader);
             node.parts.service.rollback.is_rolled_back()
         };
-        world.wait_until("it is found out", is_detected).await;
+        world
+            .wait_until("the rollback is detected", is_detected)
+            .await;
     });
 }
 
@@ -244,7 +245,7 @@ fn restored_node_of_two_follows_the_other() {
                 );
             }
             world
-                .wait_until("both remember", || {
+                .wait_until("both nodes are intact", || {
                     intact_shards(&world, "n1") + intact_shards(&world, "n2") == 8
                 })
                 .await;
@@ -266,7 +267,7 @@ fn node_without_rows_gets_its_rows_and_votes_back() {
             world.delete_database(lost);
             world.start(lost).await;
             world
-                .wait_until("it has a vote", || {
+                .wait_until("the node is a voter", || {
                     world.voters_are(3) && intact_shards(&world, lost) == 4
                 })
                 .await;

@@ -60,7 +60,7 @@ async fn run_operation(world: &World, history: &History, bucket: BucketId, node:
         0..=4 => match world.call(node, get(bucket, &key)).await {
             Ok(reply) => Observation::Read(Some(value_of(&reply))),
             Err(MetadataError::NoSuchKey) => Observation::Read(None),
-            // A read without an answer gives no information.
+            // A read without a response gives no information.
             Err(MetadataError::Unavailable(_)) => return,
             Err(error) => panic!("{error:?}"),
         },
@@ -172,8 +172,8 @@ async fn run_with_faults(world: Rc<World>, nodes: u8) {
         assert!(is_linearizable(operations), "key {key}: {operations:#?}");
     }
     let (known, unknown) = (history.acknowledged.get(), history.unanswered.get());
-    println!("{known} operations answered, {unknown} writes not");
-    assert!(known > 50, "only {known} operations came through");
+    println!("{known} operations completed, {unknown} writes without a response");
+    assert!(known > 50, "only {known} operations succeeded");
 }
 
 fn delete(bucket: BucketId, key: &str) -> protocol::metadata::Operation {

@@ -137,7 +137,7 @@ fn handover_requires_another_voter_that_can_lead() {
             .await;
         let led_here = || world.leader(0).as_deref() == Some("n1");
         world.wait_until("n1 leads", led_here).await;
-        world.wait_until("room elsewhere", room).await;
+        world.wait_until("another voter can lead", room).await;
     });
 }
 
@@ -209,7 +209,7 @@ fn new_nodes_get_all_rows_votes_and_a_share_of_leaderships() {
     World::run(2, 4, |world| async move {
         world.join("n1", "zone-1", 1).await;
         let bucket = world.bucket("n1", "home").await;
-        // More than the log of a node alone keeps, and more than one part of a snapshot.
+        // More than a standalone node keeps in its log, and more than one part of a snapshot.
         for number in 0..400 {
             let key = format!("key-{number:03}");
             world
@@ -241,14 +241,14 @@ fn new_nodes_get_all_rows_votes_and_a_share_of_leaderships() {
             tokio::time::sleep(Duration::from_millis(7)).await;
         }
         let joined = began.elapsed();
-        // The leadership of the bucket's shard stays where the shard is used. That of the others is
-        // distributed evenly.
+        // The leadership of the bucket's shard stays where the shard is used. The other shards'
+        // leaders are distributed evenly.
         let spread = || {
             let leaders = (0..4).filter_map(|shard| world.leader(shard));
             leaders.eq(["n1", "n2", "n1", "n1"])
         };
-        let shared = world.wait_until("the lead is shared", spread).await;
-        println!("three voters after {joined:?}, the lead shared after {shared:?} more");
+        let shared = world.wait_until("leaders are balanced", spread).await;
+        println!("three voters after {joined:?}, leaders balanced after {shared:?} more");
         let own = world.node("n1").parts.service.keyring.lines();
         for node in ["n1", "n2", "n3"] {
             for number in 0..400 {
@@ -419,7 +419,7 @@ fn disconnected_leader_refuses_reads_and_writes() {
         );
         world.heal();
         let is_back = || world.voters_are(3);
-        world.wait_until("everybody agrees", is_back).await;
+        world.wait_until("all nodes agree", is_back).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         let read = world.call(&leader, get(bucket, "k")).await.unwrap();
         assert_eq!(value_of(&read), 2);
@@ -469,7 +469,7 @@ fn voter_is_replaced_without_interruption() {
         };
         println!(
             "replaced after {:?}",
-            world.wait_until("n4 in the place of n3", replaced).await
+            world.wait_until("n4 replaces n3", replaced).await
         );
         done.set(true);
         for client in clients {

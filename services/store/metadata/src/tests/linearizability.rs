@@ -1,5 +1,5 @@
 //! Checks whether the observations of all clients of one register are linearizable: searches for an
-//! order of the operations that respects time (Wing and Gong 1993, with Lowe's memory of visited
+//! order of the operations that respects time (Wing and Gong 1993, with Lowe's cache of visited
 //! states).
 
 use std::collections::HashSet;
@@ -9,7 +9,7 @@ use std::collections::HashSet;
 pub(crate) enum Observation {
     /// It read this value, or none.
     Read(Option<u64>),
-    /// It wrote this value, whatever was there.
+    /// It wrote this value unconditionally.
     Wrote(u64),
     /// It wrote this value on the condition that there was none.
     WroteIfAbsent(u64),
@@ -17,11 +17,11 @@ pub(crate) enum Observation {
     AlreadyExists,
     /// It removed the value.
     Removed,
-    /// It wrote this value without an answer, so the write may never have taken effect.
+    /// It wrote this value without a response, so the write may never have taken effect.
     MayHaveWritten(u64),
     /// The same, on the condition that there was no value.
     MayHaveWrittenIfAbsent(u64),
-    /// It removed the value without an answer.
+    /// It removed the value without a response.
     MayHaveRemoved,
 }
 
@@ -29,9 +29,9 @@ pub(crate) enum Observation {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Operation {
     pub(crate) observation: Observation,
-    /// A moment before the operation began …
+    /// A logical time before the operation began.
     pub(crate) from: u64,
-    /// … and one after its answer. No two moments are the same.
+    /// A logical time after its response. All logical times are distinct.
     pub(crate) to: u64,
 }
 

@@ -51,13 +51,13 @@ use tokio::time::Instant;
 /// The network between the nodes.
 pub(crate) struct Net {
     rng: RefCell<TestRng>,
-    /// The shortest delay of a message in milliseconds …
+    /// The minimum delay of a message, in milliseconds.
     from_ms: Cell<u64>,
-    /// … and the longest.
+    /// The maximum delay of a message, in milliseconds.
     to_ms: Cell<u64>,
-    /// Of a thousand calls, the number whose connection ends, before or after they arrive.
+    /// The rate of calls whose connection fails before or after delivery, per thousand.
     lost: Cell<u64>,
-    /// Of a thousand calls that may be repeated, the number that arrives twice.
+    /// The rate of idempotent calls that are delivered twice, per thousand.
     duplicated: Cell<u64>,
     /// The current error of each node's clock, in milliseconds.
     ahead_ms: RefCell<BTreeMap<String, i64>>,
@@ -139,8 +139,8 @@ pub(crate) struct RunningNode {
 }
 
 impl RunningNode {
-    /// Returns the bytes of the answer, when it is there. The node continues even if the caller
-    /// does not wait.
+    /// Returns the encoded response once it is ready. The node continues even if the caller does
+    /// not wait.
     fn deliver(
         &self,
         from: &str,
@@ -231,7 +231,7 @@ impl World {
             .await;
     }
 
-    /// Sets the delay of messages to that between distant sites.
+    /// Sets the message delay to the latency between distant sites.
     pub(crate) fn use_wan_delays(&self) {
         self.net.from_ms.set(40);
         self.net.to_ms.set(60);
@@ -538,7 +538,7 @@ fn new_disk() -> TempDir {
         .unwrap_or_else(|| tempfile::tempdir().unwrap())
 }
 
-/// Runs a simulation with each of these seeds, or only with that of the variable `SEED`.
+/// Runs a simulation with each of these seeds, or only with the seed in the variable `SEED`.
 pub(crate) fn for_seeds(seeds: std::ops::Range<u64>, run: fn(u64)) {
     if let Ok(seed) = std::env::var("SEED") {
         return run(seed.parse().unwrap());

@@ -64,7 +64,7 @@ impl World {
         }
         let all_vote = || self.voters_are(names.len());
         self.wait_until("all survivors vote", all_vote).await;
-        // The leadership moves to the voter whose turn it is.
+        // The leadership moves to the voter that round-robin assignment selects.
         sleep(Duration::from_secs(5)).await;
         let leader = self.leader(0).unwrap();
         let matched = self.run_on_node(&leader, async |service| {

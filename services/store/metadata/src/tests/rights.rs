@@ -1,4 +1,4 @@
-//! A removed permission is removed on every node, once the removal is confirmed.
+//! Once a revocation is confirmed, it applies on every node.
 
 use super::*;
 use protocol::metadata::AccessKey;
@@ -137,8 +137,7 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
             let (registry, data) = (world.leader(0).unwrap(), world.leader(shard).unwrap());
             let known = world.ask(&data, 0, authorize("k")).await.unwrap();
             known.result.unwrap();
-            // The write is admitted and on its way to the other nodes when its node is
-            // disconnected.
+            // The write is admitted and is being replicated when its node is disconnected.
             let write = {
                 let (world, data, revision) = (world.clone(), data.clone(), known.revision);
                 tokio::task::spawn_local(async move {

@@ -27,7 +27,7 @@ impl Values {
         T::deserialize(&mut *self).unwrap()
     }
 
-    /// Whether the last value is the first one, or had a variant that no value before it had.
+    /// Whether the last value is the first one, or contained a variant that no earlier value had.
     pub fn had_new_variant(&self) -> bool {
         self.new
     }

@@ -158,7 +158,7 @@ impl TestNode {
     }
 }
 
-/// A client that waits for each answer, or sends several calls at once.
+/// A client that waits for each response, or sends several calls at once.
 pub struct Client {
     channel: Channel,
     next: u32,
@@ -192,7 +192,7 @@ impl Client {
         matches!(received, Ok(None))
     }
 
-    /// The next answer, to any call.
+    /// The next response to any call.
     pub fn receive(&mut self) -> (u32, Answer) {
         let answer: Numbered<Answer> = self
             .channel
@@ -248,7 +248,7 @@ fn serve_bus(bus: &Channel, store: &Arc<FakeBlocks>, members: &Arc<FakeMembershi
                 }
                 continue;
             }
-            other => panic!("metadata has no business with {other:?}"),
+            other => panic!("unexpected request from metadata: {other:?}"),
         };
         if service == "orchestrator" || service == "app-spawner" {
             let body: <Connect as Conversation>::Answer = Err(BusError::Unavailable);
@@ -286,7 +286,7 @@ fn serve_bus(bus: &Channel, store: &Arc<FakeBlocks>, members: &Arc<FakeMembershi
     }
 }
 
-/// A block-store that has only names. A test can make it slow, full or unavailable.
+/// A fake block-store that stores only block IDs. A test can make it slow, full or unavailable.
 #[derive(Default)]
 pub struct FakeBlocks {
     pub state: Mutex<FakeState>,
@@ -336,7 +336,7 @@ impl FakeBlocks {
         let limit = Instant::now() + Duration::from_secs(20);
         let mut state = self.state.lock().unwrap();
         while !until(&state) {
-            assert!(Instant::now() < limit, "waited too long");
+            assert!(Instant::now() < limit, "timed out");
             state = self
                 .changed
                 .wait_timeout(state, Duration::from_millis(50))
@@ -443,7 +443,7 @@ impl FakeBlocks {
             })),
             BlockCall::Unreadable => Ok(BlockAnswer::Unreadable(Vec::new())),
             BlockCall::Missing { .. } => Ok(BlockAnswer::Missing(Vec::new())),
-            other => panic!("metadata does not ask for {other:?}"),
+            other => panic!("unexpected call from metadata: {other:?}"),
         }
     }
 }

@@ -265,21 +265,21 @@ fn connection_to_a_placed_service_ends_when_either_is_revoked() {
 
     let connection = connect(&caller, &greeter);
     b.supply(of("greeter"));
-    assert!(both_end(connection), "it is revoked itself");
+    assert!(both_end(connection), "the service is revoked");
 
     let connection = connect(&caller, &greeter);
     caller = a.bus_of("caller");
-    assert!(both_end(connection), "its client is another process");
+    assert!(both_end(connection), "its client has restarted");
 
     let connection = connect(&caller, &greeter);
     greeter = b.pack("greeter");
-    assert!(both_end(connection), "it is another process itself");
+    assert!(both_end(connection), "the service has restarted");
 
     let connection = connect(&caller, &greeter);
     let mut revoked = a.entry();
     revoked.standing = NodeStatus::Revoked;
     b.set_answer(roster(2, vec![revoked, b.entry()]));
-    assert!(both_end(connection), "the client's node is no member");
+    assert!(both_end(connection), "the client's node is not a member");
     ask_for_greeter(&caller);
     assert_eq!(full_answer(&caller).unwrap_err(), BusError::Denied);
 }

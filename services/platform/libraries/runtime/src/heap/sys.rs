@@ -73,7 +73,7 @@ impl ThreadCache {
     /// Returns whether the block was cached.
     ///
     /// # Safety
-    /// `block` comes from [`System`] in `layout`, which is that of `class`, and is no longer used.
+    /// `block` comes from [`System`] in the `layout` of `class`, and is no longer used.
     #[inline(always)]
     unsafe fn add(&self, class: usize, block: *mut u8, layout: Layout) -> bool {
         let bytes_max = self.bytes_max.get();

@@ -1,8 +1,8 @@
-//! The report of the copies that a store owes.
+//! Tests of the report of a store's pending copies.
 
 use super::*;
 
-/// The blocks and bytes that node 0 owes to each node.
+/// The blocks and bytes that node 0 has yet to send to each node.
 fn pending_copies(cluster: &Cluster) -> Vec<(u64, u64)> {
     let backlog = cluster.replication(0).backlog().unwrap();
     let nodes = backlog.by_node.iter();

@@ -1,4 +1,4 @@
-//! Tests of the writing thread's waits: for the database's worker, and for further records.
+//! Tests of the writer thread's waits: for the database's worker, and for further records.
 
 use crate::merger::{FILES_WAITING_MAX, MERGE_THRESHOLD_FILES, Merger};
 use crate::queue::{Queue, Record, Write};
@@ -14,7 +14,7 @@ fn tables_without_worker() -> (TempDir, Tables) {
     (directory, tables)
 }
 
-/// Stores rows that overlap those of every other number, in a memtable of their own.
+/// Stores rows in a new memtable. Their key range is the same for every `number`.
 fn store_memtable(tables: &Tables, number: u8) {
     let writes = [[0, number], [9, number]].map(|key| Write {
         key: key.into(),

@@ -19,7 +19,7 @@ enum Step<'a> {
     Rights(&'a str, Rights),
 }
 
-/// The compared parts of a bucket. The default is that of a new bucket.
+/// The compared parts of a bucket. The default matches a new bucket.
 #[derive(Default)]
 struct Current {
     quota: Quota,

@@ -6,7 +6,7 @@ use crate::safety::tests::cluster;
 use protocol::cluster::{NodeKey, NodeStatus};
 use protocol::membership::{Member, MemberState};
 
-/// Adds two nodes, of which membership has lost one.
+/// Adds two nodes, one of which membership reports as down.
 fn add_two_nodes(mock: &MockNode) {
     let member = |number: u8, state| Member {
         key: NodeKey([number; 32]),
@@ -81,7 +81,7 @@ fn status_of_a_cluster_begins_with_risk_and_advice() {
         assert!(at("-> Start it again") < at("This node:"));
         assert!(shown.contains("-> Do not stop or restart that node"));
         let facts = json(&console, &["status"]).await;
-        assert_eq!(facts["node"], "n1", "the same facts as of a single node");
+        assert_eq!(facts["node"], "n1", "the same fields as on a single node");
         let cluster = &facts["cluster"];
         assert_eq!(
             (&cluster["safe"], &cluster["done"]),

@@ -11,7 +11,7 @@ use protocol::placement::{PARTITIONS, PLACED_NODES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
-/// The answer of one node.
+/// The response of one node.
 #[derive(Debug, Clone)]
 pub(super) struct Report {
     pub(super) health: NodeHealth,
@@ -19,7 +19,7 @@ pub(super) struct Report {
     pub(super) backlog: Option<NodeBacklog>,
 }
 
-/// The answers of the reachable nodes.
+/// The responses of the reachable nodes.
 pub(super) type Reports = BTreeMap<NodeKey, Report>;
 
 impl Report {

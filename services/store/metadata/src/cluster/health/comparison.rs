@@ -1,14 +1,15 @@
 //! Decides which nodes have all blocks of a partition, by comparing their tallies over several
 //! rounds.
 //!
-//! Copies that are queued for (*owed* to) a node are known exactly, and are reported in the
-//! backlog. The comparison finds other missing blocks. At any single moment, nodes can differ
-//! although no acknowledged block is missing: a write is in progress, or one node has removed
-//! garbage that another will remove soon. So a node has one of three states:
-//! - *Complete*: it agrees with the others, apart from the owed copies. Or it has agreed recently,
-//!   it has lost no block since, and all nodes have reported the copies that they owe since then.
+//! Pending copies, which are queued for a node, are known exactly, and are reported in the backlog.
+//! The comparison finds other missing blocks. At any single moment, nodes can differ although no
+//! acknowledged block is missing: a write is in progress, or one node has removed garbage that
+//! another will remove soon. So a node has one of three states:
+//! - *Complete*: it agrees with the others, apart from its pending copies. Or it has agreed
+//!   recently, it has lost no block since, and all nodes have reported their pending copies since
+//!   then.
 //! - *Undecided*: it differs, and has just returned or may lack copies that nobody has reported.
-//! - *Lacking*: it has differed for longer than any write or removal takes.
+//! - *Incomplete*: it has differed for longer than any write or removal takes.
 //!
 //! Majorities decide which set of blocks is correct. Every acknowledged write is on a majority of a
 //! partition's nodes. Consider a set of nodes with identical blocks that intersects every majority.
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 /// Longer than a write takes, and longer than garbage stays on one node after another has removed
 /// it.
 const SETTLE_TIME: Duration = Duration::from_secs(3 * 60);
-/// After this time without an answer, a node has missed writes. A shorter delay counts as a slow
+/// After this time without a response, a node has missed writes. A shorter delay counts as a slow
 /// response.
 const OFFLINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node has probably lost files or its disk if, between two comparisons, it has lost more than
@@ -46,8 +47,8 @@ pub(super) struct Comparison {
     pub(super) complete: Vec<Vec<u8>>,
     /// See [`protocol::health::Layout::undecided`].
     pub(super) undecided: Vec<Vec<u8>>,
-    /// For each holder, the number of blocks of its partitions that others have and it is missing.
-    /// `None` if it did not answer.
+    /// For each holder, the number of blocks that it is missing in its partitions. `None` if it did
+    /// not answer.
     pub(super) missing_blocks: Vec<Option<u64>>,
 }
 
@@ -56,7 +57,8 @@ pub(super) struct Comparison {
 pub(super) struct HolderState<'a> {
     /// Empty if it did not answer.
     pub(super) tallies: &'a [Tally],
-    /// For each partition, the number of blocks that other nodes owe to it. Empty: none.
+    /// For each partition, the number of blocks that other nodes have yet to send to it. Empty if
+    /// there are none.
     pub(super) pending: Vec<u64>,
     /// See [`protocol::backlog::StoreBacklog::generation`].
     pub(super) generation: u64,
@@ -109,14 +111,14 @@ struct Partition<'a> {
     /// The current replica set. Every write reaches a majority of it.
     current_replicas: &'a [u8],
     known: Vec<(u8, Tally)>,
-    /// The number of blocks that are owed to each holder.
+    /// The number of pending copies for each holder.
     pending: Vec<u64>,
 }
 
 impl History {
-    /// Notes the members whose block-stores answer, and whether one of them owes copies that it
-    /// does not report. If so, or if a member has stopped answering, any node may lack blocks that
-    /// were written since it last agreed.
+    /// Records the members whose block-stores respond, and whether one of them has pending copies
+    /// that it does not report. If so, or if a member has stopped responding, any node may lack
+    /// blocks that were written since it last agreed.
     pub(super) fn record_members(
         &mut self,
         now: Instant,

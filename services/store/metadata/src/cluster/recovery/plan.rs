@@ -20,7 +20,7 @@ pub(super) enum Choice<'a> {
     NoStorage,
 }
 
-/// The keys of the nodes with these names. `own` is the number of this node.
+/// The keys of the nodes with these names. `own` is this node's Raft ID.
 pub(super) fn resolve(
     roster: &Roster,
     names: &[String],

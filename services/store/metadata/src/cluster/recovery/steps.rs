@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::time::Duration;
 
-/// The timeout for the answer of a node that the operator has named as lost.
+/// The timeout for the response of a node that the operator has named as lost.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The nodes that a recovery has excluded since the start. The bus closes their connections a
@@ -23,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Exclusions(RefCell<BTreeSet<u64>>);
 
 impl Exclusions {
-    /// Whether the node with this number is excluded.
+    /// Whether the node with this Raft ID is excluded.
     pub(crate) fn contains(&self, raft_id: u64) -> bool {
         self.0.borrow().contains(&raft_id)
     }

@@ -105,7 +105,7 @@ fn restart_at(number: u8, is_ordered: bool, done: &[u8]) -> RollingRestart {
 fn nodes_restart_one_by_one_in_the_order_of_zones() {
     let mut world = world();
     let Step::Advance(first) = world.next(&RollingRestart::default()) else {
-        panic!("it does not begin");
+        panic!("the restart did not begin");
     };
     assert_eq!(first, restart_at(3, false, &[]), "by zone, not by name");
     assert_eq!(world.next(&first), Step::Advance(restart_at(3, true, &[])));

@@ -1,5 +1,5 @@
 //! The planner and the leases in a simulated cluster, with thousands of seeds. A seed that fails is
-//! printed, and `SEED=n` runs only this one. A turn is a second.
+//! printed, and `SEED=n` runs only this one. A tick is one second.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -229,7 +229,7 @@ impl World {
         for _ in 0..LEASE_WITH_MARGIN {
             self.tick(true);
         }
-        assert_eq!(self.changes, before, "a service moves without a reason");
+        assert_eq!(self.changes, before, "a service moved unnecessarily");
     }
 }
 

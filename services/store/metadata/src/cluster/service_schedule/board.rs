@@ -17,7 +17,8 @@ const LEASE_WITH_MARGIN: Duration = Duration::from_millis(LEASE_MS * (100 + MARG
 /// How long a report stays valid. Allows for a few lost reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A request to move an application lapses after this time, which covers its longest stop.
+/// A request to move an application expires after this time, which exceeds the longest stop
+/// timeout.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The reports and leases of all nodes.
@@ -32,7 +33,7 @@ pub(super) struct NodeTable {
     restart_progress: Option<(RollingRestart, Instant, String)>,
     /// The requested next node of applications, and the time of each request.
     moves: BTreeMap<String, (NodeKey, Instant)>,
-    /// The node that each application has last lost, and when, in milliseconds since 1970.
+    /// The node from which each application last failed over, and when, in milliseconds since 1970.
     failovers: BTreeMap<String, (NodeKey, u64)>,
 }
 
@@ -65,8 +66,8 @@ impl NodeTable {
         }
     }
 
-    /// Records the report of a node that is to run `services`. Returns `false` if a later report
-    /// has already arrived: then the node gets no assignment.
+    /// Records the report of a node that is assigned `services`. Returns `false` if a later report
+    /// has already arrived, in which case the node gets no assignment.
     pub(super) fn record_report(
         &mut self,
         key: NodeKey,

@@ -245,7 +245,7 @@ impl World {
             }
             self.stored.extend(behind);
             steps.extend(step);
-            assert!(steps.len() < 60, "the steps do not end: {steps:?}");
+            assert!(steps.len() < 60, "the plan does not converge: {steps:?}");
         }
         let eligible: BTreeSet<u64> = eligible_voters(&self.nodes)
             .map(|node| node.raft_id)
@@ -474,7 +474,7 @@ fn leadership_moves_to_the_zone_with_most_calls() {
     check(2, [25, 20, 5], None);
     check(1, [25, 20, 5], None);
     check(2, [40, 10, 0], Some(1));
-    // Almost without calls, the voters take turns.
+    // With almost no calls, the leadership is assigned round-robin.
     check(2, [1, 2, 0], Some(1));
     assert_eq!(
         leadership_step(2, [0, 0, 0], false),

@@ -28,9 +28,9 @@
 //!    removed the mark. If N had already deleted the block, it had received the block again before
 //!    the report.
 //!
-//! The argument needs no clock, no lease and no in-memory state. Late calls, retries, lost answers,
-//! restarts and new leaders only delay the write or a step, or lose marks. It relies on these
-//! facts:
+//! The argument needs no clock, no lease and no in-memory state. Late calls, retries, lost
+//! responses, restarts and new leaders only delay the write or a step, or lose marks. It relies on
+//! these facts:
 //! - Epochs rise across restarts, and a new disk is a new store.
 //! - A copy of an object needs blocks that are referenced in its own shard at that moment. So a
 //!   write that introduced these blocks came before it.

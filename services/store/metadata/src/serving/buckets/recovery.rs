@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 impl Buckets {
     /// Creates the registered buckets that their shards lack, and registers the buckets with
-    /// objects that the registry lacks. This node must lead shard 0. Harmless to repeat.
+    /// objects that the registry lacks. This node must lead shard 0. Idempotent.
     pub(crate) async fn reconcile_with_registry(&self) -> Result<(), MetadataError> {
         let _guard = self.lock.lock().await;
         let registry = self.proposer.read(self.proposer.registry()).await?;

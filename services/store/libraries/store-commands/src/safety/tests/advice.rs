@@ -142,7 +142,7 @@ fn follow(health: &Health, message: &str) -> usize {
     followed
 }
 
-/// Adds a member that answers and keeps no blocks.
+/// Adds a reachable member that stores no blocks.
 fn add_idle(health: &mut Health, number: u8, zone: &str) {
     let roster = health.roster.as_mut().unwrap();
     let mut entry = roster.nodes[0].clone();

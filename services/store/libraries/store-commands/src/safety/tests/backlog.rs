@@ -1,4 +1,4 @@
-//! Clusters with owed copies, full nodes and damaged objects.
+//! Clusters with pending copies, full nodes and damaged objects.
 
 use super::*;
 use crate::safety::assess;

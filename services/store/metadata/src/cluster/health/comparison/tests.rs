@@ -27,8 +27,8 @@ fn set(names: &[u64]) -> BTreeSet<u64> {
     names.iter().copied().collect()
 }
 
-/// Partition 0 has these blocks on each node, and the others are empty. `None`: the node does
-/// not answer.
+/// Partition 0 has these blocks on each node, and the others are empty. `None`: the node does not
+/// respond.
 fn tallies(nodes: &[Option<&BTreeSet<u64>>]) -> Vec<Vec<Tally>> {
     let of = |blocks: &BTreeSet<u64>| {
         let mut tallies = vec![Tally::default(); PARTITIONS];
@@ -45,7 +45,7 @@ fn tallies(nodes: &[Option<&BTreeSet<u64>>]) -> Vec<Vec<Tally>> {
         .collect()
 }
 
-/// One comparison: the complete nodes, the undecided nodes, and the numbers of lacking blocks.
+/// One comparison: the complete nodes, the undecided nodes, and the numbers of missing blocks.
 fn compare(
     history: &mut History,
     at: Instant,
@@ -55,7 +55,7 @@ fn compare(
     compare_with(history, at, placement, nodes, |_| {})
 }
 
-/// As [`compare`], with further facts about the last node.
+/// Like [`compare`], but `change` modifies the state of the last node.
 fn compare_with(
     history: &mut History,
     at: Instant,
@@ -152,7 +152,7 @@ fn history_is_reset_after_downtime_or_lost_blocks() {
             &placement,
             &[Some(&one_more), Some(&whole)],
         );
-        assert_eq!(back.0, expected, "away for {offline_s} s");
+        assert_eq!(back.0, expected, "offline for {offline_s} s");
     }
 }
 
@@ -170,7 +170,7 @@ fn pending_copies_are_counted_immediately_and_indefinitely() {
         });
         assert_eq!(found, (vec![0, 1, 2], vec![], missing_blocks.clone()));
     }
-    // The node is missing more blocks than are owed to it.
+    // The node is missing more blocks than its pending copies account for.
     let at = now + 4 * SETTLE_TIME;
     let found = compare_with(&mut history, at, &placement, &nodes, |last| {
         last.pending = vec![1]
@@ -202,7 +202,7 @@ fn earlier_agreement_needs_all_reports_and_no_loss() {
     check(4, false, 1, &[2]);
 }
 
-/// The second node was offline during a write, and the third has forgotten it.
+/// The second node was offline during a write, and the third has lost it in a disk rollback.
 #[test]
 fn write_lost_by_a_restored_disk_is_reported_missing() {
     let placement = placement(3, &[0, 1, 2]);
