@@ -88,8 +88,8 @@ impl Appliance {
     }
 
     /// Pings the watchdog, unless the node has been unhealthy for [`UNHEALTHY_TIMEOUT`].
-    pub(crate) fn ping_watchdog(&mut self, now: Instant, last_healthy: bool) {
-        if last_healthy {
+    pub(crate) fn ping_watchdog(&mut self, now: Instant, is_healthy: bool) {
+        if is_healthy {
             self.last_healthy = now;
         }
         if now - self.last_healthy < UNHEALTHY_TIMEOUT

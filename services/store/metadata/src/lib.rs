@@ -188,8 +188,8 @@ struct Parts {
 }
 
 impl Parts {
-    /// Opens the database in `data_dir` and builds the service. Also returns the receiver of requested
-    /// sweeps.
+    /// Opens the database in `data_dir` and builds the service. Also returns the receiver of
+    /// requested sweeps.
     async fn open(
         shards: u32,
         context: NodeContext,

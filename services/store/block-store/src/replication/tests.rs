@@ -8,7 +8,7 @@ mod garbage;
 mod moves;
 mod random;
 mod reads;
-mod slow_lines;
+mod slow_links;
 mod writes;
 
 use super::*;
@@ -42,7 +42,7 @@ struct Network {
     /// The time from which `rates` apply.
     start_time: Cell<Option<Instant>>,
     /// The emulated uplinks of nodes; the others have no limit.
-    uplinks: RefCell<BTreeMap<String, Rc<slow_lines::Uplink>>>,
+    uplinks: RefCell<BTreeMap<String, Rc<slow_links::Uplink>>>,
     /// The bytes of blocks that have arrived, by sender and receiver.
     arrived: RefCell<BTreeMap<(String, String), u64>>,
     /// Number of blocks that were sent.

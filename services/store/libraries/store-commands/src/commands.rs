@@ -3,7 +3,8 @@
 use crate::buckets::functions::FunctionCommand;
 use crate::{
     access_keys, applications, buckets, certificates, clock, disk, explain, history, kms, layout,
-    leaving, prometheus, publish, reach, recovery, requests, signed, snapshots, status, upkeep,
+    leaving, maintenance, prometheus, publish, reach, recovery, requests, signed, snapshots,
+    status,
 };
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{admin, admin_unaudited, inspect};
@@ -203,9 +204,9 @@ impl Command {
             } => applications::move_to(console, &application, &node, !no_wait).await,
             Self::Trust { node } => applications::trust(console, &node).await,
             Self::Placement => applications::placement(console).await,
-            Self::Shards => upkeep::shards(console).await,
-            Self::Sweep => upkeep::sweep(console).await,
-            Self::Lifecycle => upkeep::lifecycle(console).await,
+            Self::Shards => maintenance::shards(console).await,
+            Self::Sweep => maintenance::sweep(console).await,
+            Self::Lifecycle => maintenance::lifecycle(console).await,
             Self::Clock(clock::Command::Accept { downtime }) => {
                 clock::accept(console, downtime).await
             }

@@ -161,9 +161,9 @@ impl Import<'_> {
             ),
             (is_single && known.name != key.name, "name"),
         ];
-        if let Some((_, message)) = difference.iter().find(|(differs, _)| *differs) {
+        if let Some((_, attribute)) = difference.iter().find(|(differs, _)| *differs) {
             let why = format!(
-                "it exists with another {message}; to replace it, first use `trousseau key delete {}`",
+                "it exists with another {attribute}; to replace it, first use `trousseau key delete {}`",
                 key.access_key
             );
             return Ok(refusal(key, &why));

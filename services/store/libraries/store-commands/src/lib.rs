@@ -23,6 +23,7 @@ mod key_policy;
 mod kms;
 mod layout;
 mod leaving;
+mod maintenance;
 mod policy_status;
 mod progress;
 mod prometheus;
@@ -42,7 +43,6 @@ mod snapshots;
 mod status;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 mod vault;
 
 pub use buckets::functions::{FunctionCommand, LimitOptions};

@@ -15,10 +15,10 @@ use crate::block_store;
 use crate::cluster::rolling_restart::{ClusterView, Step};
 use crate::cluster::service_plan;
 use crate::proposer::{Failure, Leader, Proposer};
-use board::NodeTable;
 use metadata_raft::Error;
 use metadata_raft::{Consensus, Group, raft_id_of};
 use metadata_state::{ABORT_REASON_BYTES_MAX, AnyChange, RollingRestart, ScheduleChange};
+use node_table::NodeTable;
 use protocol::applications::{Assignment, LocalApplications};
 use protocol::block::Blocks;
 use protocol::cluster::{NodeKey, Roster};
@@ -36,7 +36,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 mod applications;
-mod board;
+mod node_table;
 
 pub(crate) use applications::AppSpawner;
 

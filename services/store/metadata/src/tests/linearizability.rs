@@ -63,7 +63,7 @@ impl Operation {
 pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
     let mut history = history.to_vec();
     history.sort_by_key(|operation| operation.from);
-    let mut observation = HashSet::new();
+    let mut visited = HashSet::new();
     let mut states = vec![(vec![false; history.len()], None)];
     while let Some((done, value)) = states.pop() {
         let open = |index: &usize| !done[*index];
@@ -80,7 +80,7 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
             if let Some(after) = history[index].apply(value) {
                 let mut done = done.clone();
                 done[index] = true;
-                if observation.insert((done.clone(), after)) {
+                if visited.insert((done.clone(), after)) {
                     states.push((done, after));
                 }
             }
@@ -91,14 +91,14 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
 
 #[test]
 fn search_accepts_only_linearizable_histories() {
-    let check = |observation: &[(Observation, u64, u64)], expected: bool| {
+    let check = |observations: &[(Observation, u64, u64)], expected: bool| {
         let operation = |(observation, from, to): &(Observation, u64, u64)| Operation {
             observation: *observation,
             from: *from,
             to: *to,
         };
-        let history: Vec<Operation> = observation.iter().map(operation).collect();
-        assert_eq!(is_linearizable(&history), expected, "{observation:?}");
+        let history: Vec<Operation> = observations.iter().map(operation).collect();
+        assert_eq!(is_linearizable(&history), expected, "{observations:?}");
     };
     use Observation::{AlreadyExists, MayHaveWritten, Read, Removed, Wrote, WroteIfAbsent};
     check(&[], true);

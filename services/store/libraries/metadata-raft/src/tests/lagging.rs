@@ -14,7 +14,7 @@ fn tables_without_worker() -> (TempDir, Tables) {
     (directory, tables)
 }
 
-/// Stores rows in a new memtable. Their key range is the same for every `number`.
+/// Stores rows in a new memtable. The key ranges of all such memtables overlap.
 fn store_memtable(tables: &Tables, number: u8) {
     let writes = [[0, number], [9, number]].map(|key| Write {
         key: key.into(),

@@ -133,8 +133,8 @@ impl History {
         self.responding = responding;
     }
 
-    /// Compares all holders. `current_replicas` has the nodes of each partition excluding those that are
-    /// only the target of a move, if that is known.
+    /// Compares all holders. `current_replicas` has the nodes of each partition excluding those
+    /// that are only the target of a move, if that is known.
     pub(super) fn compare(
         &mut self,
         now: Instant,
