@@ -2,11 +2,14 @@
 //! `AWS_REGION`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_CA_BUNDLE`.
 #![forbid(unsafe_code)]
 
+mod account;
 mod agent;
 mod failure;
+pub mod streaming;
 #[cfg(test)]
 mod tests;
 
+pub use account::Account;
 pub use failure::{Failure, Result, with_context};
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -76,36 +79,20 @@ impl Bucket {
             prefix => format!("{prefix}/"),
         };
         let setting = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let required_setting = |name: &str| {
-            setting(name)
-                .ok_or_else(|| Failure(format!("s3://{path}: the variable {name} is not set")))
-        };
-        let region = setting("AWS_REGION").or_else(|| setting("AWS_DEFAULT_REGION"));
-        let region = region.unwrap_or_else(|| "us-east-1".into());
-        let endpoint = setting("AWS_ENDPOINT_URL_S3").or_else(|| setting("AWS_ENDPOINT_URL"));
-        let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
-        let endpoint = endpoint.trim_end_matches('/');
-        let host = endpoint
-            .strip_prefix("https://")
-            .or_else(|| endpoint.strip_prefix("http://"))
-            .filter(|host| !host.is_empty() && !host.contains('/'))
-            .and_then(|host| HeaderValue::from_str(host).ok());
-        let host = host.ok_or_else(|| {
-            Failure(format!(
-                "AWS_ENDPOINT_URL: {endpoint:?} is not a URL such as https://s3.example.org"
-            ))
-        })?;
+        let account = Account::with(&format!("s3://{path}"), &variable)?;
+        let host = HeaderValue::from_str(account.host()).map_err(with_context(account.host()))?;
+        let endpoint = account.endpoint;
         let is_direct = endpoint.starts_with("http://127.")
             || setting("NO_PROXY").is_some_and(|hosts| hosts == "*");
         Ok(Self {
             agent: agent::new(setting("AWS_CA_BUNDLE"), is_direct, STALL_TIMEOUT)?,
             retry_timeout: RETRY_TIMEOUT,
             retry_delay: RETRY_DELAY,
-            endpoint: endpoint.into(),
+            endpoint,
             host,
-            access_key: required_setting("AWS_ACCESS_KEY_ID")?,
-            secret_key: required_setting("AWS_SECRET_ACCESS_KEY")?,
-            region,
+            access_key: account.access_key,
+            secret_key: account.secret_key,
+            region: account.region,
             bucket: bucket.into(),
             prefix,
         })

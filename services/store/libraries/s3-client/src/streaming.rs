@@ -1,0 +1,288 @@
+//! An asynchronous client for all buckets of a store, with streamed responses. It also works in a
+//! confined service, which gets its sockets from the bus.
+
+use crate::{
+    Account, Failure, RETRY_DELAY, RETRY_DELAY_MAX, Result, is_temporary, text_of, with_context,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::client::conn::http1::SendRequest;
+use outside::{OutsideStream, Tls};
+use protocol::text::os_error;
+use runtime::Bus;
+use rustls::pki_types::ServerName;
+use s3_wire::headers::RequestView;
+use s3_wire::query::{encode, encode_into};
+use s3_wire::sigv4::PayloadHash;
+use s3_wire::sigv4::client::{Credentials, sign_request};
+use sha2::{Digest, Sha256};
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+/// The largest document, in bytes. A page of a listing is smaller.
+const DOCUMENT_BYTES_MAX: usize = 8 << 20;
+
+/// How a [`Store`] connects, and how long it waits.
+pub struct Options {
+    /// Dials the store's address as a `host` of the manifest. Without it, the client opens sockets.
+    pub bus: Option<Bus>,
+    /// Certificates of private authorities, in PEM.
+    pub authorities: String,
+    /// The `User-Agent` header.
+    pub agent: &'static str,
+    /// An attempt fails when nothing arrives for this long.
+    pub stall_timeout: Duration,
+    /// How long a failing request is retried.
+    pub retry_timeout: Duration,
+}
+
+/// A request that is harmless to repeat.
+#[derive(Clone)]
+pub struct Request {
+    method: Method,
+    path: String,
+    query: String,
+    headers: Vec<(&'static str, String)>,
+    body: Bytes,
+}
+
+impl Request {
+    /// A request for an object or a bucket. With an empty `bucket`, for the whole store.
+    pub fn new(method: Method, bucket: &str, key: Option<&str>) -> Self {
+        let mut path = format!("/{}", encode(bucket));
+        if let Some(key) = key {
+            path.push('/');
+            encode_into(&mut path, key, true);
+        }
+        Self {
+            method,
+            path,
+            query: String::new(),
+            headers: Vec::new(),
+            body: Bytes::new(),
+        }
+    }
+
+    /// Adds a query parameter, unless its value is `None`.
+    pub fn parameter<'a>(mut self, name: &str, value: impl Into<Option<&'a str>>) -> Self {
+        if let Some(value) = value.into() {
+            let separator = if self.query.is_empty() { "" } else { "&" };
+            self.query.extend([separator, name, "="]);
+            encode_into(&mut self.query, value, false);
+        }
+        self
+    }
+
+    /// Adds a header with a lowercase name.
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    /// Sets the body.
+    pub fn body(self, body: Vec<u8>) -> Self {
+        let body = body.into();
+        Self { body, ..self }
+    }
+}
+
+/// A store, with a pool of connections. Needs a tokio context that allows local tasks.
+pub struct Store {
+    account: Account,
+    options: Options,
+    tls: Option<(Tls, ServerName<'static>)>,
+    /// Idle and busy connections.
+    pool: RefCell<Vec<SendRequest<Full<Bytes>>>>,
+    /// Since when all attempts have failed. So a thousand requests do not each wait for the whole
+    /// retry timeout.
+    failing_since: Cell<Option<Instant>>,
+}
+
+impl Store {
+    /// Connects with the first request.
+    pub fn new(account: Account, options: Options) -> Result<Self> {
+        let secure = || {
+            let address = account.address();
+            let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+            let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+            let tls = Tls::new(&options.authorities).map_err(with_context("TLS"))?;
+            Ok::<_, Failure>((tls, name.map_err(with_context(&account.endpoint))?))
+        };
+        Ok(Self {
+            tls: account.is_secure().then(secure).transpose()?,
+            account,
+            options,
+            pool: RefCell::default(),
+            failing_since: Cell::new(None),
+        })
+    }
+
+    /// The address and the key.
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
+    /// Adopts the region that an error names. Returns whether it differs from the previous one.
+    pub fn adopt_region(&mut self, error: &Response<Vec<u8>>) -> bool {
+        let region = text_of(error.body(), "Region").filter(|region| !region.is_empty());
+        region.is_some_and(|region| {
+            std::mem::replace(&mut self.account.region, region) != self.account.region
+        })
+    }
+
+    /// Sends a request, and returns when the headers of the response have arrived.
+    pub async fn send(&self, request: &Request) -> Result<Response<Incoming>> {
+        self.retry(async || self.attempt(request).await).await
+    }
+
+    /// Sends a request, and reads the whole response.
+    pub async fn fetch(&self, request: &Request) -> Result<Response<Vec<u8>>> {
+        self.retry(async || self.collect(self.attempt(request).await?).await)
+            .await
+    }
+
+    /// Reads the body of a response that is a document.
+    pub async fn collect(&self, response: Response<Incoming>) -> Result<Response<Vec<u8>>> {
+        let (head, mut body) = response.into_parts();
+        let mut document = Vec::new();
+        while let Some(bytes) = self.next_bytes(&mut body).await? {
+            document.extend_from_slice(&bytes);
+            if document.len() > DOCUMENT_BYTES_MAX {
+                return Err(Failure("the response is too long".into()));
+            }
+        }
+        Ok(Response::from_parts(head, document))
+    }
+
+    /// The next bytes of a body; `None` after the last.
+    pub async fn next_bytes(&self, body: &mut Incoming) -> Result<Option<Bytes>> {
+        while let Some(frame) = self.in_time(body.frame()).await? {
+            match frame.map_err(failure)?.into_data() {
+                Ok(bytes) if !bytes.is_empty() => return Ok(Some(bytes)),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    async fn retry<T>(
+        &self,
+        attempt: impl AsyncFn() -> Result<Response<T>>,
+    ) -> Result<Response<T>> {
+        let (mut delay, started) = (Duration::ZERO, Instant::now());
+        loop {
+            let result = attempt().await;
+            let failing_since = match &result {
+                Ok(_) => None,
+                Err(_) => self.failing_since.get().or(Some(started)),
+            };
+            self.failing_since.set(failing_since);
+            let is_final = result
+                .as_ref()
+                .is_ok_and(|response| !is_temporary(response.status()));
+            let waited = failing_since.unwrap_or(started).min(started).elapsed();
+            // The store may have closed an idle connection, so there is always a second attempt.
+            if is_final || (!delay.is_zero() && waited >= self.options.retry_timeout) {
+                return result.map_err(with_context(&self.account.endpoint));
+            }
+            sleep(delay).await;
+            delay = (delay * 2).clamp(RETRY_DELAY, RETRY_DELAY_MAX);
+        }
+    }
+
+    async fn attempt(&self, request: &Request) -> Result<Response<Incoming>> {
+        let mut signed = http::Request::new(Full::new(request.body.clone()));
+        *signed.method_mut() = request.method.clone();
+        *signed.headers_mut() = self.signed_headers(request)?;
+        let target = match request.query.as_str() {
+            "" => request.path.clone(),
+            query => format!("{}?{query}", request.path),
+        };
+        *signed.uri_mut() = target.parse().map_err(failure)?;
+        let mut connection = self.in_time(self.connection()).await??;
+        let response = self.in_time(connection.send_request(signed)).await?;
+        self.pool.borrow_mut().push(connection);
+        response.map_err(failure)
+    }
+
+    fn signed_headers(&self, request: &Request) -> Result<HeaderMap> {
+        let mut headers = HeaderMap::new();
+        let insert = |headers: &mut HeaderMap, name, value: &str| {
+            let value = HeaderValue::from_str(value).map_err(with_context(name))?;
+            headers.insert(HeaderName::from_static(name), value);
+            Ok::<_, Failure>(())
+        };
+        insert(&mut headers, "host", self.account.host())?;
+        for (name, value) in &request.headers {
+            insert(&mut headers, name, value)?;
+        }
+        let credentials = Credentials {
+            access_key: &self.account.access_key,
+            secret_key: &self.account.secret_key,
+            region: &self.account.region,
+        };
+        let view = RequestView {
+            method: request.method.as_str(),
+            path: &request.path,
+            query: &request.query,
+            headers: &headers,
+        };
+        let payload = PayloadHash::Signed(Sha256::digest(&request.body).into());
+        let signature = sign_request(&credentials, &view, payload, runtime::unix_ms() / 1_000)
+            .map_err(|error| failure(error.message))?;
+        for (name, value) in &signature.headers {
+            insert(&mut headers, name, value)?;
+        }
+        insert(&mut headers, "user-agent", self.options.agent)?;
+        Ok(headers)
+    }
+
+    async fn connection(&self) -> Result<SendRequest<Full<Bytes>>> {
+        // A connection whose response has just ended becomes ready when its task runs.
+        tokio::task::yield_now().await;
+        if let Some(idle) = self.take_idle() {
+            return Ok(idle);
+        }
+        let address = self.account.address();
+        let mut stream = match &self.options.bus {
+            Some(bus) => (OutsideStream::connect(bus, "host", &address).await).map_err(Failure)?,
+            None => {
+                let socket = TcpStream::connect(&address).await.map_err(failure)?;
+                socket.set_nodelay(true).map_err(failure)?;
+                let socket = socket.into_std().map_err(failure)?.into();
+                OutsideStream::connected(socket).await.map_err(failure)?
+            }
+        };
+        if let Some((tls, name)) = &self.tls {
+            stream = tls.connect(name, stream).await.map_err(Failure)?;
+        }
+        Ok(stream.start_http().await.map_err(failure)?.0)
+    }
+
+    fn take_idle(&self) -> Option<SendRequest<Full<Bytes>>> {
+        let mut pool = self.pool.borrow_mut();
+        pool.retain(|connection| !connection.is_closed());
+        let idle = pool.iter().rposition(SendRequest::is_ready)?;
+        Some(pool.remove(idle))
+    }
+
+    async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T> {
+        let limit = self.options.stall_timeout;
+        let result = timeout(limit, step).await;
+        result.map_err(|_| Failure(format!("no response for {} s", limit.as_secs())))
+    }
+}
+
+/// The status and the message of an unexpected response.
+pub fn refusal(response: &Response<Vec<u8>>) -> Failure {
+    let message = text_of(response.body(), "Message").unwrap_or_default();
+    let message = message.replace(char::is_control, " ");
+    Failure(format!("{} {message}", response.status()).trim_end().into())
+}
+
+fn failure(error: impl std::fmt::Display) -> Failure {
+    Failure(os_error(&error))
+}
