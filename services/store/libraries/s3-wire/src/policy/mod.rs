@@ -42,6 +42,17 @@ const ARN: &str = "arn:aws:s3:::";
 /// The prefix of the ARN of every access key.
 const USER_ARN: &str = "arn:aws:iam:::user/";
 
+/// The name of [`public_read_statement`].
+pub const PUBLIC_READ_SID: &str = "TrousseauPublicWebsite";
+
+/// The statement of `trousseau bucket public`, which lets everybody read a bucket's objects.
+pub fn public_read_statement(bucket: &str) -> serde_json::Value {
+    serde_json::json!({
+        "Sid": PUBLIC_READ_SID, "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+        "Resource": format!("{ARN}{bucket}/*"),
+    })
+}
+
 /// The owner of a policy, which determines the allowed elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyOwner<'a> {

@@ -6,12 +6,9 @@ use console::Console;
 use console::report::{Answer, CommandError, done};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::metadata::Bucket;
-use s3_wire::policy::{Policy, PolicyOwner};
+use s3_wire::policy::{PUBLIC_READ_SID, Policy, PolicyOwner, public_read_statement};
 use s3_wire::settings::PublicAccessBlock;
 use serde_json::{Value, json};
-
-/// The name of the policy statement that allows public reads.
-const SID: &str = "TrousseauPublicWebsite";
 
 /// `bucket public NAME on|off`.
 pub(super) async fn switch(console: &Console, name: &str, on: bool) -> Answer {
@@ -107,12 +104,10 @@ fn with_statement(
         Some(one) => vec![one],
         None => Vec::new(),
     };
-    statements.retain(|statement| statement.get("Sid").and_then(Value::as_str) != Some(SID));
+    statements
+        .retain(|statement| statement.get("Sid").and_then(Value::as_str) != Some(PUBLIC_READ_SID));
     if is_public {
-        statements.push(json!({
-            "Sid": SID, "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
-            "Resource": format!("arn:aws:s3:::{bucket}/*"),
-        }));
+        statements.push(public_read_statement(bucket));
     } else if statements.is_empty() {
         return Ok(None);
     }
