@@ -68,6 +68,9 @@ kinds! {
     /// The operator allows functions: their limits and their access key, in JSON. Nodes of the
     /// first release do not know this kind.
     Functions = 11,
+    /// The bucket reads through to the store that it is imported from: the name of the node whose
+    /// `importer` reaches that store. Since release 0.3.
+    ReadThrough = 12,
 }
 
 /// A set of [`SettingKind`]s.

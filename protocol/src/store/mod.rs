@@ -7,6 +7,7 @@ pub mod bucket_settings;
 pub mod copies;
 pub mod damage;
 pub mod health;
+pub mod import;
 pub mod inventory;
 pub mod metadata;
 pub mod peers;

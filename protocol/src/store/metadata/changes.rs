@@ -8,6 +8,7 @@ use super::{
     StoredVersion, Upload, VaultEntry, VersionId, reply,
 };
 use crate::bucket_settings::SettingKind;
+use crate::import::ImportStep;
 use serde::{Deserialize, Serialize};
 
 requests!(
@@ -284,6 +285,15 @@ requests!(
             /// As in [`VaultEntry`].
             revision: u64,
         },
+        /// A step of an import from another store. Returns whether the step must be repeated to
+        /// complete it. Since release 0.3.
+        #[reply(bool)]
+        Import {
+            /// The bucket.
+            bucket: BucketId,
+            /// The step.
+            step: ImportStep,
+        },
     }
 );
 
@@ -316,7 +326,20 @@ impl Change {
             | Self::SetQuota { bucket, .. }
             | Self::TakeSnapshot { bucket, .. }
             | Self::DropSnapshot { bucket, .. }
+            | Self::Import { bucket, .. }
             | Self::RestoreVersion { bucket, .. } => Some(*bucket),
+        }
+    }
+
+    /// The version that a restore or an import adds.
+    pub fn stored_version(&self) -> Option<&StoredVersion> {
+        match self {
+            Self::RestoreVersion { version, .. }
+            | Self::Import {
+                step: ImportStep::Put(version),
+                ..
+            } => Some(version),
+            _ => None,
         }
     }
 }

@@ -83,6 +83,8 @@ pub enum Content {
         /// The number and the size in bytes of each part.
         parts: Vec<(u16, u64)>,
     },
+    /// In the store that the bucket is being imported from, under this key. Never stored.
+    Remote(String),
 }
 
 /// One part of an upload.

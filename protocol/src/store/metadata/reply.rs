@@ -275,6 +275,10 @@ replies!(
         Volume(crate::volumes::VolumeAccess),
         /// The replicated applications, ordered by name.
         Applications(Vec<crate::applications::ApplicationStatus>),
+        /// Whether work remains.
+        More(bool),
+        /// The origins of the requested keys, in order.
+        Origins(Vec<crate::import::Origin>),
     }
 );
 

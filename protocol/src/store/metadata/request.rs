@@ -477,5 +477,17 @@ requests!(
             /// The key of its next node.
             key: NodeKey,
         },
+        /// The origin of each of these keys of a bucket that is being imported. Read. Since release
+        /// 0.3.
+        #[reply(Vec<crate::import::Origin>)]
+        GetOrigins {
+            /// The bucket.
+            bucket: BucketId,
+            /// At most [`PAGE_MAX`](super::PAGE_MAX).
+            keys: Vec<String>,
+            /// The keys are prefixes. The origin of one is `Client` if an origin is recorded for any
+            /// key that begins with it.
+            are_prefixes: bool,
+        },
     }
 );

@@ -1,8 +1,9 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
-use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX};
+use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX, VaultEntry};
 use crate::bucket_settings::SettingKind;
 use crate::functions::QUEUE;
+use crate::import::{self, ImportStep};
 use crate::volumes::VAULT_PREFIX;
 
 /// Everything that the S3 API needs.
@@ -25,6 +26,8 @@ pub const VAULT: &str = "vault";
 pub const FUNCTIONS: &str = "functions";
 /// The objects and snapshots of one volume. Metadata derives its bucket from the caller's name.
 pub const VOLUME: &str = "volume";
+/// The listings of buckets, and the copying of objects into those that are being imported.
+pub const IMPORT: &str = "import";
 
 /// The calls that a node without a metadata replica makes to another node on its own behalf. No
 /// manifest grants it.
@@ -42,6 +45,7 @@ pub const ALL: &[&str] = &[
     VAULT,
     FUNCTIONS,
     VOLUME,
+    IMPORT,
 ];
 /// The scopes that serve the operator.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
@@ -52,19 +56,26 @@ impl Operation {
         match self {
             Self::Authorize {
                 access_key: None, ..
-            } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP, FUNCTIONS],
+            } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP, FUNCTIONS, IMPORT],
             Self::GetBucketSetting {
                 kind: SettingKind::Functions,
                 ..
             } => &[KEYS, BACKUP, FUNCTIONS],
             Self::GetBucketSetting {
-                kind: SettingKind::Website | SettingKind::Cors,
+                kind: SettingKind::Website | SettingKind::Cors | SettingKind::ReadThrough,
                 ..
             } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP],
             Self::GetObject { .. } => &[OBJECTS, PUBLIC_OBJECTS, VOLUME],
             Self::GetPart { .. } => &[OBJECTS, PUBLIC_OBJECTS],
             Self::OpenVolume => &[VOLUME],
-            Self::ListObjects { .. } => &[OBJECTS, VOLUME],
+            Self::ListObjects { .. } => &[OBJECTS, VOLUME, IMPORT],
+            Self::ListVersions { .. } | Self::ListUploads { .. } | Self::ListParts { .. } => {
+                &[OBJECTS, BACKUP, IMPORT]
+            }
+            Self::GetOrigins { .. } => &[OBJECTS, PUBLIC_OBJECTS, BACKUP, IMPORT],
+            Self::VaultEntry { name } if name.starts_with(import::VAULT_PREFIX) => {
+                &[BACKUP, IMPORT]
+            }
             Self::GetBucketSetting { .. } | Self::CreateBucket { .. } => {
                 &[OBJECTS, BUCKETS, BACKUP]
             }
@@ -87,10 +98,7 @@ impl Operation {
             | Self::PutVersioning { .. }
             | Self::GetNotification { .. } => &[OBJECTS, BACKUP],
             Self::GetUpload { .. }
-            | Self::ListUploads { .. }
             | Self::ListUploadEntries { .. }
-            | Self::ListParts { .. }
-            | Self::ListVersions { .. }
             | Self::ListObjectParts { .. } => &[OBJECTS],
             Self::NextEvents { webhook } | Self::ForgetEvents { webhook, .. }
                 if webhook == QUEUE =>
@@ -147,6 +155,20 @@ impl Change {
                 kind: SettingKind::Functions,
                 ..
             } => &[KEYS, BACKUP],
+            Self::SetBucketSetting {
+                kind: SettingKind::ReadThrough,
+                ..
+            }
+            | Self::Import {
+                step: ImportStep::Begin | ImportStep::End,
+                ..
+            } => &[BACKUP],
+            Self::Import { .. } => &[BACKUP, IMPORT],
+            Self::PutVaultEntry(VaultEntry { name, .. }) | Self::DeleteVaultEntry { name, .. }
+                if name.starts_with(import::VAULT_PREFIX) =>
+            {
+                &[BACKUP]
+            }
             Self::SetBucketSetting { .. } => &[OBJECTS, BUCKETS, BACKUP],
             Self::AddAlias { .. } | Self::SetQuota { .. } => &[BUCKETS, BACKUP],
             Self::TakeSnapshot { .. } | Self::DropSnapshot { .. } => &[BUCKETS, BACKUP, VOLUME],
@@ -156,11 +178,10 @@ impl Change {
             Self::DeleteVaultEntry { .. } => &[VAULT],
             Self::RemoveAlias { .. } => &[BUCKETS],
             Self::RestoreVersion { .. } | Self::NoteBackup => &[BACKUP],
-            Self::CreateUpload { .. }
-            | Self::PutPart { .. }
-            | Self::AbortUpload { .. }
-            | Self::PutObjectLock { .. }
-            | Self::PutNotification { .. } => &[OBJECTS, BACKUP],
+            Self::CreateUpload { .. } | Self::PutPart { .. } | Self::AbortUpload { .. } => {
+                &[OBJECTS, BACKUP, IMPORT]
+            }
+            Self::PutObjectLock { .. } | Self::PutNotification { .. } => &[OBJECTS, BACKUP],
             Self::PutObject { .. } | Self::DeleteObject { .. } => &[OBJECTS, VOLUME],
             Self::CompleteUpload { .. }
             | Self::ChangeAttributes { .. }
@@ -172,7 +193,7 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{BucketId, Metadata, VaultEntry, VaultSecret};
+    use crate::metadata::{BucketId, Metadata, VaultSecret};
     use crate::wire::Conversation;
 
     #[test]
@@ -198,6 +219,7 @@ mod tests {
                 "buckets",
                 "backup",
                 "functions",
+                "import",
             ],
         );
         check(
@@ -218,6 +240,8 @@ mod tests {
             },
             &["events"],
         );
+        let name = "import/source".into();
+        check(Operation::VaultEntry { name }, &["backup", "import"]);
         check(Operation::Invite { for_ms: 60_000 }, &["cluster"]);
         let delete = Change::DeleteKey {
             access_key: "GK1".into(),

@@ -223,7 +223,7 @@ impl Objects for Bucket {
                 Some(Content::Blocks(list)) => {
                     blocks::read(&self.blocks.client().await?, &list, has_failed).await?
                 }
-                Some(Content::Parts { .. }) => Vec::new(),
+                Some(Content::Parts { .. } | Content::Remote(_)) => Vec::new(),
             };
             match self.unseal(key, &stored) {
                 None if has_failed => Err(Error::Damaged(key.into()).into()),

@@ -145,7 +145,7 @@ async fn vault(node: &Node) -> Result<Vec<VaultEntry>> {
         };
         let reply::VaultEntries { entries, next } = node.get(page).await?;
         for VaultEntry { name, .. } in entries {
-            if !name.starts_with(OWN_ENTRIES) {
+            if !name.starts_with(OWN_ENTRIES) && !name.starts_with(protocol::import::VAULT_PREFIX) {
                 copies.extend(node.vault_entry(&name).await?);
             }
         }
@@ -217,7 +217,7 @@ async fn copy_bucket(
                         chunk.push(record);
                     }
                 }
-                Some(Content::Inline(_)) | None => {}
+                Some(Content::Inline(_) | Content::Remote(_)) | None => {}
             }
             if let Some(reason) = copy_blocks(node, repository, &bucket.hash_key, &blocks).await? {
                 progress
@@ -310,7 +310,9 @@ async fn settings(node: &Node, bucket: &Bucket) -> Result<BucketCopy> {
     let usage = node.get(GetUsage { bucket: id }).await?;
     let notification = node.get(GetNotification { bucket: id }).await?;
     let mut settings = Vec::new();
-    for kind in SettingKind::ALL {
+    // Without the origins of its keys, a restored bucket cannot continue an import.
+    let is_kept = |kind: &&SettingKind| **kind != SettingKind::ReadThrough;
+    for kind in SettingKind::ALL.iter().filter(is_kept) {
         let setting = GetBucketSetting {
             bucket: id,
             kind: *kind,

@@ -38,6 +38,6 @@ mod tests;
 pub use arguments::{Arguments, read_passphrase};
 pub use command::{Report, back_up, check, delete, list, restore_from};
 pub use directories::{DirectoryBackup, DirectoryBackups};
-pub use node::call_metadata;
+pub use node::{Node, call_metadata};
 
 use s3_client::{Failure, Result, with_context};

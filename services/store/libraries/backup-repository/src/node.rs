@@ -51,25 +51,32 @@ pub fn call_metadata<R: Request>(
 }
 
 /// The connections to the local node.
-pub(crate) struct Node {
+pub struct Node {
     metadata: Client<Metadata>,
     blocks: Client<Blocks>,
     read_failures: Cell<u64>,
     /// Dropping this channel closes both connections.
-    _access: AsyncChannel,
+    _access: Option<AsyncChannel>,
 }
 
 impl Node {
     /// Runs a command that talks to the node. `socket` is connected to the `backup` service.
-    pub(crate) fn run<T>(
-        socket: Channel,
-        command: impl AsyncFnOnce(&Self) -> Result<T>,
-    ) -> Result<T> {
+    pub fn run<T>(socket: Channel, command: impl AsyncFnOnce(&Self) -> Result<T>) -> Result<T> {
         let event_loop = runtime::event_loop().map_err(with_context("event loop"))?;
         LocalSet::new().block_on(&event_loop, async {
             let node = Self::new(socket).await?;
             command(&node).await
         })
+    }
+
+    /// For a service, which gets its connections from the bus.
+    pub fn over(metadata: Client<Metadata>, blocks: Client<Blocks>) -> Self {
+        Self {
+            metadata,
+            blocks,
+            read_failures: Cell::new(0),
+            _access: None,
+        }
     }
 
     async fn new(socket: Channel) -> Result<Self> {
@@ -88,17 +95,24 @@ impl Node {
             metadata: Client::new(metadata).map_err(with_context(SERVICE))?,
             blocks: Client::new(blocks).map_err(with_context(SERVICE))?,
             read_failures: Cell::new(0),
-            _access: access,
+            _access: Some(access),
         })
     }
 
     /// Calls metadata, and retries while it is unavailable. The request must be idempotent.
-    pub(crate) async fn try_get<R: Request>(
+    pub async fn try_get<R: Request>(
         &self,
         request: R,
     ) -> Result<std::result::Result<R::Reply, MetadataError>> {
         let result = self.call(Call::from(request)).await?;
         Ok(result.and_then(R::unpack))
+    }
+
+    /// Like [`Node::get`], but fails at once if metadata is unavailable.
+    pub async fn get_once<R: Request>(&self, request: R) -> Result<R::Reply> {
+        let answer = self.metadata.call(&Call::from(request), &[]).await;
+        let result = answer.map_err(with_context("metadata"))?.0.result;
+        result.and_then(R::unpack).map_err(with_context("the node"))
     }
 
     async fn call(&self, call: Call) -> Result<std::result::Result<Reply, MetadataError>> {
@@ -121,14 +135,14 @@ impl Node {
     }
 
     /// Like [`Node::try_get`], but every error is fatal.
-    pub(crate) async fn get<R: Request>(&self, request: R) -> Result<R::Reply> {
+    pub async fn get<R: Request>(&self, request: R) -> Result<R::Reply> {
         self.try_get(request)
             .await?
             .map_err(with_context("the node"))
     }
 
     /// All buckets, ordered by name.
-    pub(crate) async fn buckets(&self) -> Result<Vec<Bucket>> {
+    pub async fn buckets(&self) -> Result<Vec<Bucket>> {
         let mut all: Vec<Bucket> = Vec::new();
         loop {
             let page = ListBuckets {
@@ -161,7 +175,7 @@ impl Node {
     }
 
     /// All access keys, without their secrets, and their rights by bucket.
-    pub(crate) async fn keys(&self) -> Result<Vec<(AccessKey, Vec<(String, Rights)>)>> {
+    pub async fn keys(&self) -> Result<Vec<(AccessKey, Vec<(String, Rights)>)>> {
         let mut all: Vec<(AccessKey, _)> = Vec::new();
         loop {
             let page = ListKeys {
@@ -177,7 +191,7 @@ impl Node {
     }
 
     /// Fetches a vault entry, including its secret.
-    pub(crate) async fn vault_entry(&self, name: &str) -> Result<Option<VaultEntry>> {
+    pub async fn vault_entry(&self, name: &str) -> Result<Option<VaultEntry>> {
         self.get(request::VaultEntry { name: name.into() }).await
     }
 
@@ -251,7 +265,7 @@ impl Node {
     }
 
     /// Stores a block, and pins it against garbage collection until [`Node::unpin`].
-    pub(crate) async fn write_block(&self, key: HashKey, bytes: Vec<u8>) -> Result<BlockRef> {
+    pub async fn write_block(&self, key: HashKey, bytes: Vec<u8>) -> Result<BlockRef> {
         let id = BlockId(*blake3::keyed_hash(&key.0, &bytes).as_bytes());
         let length = u32::try_from(bytes.len())
             .ok()
@@ -320,7 +334,7 @@ impl Node {
     }
 
     /// Unpins blocks that metadata now references.
-    pub(crate) async fn unpin(&self, blocks: &[BlockRef]) -> Result<()> {
+    pub async fn unpin(&self, blocks: &[BlockRef]) -> Result<()> {
         for blocks in blocks.chunks(LIST_MAX) {
             let blocks = blocks.to_vec();
             let (reply, _) = self.call_blocks(BlockCall::Unpin { blocks }).await?;

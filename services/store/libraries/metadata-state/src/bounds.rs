@@ -8,13 +8,14 @@ use protocol::bucket_settings::{
     LIFECYCLE_RULES_MAX, Lifecycle, POLICY_BYTES_MAX, SETTING_BYTES_MAX, SettingKind,
 };
 use protocol::cluster::NODES_MAX;
+use protocol::import::ImportStep;
 use protocol::metadata::{
     ACCESS_LIST, ACCESS_LIST_BYTES_MAX, AccessKey, AttributeChange, BLOCKS_MAX, Change, Checksum,
     Content, DUTY_BYTES_MAX, EVENTS_PAGE_MAX, Encryption, EventKind, HEADERS_BYTES_MAX,
     INLINE_BYTES_MAX, INVITATION_MS_MAX, INVITATION_MS_MIN, KEY_BYTES_MAX, KMS_CONTEXT_BYTES_MAX,
     KeySource, MetadataError, NOTE_BYTES_MAX, NOTIFICATION_RULES_MAX, NewObject, Notification,
-    Operation, PARTS_MAX, Part, Precondition, TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX,
-    TOKEN_BYTES_MAX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX,
+    Operation, PAGE_MAX, PARTS_MAX, Part, Precondition, TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX,
+    TAGS_MAX, TOKEN_BYTES_MAX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX,
     VaultEntry, VaultSecret, Versioning, is_snapshot_name, is_webhook_name,
 };
 
@@ -48,6 +49,11 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
         Operation::TakeDuty { duty, note, .. } => {
             bound(duty.len() <= DUTY_BYTES_MAX, "name of a duty")?;
             bound(note.len() <= NOTE_BYTES_MAX, "note")
+        }
+        Operation::GetOrigins { keys, .. } => {
+            bound(keys.len() <= PAGE_MAX as usize, "number of keys")?;
+            let longest = keys.iter().map(String::len).max();
+            bound(longest.unwrap_or(0) <= KEY_BYTES_MAX, "key")
         }
         Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(
@@ -83,10 +89,19 @@ fn check_change(change: &Change) -> Result<(), MetadataError> {
         }
         Change::PutVaultEntry(entry) => vault_entry(entry),
         Change::TakeSnapshot { name, .. } => bound(is_snapshot_name(name), "name of a snapshot"),
-        Change::RestoreVersion { version, .. } => {
+        Change::RestoreVersion { version, .. }
+        | Change::Import {
+            step: ImportStep::Put(version),
+            ..
+        } => {
             object_key(&version.key)?;
             version.object.as_ref().map_or(Ok(()), restored_object)
         }
+        Change::Import {
+            step: ImportStep::Remove { key, .. },
+            ..
+        } => object_key(key),
+        Change::Import { .. } => Ok(()),
         Change::PutKmsKey(key) => bound(
             [&key.id, &key.name]
                 .iter()
@@ -382,6 +397,7 @@ fn object(object: &NewObject) -> Result<(), MetadataError> {
             bytes.len() as u64
         }
         Content::Blocks(list) => blocks(list)?,
+        Content::Remote(_) => return require(false, "the content has not been imported"),
         Content::Parts { .. } => {
             return require(
                 false,

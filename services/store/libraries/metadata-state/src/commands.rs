@@ -2,9 +2,9 @@
 
 use super::changes::Changes;
 use super::{
-    AnyChange, Command, Error, Outcome, Rows, Store, aliases, backup_times, kms, layout, lifecycle,
-    locks, notifications, objects, quotas, registry, renaming, restoring, roster, schedule,
-    settings, snapshots, sweeping, upload_quota, uploads, vault,
+    AnyChange, Command, Error, Outcome, Rows, Store, aliases, backup_times, importing, kms, layout,
+    lifecycle, locks, notifications, objects, quotas, registry, renaming, restoring, roster,
+    schedule, settings, snapshots, sweeping, upload_quota, uploads, vault,
 };
 use protocol::block::{BlockRef, Epoch};
 use protocol::metadata::{Change, Content, MetadataError};
@@ -59,13 +59,13 @@ pub fn new_blocks(change: &Change) -> &[BlockRef] {
             copied: false,
             ..
         } => &part.blocks,
-        Change::RestoreVersion { version, .. } => {
-            match version.object.as_ref().map(|object| &object.content) {
+        _ => {
+            let object = change.stored_version().and_then(|one| one.object.as_ref());
+            match object.map(|object| &object.content) {
                 Some(Content::Blocks(blocks)) => blocks,
                 _ => &[],
             }
         }
-        _ => &[],
     }
 }
 
@@ -81,12 +81,14 @@ pub fn is_scanning_change(change: &AnyChange) -> bool {
             | AnyChange::Counted {
                 change: Change::CompleteUpload { .. }
                     | Change::AbortUpload { .. }
+                    | Change::Import { .. }
                     | Change::RestoreVersion { .. },
                 ..
             }
             | AnyChange::Client(
                 Change::CompleteUpload { .. }
                     | Change::RestoreVersion { .. }
+                    | Change::Import { .. }
                     | Change::DeleteKey { .. }
                     | Change::PutNotification { .. }
             )
@@ -158,6 +160,14 @@ fn apply_client_change<R: Rows>(
     change: &Change,
 ) -> Result<Outcome, Error> {
     upload_quota::invalidate(changes, change)?;
+    let outcome = dispatch(changes, change)?;
+    if let Ok(reply) = &outcome {
+        importing::record(changes, change, reply)?;
+    }
+    Ok(outcome)
+}
+
+fn dispatch<R: Rows>(changes: &mut Changes<'_, R>, change: &Change) -> Result<Outcome, Error> {
     match change {
         Change::FirstKey { key } => registry::first_key(changes, key),
         Change::CreateKey { key } => registry::create_key(changes, key),
@@ -279,5 +289,6 @@ fn apply_client_change<R: Rows>(
         } => snapshots::take(changes, *bucket, name, *until_ms),
         Change::DropSnapshot { bucket, snapshot } => snapshots::remove(changes, *bucket, *snapshot),
         Change::RestoreVersion { bucket, version } => restoring::restore(changes, *bucket, version),
+        Change::Import { bucket, step } => importing::step(changes, *bucket, step),
     }
 }

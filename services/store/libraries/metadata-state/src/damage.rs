@@ -127,7 +127,7 @@ impl<R: Rows> Search<'_, R> {
         let (upload, parts) = match content {
             Some(Content::Blocks(blocks)) => return Ok(self.wanted_in(&blocks)),
             Some(Content::Parts { upload, parts }) => (upload, parts),
-            Some(Content::Inline(_)) | None => return Ok(None),
+            Some(Content::Inline(_) | Content::Remote(_)) | None => return Ok(None),
         };
         for (number, _) in parts {
             self.rows_read += 1;

@@ -19,6 +19,7 @@ mod commands;
 mod damage;
 mod error;
 mod expiry;
+mod importing;
 mod kms;
 mod layout;
 mod lifecycle;
@@ -193,7 +194,9 @@ impl AnyChange {
     pub fn format(&self) -> u32 {
         match self {
             Self::CountUploads { .. } | Self::Counted { .. } => FORMAT_MAX,
-            Self::Client(change) | Self::Witnessed { change, .. } if is_fenced(change) => {
+            Self::Client(change) | Self::Witnessed { change, .. }
+                if is_fenced(change) || matches!(change, Change::Import { .. }) =>
+            {
                 FORMAT_MAX
             }
             _ => FORMAT,

@@ -311,7 +311,7 @@ fn release_content<R: Rows>(
     content: Content,
 ) -> Result<(), Error> {
     match content {
-        Content::Inline(_) => Ok(()),
+        Content::Inline(_) | Content::Remote(_) => Ok(()),
         Content::Blocks(blocks) => {
             changes.remove_references(&blocks);
             Ok(())
@@ -368,6 +368,7 @@ pub(super) fn is_small(size: u64) -> bool {
 pub(super) fn is_long(content: &Content) -> bool {
     let bytes = match content {
         Content::Inline(bytes) => bytes.len(),
+        Content::Remote(key) => key.len(),
         Content::Blocks(blocks) => blocks.len() * 48,
         Content::Parts { parts, .. } => parts.len() * 8,
     };

@@ -2,8 +2,8 @@
 
 use super::snapshots::{self, SnapshotView};
 use super::{
-    Error, Outcome, Rows, backup_times, kms, listing, locks, notifications, objects, registry,
-    restoring, roster, settings, upload_listing, upload_quota, uploads, usage, vault,
+    Error, Outcome, Rows, backup_times, importing, kms, listing, locks, notifications, objects,
+    registry, restoring, roster, settings, upload_listing, upload_quota, uploads, usage, vault,
     version_listing,
 };
 use protocol::metadata::{Operation, Reply};
@@ -11,6 +11,9 @@ use protocol::metadata::{Operation, Reply};
 /// Whether a read scans many rows, or the tombstones of removed ones. Such a read must not run on a
 /// thread where it would block other calls.
 pub fn is_scanning_read(operation: &Operation) -> bool {
+    if let Operation::GetOrigins { keys, .. } = operation {
+        return keys.len() > 1;
+    }
     matches!(
         operation,
         Operation::ListKeys { .. }
@@ -58,6 +61,11 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             key,
             version,
         } => objects::get(rows, *bucket, key, *version)?,
+        Operation::GetOrigins {
+            bucket,
+            keys,
+            are_prefixes,
+        } => importing::origins(rows, *bucket, keys, *are_prefixes)?,
         Operation::Roster => Ok(Reply::Roster(roster(rows)?)),
         Operation::GetUsage { bucket } => Ok(Reply::Usage(usage(rows, *bucket)?)),
         Operation::GetUploadUsage { bucket } => {

@@ -335,6 +335,10 @@ pub(super) fn close_bucket<R: Rows>(
     if bucket.usage.objects > 0 || uploads || versions {
         return Ok(Err(MetadataError::BucketNotEmpty));
     }
+    if super::importing::is_unfinished(changes.rows, id)? {
+        let why = "The bucket is being imported. Its operator can end that: trousseau import --finish or --abort";
+        return Ok(Err(MetadataError::WrongBucketState(why.into())));
+    }
     if snapshots::has_any(changes.rows, id)? {
         let why =
             "The bucket has snapshots. Its operator can remove them: trousseau snapshot delete";

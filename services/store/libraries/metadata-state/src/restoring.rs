@@ -3,6 +3,7 @@
 
 use super::Outcome;
 use super::changes::Changes;
+use super::importing;
 use super::listing::{ListFilter, PAGE_BYTES_MAX};
 use super::notifications::Cause;
 use super::objects::{self, Deletion, ObjectKey, content, head};
@@ -179,18 +180,7 @@ pub(super) fn restore<R: Rows>(
             if let Err(error) = reference_content(changes, &target, object)? {
                 return Ok(Err(error));
             }
-            let mut new = ObjectHead {
-                size: object.size,
-                etag: object.etag.clone(),
-                modified_ms: restored.modified_ms,
-                checksum: object.checksum.clone(),
-                version,
-                headers: object.headers.clone(),
-                attributes: object.attributes.clone(),
-                encryption: object.encryption.clone(),
-                renamed: None,
-                content: Some(object.content.clone()),
-            };
+            let mut new = head_of(object, restored.modified_ms, version);
             objects::add_to_usage(changes, &mut target, &mut new)?;
             match is_newest {
                 true => {
@@ -218,9 +208,25 @@ pub(super) fn restore<R: Rows>(
     Ok(Ok(Reply::Done))
 }
 
+/// The head of a version that keeps its original time.
+pub(super) fn head_of(object: &NewObject, modified_ms: u64, version: Version) -> ObjectHead {
+    ObjectHead {
+        size: object.size,
+        etag: object.etag.clone(),
+        modified_ms,
+        checksum: object.checksum.clone(),
+        version,
+        headers: object.headers.clone(),
+        attributes: object.attributes.clone(),
+        encryption: object.encryption.clone(),
+        renamed: None,
+        content: Some(object.content.clone()),
+    }
+}
+
 /// Adds the references of a restored object's content. For multipart content, also completes the
 /// upload that staged its parts.
-fn reference_content<R: Rows>(
+pub(super) fn reference_content<R: Rows>(
     changes: &mut Changes<'_, R>,
     target: &ObjectKey<'_>,
     object: &NewObject,
@@ -231,7 +237,7 @@ fn reference_content<R: Rows>(
         return Ok(Err(MetadataError::NoObjectLock));
     }
     match &object.content {
-        Content::Inline(_) => {}
+        Content::Inline(_) | Content::Remote(_) => {}
         Content::Blocks(blocks) => changes.add_references(blocks),
         Content::Parts { upload, parts } => {
             let Some(row) = uploads::find(changes.rows, target.bucket, target.key, upload)? else {
@@ -273,6 +279,7 @@ pub(super) fn revert<R: Rows>(
             bypass: false,
             cause: Cause::Request,
         };
+        importing::record_key(changes, bucket, key, Some(VersionId::Null))?;
         return objects::delete(changes, bucket, key, &deletion);
     };
     if current
@@ -282,7 +289,7 @@ pub(super) fn revert<R: Rows>(
         return Ok(Ok(Reply::Done));
     }
     let content = match content(&view, bucket, key, saved.version, saved.content.clone())? {
-        Content::Inline(bytes) => Content::Inline(bytes),
+        content @ (Content::Inline(_) | Content::Remote(_)) => content,
         Content::Blocks(blocks) => {
             changes.add_references(&blocks);
             Content::Blocks(blocks)
@@ -314,6 +321,7 @@ pub(super) fn revert<R: Rows>(
         content: Some(content),
         ..saved
     };
+    importing::record_key(changes, bucket, key, None)?;
     objects::write(changes, target, current, new, EventKind::Copy)
 }
 

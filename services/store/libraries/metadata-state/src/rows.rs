@@ -41,6 +41,9 @@
 //! | `q` | as `p` | the blocks of a part, if they are too many for its head |
 //! | `y` | bucket | [`UploadBytes`]: the size of its uploads in progress, while commands count it |
 //! | `x` | bucket, upload | the numbers of the parts to keep; the others are no longer needed |
+//! | `i` | bucket | the phase of its unfinished import |
+//! | `t` | bucket, object key | during an import, the key's `Origin` |
+//! | `t` | bucket, object key, version | empty: a client has removed this version during an import |
 //! | `s` | bucket | `Vec<SnapshotRow>`: its snapshots, the oldest first |
 //! | `h` | bucket, snapshot, letter, rest of a key | a row as it was at the snapshot; empty if there was none |
 //! | `r` | block | the number of objects, parts and preserved rows that reference it |
@@ -436,6 +439,25 @@ pub(crate) fn older_null(bucket: BucketId, object_key: &str) -> Vec<u8> {
     key(b'n', Some(bucket), &[&escaped(object_key)])
 }
 
+pub(crate) fn import(bucket: BucketId) -> Vec<u8> {
+    key(b'i', Some(bucket), &[])
+}
+
+/// The key prefix of all `t` rows of the keys that start with `prefix`.
+pub(crate) fn origins(bucket: BucketId, prefix: &str) -> Vec<u8> {
+    key(b't', Some(bucket), &[&escaped(prefix)])
+}
+
+pub(crate) fn origin(bucket: BucketId, object_key: &str) -> Vec<u8> {
+    key(b't', Some(bucket), &[&escaped(object_key), &[0, 0]])
+}
+
+pub(crate) fn removed_version(bucket: BucketId, object_key: &str, version: VersionId) -> Vec<u8> {
+    let mut row = origin(bucket, object_key);
+    row.extend_from_slice(version.to_string().as_bytes());
+    row
+}
+
 /// The object's key, from the key of a `v` row.
 pub(crate) fn key_of_older(key: &[u8]) -> Result<String, Error> {
     match unescaped(key)? {
@@ -468,10 +490,10 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 }
 
 /// The minimum data directory format that can contain this row. Release 0.2 would not update the
-/// cached upload size.
+/// cached upload size, or the origins of an import.
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
-        Some(b'y') => crate::FORMAT_MAX,
+        Some(b'y' | b'i') => crate::FORMAT_MAX,
         _ => crate::FORMAT,
     }
 }

@@ -38,6 +38,7 @@ pub fn bucket_with_byte_quota<R: Rows>(
     | Change::PutPart { bucket, .. }
     | Change::CompleteUpload { bucket, .. }
     | Change::AbortUpload { bucket, .. }
+    | Change::Import { bucket, .. }
     | Change::RestoreVersion { bucket, .. }) = change
     else {
         return Ok(None);
@@ -107,6 +108,7 @@ pub(super) fn invalidate<R: Rows>(
         Change::PutPart { bucket, .. }
         | Change::CompleteUpload { bucket, .. }
         | Change::AbortUpload { bucket, .. }
+        | Change::Import { bucket, .. }
         | Change::RestoreVersion { bucket, .. } => discard_count(changes, *bucket),
         _ => Ok(()),
     }
@@ -177,13 +179,13 @@ fn difference<R: Rows>(rows: &R, bucket: BucketId, change: &Change) -> Result<(u
             return Ok((part.size, replaced.map_or(0, |head| head.size)));
         }
         Change::CompleteUpload { upload, .. } | Change::AbortUpload { upload, .. } => upload,
-        Change::RestoreVersion { version, .. } => {
-            match version.object.as_ref().map(|object| &object.content) {
+        _ => {
+            let object = change.stored_version().and_then(|one| one.object.as_ref());
+            match object.map(|object| &object.content) {
                 Some(Content::Parts { upload, .. }) => upload,
                 _ => return Ok((0, 0)),
             }
         }
-        _ => return Ok((0, 0)),
     };
     // A repeated completion succeeds even though its upload has already ended.
     match rows.get(&rows::upload(bucket, ended_upload))? {

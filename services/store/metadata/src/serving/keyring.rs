@@ -116,7 +116,11 @@ impl Keyring {
             Change::PutVaultEntry(entry) => return self.seal(entry),
             Change::PutObject { bucket, object, .. } => (*bucket, &mut object.encryption),
             Change::CreateUpload { bucket, upload } => (*bucket, &mut upload.encryption),
-            Change::RestoreVersion { bucket, version } => match &mut version.object {
+            Change::RestoreVersion { bucket, version }
+            | Change::Import {
+                bucket,
+                step: protocol::import::ImportStep::Put(version),
+            } => match &mut version.object {
                 Some(object) => (*bucket, &mut object.encryption),
                 None => return Ok(()),
             },

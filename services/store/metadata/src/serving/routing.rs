@@ -48,6 +48,14 @@ impl Service {
         if matches!(
             call.operation,
             Operation::GetUploadUsage { .. }
+                | Operation::GetOrigins { .. }
+                | Operation::Change(
+                    Change::Import { .. }
+                        | Change::SetBucketSetting {
+                            kind: SettingKind::ReadThrough,
+                            ..
+                        }
+                )
                 | Operation::Applications
                 | Operation::MoveApplication { .. }
         ) && !self.proposer.all_support(release::V0_3)

@@ -171,8 +171,8 @@ impl Service {
             other => return Box::pin(self.administer(other)).await,
         };
         self.keyring.wrap(&mut change)?;
-        if let Change::RestoreVersion { bucket, version } = &change {
-            Box::pin(self.check_restore(*bucket, &version.key)).await?;
+        if let Some((bucket, version)) = change.bucket().zip(change.stored_version()) {
+            Box::pin(self.check_restore(bucket, &version.key)).await?;
         }
         match change.bucket() {
             Some(bucket) => self.write(bucket, change, revision, guard).await,
@@ -439,6 +439,7 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::GetNotification { bucket }
         | Operation::GetUsage { bucket }
         | Operation::GetUploadUsage { bucket }
+        | Operation::GetOrigins { bucket, .. }
         | Operation::ListVersions { bucket, .. }
         | Operation::ListObjectParts { bucket, .. }
         | Operation::ListObjects { bucket, .. }
@@ -472,14 +473,13 @@ fn adds_data(operation: &Operation) -> bool {
             | Change::CreateUpload { .. }
             | Change::PutPart { .. }
             | Change::CompleteUpload { .. }
-            | Change::TakeSnapshot { .. }
-            | Change::RestoreVersion { .. } => true,
+            | Change::TakeSnapshot { .. } => true,
             Change::ChangeAttributes {
                 change: AttributeChange::Tags(tags),
                 ..
             } => !tags.is_empty(),
             Change::PutNotification { notification, .. } => !notification.rules.is_empty(),
-            _ => false,
+            _ => change.stored_version().is_some(),
         },
         _ => false,
     }

@@ -106,7 +106,7 @@ pub(super) fn new_part(
 pub(super) fn blocks_of(content: Content) -> Vec<protocol::block::BlockRef> {
     match content {
         Content::Blocks(blocks) => blocks,
-        Content::Inline(_) | Content::Parts { .. } => Vec::new(),
+        Content::Inline(_) | Content::Parts { .. } | Content::Remote(_) => Vec::new(),
     }
 }
 

@@ -155,7 +155,7 @@ impl Writer<'_> {
         let mut written = Ok(());
         if let Some(object) = &mut version.object {
             match &mut object.content {
-                Content::Inline(_) => {}
+                Content::Inline(_) | Content::Remote(_) => {}
                 Content::Blocks(blocks) => written = self.blocks(blocks, &mut pinned).await?,
                 Content::Parts { upload, .. } => {
                     *upload = hex::encode(random::<16>()?);

@@ -11,6 +11,7 @@ mod damage;
 mod damaged_objects;
 mod event_model;
 mod garbage;
+mod importing;
 mod layout;
 mod lifecycle;
 pub(crate) mod model;

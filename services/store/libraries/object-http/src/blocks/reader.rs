@@ -113,7 +113,7 @@ impl Reader {
             extents: VecDeque::new(),
         };
         match content {
-            Content::Inline(_) => {}
+            Content::Inline(_) | Content::Remote(_) => {}
             Content::Blocks(blocks) => reader.extents = extents_of(blocks, range),
             Content::Parts { upload, parts } => {
                 reader.upload.clone_from(upload);
