@@ -1,0 +1,89 @@
+//! Reads the bytes of an object, and continues where a broken connection has ended.
+
+use crate::source::{Source, check_etag, text};
+use crate::{Failure, Result};
+use http::Method;
+use hyper::body::{Bytes, Incoming};
+use s3_client::streaming::{Request, Store, refusal};
+use std::ops::Range;
+use std::rc::Rc;
+
+/// How often a download continues without having received anything since the last attempt.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// A range of an object with a known ETag.
+pub struct Download {
+    store: Rc<Store>,
+    request: Request,
+    etag: String,
+    /// The bytes that have not been returned.
+    range: Range<u64>,
+    /// The first of them, if they have arrived.
+    buffered: Bytes,
+    body: Option<Incoming>,
+}
+
+impl Download {
+    /// Connects with the first read. `version` is the id in the old store.
+    pub fn new(
+        source: &Source,
+        key: &str,
+        version: Option<&str>,
+        etag: &str,
+        range: Range<u64>,
+    ) -> Self {
+        Self {
+            store: source.store.clone(),
+            request: source.request(Method::GET, key, version),
+            etag: etag.into(),
+            range,
+            buffered: Bytes::new(),
+            body: None,
+        }
+    }
+
+    /// The next bytes, at most `bytes_max`. Empty at the end of the range.
+    pub async fn read(&mut self, bytes_max: u64) -> Result<Bytes> {
+        let mut attempts = 0;
+        while self.buffered.is_empty() && !self.range.is_empty() {
+            let mut body = match self.body.take() {
+                Some(body) => body,
+                None => self.open().await?,
+            };
+            attempts += 1;
+            match self.store.next_bytes(&mut body).await {
+                Ok(Some(bytes)) => (self.buffered, self.body) = (bytes, Some(body)),
+                _ if attempts < ATTEMPTS_MAX => {}
+                Ok(None) => return Err(Failure("it is shorter than its listed size".into())),
+                Err(error) => return Err(error),
+            }
+        }
+        let wanted = bytes_max.min(self.range.end.saturating_sub(self.range.start));
+        let length = wanted.min(self.buffered.len() as u64);
+        self.range.start += length;
+        Ok(self.buffered.split_to(length as usize))
+    }
+
+    async fn open(&self) -> Result<Incoming> {
+        let range = format!("{}-{}", self.range.start, self.range.end - 1);
+        let request = self
+            .request
+            .clone()
+            .header("range", format!("bytes={range}"));
+        let response = self.store.send(&request).await?;
+        if !response.status().is_success() {
+            return Err(refusal(&self.store.collect(response).await?));
+        }
+        check_etag(response.headers(), &self.etag)?;
+        let is_requested = match text(response.headers(), "content-range") {
+            Some(sent) => sent.starts_with(&format!("bytes {range}/")),
+            None => self.range.start == 0,
+        };
+        match is_requested {
+            true => Ok(response.into_body()),
+            false => Err(Failure(
+                "the store has sent another range than the requested one".into(),
+            )),
+        }
+    }
+}

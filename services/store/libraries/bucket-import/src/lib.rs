@@ -1,0 +1,33 @@
+//! Imports buckets from another S3 store. `trousseau import` runs [`run`] in the command-line
+//! process, and the service `importer` answers the frontends with [`OldBucket`].
+//!
+//! Code map: [`command`] runs the command's steps, [`plan`] chooses the buckets, [`records`] stores
+//! the state of each import, [`settings`] carries settings over, [`copy`] and [`content`] copy
+//! objects, [`compare`] proves equality, [`merge`] lists both stores together. [`source`],
+//! [`listing`] and [`download`] read a store, and [`walk`] pairs the keys of both.
+
+#![forbid(unsafe_code)]
+
+mod command;
+mod compare;
+mod content;
+mod copy;
+mod download;
+mod listing;
+mod merge;
+mod plan;
+mod records;
+mod report;
+mod settings;
+mod source;
+mod walk;
+
+pub use backup_repository::Node;
+pub use command::{Arguments, Host, Mode, run};
+pub use copy::OldBucket;
+pub use download::Download;
+pub use records::Record;
+pub use report::{Progress, Report};
+pub use source::Source;
+
+use s3_client::{Failure, Result, with_context};

@@ -1,0 +1,136 @@
+//! Lists a bucket that reads through: the old store's keys, with the changes of clients on top.
+
+use crate::{Failure, OldBucket, Result, with_context};
+use protocol::import::Origin;
+use protocol::metadata::request::ListObjects;
+use protocol::metadata::{After, Entries, Entry, PAGE_MAX};
+use std::collections::BTreeMap;
+
+/// The size of a page's entries, so that it fits into a message.
+const PAGE_BYTES_MAX: usize = 100 * 1024;
+/// The page size of the search for a key that no client has deleted.
+const SEARCH_PAGE: u32 = 100;
+
+/// The entry of each store under one name: the old one, and this one.
+type Candidates = BTreeMap<String, (Option<Entry>, Option<Entry>)>;
+
+impl OldBucket<'_> {
+    /// A page as in [`ListObjects`]. It can be empty although more entries follow.
+    pub async fn list(
+        &self,
+        (prefix, delimiter): (&str, &str),
+        after: Option<After>,
+        limit: u32,
+    ) -> Result<(Entries, Option<After>)> {
+        let limit = limit.clamp(1, PAGE_MAX);
+        let (candidates, end) = self.candidates((prefix, delimiter), after, limit).await?;
+        let is_prefix = |(old, local): &(Option<Entry>, Option<Entry>)| {
+            matches!(old.as_ref().or(local.as_ref()), Some(Entry::Prefix(_)))
+        };
+        let mut origins = BTreeMap::new();
+        for are_prefixes in [false, true] {
+            let names = candidates
+                .iter()
+                .filter(|(_, entries)| is_prefix(entries) == are_prefixes);
+            let names = Vec::from_iter(names.map(|(name, _)| name.clone()));
+            let found = self.origins(&names, are_prefixes).await?;
+            origins.extend(names.into_iter().zip(found));
+        }
+        let (mut entries, mut last) = (Entries::default(), None);
+        for (name, candidate) in candidates {
+            let is_changed = origins.get(&name) == Some(&Origin::Client);
+            let entry = match candidate {
+                (_, Some(common @ Entry::Prefix(_))) => Some(common),
+                (Some(common @ Entry::Prefix(_)), None) if is_changed => {
+                    self.has_unchanged_key(&name).await?.then_some(common)
+                }
+                (_, local) if is_changed => local,
+                (old, _) => old,
+            };
+            let Some(entry) = entry else { continue };
+            if entries.count() == limit as usize || !entries.push(&entry, PAGE_BYTES_MAX) {
+                return Ok((entries, last));
+            }
+            last = Some(entry.after());
+        }
+        Ok((entries, end))
+    }
+
+    /// A page of each store, up to the position to which both are complete, and that position.
+    async fn candidates(
+        &self,
+        (prefix, delimiter): (&str, &str),
+        after: Option<After>,
+        limit: u32,
+    ) -> Result<(Candidates, Option<After>)> {
+        let old = self
+            .source
+            .objects((prefix, delimiter), after.as_ref(), limit)
+            .await?;
+        let request = ListObjects {
+            bucket: self.bucket.id,
+            prefix: prefix.into(),
+            delimiter: delimiter.into(),
+            after,
+            limit,
+        };
+        let (local, _) = self.node.get(request).await?;
+        let objects = old.versions.into_iter().filter_map(|(key, version)| {
+            let (size, etag) = version.object?;
+            Some(Entry::Object {
+                key,
+                size,
+                etag,
+                modified_ms: version.modified_ms,
+                checksum: None,
+            })
+        });
+        let mut candidates = Candidates::new();
+        for entry in objects.chain(old.prefixes.into_iter().map(Entry::Prefix)) {
+            candidates.insert(name_of(&entry.after()).into(), (Some(entry), None));
+        }
+        let old_end = candidates
+            .values()
+            .next_back()
+            .and_then(|(old, _)| old.as_ref());
+        let old_end = old_end.filter(|_| old.is_truncated).map(Entry::after);
+        if old.is_truncated && old_end.is_none() {
+            return Err(Failure("the listing does not advance".into()));
+        }
+        for entry in local.entries.to_vec().map_err(with_context("metadata"))? {
+            let candidate = candidates
+                .entry(name_of(&entry.after()).into())
+                .or_default();
+            candidate.1 = Some(entry);
+        }
+        let ends = old_end.into_iter().chain(local.next);
+        let end = ends.min_by(|one, other| name_of(one).cmp(name_of(other)));
+        candidates.retain(|name, _| end.as_ref().is_none_or(|end| name.as_str() <= name_of(end)));
+        Ok((candidates, end))
+    }
+
+    /// Whether the old store has a key with this prefix that no client has deleted here.
+    async fn has_unchanged_key(&self, prefix: &str) -> Result<bool> {
+        let mut after = None;
+        loop {
+            let page = self
+                .source
+                .objects((prefix, ""), after.as_ref(), SEARCH_PAGE)
+                .await?;
+            let mut keys = Vec::from_iter(page.versions.into_iter().map(|(key, _)| key));
+            let origins = self.origins(&keys, false).await?;
+            if origins.iter().any(|origin| *origin != Origin::Client) {
+                return Ok(true);
+            }
+            after = keys.pop().filter(|_| page.is_truncated).map(After::Key);
+            if after.is_none() {
+                return Ok(false);
+            }
+        }
+    }
+}
+
+fn name_of(position: &After) -> &str {
+    let (After::Key(name) | After::Prefix(name)) = position;
+    name
+}

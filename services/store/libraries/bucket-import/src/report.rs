@@ -1,0 +1,111 @@
+//! What an import has done so far, and the limits that all its buckets share.
+
+use serde::Serialize;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::num::NonZeroU64;
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep_until};
+
+/// The most problems that a report lists. It counts all of them.
+const PROBLEMS_MAX: usize = 1_000;
+/// The most buckets or keys that a note names.
+const SUBJECTS_MAX: usize = 10_000;
+
+/// The result of a command, or its progress.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Report {
+    /// The number of buckets that the command handles.
+    pub buckets: u64,
+    /// Those that it has handled.
+    pub buckets_done: u64,
+    /// Those whose import it has ended.
+    pub finished: u64,
+    /// Those whose import had finished before.
+    pub skipped: u64,
+    /// The number of keys that it has listed.
+    pub listed: u64,
+    /// The number of versions and delete markers that it has copied.
+    pub copied: u64,
+    /// The size of these versions.
+    pub copied_bytes: u64,
+    /// The bytes that it has read from the old store, for copies and comparisons.
+    pub read_bytes: u64,
+    /// The number of versions that it has removed, because the old store no longer has them.
+    pub removed: u64,
+    /// The number of the old store's keys that clients have written or deleted here.
+    pub kept: u64,
+    /// The number of versions and delete markers that it has found equal.
+    pub compared: u64,
+    /// What the operator should know, each with the buckets or keys that it concerns.
+    pub notes: BTreeMap<String, BTreeSet<String>>,
+    /// What could not be carried over, and what differs.
+    pub problems: Vec<String>,
+    /// The number of problems, including those beyond the length of the list.
+    pub problem_count: u64,
+}
+
+/// The state that concurrent tasks share.
+pub struct Progress {
+    pub(crate) report: RefCell<Report>,
+    pub(crate) parallel: usize,
+    transfers: Semaphore,
+    bytes_per_s: Option<NonZeroU64>,
+    /// When the bytes read so far are paid for.
+    paid_until: Cell<Instant>,
+}
+
+impl Progress {
+    /// Allows `parallel` transfers at a time, which together read at most `bytes_per_s`.
+    pub fn new(parallel: usize, bytes_per_s: Option<NonZeroU64>) -> Self {
+        Self {
+            report: RefCell::default(),
+            parallel,
+            transfers: Semaphore::new(parallel),
+            bytes_per_s,
+            paid_until: Cell::new(Instant::now()),
+        }
+    }
+
+    pub(crate) fn count(&self, update: impl FnOnce(&mut Report)) {
+        update(&mut self.report.borrow_mut());
+    }
+
+    /// `subject` is a bucket, or `BUCKET/KEY`.
+    pub(crate) fn note(&self, subject: &str, text: impl Into<String>) {
+        self.count(|report| {
+            let subjects = report.notes.entry(text.into()).or_default();
+            if subjects.len() < SUBJECTS_MAX {
+                subjects.insert(subject.into());
+            }
+        });
+    }
+
+    pub(crate) fn problem(&self, bucket: &str, text: impl Display) {
+        self.count(|report| {
+            report.problem_count += 1;
+            if report.problems.len() < PROBLEMS_MAX {
+                let line = format!("{bucket}: {text}");
+                report.problems.push(line.replace(char::is_control, " "));
+            }
+        });
+    }
+
+    /// Waits until another transfer may begin.
+    pub(crate) async fn transfer(&self) -> Option<SemaphorePermit<'_>> {
+        self.transfers.acquire().await.ok()
+    }
+
+    /// Counts bytes from the old store, and waits as long as the rate limit requires.
+    pub(crate) async fn received(&self, bytes: usize) {
+        self.count(|report| report.read_bytes += bytes as u64);
+        if let Some(rate) = self.bytes_per_s {
+            let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
+            let until = self.paid_until.get().max(Instant::now()) + cost;
+            self.paid_until.set(until);
+            sleep_until(until).await;
+        }
+    }
+}

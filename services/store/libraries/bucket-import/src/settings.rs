@@ -1,0 +1,237 @@
+//! Carries the settings of a bucket over. They are written through this node's S3 endpoint, which
+//! validates them as it does for any client.
+
+use crate::{Failure, Progress, Record, Result, with_context};
+use base64::Engine;
+use http::Method;
+use md5::{Digest, Md5};
+use outside::xml::each_text;
+use s3_client::streaming::{Request, Store, refusal};
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// The settings that are carried over, by their query parameter. Object lock needs versioning, the
+/// policy can depend on the website, and a public access block can forbid the policy.
+const CARRIED: [&str; 9] = [
+    "versioning",
+    "object-lock",
+    "encryption",
+    "lifecycle",
+    "tagging",
+    "cors",
+    "website",
+    "policy",
+    "publicAccessBlock",
+];
+/// The settings that are only reported, each with the element that shows that it is in use.
+const REPORTED: [(&str, &str, &str); 4] = [
+    ("notification", "Event", "Event notifications"),
+    ("replication", "Rule", "Replication rules"),
+    ("logging", "TargetBucket", "Access logging settings"),
+    ("acl", "URI", "ACL grants to groups"),
+];
+
+/// Reads and writes the settings of all buckets.
+pub(crate) struct Settings<'a> {
+    old: &'a Store,
+    local: &'a Store,
+    progress: &'a Progress,
+    /// The settings that the old store does not implement. It is asked only once.
+    unimplemented: RefCell<BTreeSet<&'static str>>,
+}
+
+impl<'a> Settings<'a> {
+    pub(crate) fn new(old: &'a Store, local: &'a Store, progress: &'a Progress) -> Self {
+        let unimplemented = RefCell::default();
+        Self {
+            old,
+            local,
+            progress,
+            unimplemented,
+        }
+    }
+
+    /// Whether the old store has no bucket policies, like Garage.
+    pub(crate) async fn lacks_policies(&self, bucket: &str) -> bool {
+        let _ = self.read_old(bucket, "policy").await;
+        self.unimplemented.borrow().contains("policy")
+    }
+
+    /// Carries over what has changed in the old store since the last pass, or only reports it.
+    /// Returns whether nothing remains to be carried over.
+    pub(crate) async fn carry(&self, record: &mut Record, may_write: bool) -> Result<bool> {
+        let (mut is_complete, mut is_website) = (true, false);
+        for name in CARRIED {
+            let document = self.read_old(&record.source, name).await;
+            let mut document = match document {
+                // Without it, a pass would take the older versions for deleted.
+                Err(why) if name == "versioning" => return Err(with_context(name)(why)),
+                Err(why) => {
+                    is_complete = false;
+                    let text = format!(
+                        "cannot read its {name} setting (the key needs the owner's rights): {why}"
+                    );
+                    self.progress.problem(&record.bucket, text);
+                    continue;
+                }
+                Ok(document) => document,
+            };
+            record.is_versioned |= name == "versioning" && document.is_some();
+            is_website |= name == "website" && document.is_some();
+            let is_implied =
+                name == "policy" && is_website && self.unimplemented.borrow().contains(name);
+            if is_implied {
+                document = Some(public_policy(&record.bucket));
+            }
+            match self.carry_one(record, name, document, may_write).await {
+                Ok(true) if is_implied => self.progress.note(
+                    &record.bucket,
+                    "The old store serves web sites without a policy. Here everybody may now read their objects, also over S3 (`trousseau bucket public NAME off` ends that)",
+                ),
+                Ok(_) => {}
+                Err(why) => {
+                    is_complete = false;
+                    let text = format!("its {name} setting was not carried over: {why}");
+                    self.progress.problem(&record.bucket, text);
+                }
+            }
+        }
+        for (name, element, what) in REPORTED {
+            let document = self.read_old(&record.source, name).await.ok().flatten();
+            if document.is_some_and(|xml| leaves(&xml).iter().any(|(leaf, _)| leaf == element)) {
+                self.progress
+                    .note(&record.bucket, format!("{what} are not carried over"));
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// Returns whether it has written the setting.
+    async fn carry_one(
+        &self,
+        record: &mut Record,
+        name: &'static str,
+        document: Option<Vec<u8>>,
+        may_write: bool,
+    ) -> Result<bool> {
+        let (old_before, local_before) = record.settings.get(name).cloned().unwrap_or_default();
+        let old = fingerprint(document.as_deref());
+        if old == old_before {
+            return Ok(false);
+        }
+        let present = self.read_local(&record.bucket, name).await?;
+        let mut local = fingerprint(present.as_deref());
+        // `key import` sets only the index and the error document of a site.
+        let is_extended = name == "website"
+            && local_before.is_empty()
+            && (present.zip(document.as_ref()))
+                .is_some_and(|(ours, theirs)| is_part_of(&ours, theirs));
+        if local != old && local != local_before && !is_extended {
+            let text = format!(
+                "The {name} setting was set here, and differs from the old store's. It was kept"
+            );
+            self.progress.note(&record.bucket, text);
+            return Ok(false);
+        }
+        let is_written = local != old;
+        if is_written && !may_write {
+            return Err(Failure("it has changed since the last pass".into()));
+        } else if is_written {
+            self.write(&record.bucket, name, document).await?;
+            local = fingerprint(self.read_local(&record.bucket, name).await?.as_deref());
+        }
+        record.settings.insert(name.into(), (old, local));
+        Ok(is_written)
+    }
+
+    async fn read_old(&self, bucket: &str, name: &'static str) -> Result<Option<Vec<u8>>> {
+        if self.unimplemented.borrow().contains(name) {
+            return Ok(None);
+        }
+        let request = Request::new(Method::GET, bucket, None).parameter(name, "");
+        let response = self.old.fetch(&request).await?;
+        // Garage takes a parameter that it does not know for a listing.
+        let is_listing = leaves(response.body())
+            .iter()
+            .any(|(leaf, _)| leaf == "IsTruncated");
+        if is_listing || matches!(response.status().as_u16(), 405 | 501) {
+            self.unimplemented.borrow_mut().insert(name);
+            return Ok(None);
+        }
+        document_of(name, response)
+    }
+
+    async fn read_local(&self, bucket: &str, name: &str) -> Result<Option<Vec<u8>>> {
+        let request = Request::new(Method::GET, bucket, None).parameter(name, "");
+        document_of(name, self.local.fetch(&request).await?)
+    }
+
+    async fn write(&self, bucket: &str, name: &str, document: Option<Vec<u8>>) -> Result<()> {
+        let request = match document {
+            None => Request::new(Method::DELETE, bucket, None),
+            Some(document) => {
+                let md5 = base64::engine::general_purpose::STANDARD.encode(Md5::digest(&document));
+                Request::new(Method::PUT, bucket, None)
+                    .header("content-md5", md5)
+                    .body(document)
+            }
+        };
+        let response = self.local.fetch(&request.parameter(name, "")).await?;
+        match response.status().is_success() {
+            true => Ok(()),
+            false => Err(refusal(&response)),
+        }
+    }
+}
+
+/// The setting in a response; `None` if it is not set.
+fn document_of(name: &str, response: http::Response<Vec<u8>>) -> Result<Option<Vec<u8>>> {
+    let leaves = leaves(response.body());
+    let has_no_bucket = leaves
+        .iter()
+        .any(|(leaf, text)| leaf == "Code" && text == "NoSuchBucket");
+    match response.status().as_u16() {
+        200 if name == "policy" || !leaves.is_empty() => Ok(Some(response.into_body())),
+        200 | 204 => Ok(None),
+        404 if !has_no_bucket => Ok(None),
+        _ => Err(refusal(&response)),
+    }
+}
+
+/// The elements of an XML document that have a text.
+fn leaves(xml: &[u8]) -> Vec<(String, String)> {
+    let mut leaves = Vec::new();
+    // A policy is JSON, and this store rejects malformed XML when it is written.
+    let _ = each_text(xml, |name, text| {
+        if !text.trim().is_empty() {
+            leaves.push((name.to_owned(), text));
+        }
+    });
+    leaves
+}
+
+/// Whether `whole` has every text of the XML document `part`, in any order.
+fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
+    let whole = leaves(whole);
+    leaves(part).iter().all(|leaf| whole.contains(leaf))
+}
+
+/// A hash that ignores the layout of a document; empty for none.
+fn fingerprint(document: Option<&[u8]>) -> String {
+    let Some(document) = document else {
+        return String::new();
+    };
+    let content = match serde_json::from_slice::<Value>(document) {
+        Ok(policy) => policy.to_string(),
+        Err(_) => format!("{:?}", leaves(document)),
+    };
+    format!("{:.32}", blake3::hash(content.as_bytes()).to_hex().as_str())
+}
+
+fn public_policy(bucket: &str) -> Vec<u8> {
+    let statement = s3_wire::policy::public_read_statement(bucket);
+    json!({"Version": "2012-10-17", "Statement": [statement]})
+        .to_string()
+        .into()
+}
