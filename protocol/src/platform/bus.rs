@@ -129,7 +129,8 @@ pub enum ConnectCall {
     /// the caller's manifest allows the call across nodes and the callee's manifest on the other
     /// node serves it across nodes. `NoSuchNode` if the roster has no such member. `Unreachable` if
     /// there is no connection within [`REMOTE_TIMEOUT_MS`]. The bus closes the connection when
-    /// either node stops being a member.
+    /// either node stops being a member. With the name of this node and a built-in service, it is
+    /// [`ConnectCall::Open`].
     OpenOn {
         /// The node's name in the roster.
         node: String,

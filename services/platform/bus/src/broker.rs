@@ -380,7 +380,7 @@ impl Broker {
         Ok(())
     }
 
-    fn open(
+    pub(crate) fn open(
         &mut self,
         client: &str,
         id: u32,

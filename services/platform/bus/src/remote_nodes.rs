@@ -116,6 +116,14 @@ impl Broker {
             );
             return Err(BusError::Denied);
         }
+        let is_built_in = self
+            .policy
+            .get(service)
+            .is_some_and(|one| one.is_built_in());
+        let is_here = (self.remote_nodes.as_ref()).is_none_or(|nodes| nodes.mesh.is_own_name(node));
+        if is_here && is_built_in && self.policy.allows(client, service, conversation) {
+            return self.open(client, id, service.clone(), conversation.clone());
+        }
         self.check_quota(client)?;
         let remote_nodes = self.remote_nodes.as_mut().ok_or(BusError::NoSuchNode)?;
         remote_nodes.dial(node, id, open, None, dial_deadline())

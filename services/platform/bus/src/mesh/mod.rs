@@ -152,6 +152,12 @@ impl Mesh {
         self.roster.as_ref()
     }
 
+    /// Whether the roster gives this node the name `node`.
+    pub(crate) fn is_own_name(&self, node: &str) -> bool {
+        let entry = self.roster().and_then(|roster| roster.named(node));
+        entry.is_some_and(|entry| entry.key == self.identity.key())
+    }
+
     /// The version of the roster; 0 if there is none.
     pub(crate) fn version(&self) -> u64 {
         self.roster.as_ref().map_or(0, |roster| roster.version)

@@ -74,6 +74,7 @@ impl Policy {
                 }
             };
             policy.replace_built_in(&manifest);
+            policy.remove_template(&manifest);
             let found = policy.manifests.values();
             let found = found.flat_map(|other| conflicts(other, &manifest));
             diagnostics.extend(found.map(|what| Diagnostic::new(file, 0, what)));
@@ -115,6 +116,19 @@ impl Policy {
             for serve in &mut built_in.serves {
                 serve.to.retain(|client| client != name);
             }
+        }
+    }
+
+    /// Lets a command give a built-in service the addresses that it may reach: the same manifest
+    /// with `dials` replaces the one without.
+    fn remove_template(&mut self, manifest: &Manifest) {
+        let template = Manifest {
+            dials: Vec::new(),
+            ..manifest.clone()
+        };
+        let is_extended = manifest.is_built_in() && !manifest.dials.is_empty();
+        if is_extended && self.get(&manifest.name) == Some(&template) {
+            self.manifests.remove(&manifest.name);
         }
     }
 
@@ -245,7 +259,18 @@ impl Policy {
         // A service may call itself on other nodes. Ranks cannot order these calls: the service
         // itself must avoid deadlocks. An installed server never waits for `web`.
         let is_site = callee.site.is_some() && caller.is_built_in();
-        if callee.rank >= caller.rank && callee.name != caller.name && !is_site {
+        // Between built-in services of one rank there is no cycle if the callee calls only lower ranks.
+        let is_lower = |call: &Call| {
+            self.get(&call.service)
+                .is_some_and(|one| one.rank < callee.rank)
+        };
+        let is_last_of_rank = callee.rank == caller.rank
+            && caller.is_built_in()
+            && callee.is_built_in()
+            && !callee.calls.is_empty()
+            && callee.calls.iter().all(is_lower);
+        if callee.rank >= caller.rank && callee.name != caller.name && !is_site && !is_last_of_rank
+        {
             return Some(format!(
                 "calls {service:?} of rank {}, which must be below its own rank {}",
                 callee.rank, caller.rank

@@ -9,11 +9,12 @@ use crate::credentials::{ACCESS_LISTS, Authorized, Setting};
 use crate::limits::CHANGES_MAX;
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
+use crate::read_through;
 use crate::worker::Worker;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::request::GetObject;
 use protocol::metadata::{
-    AccessKey, Bucket, Call, MetadataError, Operation, Reply, Request, VersionId,
+    AccessKey, Bucket, BucketId, Call, MetadataError, Operation, Reply, Request, VersionId,
 };
 use s3_wire::acl::BucketAcl;
 use s3_wire::error::{ErrorCode, S3Error};
@@ -140,6 +141,8 @@ pub struct Admission {
     stores_plain: Cell<bool>,
     /// See [`Admission::note_retry`].
     retried: Cell<bool>,
+    /// Whether one of the request's buckets may read through to another store.
+    reads_through: Cell<bool>,
 }
 
 /// Admits a request. `fresh` bypasses the cache, for operations that make no later call to metadata
@@ -202,6 +205,7 @@ pub async fn admit(
         encrypts: Cell::new(authorized.kinds.has(SettingKind::Encryption)),
         stores_plain: Cell::new(false),
         retried: Cell::new(false),
+        reads_through: Cell::new(authorized.kinds.has(SettingKind::ReadThrough)),
         checked_rights: RefCell::new(vec![checked_right]),
         authorized,
         fresh: OnceCell::new(),
@@ -242,6 +246,30 @@ fn check_owner(
     }
 }
 
+/// The tags of an object; none if it does not exist.
+async fn tags_of(
+    authorized: &Authorized,
+    (bucket, key, version): (BucketId, String, Option<VersionId>),
+    parsed: &ParsedRequest,
+) -> Result<Vec<(String, String)>, Failure> {
+    if authorized.kinds.has(SettingKind::ReadThrough)
+        && let Some(bucket) = &authorized.bucket
+        && let Some(object) = read_through::find(parsed, bucket, (&key, version)).await?
+    {
+        return Ok(object.attributes.tags);
+    }
+    let operation = GetObject {
+        bucket,
+        key,
+        version,
+    };
+    match parsed.worker.metadata.request(operation, 0).await {
+        Ok((object, _)) => Ok(object.attributes.tags),
+        Err(error @ MetadataError::Unavailable(_)) => Err(error.into()),
+        Err(_) => Ok(Vec::new()),
+    }
+}
+
 /// Calls [`access::check`] with the tags of the object, if a policy needs them. The check is not
 /// atomic: if another request replaces the object before the operation runs, the result still
 /// reflects the old object's tags.
@@ -252,20 +280,10 @@ async fn check(
     target: &Target,
     parsed: &ParsedRequest,
 ) -> Result<(), S3Error> {
-    let mut tags = Vec::new();
-    if let Some((bucket, key, version)) = access::object_needing_tags(authorized, target, parsed) {
-        let operation = GetObject {
-            bucket,
-            key,
-            version,
-        };
-        match parsed.worker.metadata.request_boxed(operation, 0).await {
-            Ok((object, _)) => tags = object.attributes.tags,
-            Err(error @ MetadataError::Unavailable(_)) => return Err(Failure::from(error).into()),
-            // The object does not exist, so it has no tags.
-            Err(_) => {}
-        }
-    }
+    let tags = match access::object_needing_tags(authorized, target, parsed) {
+        Some(object) => Box::pin(tags_of(authorized, object, parsed)).await?,
+        None => Vec::new(),
+    };
     let check = |allowed_by_acl| {
         access::check(
             authorized,
@@ -519,6 +537,7 @@ impl Admission {
             encrypts: self.encrypts.clone(),
             stores_plain: Cell::new(false),
             retried: self.retried.clone(),
+            reads_through: self.reads_through.clone(),
         })
     }
 
@@ -557,6 +576,7 @@ impl Admission {
         let Some(bucket) = authorized.bucket.clone() else {
             return Err(ErrorCode::NoSuchBucket.into());
         };
+        self.note_read_through(&authorized);
         self.checked_rights.borrow_mut().push(CheckedRight {
             bucket_name: Some(name.into()),
             bucket: Some(bucket.clone()),
@@ -611,22 +631,44 @@ impl Admission {
         task.await.map_err(stopped)?
     }
 
+    pub(crate) fn is_root(&self) -> bool {
+        self.authorized.key.as_ref().is_some_and(|key| key.root)
+    }
+
+    pub(crate) fn request(&self) -> &ParsedRequest {
+        &self.parsed
+    }
+
+    /// The bucket with this id, if the request was admitted to it.
+    pub(crate) fn checked_bucket(&self, id: BucketId) -> Option<Rc<Bucket>> {
+        let rights = self.checked_rights.borrow();
+        let buckets = rights.iter().filter_map(|right| right.bucket.as_ref());
+        let mut buckets = self.bucket.iter().chain(buckets);
+        buckets.find(|bucket| bucket.id == id).cloned()
+    }
+
+    fn note_read_through(&self, authorized: &Authorized) {
+        if authorized.kinds.has(SettingKind::ReadThrough) {
+            self.reads_through.set(true);
+        }
+    }
+
     async fn call(&self, operation: Operation, changes: bool) -> Result<Reply, Failure> {
         let metadata = &self.worker.metadata;
-        let mut call = Call {
-            revision: self.revision.get(),
-            operation,
-        };
+        let mut call = Call::from(operation);
         for _ in 0..CHANGES_MAX {
+            if self.reads_through.get()
+                && let Some(reply) = Box::pin(read_through::prepare(self, &call.operation)).await?
+            {
+                return Ok(reply);
+            }
+            call.revision = self.revision.get();
             let answer = match changes {
                 true => metadata.write(&call).await,
                 false => metadata.read(&call).await,
             };
             match answer {
-                Err(MetadataError::Stale) => {
-                    Box::pin(self.renew()).await?;
-                    call.revision = self.revision.get();
-                }
+                Err(MetadataError::Stale) => Box::pin(self.renew()).await?,
                 Ok((reply, revision)) => {
                     self.worker.credentials.set_revision(revision);
                     return Ok(reply);
@@ -675,6 +717,7 @@ impl Admission {
                     return Err(MetadataError::NoSuchBucket.into());
                 }
                 revisions.push(authorized.revision);
+                self.note_read_through(&authorized);
                 // The first check is for the request's own bucket.
                 if revisions.len() == 1 {
                     self.parsed.settings.set(authorized.kinds);

@@ -47,12 +47,13 @@ pub struct Authorized {
     pub block_public_lists: bool,
     /// The settings configured on the bucket.
     pub kinds: SettingKinds,
-    // These six settings are loaded on first use.
+    // These settings are loaded on first use.
     cors: OnceCell<Option<Rc<CorsConfiguration>>>,
     access_lists: OnceCell<Option<Rc<BucketAcl>>>,
     encryption: OnceCell<Option<Rc<BucketEncryption>>>,
     lifecycle: OnceCell<Option<Rc<Lifecycle>>>,
     logging: OnceCell<Option<Rc<Logging>>>,
+    read_through: OnceCell<Option<Rc<String>>>,
     website: OnceCell<Option<Rc<WebsiteConfiguration>>>,
     /// The signing key last used, with its day and region: deriving one costs more than verifying a signature.
     signing: RefCell<Option<(String, String, SigningKey)>>,
@@ -103,6 +104,12 @@ pub const ACCESS_LISTS: Setting<BucketAcl> = Setting {
     kind: SettingKind::AccessLists,
     slot: |authorized| &authorized.access_lists,
     parse: |text| BucketAcl::from_text(std::str::from_utf8(text).ok()?),
+};
+/// The node through which a bucket reads from its old store.
+pub(crate) const READ_THROUGH: Setting<String> = Setting {
+    kind: SettingKind::ReadThrough,
+    slot: |authorized| &authorized.read_through,
+    parse: |text| String::from_utf8(text.to_vec()).ok(),
 };
 /// The CORS rules of a bucket.
 pub(crate) const CORS: Setting<CorsConfiguration> = Setting {
@@ -246,6 +253,7 @@ impl Credentials {
             kinds: documents.kinds,
             cors: OnceCell::new(),
             access_lists: OnceCell::new(),
+            read_through: OnceCell::new(),
             encryption: OnceCell::new(),
             lifecycle: OnceCell::new(),
             logging: OnceCell::new(),

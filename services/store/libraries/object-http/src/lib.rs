@@ -30,6 +30,7 @@ mod lending;
 pub mod limits;
 pub mod metadata;
 pub mod parsed_request;
+mod read_through;
 pub mod reading;
 mod relay;
 pub mod server;

@@ -84,7 +84,7 @@ fn part(object: &Object, number: u16) -> Result<Selection, S3Error> {
     let whole = [(1, object.size)];
     let (parts, parts_count) = match &object.content {
         Content::Parts { parts, .. } => (parts.as_slice(), Some(parts.len())),
-        Content::Inline(_) | Content::Blocks(_) => (whole.as_slice(), None),
+        Content::Inline(_) | Content::Blocks(_) | Content::Remote(_) => (whole.as_slice(), None),
     };
     let mut start = 0_u64;
     for (one, size) in parts {
@@ -175,6 +175,11 @@ pub async fn body(
             bytes.truncate(range.end as usize);
             bytes.advance(bytes.len().min(range.start as usize));
             return Ok(AnswerBody::of(Chunk::Bytes(bytes)));
+        }
+        (None, Content::Remote(key)) => {
+            let name = (key.clone(), object.etag.clone());
+            let body = Box::pin(crate::read_through::body(admission, name, range)).await?;
+            return body.ok_or(ReadFailure::Gone);
         }
         (None, content) => Chunks::Stored(
             Reader::new(admission, bucket, content, range),

@@ -6,6 +6,7 @@ use crate::budget::Budget;
 use crate::connections::Connections;
 use crate::credentials::{Authorized, Credentials, Setting};
 use crate::metadata::MetadataLink;
+use crate::read_through::ImporterLink;
 use crate::traffic::TrafficLog;
 use crate::virtual_host::PathStyleHosts;
 use ipnet::IpNet;
@@ -77,6 +78,7 @@ pub struct Worker {
     pub metadata: MetadataLink,
     /// The connection to block-store.
     pub blocks: BlockLink,
+    pub(crate) importer: ImporterLink,
     /// The cache of metadata's replies about access.
     pub credentials: Credentials,
     /// The process-wide request counters and log.
@@ -121,6 +123,7 @@ impl Worker {
                 Pins::start(),
                 memory.cached_kib * 1024,
             ),
+            importer: ImporterLink::default(),
             credentials: Credentials::new(shared.newest_revision),
             traffic: shared.traffic,
             bus,

@@ -18,6 +18,7 @@ mod commands;
 mod disk;
 mod explain;
 mod history;
+mod imports;
 mod key_import;
 mod key_policy;
 mod kms;

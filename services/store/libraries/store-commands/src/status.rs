@@ -161,10 +161,11 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
 /// Output fields and notes that are unrelated to replication: backups, certificates, port
 /// forwarding, reachability, clocks and policies.
 async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
-    let (clocks, policies, backups, survey, ports, tests) = tokio::join!(
+    let (clocks, policies, backups, imports, survey, ports, tests) = tokio::join!(
         crate::clock::findings(console),
         crate::policy_status::findings(console),
         within(QUERY_TIMEOUT, console.read(request::BackupTimes)),
+        within(QUERY_TIMEOUT, crate::imports::findings(console)),
         Survey::recent(console),
         router::ports(console),
         reach::recent(console)
@@ -183,7 +184,15 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
     }
     let overdue = Vec::from_iter(backup_times::overdue(backups, runtime::unix_ms()));
     let (ports, tests) = (router::findings(&ports, &tests), reach::findings(&tests));
-    let notes = [overdue, survey.findings, ports, tests, clocks, policies];
+    let notes = [
+        overdue,
+        imports.unwrap_or_default(),
+        survey.findings,
+        ports,
+        tests,
+        clocks,
+        policies,
+    ];
     (fields, notes.concat())
 }
 

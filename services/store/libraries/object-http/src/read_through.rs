@@ -1,0 +1,327 @@
+//! Buckets that read through to the store that they are being imported from. A key that no client
+//! has changed here has the state of the old store, which the service `importer` reads.
+
+use crate::admission::Admission;
+use crate::answer::{AnswerBody, Chunk};
+use crate::credentials::READ_THROUGH;
+use crate::metadata::Failure;
+use crate::parsed_request::ParsedRequest;
+use crate::worker::Worker;
+use protocol::import::{
+    Origin, ReadThrough, SERVICE, SourceAnswer, SourceCall, SourceRequest, USER_AGENT,
+};
+use protocol::metadata::request::GetOrigins;
+use protocol::metadata::{
+    Bucket, BucketId, Change, Object, Operation, Precondition, Reply, VersionId,
+};
+use runtime::Link;
+use s3_wire::error::{ErrorCode, S3Error};
+use s3_wire::routing::Operation as S3Operation;
+use std::cell::RefCell;
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// How long a request waits for the old store. A copy continues after that, so a retry succeeds.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a read waits if it can fall back to an imported copy.
+const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The memory of one response: a piece that is sent, one that waits, and one that is received.
+const BODY_KIB: u32 = 3 * 128;
+
+/// One thread's connection to `importer`, and the name of its node.
+#[derive(Default)]
+pub(crate) struct ImporterLink(RefCell<Option<(String, Rc<Link<ReadThrough>>)>>);
+
+/// The old store of one bucket.
+struct Source {
+    link: Rc<Link<ReadThrough>>,
+    bucket: BucketId,
+}
+
+impl Source {
+    /// `None` if the bucket does not read through.
+    async fn of(worker: &Worker, bucket: &Bucket, fresh: bool) -> Result<Option<Self>, Failure> {
+        let (_, node) = worker.setting(&bucket.name, fresh, &READ_THROUGH).await?;
+        Ok(node.map(|node| {
+            let mut current = worker.importer.0.borrow_mut();
+            current.take_if(|(name, _)| *name != *node);
+            let (_, link) = current.get_or_insert_with(|| {
+                let link = Link::on(worker.bus.clone(), SERVICE, node.as_str());
+                (node.to_string(), Rc::new(link))
+            });
+            Self {
+                link: link.clone(),
+                bucket: bucket.id,
+            }
+        }))
+    }
+
+    async fn ask(&self, request: SourceRequest, limit: Duration) -> Result<SourceAnswer, String> {
+        let call = SourceCall {
+            bucket: self.bucket,
+            request,
+        };
+        let answer = tokio::time::timeout(limit, self.link.repeat(&call)).await;
+        let answer = answer.map_err(|_| "no answer in time")?;
+        answer.map_err(|error| error.to_string())?.0
+    }
+
+    /// Reads the next bytes of `range`, and removes them from it.
+    async fn read(&self, key: &str, etag: &str, range: &mut Range<u64>) -> Result<Chunk, String> {
+        let request = SourceRequest::Read {
+            key: key.into(),
+            etag: etag.into(),
+            range: range.clone(),
+        };
+        match self.ask(request, TIMEOUT).await? {
+            SourceAnswer::Bytes(bytes)
+                if (1..=range.end - range.start).contains(&(bytes.len() as u64)) =>
+            {
+                range.start += bytes.len() as u64;
+                Ok(Chunk::Bytes(bytes.into()))
+            }
+            _ => Err("unexpected answer".into()),
+        }
+    }
+}
+
+/// What an operation needs from the old store.
+enum Need<'a> {
+    Listing(SourceRequest),
+    /// The current object, whose bytes may stay in the old store.
+    Object(&'a str),
+    /// Copies of these keys, unless a client has changed them.
+    Copies(Vec<&'a str>),
+    /// Copies of all versions of a key.
+    History(&'a str),
+}
+
+impl Need<'_> {
+    fn keys(&self) -> Vec<String> {
+        match self {
+            Self::Listing(_) => Vec::new(),
+            Self::Object(key) | Self::History(key) => vec![key.to_string()],
+            Self::Copies(keys) => keys.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    fn origins(&self, bucket: BucketId) -> GetOrigins {
+        GetOrigins {
+            bucket,
+            keys: self.keys(),
+            are_prefixes: false,
+        }
+    }
+}
+
+/// `None` if the result does not depend on what the old store has.
+fn need<'a>(admission: &Admission, operation: &'a Operation) -> Option<(BucketId, Need<'a>)> {
+    Some(match operation {
+        Operation::ListObjects {
+            bucket,
+            prefix,
+            delimiter,
+            after,
+            limit,
+        } => {
+            let request = SourceRequest::List {
+                prefix: prefix.clone(),
+                delimiter: delimiter.clone(),
+                after: after.clone(),
+                limit: *limit,
+            };
+            (*bucket, Need::Listing(request))
+        }
+        Operation::ListVersions {
+            bucket,
+            prefix,
+            after: None,
+            ..
+        } => {
+            let request = SourceRequest::CopyPrefix(prefix.clone());
+            (*bucket, Need::Listing(request))
+        }
+        Operation::GetObject {
+            bucket,
+            key,
+            version: Some(_),
+        }
+        | Operation::Change(
+            Change::DeleteObject {
+                bucket,
+                key,
+                version: Some(_),
+                ..
+            }
+            | Change::ChangeAttributes {
+                bucket,
+                key,
+                version: Some(_),
+                ..
+            },
+        ) => (*bucket, Need::History(key)),
+        Operation::GetObject { bucket, key, .. } if can_stream(admission) => {
+            (*bucket, Need::Object(key))
+        }
+        Operation::Change(
+            Change::PutObject { precondition, .. }
+            | Change::CompleteUpload { precondition, .. }
+            | Change::DeleteObject { precondition, .. },
+        ) if *precondition == Precondition::None => return None,
+        Operation::GetObject { bucket, key, .. }
+        | Operation::Change(
+            Change::PutObject { bucket, key, .. }
+            | Change::CompleteUpload { bucket, key, .. }
+            | Change::DeleteObject { bucket, key, .. }
+            | Change::ChangeAttributes { bucket, key, .. },
+        ) => (*bucket, Need::Copies(vec![key])),
+        Operation::Change(Change::RenameObject {
+            bucket,
+            source,
+            key,
+            ..
+        }) => (*bucket, Need::Copies(vec![source, key])),
+        _ => return None,
+    })
+}
+
+/// Whether the request only reads an object, and needs neither its blocks nor its parts.
+fn can_stream(admission: &Admission) -> bool {
+    let request = admission.request();
+    request.head.method.is_safe()
+        && !request.query().contains("partNumber")
+        && request.operation() != Some(S3Operation::GetObjectAttributes)
+}
+
+fn is_from_import(request: &ParsedRequest) -> bool {
+    let agent = request.head.headers.get(http::header::USER_AGENT);
+    agent.is_some_and(|agent| agent == USER_AGENT)
+}
+
+/// Runs before a call to metadata. Returns the reply if the old store determines it. Otherwise
+/// metadata has everything that the operation depends on.
+pub(crate) async fn prepare(
+    admission: &Admission,
+    operation: &Operation,
+) -> Result<Option<Reply>, Failure> {
+    let Some((id, need)) = need(admission, operation) else {
+        return Ok(None);
+    };
+    // The comparison of `trousseau import` must get the copy. Only a root key can ask for that.
+    let is_comparison = is_from_import(admission.request()) && admission.is_root();
+    if is_comparison && matches!(operation, Operation::GetObject { .. }) {
+        return Ok(None);
+    }
+    let Some(bucket) = admission.checked_bucket(id) else {
+        return Ok(None);
+    };
+    // This call also proves that the caller's rights and the cached settings are current.
+    let origins = admission.read(need.origins(id)).await?;
+    consult(admission.request(), &bucket, need, origins).await
+}
+
+/// The object whose tags a policy needs, if only the old store has it. Otherwise metadata has it,
+/// unless it does not exist.
+pub(crate) async fn find(
+    request: &ParsedRequest,
+    bucket: &Bucket,
+    (key, version): (&str, Option<VersionId>),
+) -> Result<Option<Object>, Failure> {
+    let need = match version {
+        Some(_) => Need::History(key),
+        None => Need::Object(key),
+    };
+    let metadata = &request.worker.metadata;
+    let (origins, _) = metadata.request(need.origins(bucket.id), 0).await?;
+    Ok(match consult(request, bucket, need, origins).await? {
+        Some(Reply::Object(object)) => Some(object),
+        _ => None,
+    })
+}
+
+/// Asks the old store for what clients have not changed here. `origins` are those of `need`.
+async fn consult(
+    request: &ParsedRequest,
+    bucket: &Bucket,
+    need: Need<'_>,
+    origins: Vec<Origin>,
+) -> Result<Option<Reply>, Failure> {
+    let worker = &request.worker;
+    let Some(source) = Source::of(worker, bucket, false).await? else {
+        return Ok(None);
+    };
+    if is_from_import(request) {
+        let why = "the address of the old store points to this store";
+        return Err(Failure::Denied(unavailable(why)));
+    }
+    let has_copy = matches!(need, Need::Object(_)) && origins == [Origin::Imported];
+    let unchanged = need.keys().into_iter().zip(origins);
+    let unchanged = unchanged.filter_map(|(key, origin)| (origin != Origin::Client).then_some(key));
+    let requests = match need {
+        Need::Listing(request) => vec![request],
+        Need::History(key) => vec![SourceRequest::Copy(key.into())],
+        Need::Object(_) => unchanged.map(SourceRequest::Find).collect(),
+        Need::Copies(_) => unchanged.map(SourceRequest::Copy).collect(),
+    };
+    let limit = match has_copy {
+        true => REVALIDATION_TIMEOUT,
+        false => TIMEOUT,
+    };
+    for request in requests {
+        match source.ask(request, limit).await {
+            Ok(SourceAnswer::Object(object)) => return Ok(Some(Reply::Object(*object))),
+            Ok(SourceAnswer::Page { entries, next }) => {
+                return Ok(Some(Reply::Page { entries, next }));
+            }
+            Ok(SourceAnswer::Local | SourceAnswer::Bytes(_)) => {}
+            Err(_) if has_copy => {}
+            // The import may have finished meanwhile.
+            Err(_) if Source::of(worker, bucket, true).await?.is_none() => {}
+            Err(why) => return Err(Failure::Denied(unavailable(&why))),
+        }
+    }
+    Ok(None)
+}
+
+/// A range of an object that only the old store has. `None` if the caller must find the object
+/// again, because it has changed or the import has ended.
+pub(crate) async fn body(
+    admission: &Admission,
+    (key, etag): (String, String),
+    mut range: Range<u64>,
+) -> Result<Option<AnswerBody>, S3Error> {
+    let worker = admission.worker();
+    let Some(source) = Source::of(worker, admission.bucket()?, false).await? else {
+        return Ok(None);
+    };
+    let (share, length) = (worker.budget.take(BODY_KIB).await?, range.end - range.start);
+    let Ok(first) = source.read(&key, &etag, &mut range).await else {
+        return Ok(None);
+    };
+    let (sender, rest) = mpsc::channel(1);
+    tokio::task::spawn_local(async move {
+        while !range.is_empty()
+            && let Ok(permit) = sender.reserve().await
+        {
+            match source.read(&key, &etag, &mut range).await {
+                Ok(chunk) => permit.send(Ok(chunk)),
+                Err(why) => {
+                    runtime::warn!("response aborted: {SERVICE}: {why}");
+                    return permit.send(Err(io::ErrorKind::Other.into()));
+                }
+            }
+        }
+    });
+    Ok(Some(AnswerBody::stream(first, rest, length).holding(share)))
+}
+
+/// The reason names the old store's address, so only the log gets it.
+fn unavailable(why: &str) -> S3Error {
+    runtime::warn!("{SERVICE}: {why}");
+    let message =
+        "The store that this bucket is being imported from does not respond. Please try again.";
+    S3Error::with(ErrorCode::ServiceUnavailable, message)
+}

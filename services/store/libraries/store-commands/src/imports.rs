@@ -1,0 +1,38 @@
+//! The unfinished imports, for `status`.
+
+use crate::safety::{Finding, Level};
+use crate::vault;
+use console::Console;
+use console::report::CommandError;
+use protocol::import::UNFINISHED_PREFIX;
+use protocol::text::count;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// One finding for each old store, and for each node through which buckets read from it.
+pub(crate) async fn findings(console: &Console) -> Result<Vec<Finding>, CommandError> {
+    let mut imports: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    vault::each(console, UNFINISHED_PREFIX, |entry| {
+        let record: Value = serde_json::from_slice(&entry.value).unwrap_or_default();
+        let field = |name: &str| Some(record.get(name)?.as_str()?.to_owned());
+        let source = (field("endpoint").unwrap_or_default(), field("node"));
+        imports.entry(source).or_default().extend(field("bucket"));
+    })
+    .await?;
+    let finding = |((endpoint, node), buckets): ((String, Option<String>), Vec<String>)| {
+        let buckets = match buckets.as_slice() {
+            [name] => format!("bucket {name}"),
+            all => count(all.len(), "bucket"),
+        };
+        let through = node.map(|node| {
+            format!(" Clients read from that store through node {node}: keep both running.")
+        });
+        Finding {
+            level: Level::Note,
+            subject: "import".into(),
+            what: format!("The import of {buckets} from {endpoint} is unfinished.{}", through.unwrap_or_default()),
+            todo: "When no client writes to the old store any more, run `trousseau import` with --finish.".into(),
+        }
+    };
+    Ok(imports.into_iter().map(finding).collect())
+}
