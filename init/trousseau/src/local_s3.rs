@@ -42,8 +42,7 @@ impl<'a> LocalS3<'a> {
         let key = field(&self.key, "access_key");
         let bucket = path.split('/').next().unwrap_or(path);
         allow(self.data, key, bucket, &["--read", "--write", "--owner"])?;
-        let endpoint = field(&self.status, "s3").replace("//0.0.0.0:", "//127.0.0.1:");
-        let endpoint = endpoint.replace("//[::]:", "//127.0.0.1:");
+        let endpoint = endpoint(&self.status);
         Ok(Bucket::with(path, |name| match name {
             "AWS_ENDPOINT_URL" => Some(endpoint.clone()),
             "NO_PROXY" => Some("*".into()),
@@ -53,6 +52,12 @@ impl<'a> LocalS3<'a> {
             _ => None,
         })?)
     }
+}
+
+/// The URL at which a command reaches the S3 endpoint in the output of `status`.
+pub(crate) fn endpoint(status: &Value) -> String {
+    let endpoint = field(status, "s3").replace("//0.0.0.0:", "//127.0.0.1:");
+    endpoint.replace("//[::]:", "//127.0.0.1:")
 }
 
 impl Drop for LocalS3<'_> {

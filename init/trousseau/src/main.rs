@@ -15,6 +15,7 @@ mod listeners;
 mod local_s3;
 mod namespaces;
 mod nodes;
+mod old_stores;
 mod output;
 mod ready;
 mod roles;

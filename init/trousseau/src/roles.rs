@@ -63,6 +63,7 @@ const ROLES: &[Role] = &[
     role!("https", https::MANIFEST, https::run, settings::https),
     role!("notifier", notifier::MANIFEST, notifier::run, settings::notifier),
     role!("backup", backup::MANIFEST, backup::run),
+    role!("importer", importer::MANIFEST, importer::run),
     role!("volume", volume::MANIFEST, volume::run),
     role!("volume-mount", volume_mount::MANIFEST, volume_mount::run),
     role!("relay", relay::MANIFEST, relay::run),

@@ -67,6 +67,7 @@ impl StoredServices {
     /// Like [`Self::read_own`], but includes the installed servers.
     pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = self.read_own();
+        services.extend(crate::old_stores::service(&self.data));
         let secrets = Secrets::of(&self.data, &self.secret_files);
         let (installed, errors) = servers::Catalog(&self.data).readable();
         warnings.extend(

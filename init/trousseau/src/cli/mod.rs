@@ -8,6 +8,7 @@ mod complete;
 mod exec;
 mod function;
 mod image;
+mod import;
 mod install;
 mod key_import;
 mod logs;
@@ -64,6 +65,16 @@ enum Command {
         "restore /mnt/usb/trousseau --bucket photos --as photos-copy\nrestore wiki --at now"
     ))]
     Restore(Box<restore::Options>),
+    /// Copy buckets from another S3 store, with their settings, versions, ETags and dates.
+    ///
+    /// Set AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the old store, and
+    /// AWS_CA_BUNDLE for a private certificate authority. Each run copies only what differs, and
+    /// keeps what clients have written or deleted here. The exit status is 1 if something was not
+    /// copied or differs. See docs/operations/import.md.
+    #[command(add = local(
+        "import s3://photos --rate 20Mbit\nimport --all --read-through\nimport --all --finish"
+    ))]
+    Import(import::Options),
     /// Run or update an unmodified server from a Compose file, an image, Debian packages or tar archives.
     ///
     /// See docs/operations/containers.md and docs/operations/servers.md.
@@ -210,7 +221,9 @@ fn dispatch(
         };
     };
     drop(parsed);
-    if let Command::Restore(_) | Command::Run { .. } | Command::Stop { .. } = command {
+    if let Command::Restore(_) | Command::Import(_) | Command::Run { .. } | Command::Stop { .. } =
+        command
+    {
         // These commands bypass the node's `console` service, so log them here. Errors are ignored:
         // the commands report a stopped node themselves.
         let _ = control::call(data, &["note", &cli_args.join(" ")], false, None);
@@ -219,6 +232,7 @@ fn dispatch(
         Command::Up(options) => return options.run(shared),
         Command::Backup(options) => return options.run(shared),
         Command::Restore(options) => return options.run(shared),
+        Command::Import(options) => return options.run(shared),
         Command::Caps(options) => return options.answer(shared).unwrap_or_else(send_to_node),
         Command::Function(command) => match command.run(data) {
             Some(result) => result?,

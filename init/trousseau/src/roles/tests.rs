@@ -24,7 +24,7 @@ fn each_role_has_the_name_in_its_manifest() {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 16);
+    assert_eq!(policy.services().len(), 17);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
@@ -77,6 +77,7 @@ fn each_client_has_its_own_conversations_of_the_store() {
         ("https", &[], &[]),
         ("metadata", &["peers"], &["upkeep"]),
         ("backup", &["backup"], &["object-blocks"]),
+        ("importer", &["import"], &["object-blocks"]),
     ] {
         assert_eq!(asks(client, "metadata"), of_metadata, "{client}");
         assert_eq!(asks(client, "block-store"), of_blocks, "{client}");
@@ -142,6 +143,20 @@ fn each_kind_of_outside_addresses_has_one_client() {
         panic!("the notifier must never make a socket of its own");
     };
     assert!(!all.contains("s3-frontend") && !all.contains("interfaces"));
+}
+
+#[test]
+fn importer_reaches_only_the_addresses_of_a_command() {
+    let hosts = |policy: &Policy| {
+        let hosts = policy.get("importer").unwrap().hosts();
+        Vec::from_iter(hosts.map(|host| host.to_string()))
+    };
+    assert_eq!(hosts(&built_in()), [""; 0]);
+    let addresses = ["old.example.org:3900".to_owned(), "[::1]:9000".to_owned()];
+    let with = |text: &str| Policy::parse(manifests().into_iter().chain([("old-stores", text)]));
+    let text = importer::manifest_for(&addresses);
+    assert_eq!(hosts(&with(&text).unwrap()), addresses);
+    assert!(with(&text.replace("\"import\"", "\"backup\"")).is_err());
 }
 
 #[test]

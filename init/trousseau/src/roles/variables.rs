@@ -6,7 +6,7 @@
 
 use super::settings::{self, lowercase};
 use init::Facts;
-use manifests::Outside;
+use manifests::{Manifest, Outside};
 use node_config::{AcmeDirectory, Authorities};
 use std::fmt::Display;
 
@@ -63,6 +63,14 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         "dns_login" => join_spaced(dns.and_then(|dns| dns.login())),
         "dns_url" => join_spaced(dns.and_then(|dns| dns.url())),
         "dns_zone" => join_spaced(dns.and_then(|dns| dns.zone.as_ref())),
+
+        "old-stores" => join_spaced(
+            facts
+                .policy
+                .get(protocol::import::SERVICE)
+                .into_iter()
+                .flat_map(Manifest::hosts),
+        ),
 
         "webhooks" => node.webhooks.addresses(),
         "webhook_names" => join_spaced(node.webhooks.names()),

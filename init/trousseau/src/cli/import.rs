@@ -1,0 +1,256 @@
+//! `trousseau import`: its options, its progress and its report.
+
+use super::SharedOptions;
+use crate::control::connect_for_backup;
+use crate::output::{Error, print};
+use crate::running_node::{field, query};
+use crate::{local_s3, old_stores};
+use bucket_import::{Arguments, Host, Mode, Report};
+use clap::{ArgGroup, Args};
+use console::report::format_bytes;
+use protocol::text::count;
+use s3_client::{Account, Failure, with_context};
+use serde_json::Value;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::IsTerminal;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Locked while the command runs.
+const LOCK_FILE: &str = "import.lock";
+/// The seconds between two lines of progress, if they do not go to a terminal.
+const LOG_INTERVAL_S: u64 = 10;
+/// The most buckets or keys that the text of a note names. With --json, it has all.
+const NAMES_MAX: usize = 5;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("mode"), group = ArgGroup::new("comparison").args(["check", "finish"]))]
+pub(super) struct Options {
+    /// The buckets of the old store.
+    #[arg(value_name = "s3://BUCKET", value_parser = bucket_name, required_unless_present = "all")]
+    buckets: Vec<String>,
+    /// All buckets that the key can list.
+    #[arg(long, conflicts_with = "buckets")]
+    all: bool,
+    /// Copy only the settings, and serve objects from the old store until the import ends. The node
+    /// stores the key for this.
+    #[arg(long, group = "mode")]
+    read_through: bool,
+    /// Compare the buckets with those of the old store, and copy nothing.
+    #[arg(long, group = "mode")]
+    check: bool,
+    /// Make a last pass, compare, and end the import of each bucket that is equal.
+    #[arg(long, group = "mode")]
+    finish: bool,
+    /// End the import without a comparison. Objects that were not copied are then missing here.
+    #[arg(long, group = "mode")]
+    abort: bool,
+    /// With --check or --finish: compare everything except the bytes of the objects.
+    #[arg(long, requires = "comparison")]
+    skip_content: bool,
+    /// Also import buckets whose import has finished. Objects that were deleted here since then return.
+    #[arg(long, conflicts_with_all = ["check", "abort"])]
+    again: bool,
+    /// Also import into buckets that already have objects. They are kept, and the old bucket's
+    /// policy and lifecycle rules then apply to them.
+    #[arg(long, conflicts_with_all = ["check", "abort"])]
+    merge: bool,
+    /// The number of objects that are copied at a time.
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: u8,
+    /// Read from the old store at most at this rate, such as 20Mbit.
+    #[arg(long, value_name = "RATE", value_parser = |text: &str| node_config::Rate::try_from(text.to_owned()))]
+    rate: Option<node_config::Rate>,
+}
+
+impl Options {
+    pub(super) fn run(self, shared: &SharedOptions) -> Result<ExitCode, Error> {
+        let modes = [
+            (self.read_through, Mode::ReadThrough),
+            (self.check, Mode::Check),
+            (self.finish, Mode::Finish),
+            (self.abort, Mode::Abort),
+        ];
+        let mode = modes
+            .into_iter()
+            .find_map(|(is_set, mode)| is_set.then_some(mode));
+        let arguments = Arguments {
+            mode: mode.unwrap_or(Mode::Copy),
+            buckets: self.buckets,
+            again: self.again,
+            merge: self.merge,
+            reads_content: !self.skip_content,
+            parallel: self.parallel.into(),
+            bytes_per_s: self.rate.map(|rate| rate.0),
+        };
+        let data = shared.data.as_path();
+        let socket = connect_for_backup(data)?;
+        let _lock = lock(data)?;
+        let host = LocalNode {
+            data,
+            status: query(data, &["status"])?,
+            seconds: Cell::new(0),
+        };
+        let report = bucket_import::run(socket, &arguments, &host);
+        if std::io::stderr().is_terminal() {
+            eprint!("\r\x1b[K");
+        }
+        let report = report.map_err(String::from)?;
+        if arguments.mode == Mode::Check && report.skipped == report.buckets {
+            return Err(Error::Failed(
+                "nothing to compare: the import has finished".into(),
+            ));
+        }
+        let text = match shared.json {
+            true => serde_json::to_string(&report).map_err(|error| error.to_string())?,
+            false => describe(&report, &arguments).join("\n"),
+        };
+        print(&format!("{text}\n"));
+        Ok(u8::from(report.problem_count > 0).into())
+    }
+}
+
+struct LocalNode<'a> {
+    data: &'a Path,
+    /// The output of `status`.
+    status: Value,
+    seconds: Cell<u64>,
+}
+
+impl Host for LocalNode<'_> {
+    fn name(&self) -> &str {
+        field(&self.status, "node")
+    }
+
+    fn s3(&self) -> (String, String) {
+        (
+            local_s3::endpoint(&self.status),
+            field(&self.status, "region").into(),
+        )
+    }
+
+    fn source(&self) -> s3_client::Result<(Account, String)> {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        // Without an endpoint, the key of a private store would be sent to AWS.
+        if variable("AWS_ENDPOINT_URL")
+            .or(variable("AWS_ENDPOINT_URL_S3"))
+            .is_none()
+        {
+            return Err(Failure(
+                "the old store: the variable AWS_ENDPOINT_URL is not set".into(),
+            ));
+        }
+        let read = |file: String| std::fs::read_to_string(&file).map_err(with_context(&file));
+        let authorities = variable("AWS_CA_BUNDLE").map(read).transpose()?;
+        Ok((
+            Account::with("the old store", variable)?,
+            authorities.unwrap_or_default(),
+        ))
+    }
+
+    fn allow(&self, addresses: &BTreeSet<String>) -> s3_client::Result<()> {
+        old_stores::allow(self.data, addresses).map_err(Failure)
+    }
+
+    fn show_progress(&self, report: &Report) {
+        self.seconds.update(|seconds| seconds + 1);
+        let line = format!(
+            "{}/{} buckets, {} listed, {} copied, {} compared, {} read ({}/s)",
+            report.buckets_done,
+            report.buckets,
+            report.listed,
+            report.copied,
+            report.compared,
+            format_bytes(report.read_bytes),
+            format_bytes(report.read_bytes / self.seconds.get()),
+        );
+        if std::io::stderr().is_terminal() {
+            eprint!("\r\x1b[K{line}");
+        } else if self.seconds.get().is_multiple_of(LOG_INTERVAL_S) {
+            eprintln!("{line}");
+        }
+    }
+}
+
+fn lock(data: &Path) -> Result<File, String> {
+    let path = data.join(LOCK_FILE);
+    let file = File::create(&path).map_err(with_context(path.display()))?;
+    file.try_lock()
+        .or(Err("another `trousseau import` is running on this node"))?;
+    Ok(file)
+}
+
+fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (text, buckets) in &report.notes {
+        let mut names = Vec::from_iter(buckets.iter().take(NAMES_MAX).cloned()).join(", ");
+        if buckets.len() > NAMES_MAX {
+            names += &format!(" and {} more", buckets.len() - NAMES_MAX);
+        }
+        lines.push(format!("{names}: {text}.").replace(char::is_control, " "));
+    }
+    lines.extend(
+        report
+            .problems
+            .iter()
+            .map(|problem| format!("Problem: {problem}")),
+    );
+    let handled = report.buckets - report.skipped;
+    if handled == 0 && report.problem_count == 0 {
+        lines.push("No import is unfinished.".into());
+        return lines;
+    }
+    let (mode, buckets) = (arguments.mode, count(handled, "bucket"));
+    if let Mode::Copy | Mode::Finish = mode {
+        let (copied, size) = (
+            count(report.copied, "object"),
+            format_bytes(report.copied_bytes),
+        );
+        lines.push(format!("Copied {copied} ({size}) of {buckets}."));
+    }
+    if report.removed > 0 {
+        lines.push(format!(
+            "Removed {} that the old store no longer has.",
+            count(report.removed, "object")
+        ));
+    }
+    if report.kept > 0 {
+        lines.push(format!(
+            "Kept the state of {} that clients have written or deleted here.",
+            count(report.kept, "key")
+        ));
+    }
+    if let Mode::Check | Mode::Finish = mode {
+        let extent = if arguments.reads_content {
+            "including"
+        } else {
+            "without"
+        };
+        lines.push(format!(
+            "Found {} equal, {extent} content.",
+            count(report.compared, "object")
+        ));
+    }
+    let finished = count(report.finished, "bucket");
+    lines.push(match (mode, report.problem_count) {
+        (Mode::Abort, _) => format!("Ended the import of {finished}. Objects that were not copied are missing here."),
+        (Mode::Finish, 0) => format!("Finished the import of {finished}. The old store is no longer needed for them."),
+        (Mode::Finish, problems) => format!("{}. Finished the import of {finished}; keep the old store for the others.", count(problems, "problem")),
+        (Mode::Check, 0) => "No differences.".into(),
+        (Mode::ReadThrough, 0) => format!("Reading through for {buckets}. Switch the clients over, then run the command with --finish instead."),
+        (Mode::Copy, 0) => "When no client writes to the old store any more, run the command with --finish.".into(),
+        (_, problems) => format!("{}.", count(problems, "problem")),
+    });
+    lines
+}
+
+fn bucket_name(url: &str) -> Result<String, String> {
+    let name = url
+        .strip_prefix("s3://")
+        .map(|name| name.trim_end_matches('/'));
+    let name = name.filter(|name| !name.is_empty() && !name.contains('/'));
+    name.map(str::to_owned)
+        .ok_or_else(|| format!("{url:?}: expected s3://BUCKET, without a prefix"))
+}
