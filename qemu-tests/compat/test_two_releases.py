@@ -10,6 +10,7 @@ The first run builds the released program (released/build) from the history in t
 """
 
 import random
+import subprocess
 import threading
 import time
 
@@ -131,8 +132,15 @@ def test_nodes_of_two_releases_join_each_other(former):
             for number, _ in enumerate(cluster):
                 for size in SIZES:
                     assert home.get(f"{number}/{size}") == bytes_of(size, number)
+        check_that_imports_wait_for_the_upgrade(cluster[0])
         if commit_of(former) == RELEASE_0_1:
             check_that_release_0_1_gets_nothing_new(cluster)
+
+
+def check_that_imports_wait_for_the_upgrade(home):
+    command = [home.program, "--data", home.data, "import", "--all"]
+    done = subprocess.run(command, env=home.aws_variables, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 1 and "upgrade them first" in done.stderr, done.stderr
 
 
 def check_that_release_0_1_gets_nothing_new(cluster):

@@ -472,6 +472,15 @@ class Home(Store):
         """The S3 endpoint URL."""
         return self.ready["s3"]
 
+    @property
+    def aws_variables(self):
+        """The environment variables that name this node as a store, with its first key."""
+        return {
+            "AWS_ENDPOINT_URL": self.url,
+            "AWS_ACCESS_KEY_ID": self.ready["access_key"],
+            "AWS_SECRET_ACCESS_KEY": self.ready["secret_key"],
+        }
+
     def client(self, key=None, url=None, **config):
         """A boto3 client that reports every failure at once, without retries; `key` has the form of
         `key create --json`."""

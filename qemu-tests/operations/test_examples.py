@@ -279,6 +279,17 @@ PAGES = {
     "docs/operations/https.md": Page(
         retry=("certificate authority",), skip={"trousseau publish": PUBLIC_CA}, files=write_certificate
     ),
+    "docs/operations/import.md": Page(
+        before={
+            "--read-through": f"""
+                trousseau up
+                nantes$ trousseau up --s3 192.168.2.20:3900
+                {EXPORT_KEY} AWS_ENDPOINT_URL=http://192.168.2.20:3900
+                {PICTURES} && aws s3 mb s3://photos && aws s3 sync Pictures s3://photos
+            """,
+        },
+        copy=keys_from("up --s3"),
+    ),
     "docs/operations/mail.md": Page(skip={"trousseau": "test_mail.py builds the image and runs it"}),
     "docs/operations/matrix.md": Page(skip={"trousseau": "test_matrix.py builds the images and runs them"}),
     "docs/operations/monitoring.md": Page(before={"status --json": INSTALLED_NODE}),

@@ -87,6 +87,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         exercise_pages(home)
         exercise_https(ports["https"], authority)
         exercise_commands(home)
+        exercise_import(home)
         home.ask("function", "deploy", "probe", probe_in(tmp_path), "--read", "--seconds", 60)
         assert b" 404 " in home.visit("probe.localhost", "/probe?s3", "POST", "GET /none HTTP/1.1\r\n\r\n")[2]
         load = Load(home, rng.randrange(2**32), threads=3, pause=pause).start()
@@ -351,6 +352,18 @@ def exercise_events(home, hook):
     wait_until(lambda: "webhook hook: no connection" in home.log(), 120, "the log reports that nothing listens")
     hook.start()
     wait_until(lambda: hook.events("home")[-1].key == "kept", 120, "the event is delivered when the webhook listens")
+
+
+def exercise_import(home):
+    """A bucket reads through to another store: an object is listed, streamed and copied."""
+    with Home.start() as old:
+        body = bytes_of(9 * MIB)
+        old.put("large", body, bucket="imported")
+        command = [home.program, "--data", home.data, "import", "s3://imported"]
+        subprocess.run([*command, "--read-through"], env=old.aws_variables, check=True, timeout=120)
+        assert home.get("large", "imported") == body
+        assert home.s3.list_object_versions(Bucket="imported")["Versions"][0]["Size"] == len(body)
+        subprocess.run([*command, "--finish"], env=old.aws_variables, check=True, timeout=120)
 
 
 def exercise_commands(home):
