@@ -3,6 +3,7 @@ manifests."""
 
 import os
 import re
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -39,7 +40,7 @@ PIDS = {}
 
 @pytest.fixture(scope="module", params=USERS)
 def home(request, tmp_path_factory):
-    """Runs all services. The webhook's host name enables the resolver."""
+    """Runs all services. The webhook's host name enables the resolver, and an import the importer."""
     webhooks = ["hook=http://hook.example.test/"]
     options = ["--nameserver", f"127.0.0.1:{free_port()}"]
     options += [word for flag in ("--https", "--http") for word in (flag, f"127.0.0.1:{free_port()}")]
@@ -53,6 +54,10 @@ def home(request, tmp_path_factory):
         mesh=True,
     ) as home:
         home.wait_until_serving()
+        with Home.start() as old:
+            old.put("key", bucket="imported")
+            command = home._as_user(["--data", home.data, "import", "--all", "--read-through"])
+            subprocess.run(command, env=os.environ | old.aws_variables, check=True, timeout=60)
         yield home
 
 

@@ -132,7 +132,7 @@ fn object(content: Content) -> NewObject {
     let size = match &content {
         Content::Inline(bytes) => bytes.len() as u64,
         Content::Blocks(blocks) => blocks.iter().map(|block| u64::from(block.length)).sum(),
-        Content::Parts { .. } => unreachable!("not in a put"),
+        Content::Parts { .. } | Content::Remote(_) => unreachable!("not in a put"),
     };
     let headers = vec![("content-type".into(), "text/plain".into())];
     NewObject {

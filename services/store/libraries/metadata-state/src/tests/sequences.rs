@@ -504,6 +504,7 @@ impl Harness {
                 Vec::new()
             }
             Content::Blocks(blocks) => blocks,
+            Content::Remote(_) => unreachable!("never stored"),
             Content::Parts { upload, parts } => {
                 assert_eq!(Some(&upload), expected.upload.as_ref());
                 parts
