@@ -207,6 +207,22 @@ def test_routing_rules_redirect(home, s3, bucket, site):
     assert (status, headers["Location"]) == (301, "http://x.org/any/page")
 
 
+def test_redirects_keep_fragment_query_and_host(home, s3, bucket, site):
+    rules = [
+        {"Condition": {"KeyPrefixEquals": "find/"}, "Redirect": {"ReplaceKeyPrefixWith": "page.html?q="}},
+        {"Condition": {"HttpErrorCodeReturnedEquals": "404"}, "Redirect": {"ReplaceKeyPrefixWith": "#!/"}},
+    ]
+    s3.put_bucket_website(Bucket=bucket, WebsiteConfiguration=PAGES | {"RoutingRules": rules})
+    s3.put_object(Bucket=bucket, Key="/lead/index.html", Body=b"")
+    for path, location in (
+        ("/recipes/12?a=1", f"http://{site}/?a=1#!/recipes/12"),
+        ("/find/a%26b%23c", f"http://{site}/page.html?q=a%26b%23c"),
+        ("/docs?a=1", "/docs/?a=1"),
+        ("//lead", "/.//lead/"),  # browsers would read "//lead/" as a host
+    ):
+        assert home.visit(site, path)[1]["Location"] == location
+
+
 def test_objects_can_be_redirects(home, s3, bucket, site):
     to = "/page.html"
     s3.put_object(Bucket=bucket, Key="put", Body=b"", WebsiteRedirectLocation=to)

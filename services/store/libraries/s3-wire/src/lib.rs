@@ -20,6 +20,7 @@ pub mod error;
 pub mod form;
 pub mod headers;
 pub mod hosts;
+pub mod location;
 pub mod names;
 pub mod policy;
 pub mod query;

@@ -22,7 +22,7 @@ pub use logging::{BucketLogging, LogKeyFormat, LogSource};
 pub use notification::{check_destinations, notification_to_xml, parse_notification};
 pub use website::{
     Protocol, REDIRECT_LOCATION, Redirect, RedirectResponse, ReplaceKey, RoutingRule,
-    WebsiteConfiguration, WebsiteRequest, check_redirect_location, encoded_path,
+    WebsiteConfiguration, WebsiteRequest, check_redirect_location,
 };
 
 use crate::error::S3Error;

@@ -4,7 +4,7 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/how-to-page-redirect.html>
 
 use crate::error::{ErrorCode, S3Error};
-use crate::query::encode_into;
+use crate::location::Location;
 use crate::xml::Document;
 use crate::xml::pull_parser::{PullParser, malformed, once};
 
@@ -92,6 +92,8 @@ pub struct WebsiteRequest<'a> {
     pub protocol: Protocol,
     /// The decoded key, without the leading slash.
     pub key: &'a str,
+    /// The raw query.
+    pub query: Option<&'a str>,
 }
 
 /// A redirect response.
@@ -205,7 +207,7 @@ impl WebsiteConfiguration {
         match self {
             Self::RedirectAll { host, protocol } => Some(RedirectResponse {
                 code: MOVED_PERMANENTLY,
-                location: redirect_url(protocol.unwrap_or(request.protocol), host, request.key),
+                location: request.redirect_url(*protocol, Some(host), "", request.key),
             }),
             Self::Pages { rules, .. } => rules
                 .iter()
@@ -239,21 +241,23 @@ impl RoutingRule {
 
     fn response(&self, request: WebsiteRequest<'_>) -> RedirectResponse {
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        let key = match &self.redirect.key {
-            ReplaceKey::Keep => request.key.to_owned(),
-            ReplaceKey::Whole(key) => key.clone(),
-            ReplaceKey::Prefix(new) => {
-                [new, request.key.strip_prefix(prefix).unwrap_or(request.key)].concat()
-            }
-        };
-        let host = self.redirect.host.as_deref().unwrap_or(request.host);
-        RedirectResponse {
-            code: self.redirect.code.unwrap_or(MOVED_PERMANENTLY),
-            location: redirect_url(
-                self.redirect.protocol.unwrap_or(request.protocol),
-                host,
-                &key,
+        let Redirect {
+            protocol,
+            host,
+            key,
+            code,
+        } = &self.redirect;
+        let (start, rest) = match key {
+            ReplaceKey::Keep => ("", request.key),
+            ReplaceKey::Whole(new) => (new.as_str(), ""),
+            ReplaceKey::Prefix(new) => (
+                new.as_str(),
+                request.key.strip_prefix(prefix).unwrap_or(request.key),
             ),
+        };
+        RedirectResponse {
+            code: code.unwrap_or(MOVED_PERMANENTLY),
+            location: request.redirect_url(*protocol, host.as_deref(), start, rest),
         }
     }
 
@@ -287,11 +291,26 @@ impl RoutingRule {
     }
 }
 
-/// The percent-encoded path of a key for use in a URL.
-pub fn encoded_path(key: &str) -> String {
-    let mut path = String::from("/");
-    encode_into(&mut path, key, true);
-    path
+impl WebsiteRequest<'_> {
+    /// The URL whose path is a rule's text `start`, followed by the part `rest` of the request's
+    /// key.
+    fn redirect_url(
+        self,
+        protocol: Option<Protocol>,
+        host: Option<&str>,
+        start: &str,
+        rest: &str,
+    ) -> String {
+        let protocol = protocol.unwrap_or(self.protocol);
+        let host = host.unwrap_or(match self.host.rsplit_once(':') {
+            // The request's port does not serve the other protocol.
+            Some((name, port)) if protocol != self.protocol && !port.ends_with(']') => name,
+            _ => self.host,
+        });
+        let mut location = Location::new(&format!("{}://{host}/{start}", protocol.as_str()));
+        location.push_data(rest);
+        location.finish(self.query)
+    }
 }
 
 /// Checks a value of [`REDIRECT_LOCATION`].
@@ -310,10 +329,6 @@ pub fn check_redirect_location(value: &str) -> Result<(), S3Error> {
         return Err(S3Error::with(ErrorCode::InvalidRedirectLocation, message));
     }
     Ok(())
-}
-
-fn redirect_url(protocol: Protocol, host: &str, key: &str) -> String {
-    format!("{}://{host}{}", protocol.as_str(), encoded_path(key))
 }
 
 fn invalid(message: impl Into<String>) -> S3Error {

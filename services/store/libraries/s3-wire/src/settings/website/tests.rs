@@ -25,6 +25,7 @@ const VISIT: WebsiteRequest<'_> = WebsiteRequest {
     host: "site.example:3902",
     protocol: Protocol::Http,
     key: "docs/a b.html",
+    query: None,
 };
 
 #[test]
@@ -140,6 +141,35 @@ fn the_first_matching_rule_redirects() {
 }
 
 #[test]
+fn text_of_a_rule_is_part_of_a_url() {
+    for (redirect, expected) in [
+        (
+            "<ReplaceKeyPrefixWith>#!/</ReplaceKeyPrefixWith>",
+            "http://site.example:3902/?v=1#!/docs/a%20b.html",
+        ),
+        (
+            "<ReplaceKeyPrefixWith>?p=</ReplaceKeyPrefixWith>",
+            "http://site.example:3902/?p=docs/a%20b.html",
+        ),
+        (
+            "<ReplaceKeyWith>a%20b é#top</ReplaceKeyWith>",
+            "http://site.example:3902/a%20b%20%C3%A9?v=1#top",
+        ),
+        (
+            "<Protocol>https</Protocol>",
+            "https://site.example/docs/a%20b.html?v=1",
+        ),
+    ] {
+        let website = parse(&pages(&rule("", redirect))).unwrap();
+        let found = website.redirect_before_lookup(WebsiteRequest {
+            query: Some("v=1"),
+            ..VISIT
+        });
+        assert_eq!(found.unwrap().location, expected);
+    }
+}
+
+#[test]
 fn an_object_redirect_is_a_path_or_a_url() {
     for good in ["/", "/a", "http://x", "https://x/y?z"] {
         assert_eq!(check_redirect_location(good), Ok(()), "{good}");
@@ -171,7 +201,7 @@ proptest! {
     #[test]
     fn a_location_is_ascii_without_control_characters(key in any::<String>(), new in "[a-z/]{0,9}") {
         let website = parse(&pages(&rule("", &format!("<ReplaceKeyPrefixWith>{new}</ReplaceKeyPrefixWith>")))).unwrap();
-        let location = website.redirect_before_lookup(WebsiteRequest { host: "h", protocol: Protocol::Https, key: &key }).unwrap().location;
+        let location = website.redirect_before_lookup(WebsiteRequest { host: "h", protocol: Protocol::Https, key: &key, query: Some(&key) }).unwrap().location;
         prop_assert!(location.bytes().all(|byte| byte.is_ascii_graphic()), "{location}");
     }
 }

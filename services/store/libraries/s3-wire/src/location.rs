@@ -1,0 +1,110 @@
+//! Builds the `Location` of a redirect. The text of a rule is a URL, in which `?`, `#` and `%20`
+//! keep their meaning. Text from a request is data, and cannot change the structure of the URL.
+
+use crate::query::encode_into;
+
+/// A URL, or a path on the request's host, under construction.
+#[derive(Clone, Debug, Default)]
+pub struct Location(String);
+
+impl Location {
+    /// Begins with the text of a rule.
+    pub fn new(url: &str) -> Self {
+        let mut location = Self::default();
+        location.push_url(url);
+        location
+    }
+
+    /// Appends a part of a URL. Encodes only the characters that no URL may contain.
+    pub fn push_url(&mut self, url: &str) {
+        for (at, character) in url.char_indices() {
+            let digits = url.as_bytes().get(at + 1..at + 3);
+            let is_escape = digits.is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit));
+            match character {
+                '%' if is_escape => self.0.push('%'),
+                _ => self.push(character, "!$&'()*+,;=:@?#[]"),
+            }
+        }
+    }
+
+    /// Appends decoded text from a request.
+    pub fn push_data(&mut self, text: &str) {
+        let kept = if self.0.contains('?') {
+            ""
+        } else {
+            "!$&'()*+,;=:@"
+        };
+        text.chars()
+            .for_each(|character| self.push(character, kept));
+    }
+
+    fn push(&mut self, character: char, kept: &str) {
+        match kept.contains(character) {
+            true => self.0.push(character),
+            false => encode_into(&mut self.0, character.encode_utf8(&mut [0; 4]), true),
+        }
+    }
+
+    /// The header's value: ASCII without control characters. It has the request's raw `query`,
+    /// unless the rule has a query of its own. A path never refers to another host.
+    pub fn finish(self, query: Option<&str>) -> String {
+        let end = self.0.find('#').unwrap_or(self.0.len());
+        let (url, fragment) = self.0.split_at(end);
+        // Browsers read `//a` as the host `a`, and `/.//a` as the path `//a`.
+        let guard = if url.starts_with("//") { "/." } else { "" };
+        let mut location = Self([guard, url].concat());
+        if let Some(query) = query.filter(|query| !query.is_empty() && !url.contains('?')) {
+            location.0.push('?');
+            location.push_url(query);
+        }
+        location.0 + fragment
+    }
+}
+
+/// The `Location` for the decoded `path` on the request's host.
+pub fn of_path(path: &str, query: Option<&str>) -> String {
+    let mut location = Location::default();
+    location.push_data(path);
+    location.finish(query)
+}
+
+/// The `Location` for an object's redirect, whose author may name any host.
+pub fn of_url(url: &str) -> String {
+    Location::new(url).0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rule_is_a_url_and_request_is_data() {
+        for (rule, data, query, expected) in [
+            ("/#/", "a/b", None, "/#/a/b"),
+            ("/#!/", "a", Some("x=1"), "/?x=1#!/a"),
+            ("/find?q=", "a&b=c", Some("x=1"), "/find?q=a%26b%3Dc"),
+            (
+                "/a%20b/é 5%/",
+                "?#%20",
+                None,
+                "/a%20b/%C3%A9%205%25/%3F%23%2520",
+            ),
+            ("/", "@me", Some(""), "/@me"),
+            ("/", "/other.org", None, "/.//other.org"),
+            ("/", "\\other.org", None, "/%5Cother.org"),
+        ] {
+            let mut location = Location::new(rule);
+            location.push_data(data);
+            assert_eq!(location.finish(query), expected);
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn path_stays_on_the_host(path in "/[/\\\\\t\r\n .a:@é]{0,6}", query in ".{0,6}") {
+            let location = of_path(&path, Some(&query));
+            assert!(location.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\'));
+            assert!(location.starts_with('/') && !location.starts_with("//"), "{location}");
+        }
+    }
+}
