@@ -1,0 +1,45 @@
+//! The addresses of sites and of their previews.
+
+use crate::{Deploy, ID_DIGITS};
+use s3_wire::hosts::is_public;
+use serde::{Deserialize, Serialize};
+
+/// Separates the id from the site's name in the host name of a preview. Both are one label, so that
+/// a wildcard certificate covers it.
+const PREVIEW_SEPARATOR: &str = "--";
+
+/// Where a node serves web sites: URLs in which `*` stands for the site's name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Addresses {
+    /// Below one of the node's domains.
+    pub subdomain: Option<String>,
+    /// For a site whose name is a public host name.
+    pub own_domain: Option<String>,
+}
+
+impl Addresses {
+    /// The address of a site.
+    pub fn of_site(&self, site: &str) -> Option<String> {
+        let own_domain = self.own_domain.as_ref().filter(|_| is_public(site));
+        Some(own_domain.or(self.subdomain.as_ref())?.replace('*', site))
+    }
+
+    /// The address of a preview, or of the site for any other deploy.
+    pub fn of_deploy(&self, site: &str, deploy: &Deploy) -> Option<String> {
+        if deploy.expires_ms.is_none() {
+            return self.of_site(site);
+        }
+        // Always a subdomain, because `ID--example.org` belongs to somebody else.
+        let name = format!("{}{PREVIEW_SEPARATOR}{site}", deploy.id);
+        Some(self.subdomain.as_ref()?.replace('*', &name))
+    }
+}
+
+/// The id and the site, if `name` has the form of a preview's name.
+pub fn split_preview_name(name: &str) -> Option<(&str, &str)> {
+    let (id, rest) = name.split_at_checked(ID_DIGITS)?;
+    let site = rest.strip_prefix(PREVIEW_SEPARATOR)?;
+    id.bytes()
+        .all(|byte| byte.is_ascii_hexdigit())
+        .then_some((id, site))
+}

@@ -1,0 +1,261 @@
+//! The syntax that `_redirects` and `_headers` share: lines, URL patterns with `*` and `:name`, and
+//! templates that use what a pattern has matched. Matching takes linear time.
+
+use s3_wire::query::decode;
+
+/// The length limit of a line in a rule file.
+const LINE_BYTES_MAX: usize = 8192;
+/// The number of errors that are reported for one file.
+const ERRORS_MAX: usize = 20;
+
+/// The parts of a request that rules depend on.
+#[derive(Clone, Copy, Debug)]
+pub struct Visit<'a> {
+    /// Whether the browser uses https.
+    pub uses_tls: bool,
+    /// The host name, without the port.
+    pub host: &'a str,
+    /// The decoded path, with its leading slash.
+    pub path: &'a str,
+    /// The raw query.
+    pub query: Option<&'a str>,
+}
+
+/// The names of placeholders, and the text that they have matched.
+pub(crate) type Captures<'a> = Vec<(&'a str, &'a str)>;
+
+/// A path or a URL to match.
+#[derive(Debug)]
+pub(crate) struct Pattern {
+    is_http_only: bool,
+    /// Empty for any host.
+    host: Vec<Token>,
+    path: Vec<Token>,
+}
+
+#[derive(Debug)]
+enum Token {
+    Literal(String),
+    /// One segment that ends with `suffix`.
+    Placeholder {
+        name: String,
+        suffix: String,
+    },
+    /// The rest, if it ends with `suffix`.
+    Splat {
+        suffix: String,
+    },
+}
+
+/// Text in which placeholders are replaced.
+#[derive(Debug)]
+pub(crate) struct Template(pub(crate) Vec<Piece>);
+
+#[derive(Debug)]
+pub(crate) enum Piece {
+    Text(String),
+    Placeholder(String),
+}
+
+/// Calls `parse` with each line that is neither empty nor a comment, without surrounding spaces.
+/// The error has one line for each mistake.
+pub(crate) fn each_line(
+    file: &str,
+    text: &str,
+    mut parse: impl FnMut(&str) -> Result<(), String>,
+) -> Result<(), String> {
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let errors = lines.zip(1..).filter_map(|(line, number): (_, usize)| {
+        let why = match line {
+            _ if line.is_empty() || line.starts_with('#') => return None,
+            _ if line.len() > LINE_BYTES_MAX => format!("longer than {LINE_BYTES_MAX} bytes"),
+            _ => parse(line).err()?,
+        };
+        Some(format!("{file}, line {number}: {why}"))
+    });
+    let errors: Vec<_> = errors.take(ERRORS_MAX).collect();
+    match errors.is_empty() {
+        true => Ok(()),
+        false => Err(errors.join("\n")),
+    }
+}
+
+/// The host and the rest of an http or https URL.
+pub(crate) fn split_url(text: &str) -> Option<(&str, &str)> {
+    let rest = text
+        .strip_prefix("https://")
+        .or_else(|| text.strip_prefix("http://"))?;
+    Some(rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len())))
+}
+
+/// The placeholder's name at the start of `text`, and the rest.
+fn split_name(text: &str) -> Option<(&str, &str)> {
+    let text = text.strip_prefix(':')?;
+    let end = text.find(|one: char| !one.is_ascii_alphanumeric() && one != '_');
+    let is_name = text.starts_with(|one: char| one.is_ascii_alphabetic());
+    is_name.then(|| text.split_at(end.unwrap_or(text.len())))
+}
+
+/// The position of the first placeholder. The colon in `Special:Search` begins none.
+fn find_placeholder(text: &str) -> Option<usize> {
+    text.match_indices(':').map(|(at, _)| at).find(|at| {
+        let (before, rest) = text.split_at(*at);
+        !before.ends_with(char::is_alphanumeric) && split_name(rest).is_some()
+    })
+}
+
+impl Pattern {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let (host, path) = match split_url(text) {
+            Some((host, "")) => (host, "/"),
+            Some(parts) => parts,
+            None if text.starts_with('/') => ("", text),
+            None => return Err(format!("{text:?} must begin with / or https://")),
+        };
+        if path.contains(['?', '#']) {
+            return Err(format!(
+                "{text:?} can never match, because a path has no ? or #; `_redirects` matches a query as in `/store id=:id /item/:id`"
+            ));
+        }
+        let is_port = |(_, port): (_, &str)| port.parse::<u16>().is_ok();
+        if host.rsplit_once(':').is_some_and(is_port) {
+            return Err(format!("{text:?} must not have a port"));
+        }
+        Ok(Self {
+            is_http_only: text.starts_with("http://"),
+            host: tokens(host, '.')?,
+            path: tokens(path, '/')?,
+        })
+    }
+
+    /// The names that a match defines.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let tokens = self.host.iter().chain(&self.path);
+        tokens.filter_map(|token| match token {
+            Token::Literal(_) => None,
+            Token::Placeholder { name, .. } => Some(name.as_str()),
+            Token::Splat { .. } => Some("splat"),
+        })
+    }
+
+    pub(crate) fn matches<'a>(&'a self, visit: Visit<'a>) -> Option<Captures<'a>> {
+        if self.is_http_only && visit.uses_tls {
+            return None;
+        }
+        let mut captures = Vec::new();
+        if !self.host.is_empty() {
+            match_tokens(&self.host, visit.host, '.', &mut captures)?;
+        }
+        match_tokens(&self.path, visit.path, '/', &mut captures)?;
+        Some(captures)
+    }
+}
+
+fn tokens(mut text: &str, separator: char) -> Result<Vec<Token>, String> {
+    let literal = |text: &str| match separator {
+        '.' => text.to_ascii_lowercase(),
+        _ => decode(text, false).map_or_else(|_| text.to_owned(), Into::into),
+    };
+    let find_special = |text: &str| {
+        text.find('*')
+            .into_iter()
+            .chain(find_placeholder(text))
+            .min()
+    };
+    let mut tokens = Vec::new();
+    while let Some(at) = find_special(text) {
+        let (before, special) = text.split_at(at);
+        tokens.push(Token::Literal(literal(before)));
+        let (name, suffix, rest) = match split_name(special) {
+            Some((name, rest)) => {
+                let (suffix, rest) = rest.split_at(rest.find(separator).unwrap_or(rest.len()));
+                (Some(name.to_owned()), suffix, rest)
+            }
+            None => (None, special.split_at(1).1, ""),
+        };
+        if find_special(suffix).is_some() {
+            return Err(
+                "a pattern may have one placeholder in each segment, and one * after all of them"
+                    .into(),
+            );
+        }
+        let suffix = literal(suffix);
+        tokens.push(match name {
+            Some(name) => Token::Placeholder { name, suffix },
+            None => Token::Splat { suffix },
+        });
+        text = rest;
+    }
+    tokens.extend((!text.is_empty()).then(|| Token::Literal(literal(text))));
+    Ok(tokens)
+}
+
+fn match_tokens<'a>(
+    tokens: &'a [Token],
+    mut text: &'a str,
+    separator: char,
+    captures: &mut Captures<'a>,
+) -> Option<()> {
+    for token in tokens {
+        text = match token {
+            Token::Literal(literal) => text.strip_prefix(literal.as_str())?,
+            Token::Placeholder { name, suffix } => {
+                let (segment, rest) = text.split_at(text.find(separator).unwrap_or(text.len()));
+                let value = segment.strip_suffix(suffix.as_str());
+                captures.push((name, value.filter(|value| !value.is_empty())?));
+                rest
+            }
+            Token::Splat { suffix } => {
+                captures.push(("splat", text.strip_suffix(suffix.as_str())?));
+                ""
+            }
+        };
+    }
+    text.is_empty().then_some(())
+}
+
+impl Template {
+    /// The limit keeps a short rule from multiplying a long path.
+    const PLACEHOLDERS_MAX: usize = 16;
+
+    /// Only the defined `names` are placeholders; other colons are text.
+    pub(crate) fn parse(text: &str, names: &[&str]) -> Result<Self, String> {
+        let (mut pieces, mut start) = (Vec::new(), 0);
+        let part = |from, to| Piece::Text(text.get(from..to).unwrap_or_default().to_owned());
+        for (at, _) in text.match_indices(':') {
+            if let Some((name, _)) = split_name(text.split_at(at).1)
+                && names.contains(&name)
+            {
+                pieces.extend([part(start, at), Piece::Placeholder(name.into())]);
+                start = at + 1 + name.len();
+            }
+        }
+        if pieces.len() > 2 * Self::PLACEHOLDERS_MAX {
+            return Err(format!("more than {} placeholders", Self::PLACEHOLDERS_MAX));
+        }
+        pieces.push(part(start, text.len()));
+        Ok(Self(pieces))
+    }
+
+    /// The first name that looks like a placeholder, but is not defined.
+    pub(crate) fn undefined_name(&self) -> Option<&str> {
+        self.0.iter().find_map(|piece| match piece {
+            Piece::Text(text) => Some(split_name(text.split_at(find_placeholder(text)?).1)?.0),
+            Piece::Placeholder(_) => None,
+        })
+    }
+
+    /// The pieces with their placeholders replaced; `true` marks text from the request.
+    pub(crate) fn expand<'a>(
+        &'a self,
+        captures: &'a [(&'a str, &'a str)],
+    ) -> impl Iterator<Item = (&'a str, bool)> {
+        self.0.iter().map(move |piece| match piece {
+            Piece::Text(text) => (text.as_str(), false),
+            Piece::Placeholder(name) => {
+                let found = captures.iter().rfind(|(known, _)| known == name);
+                (found.map_or("", |(_, value)| value), true)
+            }
+        })
+    }
+}

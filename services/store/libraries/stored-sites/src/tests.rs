@@ -1,0 +1,240 @@
+//! What a site answers, given its files and rules.
+#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
+
+use super::*;
+use proptest::prelude::*;
+
+const FILES: [&str; 6] = [
+    "index.html",
+    "about.html",
+    "docs/index.html",
+    "404.html",
+    "fr/404.html",
+    "a b.css",
+];
+
+fn site(redirects: &str, headers: &str) -> Result<Site, String> {
+    Site::new(Manifest {
+        files: FILES.map(|path| (path.into(), File::default())).into(),
+        redirects: redirects.into(),
+        headers: headers.into(),
+    })
+}
+
+fn visit(target: &str) -> Visit<'_> {
+    let (path, query) = target
+        .split_once('?')
+        .map_or((target, None), |(a, b)| (a, Some(b)));
+    Visit {
+        uses_tls: true,
+        host: "www.example.org",
+        path,
+        query,
+    }
+}
+
+fn answer(site: &Site, target: &str) -> String {
+    match site.route(visit(target), "index.html", None) {
+        Route::File(status, (path, _)) => format!("{status} {path}"),
+        Route::Redirect(status, location) => format!("{status} {location}"),
+        Route::Missing(page) => format!("missing {}", page.unwrap().0),
+    }
+}
+
+#[test]
+fn requests_are_routed_by_files_and_rules() {
+    for (rules, target, expected) in [
+        ("", "/", "200 index.html"),
+        ("", "/about", "200 about.html"),
+        ("", "/about/", "302 /about"),
+        ("", "/docs?a=1", "302 /docs/?a=1"),
+        ("", "/fr/a/b", "missing fr/404.html"),
+        ("", "/de/a", "missing 404.html"),
+        (
+            "\u{feff}# note\r\n/old /new # why\r\n",
+            "/old/?a=1",
+            "301 /new?a=1",
+        ),
+        ("/a /first 302\n/a /second", "/a", "302 /first"),
+        ("/* /index.html 200", "/app/7", "200 index.html"),
+        ("/* /index.html 200", "/about", "200 about.html"),
+        ("/* / 200!", "/about", "200 index.html"),
+        ("/gone/* /about 410", "/gone", "410 about.html"),
+        ("/s/* /:splat?x 200", "/s/a b.css", "200 a b.css"),
+        ("/s/* /:splat 200", "/s/none", "missing 404.html"),
+        (
+            "/n/:y/:m.html /b/:m-:y#top",
+            "/n/26/5.html?q",
+            "301 /b/5-26?q#top",
+        ),
+        ("/c%C3%A9 /é", "/cé", "301 /%C3%A9"),
+        (
+            "/store id=:id /item/:id",
+            "/store?id=a%3Fb",
+            "301 /item/a%3Fb",
+        ),
+        ("/store id=:id /item/:id", "/store", "missing 404.html"),
+        (
+            "/wiki/Special:Search /find",
+            "/wiki/Special:Other",
+            "missing 404.html",
+        ),
+        ("/old/* /:splat", "/old//other.org", "301 /.//other.org"),
+        ("/docs /docs/ 301!", "/docs/", "200 docs/index.html"),
+        (
+            "https://WWW.example.org/* https://example.org/:splat 308!",
+            "/",
+            "308 https://example.org/",
+        ),
+        ("https://other.org/* /about 302!", "/", "200 index.html"),
+        (
+            "http://www.example.org/* https://www.example.org/:splat 301!",
+            "/",
+            "200 index.html",
+        ),
+    ] {
+        assert_eq!(
+            answer(&site(rules, "").unwrap(), target),
+            expected,
+            "{rules}"
+        );
+    }
+}
+
+#[test]
+fn mistakes_are_reported_with_their_lines() {
+    for (redirects, headers, expected) in [
+        ("/a", "", "no target"),
+        ("a /b", "", "must begin with /"),
+        ("/a b", "", "must begin with /"),
+        ("/a /b 304", "", "status"),
+        ("/a?x=1 /b", "", "never match"),
+        ("/a /b 302 Country=fr", "", "not supported"),
+        ("/a /b Role=admin", "", "not supported"),
+        ("/a/* https://x.org/:splat 200", "", "proxying"),
+        ("/a/* https://x.org:splat", "", "host without placeholders"),
+        ("/a /b/:splat", "", "does not define"),
+        ("/*/a/* /b", "", "one *"),
+        ("/* /app.html 200", "", "no file /app.html"),
+        ("", "X-A: b", "expected a path"),
+    ] {
+        let error = site(&format!("\n{redirects}"), &format!("\n{headers}")).unwrap_err();
+        assert!(
+            error.contains(", line 2: ") && error.contains(expected),
+            "{error}"
+        );
+    }
+    let error = site("", "/*\n Basic-Auth: a:b\n Content-Length: 1\n a b: c\n x").unwrap_err();
+    assert_eq!(error.lines().count(), 4, "{error}");
+}
+
+#[test]
+fn headers_of_all_matching_rules_apply() {
+    let rules = "/*\n  X-A: 1\n  X-B: https://b\n  Strict-Transport-Security: max-age=9\n\
+                 /*.css\n  X-A: 2\n  ! X-B\n/m/:title\n  X-Title: is :title";
+    let site = site("", rules).unwrap();
+    let values = |visit, name| {
+        let headers = site.headers(visit);
+        let values = headers
+            .get_all(name)
+            .iter()
+            .map(|one| one.to_str().unwrap());
+        values.collect::<Vec<_>>().join(", ")
+    };
+    assert_eq!(values(visit("/a/b.css"), "x-a"), "1, 2");
+    assert_eq!(values(visit("/a/b.css"), "x-b"), "");
+    assert_eq!(values(visit("/"), "x-b"), "https://b");
+    assert_eq!(values(visit("/m/a\r\n"), "x-title"), "is a%0D%0A");
+    assert_eq!(values(visit("/"), "strict-transport-security"), "max-age=9");
+    let plain = Visit {
+        uses_tls: false,
+        ..visit("/")
+    };
+    assert_eq!(values(plain, "strict-transport-security"), "");
+}
+
+#[test]
+fn encoding_follows_q_values() {
+    for (accepted, expected) in [
+        ("", None),
+        ("gzip, deflate, br, zstd", Some(Encoding::Brotli)),
+        ("br;q=0.5, GZIP", Some(Encoding::Gzip)),
+        ("br; q=0, gzip;q=0.000", None),
+        ("*", Some(Encoding::Brotli)),
+        ("*, br;q=0", Some(Encoding::Gzip)),
+        ("identity, gzip;q=0.5", None),
+    ] {
+        assert_eq!(
+            Encoding::choose(accepted, Encoding::ALL.into_iter()),
+            expected,
+            "{accepted}"
+        );
+    }
+}
+
+#[test]
+fn password_survives_storage_and_may_have_colons() {
+    let text = Password::new(b"a:b", [7; 16]).to_text();
+    let password = Password::parse(text.as_bytes()).unwrap();
+    assert!(password.verify(&Password::sent_in("basic bWU6YTpi").unwrap()));
+    assert!(!password.verify(b"a"));
+    assert_eq!(Password::sent_in("Bearer bWU6YTpi"), None);
+}
+
+#[test]
+fn live_deploy_and_valid_previews_are_retained() {
+    let mut state = State::default();
+    for (number, expires_ms) in (0..).zip([None, Some(5), Some(50), None, None]) {
+        let deploy = Deploy {
+            id: format!("{number}"),
+            expires_ms,
+            ..Deploy::default()
+        };
+        state.add(deploy, 1).unwrap();
+    }
+    state.switch_to("3", 2);
+    assert_eq!(state.previous().unwrap().id, "0");
+    assert!(state.preview("1", 4).is_some() && state.preview("1", 5).is_none());
+    state.switch_to("0", 3);
+    state.retain(2, 10);
+    let ids: Vec<_> = state
+        .deploys
+        .iter()
+        .map(|deploy| deploy.id.as_str())
+        .collect();
+    assert_eq!(ids, ["2", "0", "4"]);
+    state.switch_to("2", 11);
+    assert_eq!(
+        state.previous().unwrap().id,
+        "0",
+        "not 4, which was rolled back"
+    );
+    assert_eq!(State::from_setting(&state.to_setting()), Some(state));
+}
+
+proptest! {
+    #[test]
+    fn no_rule_lets_a_visitor_choose_the_host(
+        from in "/(/|\\*|:a|é|%|\\.){0,4}",
+        to in "(/|https://x\\.org)(/|:splat|:a|\\?|#|é){0,4}",
+        path in "/[/\\\\v.@é\n]{0,6}",
+    ) {
+        if let Ok(site) = site(&format!("{from} {to}"), "")
+            && let Route::Redirect(_, location) = site.route(visit(&path), "index.html", None)
+        {
+            prop_assert!(location.bytes().all(|byte| byte.is_ascii_graphic()));
+            match pattern::split_url(&location) {
+                Some((host, _)) => prop_assert!(!host.contains(['v', '@']), "{location}"),
+                None => prop_assert!(!location.starts_with("//"), "{location}"),
+            }
+        }
+    }
+
+    #[test]
+    fn any_rule_file_is_parsed_or_refused(text in "(/|\\*|:a|é|%| |\n|!|=|https://|200|a: ){0,16}") {
+        for site in [site(&text, ""), site("", &text)].into_iter().flatten() {
+            answer(&site, "/é/a?a=1");
+            site.headers(visit("/é/a"));
+        }
+    }
+}
