@@ -69,6 +69,14 @@ impl Bucket {
         Self::with(path, |name| std::env::var(name).ok())
     }
 
+    /// Like [`Self::parse`], at this endpoint.
+    pub fn at(endpoint: &str, path: &str) -> Result<Self> {
+        Self::with(path, |name| match name {
+            "AWS_ENDPOINT_URL_S3" => Some(endpoint.into()),
+            _ => std::env::var(name).ok(),
+        })
+    }
+
     /// Like [`Self::parse`], with the settings that `variable` returns.
     pub fn with(path: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
@@ -158,6 +166,12 @@ impl Bucket {
     pub fn probe(&self) -> Result<()> {
         self.send(Method::HEAD, None, "", HeaderMap::new(), &[])
             .map(drop)
+    }
+
+    /// Whether the server says that the bucket does not exist.
+    pub fn is_missing(&self) -> Result<bool> {
+        let response = self.send(Method::HEAD, None, "", HeaderMap::new(), &[])?;
+        Ok(response.status() == StatusCode::NOT_FOUND)
     }
 
     /// The names that begin with `start`.

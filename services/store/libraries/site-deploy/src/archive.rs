@@ -1,0 +1,246 @@
+//! Unpacks an untrusted tar, tar.gz or zip archive into memory.
+
+use crate::Result;
+use crate::source::{Content, Source};
+use flate2::bufread::{DeflateDecoder, MultiGzDecoder};
+use rawzip::{CompressionMethod, ZipArchive};
+use std::fmt::Display;
+use std::io::Read;
+use std::sync::Arc;
+use stored_sites::{ARCHIVE_BYTES_MAX, FILES_MAX};
+use tar::EntryType;
+
+/// The size limit of an archive's content.
+const UNPACKED_BYTES_MAX: u64 = 128 << 20;
+/// Includes folders and hidden files.
+const ENTRIES_MAX: usize = 4 * FILES_MAX;
+const TAR_BLOCK_BYTES: u64 = 512;
+/// A name counts this many times towards the size limit, because a deploy holds copies of it.
+const NAME_COPIES: u64 = 8;
+
+#[derive(Default)]
+struct Unpacker {
+    source: Source,
+    /// The path of each link, and its target relative to the archive's root.
+    links: Vec<(String, String)>,
+    entries: usize,
+    bytes: u64,
+}
+
+impl Source {
+    /// Reads an archive. Its first bytes tell its format.
+    pub fn of_archive(bytes: &[u8]) -> Result<Self> {
+        if bytes.len() as u64 > ARCHIVE_BYTES_MAX {
+            return Err(format!(
+                "the archive is larger than {} MiB",
+                ARCHIVE_BYTES_MAX >> 20
+            ));
+        }
+        let mut unpacker = Unpacker::default();
+        match bytes {
+            [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => unpacker.zip(bytes)?,
+            [0x1f, 0x8b, ..] => unpacker.tar(MultiGzDecoder::new(bytes))?,
+            tar if tar.get(257..262) == Some(b"ustar") => unpacker.tar(tar)?,
+            _ => return Err("this is not a tar, tar.gz or zip archive".into()),
+        }
+        unpacker.finish()
+    }
+}
+
+fn damaged(error: impl Display) -> String {
+    format!("the archive is damaged: {error}")
+}
+
+fn too_large() -> String {
+    format!(
+        "the archive unpacks to more than {} MiB",
+        UNPACKED_BYTES_MAX >> 20
+    )
+}
+
+impl Unpacker {
+    fn tar(&mut self, stream: impl Read) -> Result<()> {
+        // This limit also covers headers, long names and the entries that are skipped.
+        let mut archive = tar::Archive::new(stream.take(UNPACKED_BYTES_MAX));
+        let unpacked = self.tar_entries(&mut archive);
+        let mut rest = archive.into_inner();
+        // Reading to the end verifies gzip's checksum.
+        let padding =
+            unpacked.and_then(|()| std::io::copy(&mut rest, &mut std::io::sink()).map_err(damaged));
+        match padding {
+            _ if rest.limit() == 0 => Err(too_large()),
+            // An archive ends with two empty blocks, of which `tar` has read one.
+            Ok(bytes) if bytes < TAR_BLOCK_BYTES => Err(damaged("it is truncated")),
+            other => other.map(drop),
+        }
+    }
+
+    fn tar_entries(&mut self, archive: &mut tar::Archive<impl Read>) -> Result<()> {
+        for entry in archive.entries().map_err(damaged)? {
+            let entry = entry.map_err(damaged)?;
+            let kind = entry.header().entry_type();
+            let Some(path) = self.path(&entry.path_bytes())? else {
+                continue;
+            };
+            let target = entry.link_name_bytes().unwrap_or_default().into_owned();
+            match kind {
+                EntryType::Directory | EntryType::XGlobalHeader => {}
+                EntryType::Symlink => self.link(path, &target, true)?,
+                EntryType::Link => self.link(path, &target, false)?,
+                EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+                    let bytes = self.read(entry.size(), entry)?;
+                    self.source.add(path, Content::Bytes(Arc::new(bytes)))?;
+                }
+                _ => return Err(format!("{path}: not a regular file")),
+            }
+        }
+        Ok(())
+    }
+
+    fn zip(&mut self, bytes: &[u8]) -> Result<()> {
+        let archive = ZipArchive::from_slice(bytes).map_err(damaged)?;
+        let mut entries = archive.entries();
+        while let Some(entry) = entries.next_entry().map_err(damaged)? {
+            // Some programs for Windows separate names with backslashes.
+            let name = entry.file_path();
+            let name: &[u8] = name.as_ref();
+            let name: Vec<u8> = name
+                .iter()
+                .map(|&byte| if byte == b'\\' { b'/' } else { byte })
+                .collect();
+            let Some(path) = self.path(&name)?.filter(|_| !name.ends_with(b"/")) else {
+                continue;
+            };
+            let stored = archive.get_entry(entry.wayfinder()).map_err(damaged)?;
+            let reader: Box<dyn Read> = match entry.compression_method() {
+                CompressionMethod::STORE => Box::new(stored.data()),
+                CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(stored.data())),
+                _ => {
+                    return Err(format!(
+                        "{path}: only the zip methods store and deflate are supported"
+                    ));
+                }
+            };
+            let bytes = self.read(
+                entry.uncompressed_size_hint(),
+                stored.verifying_reader(reader),
+            )?;
+            match entry.mode().is_symlink() {
+                true => self.link(path, &bytes, true)?,
+                false => self.source.add(path, Content::Bytes(Arc::new(bytes)))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The path of an entry in the site; `None` if it is left out.
+    fn path(&mut self, name: &[u8]) -> Result<Option<String>> {
+        self.entries += 1;
+        if self.entries > ENTRIES_MAX {
+            return Err(format!("the archive has more than {ENTRIES_MAX} entries"));
+        }
+        self.charge(NAME_COPIES * name.len() as u64)?;
+        let shown = String::from_utf8_lossy(name);
+        let name = std::str::from_utf8(name)
+            .map_err(|_| format!("{shown:.200}: the name is not UTF-8"))?;
+        let inside = resolve("", name).filter(|_| name.split('/').all(|part| part != ".."));
+        let path = inside
+            .ok_or_else(|| format!("{name:.200}: a path must not begin with / or contain .."))?;
+        Ok((!path.is_empty() && self.source.admits(&path)).then_some(path))
+    }
+
+    /// Reads an entry that claims to have `size` bytes.
+    fn read(&mut self, size: u64, entry: impl Read) -> Result<Vec<u8>> {
+        self.charge(size)?;
+        let mut bytes = Vec::with_capacity(size as usize);
+        match entry
+            .take(size + 1)
+            .read_to_end(&mut bytes)
+            .map_err(damaged)? as u64
+            == size
+        {
+            true => Ok(bytes),
+            false => Err(damaged("a file does not have its declared size")),
+        }
+    }
+
+    fn charge(&mut self, bytes: u64) -> Result<()> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        (self.bytes <= UNPACKED_BYTES_MAX)
+            .then_some(())
+            .ok_or_else(too_large)
+    }
+
+    fn link(&mut self, path: String, target: &[u8], is_symbolic: bool) -> Result<()> {
+        self.charge(NAME_COPIES * target.len() as u64)?;
+        let folder = path.rsplit_once('/').filter(|_| is_symbolic);
+        let target = resolve(
+            folder.unwrap_or_default().0,
+            &String::from_utf8_lossy(target),
+        );
+        let target = target.ok_or_else(|| format!("{path}: this link leads out of the archive"))?;
+        self.links.push((path, target));
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Source> {
+        for (path, target) in std::mem::take(&mut self.links) {
+            self.copy_target(&path, &target)?;
+        }
+        let mut source = self.source;
+        // `tar cf site.tar public` and `zip -r site.zip public` put the site into a folder.
+        let first = source
+            .files
+            .keys()
+            .next()
+            .and_then(|path| path.split_once('/'));
+        if let Some(folder) = first.map(|(folder, _)| format!("{folder}/"))
+            && source.files.keys().all(|path| path.starts_with(&folder))
+            && source.files.contains_key(&format!("{folder}index.html"))
+        {
+            let files = std::mem::take(&mut source.files).into_iter();
+            source.files = files
+                .map(|(mut path, file)| (path.split_off(folder.len()), file))
+                .collect();
+            source
+                .notes
+                .push(format!("The site is the archive's only folder, {folder}"));
+        }
+        source.finish()
+    }
+
+    /// Adds the file or the folder `target` again as `path`.
+    fn copy_target(&mut self, path: &str, target: &str) -> Result<()> {
+        let (files, folder) = (&self.source.files, format!("{target}/"));
+        let below = files
+            .range(folder.clone()..)
+            .take_while(|(name, _)| name.starts_with(&folder));
+        let found = files.get_key_value(target).into_iter().chain(below);
+        let copy = |name: &str| format!("{path}{}", name.split_at(target.len()).1);
+        let copies: Vec<_> = found
+            .map(|(name, file)| (copy(name), file.clone()))
+            .collect();
+        if copies.is_empty() {
+            return Err(format!("{path}: the link's target is no file of the site"));
+        }
+        for (name, content) in copies {
+            // Each copy is hashed, so many links to one file are a bomb, too.
+            self.charge(content.read()?.len() as u64 + NAME_COPIES * name.len() as u64)?;
+            self.source.add(name, content)?;
+        }
+        Ok(())
+    }
+}
+
+/// `path` relative to the root, if it is relative to `folder` and stays below the root.
+fn resolve(folder: &str, path: &str) -> Option<String> {
+    let mut names = Vec::new();
+    for name in folder.split('/').chain(path.split('/')) {
+        match name {
+            "" | "." => {}
+            ".." => _ = names.pop()?,
+            name => names.push(name),
+        }
+    }
+    (!path.starts_with('/')).then(|| names.join("/"))
+}

@@ -1,0 +1,51 @@
+//! Collects the files of a directory. Follows only the links that stay inside it.
+
+use crate::Result;
+use crate::source::{Content, FILE_BYTES_MAX, Source, at, hidden_part};
+use std::path::Path;
+
+impl Source {
+    pub(crate) fn of_directory(path: &Path) -> Result<Self> {
+        let root = path.canonicalize().map_err(at(path))?;
+        let mut source = Self::default();
+        source.add_directory(&root, &[&root], "")?;
+        source.finish()
+    }
+
+    /// Adds the last of `ancestors`, whose path in the site is `prefix`.
+    fn add_directory(&mut self, root: &Path, ancestors: &[&Path], prefix: &str) -> Result<()> {
+        let directory = ancestors.last().unwrap_or(&root);
+        for entry in directory.read_dir().map_err(at(directory))? {
+            let entry = entry.map_err(at(directory))?;
+            let (name, path) = (entry.file_name(), entry.path());
+            let refuse = |why: &str| Err(format!("{}: {why}", path.display()));
+            let in_site = format!("{prefix}{}", name.to_string_lossy());
+            if !self.admits(&in_site) {
+                continue;
+            }
+            if name.to_str().is_none() {
+                return refuse("the name is not UTF-8");
+            }
+            let target = path.canonicalize().map_err(at(&path))?;
+            match target.strip_prefix(root).map(Path::to_string_lossy) {
+                Ok(inside) if hidden_part(&inside).is_none() => {}
+                Ok(_) => return refuse("the link's target is hidden"),
+                Err(_) => return refuse("this link leads out of the directory"),
+            }
+            let metadata = target.metadata().map_err(at(&path))?;
+            if ancestors.contains(&target.as_path()) {
+                return refuse("this link forms a loop");
+            } else if metadata.is_dir() {
+                let ancestors = [ancestors, &[target.as_path()]].concat();
+                self.add_directory(root, &ancestors, &format!("{in_site}/"))?;
+            } else if !metadata.is_file() {
+                return refuse("not a regular file");
+            } else if metadata.len() > FILE_BYTES_MAX {
+                return refuse(&format!("larger than {} MiB", FILE_BYTES_MAX >> 20));
+            } else {
+                self.add(in_site, Content::File(target))?;
+            }
+        }
+        Ok(())
+    }
+}

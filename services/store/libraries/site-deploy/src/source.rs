@@ -1,0 +1,133 @@
+//! The files of a deploy, and the rules for which of them are published.
+
+use crate::Result;
+use protocol::text::{count, os_error};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use stored_sites::{
+    ARCHIVE_BYTES_MAX, FILES_MAX, File, HEADERS_FILE, Manifest, REDIRECTS_FILE, Site,
+};
+
+/// The size limit of a file. Each thread has one file in memory.
+pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
+/// The length limit of a path, as for the key of an object.
+const PATH_BYTES_MAX: usize = 1024;
+
+/// The files to publish, with valid rule files.
+#[derive(Debug, Default)]
+pub struct Source {
+    pub(crate) files: BTreeMap<String, Content>,
+    pub(crate) redirects: String,
+    pub(crate) headers: String,
+    /// The hidden files and folders that were left out.
+    pub(crate) hidden: BTreeSet<String>,
+    /// What the author should know.
+    pub(crate) notes: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Content {
+    File(PathBuf),
+    Bytes(Arc<Vec<u8>>),
+}
+
+impl Content {
+    pub(crate) fn read(&self) -> Result<Cow<'_, [u8]>> {
+        match self {
+            Self::File(path) => Ok(std::fs::read(path).map_err(at(path))?.into()),
+            Self::Bytes(bytes) => Ok(bytes.as_slice().into()),
+        }
+    }
+}
+
+/// For `map_err`: prefixes an error with its path.
+pub(crate) fn at(path: &Path) -> impl Fn(std::io::Error) -> String {
+    move |error| format!("{}: {}", path.display(), os_error(&error))
+}
+
+/// The part of `path` up to its first hidden name, such as `.git` or `.env`.
+pub(crate) fn hidden_part(path: &str) -> Option<String> {
+    let is_hidden =
+        |name: &str| name.starts_with('.') && name != ".well-known" || name == "__MACOSX";
+    let position = path.split('/').position(is_hidden)?;
+    Some(
+        path.split('/')
+            .take(position + 1)
+            .collect::<Vec<_>>()
+            .join("/"),
+    )
+}
+
+impl Source {
+    /// Reads a directory, or a tar, tar.gz or zip archive.
+    pub fn open(path: &Path) -> Result<Self> {
+        if path.metadata().map_err(at(path))?.is_dir() {
+            return Self::of_directory(path);
+        }
+        let (file, mut bytes) = (std::fs::File::open(path).map_err(at(path))?, Vec::new());
+        file.take(ARCHIVE_BYTES_MAX + 1)
+            .read_to_end(&mut bytes)
+            .map_err(at(path))?;
+        Self::of_archive(&bytes).map_err(|why| format!("{}: {why}", path.display()))
+    }
+
+    /// Whether `path` is to be published. Records it if not.
+    pub(crate) fn admits(&mut self, path: &str) -> bool {
+        hidden_part(path)
+            .map(|part| self.hidden.insert(part))
+            .is_none()
+    }
+
+    pub(crate) fn add(&mut self, path: String, content: Content) -> Result<()> {
+        if path.len() > PATH_BYTES_MAX {
+            return Err(format!(
+                "{path:.80}…: the path is longer than {PATH_BYTES_MAX} bytes"
+            ));
+        }
+        self.files.insert(path, content);
+        match self.files.len() > FILES_MAX {
+            true => Err(format!("a site may have at most {FILES_MAX} files")),
+            false => Ok(()),
+        }
+    }
+
+    /// Takes the rule files out, and checks them.
+    pub(crate) fn finish(mut self) -> Result<Self> {
+        self.redirects = self.take_text(REDIRECTS_FILE)?;
+        self.headers = self.take_text(HEADERS_FILE)?;
+        if self.files.is_empty() && self.redirects.is_empty() {
+            return Err("there are no files to deploy".into());
+        }
+        let paths = self.files.keys();
+        Site::new(self.manifest(paths.map(|path| (path.clone(), File::default())).collect()))?;
+        if !self.hidden.is_empty() {
+            let examples: Vec<_> = self.hidden.iter().take(5).map(String::as_str).collect();
+            let (number, examples) = (count(self.hidden.len(), "hidden name"), examples.join(", "));
+            self.notes.push(format!("Left out {number}: {examples}"));
+        }
+        if !self.files.contains_key("index.html") {
+            self.notes
+                .push("There is no index.html at the top level.".into());
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn manifest(&self, files: BTreeMap<String, File>) -> Manifest {
+        let (redirects, headers) = (self.redirects.clone(), self.headers.clone());
+        Manifest {
+            files,
+            redirects,
+            headers,
+        }
+    }
+
+    fn take_text(&mut self, name: &str) -> Result<String> {
+        let Some(content) = self.files.remove(name) else {
+            return Ok(String::new());
+        };
+        String::from_utf8(content.read()?.into()).or(Err(format!("{name} is not UTF-8 text")))
+    }
+}
