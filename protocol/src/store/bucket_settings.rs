@@ -14,6 +14,8 @@ pub const SETTING_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 8 * 1024;
 /// The longest policy of a bucket or a key, in bytes (S3: 20 KiB). One answer to
 /// [`Authorize`](crate::metadata::Operation::Authorize) contains two of them.
 pub const POLICY_BYTES_MAX: usize = 20 * 1024;
+/// The length of the big-endian version number in [`SettingKind::Site`].
+pub const VERSION_BYTES: usize = size_of::<u64>();
 
 macro_rules! kinds {
     ($($(#[doc = $doc:literal])* $name:ident = $number:literal,)*) => {
@@ -71,6 +73,11 @@ kinds! {
     /// The bucket reads through to the store that it is imported from: the name of the node whose
     /// `importer` reaches that store. Since release 0.3.
     ReadThrough = 12,
+    /// The deploys of the web site. The document begins with a version of [`VERSION_BYTES`], and
+    /// replaces only the version before it; otherwise `PreconditionFailed`. Since release 0.3.
+    Site = 13,
+    /// The hash of the web site's password. Since release 0.3.
+    SitePassword = 14,
 }
 
 /// A set of [`SettingKind`]s.

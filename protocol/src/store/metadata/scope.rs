@@ -62,7 +62,12 @@ impl Operation {
                 ..
             } => &[KEYS, BACKUP, FUNCTIONS],
             Self::GetBucketSetting {
-                kind: SettingKind::Website | SettingKind::Cors | SettingKind::ReadThrough,
+                kind:
+                    SettingKind::Website
+                    | SettingKind::Cors
+                    | SettingKind::ReadThrough
+                    | SettingKind::Site
+                    | SettingKind::SitePassword,
                 ..
             } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP],
             Self::GetObject { .. } => &[OBJECTS, PUBLIC_OBJECTS, VOLUME],

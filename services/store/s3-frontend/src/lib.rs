@@ -19,6 +19,7 @@ mod health;
 mod operations;
 mod parameters;
 mod request;
+mod site_archives;
 
 use ipnet::IpNet;
 pub use object_http::Error;
@@ -49,6 +50,8 @@ pub struct Settings {
     pub webhooks: Vec<String>,
     /// The address of the web console, whose pages may send requests to every bucket (CORS).
     pub console: Option<SocketAddr>,
+    /// Where the node serves web sites, for the responses to deploys.
+    pub site_addresses: stored_sites::Addresses,
 }
 
 /// Takes the descriptors, starts the threads and serves until the supervisor says stop.
@@ -72,11 +75,15 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             blocks: protocol::block::scope::OBJECT_BLOCKS,
         },
     };
+    let deployer =
+        site_archives::Deployer::start().map_err(|error| Error::System("thread", error))?;
     let handler = request::S3 {
         webhooks,
         ownership: settings.ownership,
         console: settings.console,
         access_log: Box::leak(Box::default()),
+        site_addresses: Box::leak(Box::new(settings.site_addresses)),
+        deployer: Box::leak(Box::new(deployer)),
     };
     let pool = ThreadPool::start(&shared, handler)?;
     pool.serve(Some(listener), (door, bus), &supervisor)

@@ -8,6 +8,7 @@ use crate::console_origin;
 use crate::health::Probe;
 use crate::operations;
 use crate::parameters::Parameters;
+use crate::site_archives::Deployer;
 use http::header::{CONNECTION, EXPECT, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request as HttpRequest};
@@ -32,6 +33,7 @@ use s3_wire::routing::Operation;
 use s3_wire::sigv4::{Authorization, Verified, parse_authorization};
 use std::rc::Rc;
 use std::time::Instant;
+use stored_sites::Addresses;
 
 /// An admitted request: its signature is valid and its caller has the right that the operation
 /// needs.
@@ -48,6 +50,10 @@ pub(crate) struct Request<'a> {
     pub(crate) webhooks: &'static [String],
     /// The object ownership of new buckets; `None`: the bucket owner owns all objects.
     pub(crate) ownership: Option<Ownership>,
+    /// Where the node serves web sites.
+    pub(crate) site_addresses: &'static Addresses,
+    /// Deploys archives as web sites.
+    pub(crate) deployer: &'static Deployer,
     /// The payload hash that the signature covers.
     verified: Verified,
     body: &'a mut Frames,
@@ -82,11 +88,15 @@ impl Request<'_> {
         )
     }
 
+    /// The length of the body; the largest number if it is unknown.
+    pub(crate) fn announced_bytes(&self) -> u64 {
+        self.body.bytes_left().unwrap_or(u64::MAX)
+    }
+
     /// An estimate of the memory for a document of at most `bytes_max` bytes and its parsed form,
     /// in KiB.
     pub(crate) fn document_kib(&self, bytes_max: usize) -> u32 {
-        let announced = self.body.bytes_left();
-        let bytes = announced.unwrap_or(u64::MAX).min(bytes_max as u64);
+        let bytes = self.announced_bytes().min(bytes_max as u64);
         u32::try_from(64 + 4 * bytes / 1024).unwrap_or(u32::MAX)
     }
 
@@ -126,6 +136,10 @@ pub(crate) struct S3 {
     pub(crate) console: Option<std::net::SocketAddr>,
     /// The access logs of all buckets.
     pub(crate) access_log: &'static AccessLog,
+    /// Where the node serves web sites.
+    pub(crate) site_addresses: &'static Addresses,
+    /// Deploys archives as web sites.
+    pub(crate) deployer: &'static Deployer,
 }
 
 impl Handler for S3 {
@@ -308,6 +322,8 @@ async fn handle(s3: S3, parsed: &Rc<ParsedRequest>, body: &mut Frames) -> Result
         resource,
         webhooks: s3.webhooks,
         ownership: s3.ownership,
+        site_addresses: s3.site_addresses,
+        deployer: s3.deployer,
         verified,
         body,
     };

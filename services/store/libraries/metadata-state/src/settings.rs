@@ -1,5 +1,5 @@
 //! Bucket settings and access key policies, stored as documents in the registry. Metadata
-//! interprets only the lifecycle, for its own worker.
+//! interprets only the lifecycle, for its own worker, and the version of a site's deploys.
 
 use super::Outcome;
 use super::changes::{Changes, scan_prefix};
@@ -71,6 +71,12 @@ pub(super) fn get_key_policy<R: Rows>(rows: &R, access_key: &str) -> Result<Outc
     )))
 }
 
+/// Whether `new` is the version after `old`, or a repetition of it.
+fn may_replace(old: &[u8], new: &[u8]) -> bool {
+    let version = |document: &[u8]| document.first_chunk().copied().map(u64::from_be_bytes);
+    old == new || version(old).and_then(|old| old.checked_add(1)) == version(new)
+}
+
 pub(super) fn set<R: Rows>(
     changes: &mut Changes<'_, R>,
     (name, bucket): (&str, BucketId),
@@ -81,6 +87,12 @@ pub(super) fn set<R: Rows>(
         return Ok(Err(MetadataError::NoSuchBucket));
     }
     let row = rows::setting(bucket, kind);
+    if let (SettingKind::Site, Some(new)) = (kind, document)
+        && let Some(old) = changes.rows.get(&row)?
+        && !may_replace(old.as_ref(), new)
+    {
+        return Ok(Err(MetadataError::PreconditionFailed));
+    }
     match document {
         Some(document) => changes.put_bytes(row, document),
         // Nothing changes, so cached copies of the registry remain valid.

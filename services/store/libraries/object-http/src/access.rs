@@ -10,6 +10,7 @@
 
 use crate::credentials::Authorized;
 use crate::parsed_request::{ParsedRequest, PolicyValues};
+use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{BucketId, VersionId};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::policy::{self, AccessRequest, Policy, Principal, Verdict};
@@ -96,6 +97,7 @@ pub fn required_right(operation: Operation) -> (RequiredRight, bool) {
         | O::DeleteBucketLifecycle
         | O::DeleteBucketOwnershipControls
         | O::DeleteBucketPolicy
+        | O::DeleteBucketSitePassword
         | O::DeleteBucketTagging
         | O::DeleteBucketWebsite
         | O::DeletePublicAccessBlock
@@ -107,6 +109,7 @@ pub fn required_right(operation: Operation) -> (RequiredRight, bool) {
         | O::PutBucketNotificationConfiguration
         | O::PutBucketOwnershipControls
         | O::PutBucketPolicy
+        | O::PutBucketSitePassword
         | O::PutBucketTagging
         | O::PutBucketWebsite
         | O::PutPublicAccessBlock => (RequiredRight::Owner, false),
@@ -138,6 +141,7 @@ pub fn required_right(operation: Operation) -> (RequiredRight, bool) {
         | O::AbortMultipartUpload
         | O::ListMultipartUploads
         | O::ListParts => (RequiredRight::Write, false),
+        O::GetBucketSite | O::PutBucketSite | O::PutBucketSiteState => (RequiredRight::Write, true),
         // ListBuckets shows only buckets that the caller may see; all other operations are not
         // implemented.
         _ => (RequiredRight::Identity, false),
@@ -218,6 +222,17 @@ fn has_right(authorized: &Authorized, required: RequiredRight) -> bool {
         }
 }
 
+/// Whether grants to everybody are void. They would reveal previews and old deploys, and bypass a
+/// site's password.
+pub(crate) fn excludes_public(
+    authorized: &Authorized,
+    key: Option<&str>,
+    parsed: &ParsedRequest,
+) -> bool {
+    key.is_some_and(|key| key.starts_with(stored_sites::PREFIX))
+        || authorized.kinds.has(SettingKind::SitePassword) && !parsed.is_visit
+}
+
 /// One access decision that involves a policy.
 struct PolicyCheck<'a> {
     authorized: &'a Authorized,
@@ -245,11 +260,15 @@ impl PolicyCheck<'_> {
             }
             Target::Request => match self.parsed.operation() {
                 // The object keys, tags or retention in the body are checked once it has been read.
-                // Until then, any access key or bucket policy is enough.
+                // Until then, any access key or bucket policy is enough. Deploys are checked as
+                // uploads of their objects.
                 Some(
                     Operation::DeleteObjects
                     | Operation::PutObjectTagging
-                    | Operation::PutObjectRetention,
+                    | Operation::PutObjectRetention
+                    | Operation::GetBucketSite
+                    | Operation::PutBucketSite
+                    | Operation::PutBucketSiteState,
                 ) => {
                     self.allowed_by_rights
                         || self.authorized.key.is_some()
@@ -276,27 +295,38 @@ impl PolicyCheck<'_> {
             access_key: &key.access_key,
             name: &key.name,
         });
-        let request = AccessRequest {
-            principal,
-            action,
-            resource: (bucket, key),
-            context: &PolicyValues {
-                parsed: self.parsed,
-                tags: self.tags,
-                body_tags: match self.target {
-                    Target::Tagging { tags, .. } => Some(tags),
-                    _ => None,
-                },
-                body_retention: match self.target {
-                    Target::Retention(retention) => *retention,
-                    _ => None,
-                },
+        let evaluate = |policy: &Policy, principal| {
+            policy.evaluate(&AccessRequest {
                 principal,
-            },
+                action,
+                resource: (bucket, key),
+                context: &PolicyValues {
+                    parsed: self.parsed,
+                    tags: self.tags,
+                    body_tags: match self.target {
+                        Target::Tagging { tags, .. } => Some(tags),
+                        _ => None,
+                    },
+                    body_retention: match self.target {
+                        Target::Retention(retention) => *retention,
+                        _ => None,
+                    },
+                    principal,
+                },
+            })
         };
-        let evaluate = |policy: &Policy| policy.evaluate(&request);
-        let key_verdict = self.key_policy.map(evaluate);
-        let mut bucket_verdict = self.bucket_policy.map_or(Verdict::ImplicitDeny, evaluate);
+        let key_verdict = self.key_policy.map(|policy| evaluate(policy, principal));
+        let bucket_verdict_for = |principal| {
+            self.bucket_policy
+                .map_or(Verdict::ImplicitDeny, |policy| evaluate(policy, principal))
+        };
+        let mut bucket_verdict = bucket_verdict_for(principal);
+        if bucket_verdict == Verdict::Allow
+            && excludes_public(self.authorized, key, self.parsed)
+            && bucket_verdict_for(None) == Verdict::Allow
+        {
+            bucket_verdict = Verdict::ImplicitDeny;
+        }
         let root = self.authorized.key.as_ref().is_some_and(|key| key.root);
         let is_policy_call = matches!(
             action,

@@ -4,7 +4,7 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
-use crate::access::Target;
+use crate::access::{Target, excludes_public};
 use crate::credentials::{ACCESS_LISTS, Authorized};
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
@@ -94,7 +94,7 @@ pub(crate) async fn allow(
         }
     };
     let caller = authorized.key.as_ref().map(|key| key.access_key.as_str());
-    let is_public = !authorized.ignore_public_lists;
+    let is_public = !authorized.ignore_public_lists && !excludes_public(authorized, key, parsed);
     // Anyone who may write an object may set its ACL.
     let writes = actions.contains(&"s3:PutObject");
     let mut object = None;

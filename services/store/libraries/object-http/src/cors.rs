@@ -8,7 +8,7 @@ use crate::credentials::CORS;
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
 use http::StatusCode;
-use http::header::ORIGIN;
+use http::header::{self, HeaderValue, ORIGIN};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::MetadataError;
 use s3_wire::error::{ErrorCode, S3Error};
@@ -62,7 +62,7 @@ pub async fn add(parsed: &ParsedRequest, answer: &mut Answer) {
         return;
     }
     if parsed.settings.get().has(SettingKind::Cors) {
-        answer::set(answer, "vary", VARY);
+        add_vary(answer);
     }
     let (Some(origin), Some(bucket)) = (
         parsed.head.headers.get(ORIGIN),
@@ -76,9 +76,21 @@ pub async fn add(parsed: &ParsedRequest, answer: &mut Answer) {
     }
     let rules = parsed.worker.setting(bucket, false, &CORS).await;
     let Ok((_, Some(rules))) = rules else { return };
-    answer::set(answer, "vary", VARY);
+    add_vary(answer);
     let headers = rules.answer(origin, parsed.head.method.as_str());
     for (name, value) in headers.into_iter().flatten() {
         answer::set(answer, name, &value);
+    }
+}
+
+/// Keeps the other values of `Vary`, such as `Accept-Encoding`.
+fn add_vary(answer: &mut Answer) {
+    let headers = answer.headers_mut();
+    if !headers
+        .get_all(header::VARY)
+        .iter()
+        .any(|value| value == VARY)
+    {
+        headers.append(header::VARY, HeaderValue::from_static(VARY));
     }
 }

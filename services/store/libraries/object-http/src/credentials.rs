@@ -24,6 +24,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use stored_sites::{Password, State};
 
 /// Metadata's reply about a key and a bucket.
 pub struct Authorized {
@@ -55,6 +56,8 @@ pub struct Authorized {
     logging: OnceCell<Option<Rc<Logging>>>,
     read_through: OnceCell<Option<Rc<String>>>,
     website: OnceCell<Option<Rc<WebsiteConfiguration>>>,
+    site: OnceCell<Option<Rc<State>>>,
+    site_password: OnceCell<Option<Rc<Password>>>,
     /// The signing key last used, with its day and region: deriving one costs more than verifying a signature.
     signing: RefCell<Option<(String, String, SigningKey)>>,
 }
@@ -140,6 +143,18 @@ pub const WEBSITE: Setting<WebsiteConfiguration> = Setting {
     kind: SettingKind::Website,
     slot: |authorized| &authorized.website,
     parse: |text| WebsiteConfiguration::parse(text).ok(),
+};
+/// The deploys of a bucket's web site.
+pub const SITE: Setting<State> = Setting {
+    kind: SettingKind::Site,
+    slot: |authorized| &authorized.site,
+    parse: State::from_setting,
+};
+/// The password of a bucket's web site.
+pub const SITE_PASSWORD: Setting<Password> = Setting {
+    kind: SettingKind::SitePassword,
+    slot: |authorized| &authorized.site_password,
+    parse: Password::parse,
 };
 
 /// The access log of a bucket.
@@ -258,6 +273,8 @@ impl Credentials {
             lifecycle: OnceCell::new(),
             logging: OnceCell::new(),
             website: OnceCell::new(),
+            site: OnceCell::new(),
+            site_password: OnceCell::new(),
             key: reply.key.map(Rc::new),
             bucket: bucket.map(Rc::new),
             rights: reply.rights,

@@ -153,7 +153,7 @@ pub const CACHE_TTL_S: u64 = 5;
 pub const LOGGED_BYTES_MAX: usize = 1_536 * 1024;
 /// Memory of the process without connections, with its cache of keys and policies.
 const BASE_KIB: usize = 10 * 1024;
-/// `memory_mb` in the manifest of `s3-frontend`.
+/// `memory_mb` in the manifest of `s3-frontend`, without the part for archives of web sites.
 const MEMORY_KIB: usize = 344 * 1024;
 const _: () = assert!(
     CONNECTIONS_MAX * PARKED_KIB

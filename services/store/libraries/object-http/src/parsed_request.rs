@@ -46,6 +46,8 @@ pub struct ParsedRequest {
     pub client: Client,
     /// Whether the request is a POST form whose policy is signed with Signature Version 2.
     pub is_v2_form: bool,
+    /// Whether it is a visit to a web site, for which `web` checks the site's password.
+    pub is_visit: bool,
     /// The settings configured on the bucket, once metadata has replied.
     pub settings: Rc<Cell<SettingKinds>>,
     /// The name of the caller's key, as soon as its signature is verified.
@@ -81,6 +83,7 @@ impl ParsedRequest {
             routed,
             client,
             is_v2_form: false,
+            is_visit: false,
             settings: Rc::default(),
             caller: Rc::default(),
             worker: worker.clone(),

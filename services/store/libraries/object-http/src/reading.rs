@@ -7,9 +7,9 @@
 
 use crate::admission::Admission;
 use crate::answer::{self, Answer, AnswerBody, Chunk};
-use crate::blocks::{Extent, OpenBlock, ReadFailure, Reader};
+use crate::blocks::{Extent, OpenBlock, ReadFailure, Reader, each_piece};
 use crate::body::file_range::{FileRange, Placeholders};
-use crate::encryption::{DecryptingReader, StreamKey};
+use crate::encryption::{DecryptingReader, StreamKey, unlock};
 use crate::version_id;
 use bytes::{Buf, Bytes};
 use http::StatusCode;
@@ -187,6 +187,40 @@ pub async fn body(
         ),
     };
     Box::pin(stream_of(admission, chunks, length)).await
+}
+
+/// The whole content of an object in memory.
+///
+/// # Errors
+/// `EntityTooLarge` if it has more than `bytes_max` bytes, and those of reading its blocks.
+pub async fn content(
+    admission: &Rc<Admission>,
+    object: &Object,
+    bytes_max: usize,
+) -> Result<Vec<u8>, S3Error> {
+    if object.size > bytes_max as u64 {
+        return Err(ErrorCode::EntityTooLarge.into());
+    }
+    let (bucket, all) = (admission.bucket()?.id, 0..object.size);
+    let mut bytes = Vec::with_capacity(object.size as usize);
+    match (unlock(None, object)?.stream, &object.content) {
+        (Some(stream), content) => {
+            let whole = (content, object.size);
+            let mut reader = DecryptingReader::new(admission, bucket, whole, all, &stream);
+            while let Some(piece) = reader.next().await? {
+                bytes.extend_from_slice(&piece);
+            }
+        }
+        (None, Content::Inline(inline)) => bytes.extend_from_slice(inline),
+        (None, content) => {
+            let append = async |piece: &[u8]| {
+                bytes.extend_from_slice(piece);
+                Ok(())
+            };
+            each_piece(Reader::new(admission, bucket, content, all), append).await?;
+        }
+    }
+    Ok(bytes)
 }
 
 /// The source of a body's pieces.

@@ -3,7 +3,7 @@
 pub(crate) mod functions;
 pub(crate) mod import;
 pub(crate) mod keys;
-mod public;
+pub(crate) mod public;
 pub(crate) mod settings;
 pub(crate) mod website;
 

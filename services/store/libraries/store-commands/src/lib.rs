@@ -56,6 +56,7 @@ use runtime::Given;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 
+pub use buckets::public::public_policy;
 pub use publish::PublicAddress;
 
 /// How long `status` waits for each optional query.

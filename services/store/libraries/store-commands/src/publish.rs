@@ -12,6 +12,7 @@ use serde_json::json;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
+use stored_sites::Addresses;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The command-line client waits slightly longer than this for a reply.
@@ -50,24 +51,41 @@ pub(crate) fn address() -> Option<Rc<PublicAddress>> {
     ADDRESS.with_borrow(Clone::clone)
 }
 
+impl PublicAddress {
+    fn https_url(&self, host: &str) -> String {
+        // A router forwards the default port to this node.
+        let port = self
+            .https_port
+            .filter(|port| *port != 443 && !self.opens_ports && !self.is_forwarded);
+        let port = port.map_or(String::new(), |port| format!(":{port}"));
+        format!("https://{host}{port}")
+    }
+
+    /// Where the node serves web sites.
+    pub fn sites(&self) -> Addresses {
+        let subdomain = match (self.domains.first(), &self.web) {
+            (Some(domain), _) => Some(self.https_url(&format!("*.{domain}"))),
+            (_, Some((port, domain))) => Some(format!("http://*.{domain}:{port}")),
+            _ => self.https_port.map(|_| self.https_url("*.web.localhost")),
+        };
+        let own_domain = self.is_public.then(|| self.https_url("*"));
+        Addresses {
+            subdomain,
+            own_domain,
+        }
+    }
+}
+
 fn https_url(host: &str) -> String {
-    // A router forwards the default port to this node.
-    let address = address().filter(|address| !address.opens_ports && !address.is_forwarded);
-    let port = address.and_then(|address| address.https_port);
-    let port = port.filter(|port| *port != 443);
-    let port = port.map_or(String::new(), |port| format!(":{port}"));
-    format!("https://{host}{port}")
+    address().map_or_else(
+        || format!("https://{host}"),
+        |address| address.https_url(host),
+    )
 }
 
 /// Where this node serves a bucket if it is a web site; `None` if it serves no web sites.
 pub(crate) fn site_url(bucket: &str) -> Option<String> {
-    let address = address()?;
-    match (host_of(bucket, &address), &address.web) {
-        (Some(host), _) => Some(https_url(&host)),
-        (_, Some((port, domain))) => Some(format!("http://{bucket}.{domain}:{port}")),
-        _ if address.https_port.is_none() => None,
-        _ => Some(https_url(&format!("{bucket}.web.localhost"))),
-    }
+    address()?.sites().of_site(bucket)
 }
 
 /// The public address of S3, if the node has a domain.

@@ -58,6 +58,10 @@ impl Service {
                 )
                 | Operation::Applications
                 | Operation::MoveApplication { .. }
+                | Operation::Change(Change::SetBucketSetting {
+                    kind: SettingKind::Site | SettingKind::SitePassword,
+                    ..
+                })
         ) && !self.proposer.all_support(release::V0_3)
         {
             let why = "nodes before release 0.3 do not support this request: upgrade them first";

@@ -31,8 +31,11 @@ mod object_lock;
 mod object_tagging;
 mod owners;
 mod post_object;
+mod put_bytes;
 mod put_object;
 mod rename_object;
+mod site;
+mod site_store;
 #[cfg(test)]
 mod tests;
 mod upload_part;
@@ -147,6 +150,11 @@ pub(crate) async fn dispatch(
         O::PutBucketWebsite => Box::pin(documents::put_website(request)),
         O::PutObjectAcl => Box::pin(access_lists::put_object_acl(request)),
         O::PutPublicAccessBlock => Box::pin(documents::put_access_block(request)),
+        O::GetBucketSite => Box::pin(site::describe(request)),
+        O::PutBucketSite => Box::pin(site::deploy_archive(request)),
+        O::PutBucketSiteState => Box::pin(site::put_state(request)),
+        O::PutBucketSitePassword => Box::pin(site::put_password(request)),
+        O::DeleteBucketSitePassword => Box::pin(site::delete_password(request)),
         missing => return Err(missing.not_implemented()),
     };
     running.await

@@ -93,6 +93,7 @@ impl Harness {
             ownership: None,
             webhooks: WEBHOOKS.map(String::from).into(),
             console: None,
+            site_addresses: Default::default(),
         };
         let descriptors = [listener.as_fd(), granted_door.as_fd(), granted_bus.as_fd()];
         supervisor

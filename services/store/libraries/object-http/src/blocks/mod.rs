@@ -8,7 +8,7 @@ mod writer;
 pub(crate) use pins::Pins;
 use pins::{Connection, Placement};
 pub use reader::{Extent, ReadFailure, Reader, copy_into};
-pub(crate) use reader::{find_part, overlaps, read_at};
+pub(crate) use reader::{each_piece, find_part, overlaps, read_at};
 pub use writer::{BlockWriter, Hold, Placed};
 
 use crate::limits::{UNAVAILABLE_TIMEOUT, WRITERS_MAX};

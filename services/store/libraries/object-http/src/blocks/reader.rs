@@ -259,17 +259,27 @@ pub(crate) async fn find_part(
 
 /// Copies all remaining bytes from `reader` to `writer` and updates the digests.
 pub async fn copy_into(
-    mut reader: Reader,
+    reader: Reader,
     writer: &mut ObjectWriter,
     checks: &mut BodyChecks,
+) -> Result<(), ReadFailure> {
+    let copy = async |data: &[u8]| {
+        checks.update(data);
+        writer.write(data).await
+    };
+    each_piece(reader, copy).await
+}
+
+/// Passes all remaining bytes of `reader` to `consume`.
+pub(crate) async fn each_piece(
+    mut reader: Reader,
+    mut consume: impl AsyncFnMut(&[u8]) -> Result<(), S3Error>,
 ) -> Result<(), ReadFailure> {
     while let Some((extent, open)) = reader.next().await? {
         match open {
             OpenBlock::Bytes(bytes) => {
                 let range = extent.from as usize..extent.to as usize;
-                let data = bytes.get(range).unwrap_or_default();
-                checks.update(data);
-                writer.write(data).await?;
+                consume(bytes.get(range).unwrap_or_default()).await?;
             }
             OpenBlock::File(mut file) => {
                 let mut buffer = vec![0; COPY_BYTES];
@@ -289,8 +299,7 @@ pub async fn copy_into(
                         }
                         Err(errno) => return Err(ReadFailure::Error(damaged(&extent, errno))),
                     };
-                    checks.update(data);
-                    writer.write(data).await?;
+                    consume(data).await?;
                     at += data.len() as u64;
                     // Nothing in this loop waits, so it must yield explicitly to let other
                     // connections run.

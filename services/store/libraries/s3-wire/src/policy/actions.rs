@@ -206,7 +206,9 @@ pub fn action(operation: Operation, versioned: bool) -> Option<&'static str> {
         O::PutBucketPolicy => "s3:PutBucketPolicy",
         O::PutBucketRequestPayment => "s3:PutBucketRequestPayment",
         O::PutBucketVersioning => "s3:PutBucketVersioning",
-        O::PutBucketWebsite => "s3:PutBucketWebsite",
+        O::DeleteBucketSitePassword | O::PutBucketSitePassword | O::PutBucketWebsite => {
+            "s3:PutBucketWebsite"
+        }
         O::PutObjectAcl => by_version("s3:PutObjectAcl", "s3:PutObjectVersionAcl"),
         O::PutObjectLegalHold => "s3:PutObjectLegalHold",
         O::PutObjectLockConfiguration => "s3:PutBucketObjectLockConfiguration",

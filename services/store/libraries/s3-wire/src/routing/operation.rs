@@ -4,8 +4,8 @@ use crate::error::S3Error;
 
 macro_rules! operations {
     ($($name:ident)*) => {
-        /// All operations in S3's API reference that have their own route, and two that browsers
-        /// use.
+        /// All operations in S3's API reference that have their own route, two that browsers use,
+        /// and our own for deploys of web sites.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[allow(missing_docs, reason = "the names are those of the API reference, which documents them")]
         pub enum Operation {
@@ -47,6 +47,7 @@ operations! {
     DeleteBucketOwnershipControls
     DeleteBucketPolicy
     DeleteBucketReplication
+    DeleteBucketSitePassword
     DeleteBucketTagging
     DeleteBucketWebsite
     DeleteObject
@@ -74,6 +75,7 @@ operations! {
     GetBucketPolicyStatus
     GetBucketReplication
     GetBucketRequestPayment
+    GetBucketSite
     GetBucketTagging
     GetBucketVersioning
     GetBucketWebsite
@@ -117,6 +119,9 @@ operations! {
     PutBucketPolicy
     PutBucketReplication
     PutBucketRequestPayment
+    PutBucketSite
+    PutBucketSitePassword
+    PutBucketSiteState
     PutBucketTagging
     PutBucketVersioning
     PutBucketWebsite

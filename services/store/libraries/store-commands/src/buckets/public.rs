@@ -73,6 +73,11 @@ async fn change_policy(
     set(console, bucket, SettingKind::Policy, policy).await
 }
 
+/// The policy that `bucket public NAME on` gives to a bucket without one.
+pub fn public_policy(bucket: &str) -> Option<String> {
+    with_statement(None, bucket, true).ok()?
+}
+
 /// The bucket's policy with or without the public-read statement; `None` if no statement remains.
 fn with_statement(
     before: Option<&[u8]>,

@@ -32,7 +32,10 @@ async fn body(request: &mut Request<'_>) -> Result<Vec<u8>, S3Error> {
 }
 
 /// As [`body`], with a custom size limit.
-async fn body_within(request: &mut Request<'_>, bytes_max: usize) -> Result<Vec<u8>, S3Error> {
+pub(super) async fn body_within(
+    request: &mut Request<'_>,
+    bytes_max: usize,
+) -> Result<Vec<u8>, S3Error> {
     let kib = request.document_kib(bytes_max);
     let _share = request.worker.budget.take(kib).await?;
     let document = request.document(bytes_max).await?;
@@ -43,7 +46,10 @@ async fn body_within(request: &mut Request<'_>, bytes_max: usize) -> Result<Vec<
 }
 
 /// Reads a setting of the request's bucket; `None` if it is not set.
-async fn read(request: &Request<'_>, kind: SettingKind) -> Result<Option<Vec<u8>>, S3Error> {
+pub(super) async fn read(
+    request: &Request<'_>,
+    kind: SettingKind,
+) -> Result<Option<Vec<u8>>, S3Error> {
     let operation = GetBucketSetting {
         bucket: request.admission.bucket()?.id,
         kind,
@@ -55,7 +61,7 @@ async fn read(request: &Request<'_>, kind: SettingKind) -> Result<Option<Vec<u8>
 ///
 /// # Errors
 /// Those of [`write_to`].
-async fn write(
+pub(super) async fn write(
     request: &Request<'_>,
     kind: SettingKind,
     document: Option<Vec<u8>>,

@@ -1,0 +1,97 @@
+//! Our own operations for the deploys and the password of a web site. See
+//! `docs/operations/sites.md`.
+
+use super::bucket_settings::body_within;
+use super::site_store::{self, check_right, switch};
+use crate::request::Request;
+use crate::site_archives::Job;
+use http::StatusCode;
+use object_http::answer::{self, Answer, AnswerBody, Chunk};
+use object_http::encryption::random;
+use protocol::bucket_settings::SettingKind;
+use protocol::units::duration_ms;
+use s3_wire::error::{ErrorCode, S3Error};
+use serde::Serialize;
+use stored_sites::{ARCHIVE_BYTES_MAX, Description, Password, STATE_BYTES_MAX, State};
+
+/// The length limit of a password's hash.
+const HASH_BYTES_MAX: usize = 256;
+
+/// GetBucketSite: the deploys, and whether visitors can see them.
+pub(super) async fn describe(request: &Request<'_>) -> Result<Answer, S3Error> {
+    check_right(request).await?;
+    let admission = &request.admission;
+    json(&Description {
+        addresses: request.site_addresses.clone(),
+        is_website: admission.has_setting(SettingKind::Website),
+        is_public: admission
+            .bucket_policy()
+            .is_some_and(|policy| policy.is_public()),
+        has_password: admission.has_setting(SettingKind::SitePassword),
+        state: site_store::state(request).await?,
+    })
+}
+
+/// PutBucketSiteState: the atomic switch. `PreconditionFailed` if another one came first.
+pub(super) async fn put_state(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+    check_right(request).await?;
+    let document = body_within(request, STATE_BYTES_MAX).await?;
+    let state: State =
+        serde_json::from_slice(&document).map_err(|error| invalid(error.to_string()))?;
+    switch(request, SettingKind::Site, Some(state.to_setting())).await?;
+    Ok(answer::empty(StatusCode::NO_CONTENT))
+}
+
+/// PutBucketSite: deploys the archive in the body.
+pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+    check_right(request).await?;
+    if !request.admission.has_setting(SettingKind::Website) {
+        let error = S3Error::new(ErrorCode::NoSuchWebsiteConfiguration);
+        return Err(error.and("BucketName", request.bucket_name()));
+    }
+    let preview = request.parameters.query.get("site-preview").map(|text| {
+        duration_ms(text).ok_or(S3Error::argument(
+            "Expected a duration such as 7d.",
+            "site-preview",
+            text,
+        ))
+    });
+    let preview_ms = preview.transpose()?;
+    let share = request.deployer.reserve(request.announced_bytes()).await?;
+    let (calls, receiver) = tokio::sync::mpsc::channel(1);
+    request.deployer.submit(Job {
+        archive: request.document(ARCHIVE_BYTES_MAX as usize).await?,
+        _share: share,
+        random: u64::from_ne_bytes(random()?),
+        preview_ms,
+        calls,
+    });
+    let outcome = site_store::serve(request, receiver).await?;
+    json(&outcome.to_json(request.bucket_name(), request.site_addresses))
+}
+
+/// PutBucketSitePassword: the body is the hash, so the password stays with its owner.
+pub(super) async fn put_password(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+    let hash = body_within(request, HASH_BYTES_MAX).await?;
+    Password::parse(&hash).ok_or(invalid("The body is not the hash of a password."))?;
+    switch(request, SettingKind::SitePassword, Some(hash)).await?;
+    Ok(answer::empty(StatusCode::NO_CONTENT))
+}
+
+/// DeleteBucketSitePassword.
+pub(super) async fn delete_password(request: &Request<'_>) -> Result<Answer, S3Error> {
+    switch(request, SettingKind::SitePassword, None).await?;
+    Ok(answer::empty(StatusCode::NO_CONTENT))
+}
+
+fn invalid(message: impl Into<String>) -> S3Error {
+    S3Error::with(ErrorCode::InvalidRequest, message)
+}
+
+fn json(value: &impl Serialize) -> Result<Answer, S3Error> {
+    let text = serde_json::to_string(value).or(Err(ErrorCode::InternalError))? + "\n";
+    let mut answer = answer::empty(StatusCode::OK);
+    *answer.body_mut() = AnswerBody::of(Chunk::Bytes(text.into()));
+    answer::set(&mut answer, "content-type", "application/json");
+    Ok(answer)
+}

@@ -1,0 +1,139 @@
+//! The thread that unpacks and compresses the archives of web sites, one at a time. That takes
+//! seconds, which a serving thread cannot spare. The request makes all calls to the store for it.
+
+use object_http::budget::{Budget, Share};
+use s3_wire::error::S3Error;
+use site_deploy::{Outcome, Request, Result, Source, Store};
+use std::sync::mpsc as std_mpsc;
+use stored_sites::{ARCHIVE_BYTES_MAX, State};
+use tokio::sync::{mpsc, oneshot};
+
+/// Memory for the archives that are being received or are waiting, in KiB.
+const ARCHIVES_KIB: u32 = (2 * ARCHIVE_BYTES_MAX / 1024) as u32;
+/// An archive counts as at least this size in KiB, which limits their number.
+const ARCHIVE_KIB_MIN: u64 = 1024;
+
+/// The handle of the thread.
+pub(crate) struct Deployer {
+    jobs: std_mpsc::Sender<Job>,
+    budget: Budget,
+}
+
+/// One deploy.
+pub(crate) struct Job {
+    pub(crate) archive: Vec<u8>,
+    /// The archive's memory, from [`Deployer::reserve`].
+    pub(crate) _share: Share,
+    /// As in [`Request`].
+    pub(crate) random: u64,
+    /// As in [`Request`].
+    pub(crate) preview_ms: Option<u64>,
+    /// The deploy ends at its next call when the receiver is dropped.
+    pub(crate) calls: mpsc::Sender<Call>,
+}
+
+/// A method of [`Store`], or the result. A call that fails ends the request, so it has no reply.
+pub(crate) enum Call {
+    State(oneshot::Sender<State>),
+    ReplaceState(State, oneshot::Sender<bool>),
+    List(oneshot::Sender<Vec<String>>),
+    Get(String, oneshot::Sender<Option<Vec<u8>>>),
+    /// Puts or deletes an object. Writes run concurrently, and finish before any other call.
+    Write(String, Option<Vec<u8>>),
+    Finish(Result<Outcome>),
+}
+
+impl Deployer {
+    /// Starts the thread.
+    pub(crate) fn start() -> std::io::Result<Self> {
+        let (jobs, queue) = std_mpsc::channel::<Job>();
+        let (started, start) = std_mpsc::channel();
+        std::thread::Builder::new()
+            .name("deploy".into())
+            .spawn(move || {
+                let _ = started.send(());
+                for job in queue.into_iter().filter(|job| !job.calls.is_closed()) {
+                    job.run();
+                    runtime::heap::trim();
+                }
+            })?;
+        // The system calls of a starting thread are allowed only until the service is ready.
+        start.recv().map_err(std::io::Error::other)?;
+        Ok(Self {
+            jobs,
+            budget: Budget::new(ARCHIVES_KIB),
+        })
+    }
+
+    /// Waits for the memory for an archive.
+    ///
+    /// # Errors
+    /// `SlowDown`.
+    pub(crate) async fn reserve(&self, bytes: u64) -> std::result::Result<Share, S3Error> {
+        let kib = (bytes.min(ARCHIVE_BYTES_MAX) / 1024).max(ARCHIVE_KIB_MIN);
+        self.budget.take(kib as u32).await
+    }
+
+    /// Queues a deploy.
+    pub(crate) fn submit(&self, job: Job) {
+        let _ = self.jobs.send(job); // the request notices that its channel is closed
+    }
+}
+
+impl Job {
+    fn run(mut self) {
+        let source = Source::of_archive(&std::mem::take(&mut self.archive));
+        let outcome = source.and_then(|source| {
+            let request = Request {
+                source: &source,
+                random: self.random,
+                preview_ms: self.preview_ms,
+                on_progress: &|_| {},
+            };
+            site_deploy::deploy(&self, &request)
+        });
+        let _ = self.send(Call::Finish(outcome)); // the client may have gone
+    }
+
+    fn send(&self, call: Call) -> Result<()> {
+        self.calls
+            .blocking_send(call)
+            .map_err(|error| error.to_string())
+    }
+
+    fn ask<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Result<T> {
+        let (sender, reply) = oneshot::channel();
+        self.send(call(sender))?;
+        reply.blocking_recv().map_err(|error| error.to_string())
+    }
+}
+
+impl Store for Job {
+    fn threads(&self) -> usize {
+        1
+    }
+
+    fn state(&self) -> Result<State> {
+        self.ask(Call::State)
+    }
+
+    fn replace_state(&self, state: &State) -> Result<bool> {
+        self.ask(|reply| Call::ReplaceState(state.clone(), reply))
+    }
+
+    fn list(&self) -> Result<Vec<String>> {
+        self.ask(Call::List)
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        self.ask(|reply| Call::Get(name.into(), reply))
+    }
+
+    fn put(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        self.send(Call::Write(name.into(), Some(bytes.into())))
+    }
+
+    fn delete(&self, name: &str) -> Result<()> {
+        self.send(Call::Write(name.into(), None))
+    }
+}
