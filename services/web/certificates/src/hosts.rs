@@ -1,14 +1,15 @@
 //! Decides whether the cluster serves a host name, and whether that name is public.
 
 use protocol::bucket_settings::{AccessDocuments, SettingKind};
-use protocol::metadata::Metadata;
-use protocol::metadata::request::Authorize;
+use protocol::metadata::request::{Authorize, GetBucketSetting};
+use protocol::metadata::{Bucket, Metadata};
 use runtime::Link;
 use s3_wire::hosts::{HostService, KnownHosts};
 use s3_wire::names::check_bucket_name;
 use s3_wire::policy::{Policy, PolicyOwner};
 use s3_wire::settings::PublicAccessBlock;
 use std::cell::RefCell;
+use stored_sites::{State, split_preview_name};
 
 /// The hosts that this cluster serves.
 pub(crate) struct Hosts {
@@ -42,22 +43,54 @@ impl Hosts {
             }
             HostService::Site(bucket) => (bucket, true),
         };
-        if check_bucket_name(&bucket).is_err() {
+        let found = match self.find(&bucket).await? {
+            None if is_site => self.site_of_preview(&bucket).await?,
+            found => found,
+        };
+        let Some((bucket, documents)) = found else {
             return Ok(Audience::Nobody);
+        };
+        Ok(match documents.kinds {
+            kinds if is_site && kinds.has(SettingKind::Functions) => Audience::Everybody,
+            kinds if is_site && !kinds.has(SettingKind::Website) => Audience::Nobody,
+            _ if is_public(&bucket.name, &documents) => Audience::Everybody,
+            _ => Audience::Authorized,
+        })
+    }
+
+    async fn find(&self, name: &str) -> Result<Option<(Bucket, AccessDocuments)>, String> {
+        if check_bucket_name(name).is_err() {
+            return Ok(None);
         }
         let request = Authorize {
             access_key: None,
-            bucket: Some(bucket),
+            bucket: Some(name.into()),
         };
         let found = crate::vault::read(&self.buckets, request).await?;
-        let kinds = found.documents.kinds;
-        Ok(match found.bucket {
-            None => Audience::Nobody,
-            Some(_) if is_site && kinds.has(SettingKind::Functions) => Audience::Everybody,
-            Some(_) if is_site && !kinds.has(SettingKind::Website) => Audience::Nobody,
-            Some(bucket) if is_public(&bucket.name, &found.documents) => Audience::Everybody,
-            Some(_) => Audience::Authorized,
-        })
+        Ok(found.bucket.map(|bucket| (bucket, found.documents)))
+    }
+
+    /// The site's bucket, if `name` is one of its previews and has not expired.
+    async fn site_of_preview(
+        &self,
+        name: &str,
+    ) -> Result<Option<(Bucket, AccessDocuments)>, String> {
+        let Some((id, site)) = split_preview_name(name) else {
+            return Ok(None);
+        };
+        let found = self.find(site).await?;
+        let Some(found) = found.filter(|(_, documents)| documents.kinds.has(SettingKind::Site))
+        else {
+            return Ok(None);
+        };
+        let request = GetBucketSetting {
+            bucket: found.0.id,
+            kind: SettingKind::Site,
+        };
+        let document = crate::vault::read(&self.buckets, request).await?;
+        let state = document.and_then(|document| State::from_setting(&document));
+        let exists = state.is_some_and(|state| state.preview(id, runtime::unix_ms()).is_some());
+        Ok(exists.then_some(found))
     }
 }
 

@@ -10,15 +10,18 @@
 //! finds the website and chooses the response; [`object`] serves an object, [`error_page`] writes
 //! the error pages, and [`forward`] passes a request on to one of the [`programs`]. An
 //! installed server is one of the [`sites`]; [`proxy`] serves its requests, and [`tunnel`] its
-//! WebSockets.
+//! WebSockets. [`deployed`] serves a site that has deploys, and [`password`] protects a site.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod coalescing;
+mod deploy_cache;
+mod deployed;
 mod error_page;
 mod forward;
 mod object;
+mod password;
 mod programs;
 mod proxy;
 mod request;

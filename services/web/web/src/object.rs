@@ -2,9 +2,10 @@
 //! the object defines.
 
 use http::header::LOCATION;
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use object_http::access::RequiredRight;
-use object_http::admission::{self, Authentication};
+use object_http::admission::{self, Admission, Authentication};
 use object_http::answer::{self, Answer};
 use object_http::blocks::ReadFailure;
 use object_http::encryption;
@@ -41,13 +42,39 @@ pub(crate) async fn object(
     request: &Rc<ParsedRequest>,
     purpose: Purpose,
 ) -> Result<Answer, S3Error> {
+    let admission = admit(request).await?;
+    let key = request.resource.key.as_deref().unwrap_or_default();
+    for _ in 0..CHANGES_MAX {
+        let object = find_object(&admission, admission.bucket()?, key, None).await?;
+        if let (Purpose::Requested, Some(redirect)) = (purpose, redirect(&object)) {
+            return Ok(redirect);
+        }
+        match send(&admission, &request.head, object, purpose).await {
+            // The object was replaced between the two calls: repeat with the current one.
+            Err(ReadFailure::Gone) => admission.note_retry(),
+            sent => return Ok(sent?),
+        }
+    }
+    Err(ReadFailure::Gone.into())
+}
+
+/// Checks that everybody may read the key that `request` names.
+pub(crate) async fn admit(request: &Rc<ParsedRequest>) -> Result<Rc<Admission>, S3Error> {
     let auth = Authentication::Anonymous(PayloadHash::Unsigned);
     let (admission, _) = admission::admit(request, &auth, RequiredRight::Read, false).await?;
-    let admission = Rc::new(admission);
-    let key = request.resource.key.as_deref().unwrap_or_default();
+    Ok(Rc::new(admission))
+}
+
+/// The response with an object that has been found.
+pub(crate) async fn send(
+    admission: &Rc<Admission>,
+    head: &Parts,
+    mut object: Object,
+    purpose: Purpose,
+) -> Result<Answer, ReadFailure> {
     let none = HeaderMap::new();
     let headers = match purpose {
-        Purpose::Requested => &request.head.headers,
+        Purpose::Requested => &head.headers,
         Purpose::ErrorDocument => &none,
     };
     let conditions = ReadConditions::for_read(headers)?;
@@ -55,43 +82,26 @@ pub(crate) async fn object(
         Some(range) => Wanted::Range(range),
         None => Wanted::All,
     };
-    for _ in 0..CHANGES_MAX {
-        let bucket = admission.bucket()?;
-        let mut object = find_object(&admission, bucket, key, None).await?;
-        if let (Purpose::Requested, Some(redirect)) = (purpose, redirect(&object)) {
-            return Ok(redirect);
-        }
-        // Browsers send no SSE-C key, so objects encrypted with one are not served.
-        let unlocked = encryption::unlock(None, &object)?;
-        let selection = match reading::begin(&conditions, bucket, &object, &wanted)? {
-            Ok(selection) => selection,
-            Err(not_modified) => return Ok(not_modified),
-        };
-        let mut answer = describe(&object, &selection);
-        if request.head.method == Method::HEAD {
-            let length = selection.range.end - selection.range.start;
-            answer::set(&mut answer, "content-length", &length.to_string());
-            return Ok(answer);
-        }
-        let stream = unlocked.stream.as_ref();
-        match reading::body(&admission, &mut object, selection.range, stream).await {
-            Ok(body) => {
-                *answer.body_mut() = body;
-                return Ok(answer);
-            }
-            // The object was replaced between the two calls: repeat with the current one.
-            Err(ReadFailure::Gone) => admission.note_retry(),
-            Err(error) => return Err(error.into()),
-        }
+    // Browsers send no SSE-C key, so objects encrypted with one are not served.
+    let unlocked = encryption::unlock(None, &object)?;
+    let selection = match reading::begin(&conditions, admission.bucket()?, &object, &wanted)? {
+        Ok(selection) => selection,
+        Err(not_modified) => return Ok(not_modified),
+    };
+    let mut answer = describe(&object, &selection);
+    if head.method == Method::HEAD {
+        let length = selection.range.end - selection.range.start;
+        answer::set(&mut answer, "content-length", &length.to_string());
+        return Ok(answer);
     }
-    Err(ReadFailure::Gone.into())
+    let stream = unlocked.stream.as_ref();
+    *answer.body_mut() = reading::body(admission, &mut object, selection.range, stream).await?;
+    Ok(answer)
 }
 
 /// Whether the object that `request` names exists and is public.
 pub(crate) async fn exists(request: &Rc<ParsedRequest>) -> bool {
-    let auth = Authentication::Anonymous(PayloadHash::Unsigned);
-    let Ok((admission, _)) = admission::admit(request, &auth, RequiredRight::Read, false).await
-    else {
+    let Ok(admission) = admit(request).await else {
         return false;
     };
     let key = request.resource.key.as_deref().unwrap_or_default();
@@ -103,7 +113,7 @@ pub(crate) async fn exists(request: &Rc<ParsedRequest>) -> bool {
 
 fn redirect(object: &Object) -> Option<Answer> {
     let location = stored_header(&object.headers, REDIRECT_LOCATION)?;
-    let location = HeaderValue::from_bytes(location.as_bytes()).ok()?;
+    let location = HeaderValue::try_from(s3_wire::location::of_url(location)).ok()?;
     let mut answer = answer::empty(StatusCode::MOVED_PERMANENTLY);
     answer.headers_mut().insert(LOCATION, location);
     Some(answer)

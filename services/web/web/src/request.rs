@@ -3,13 +3,16 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/WebsiteHosting.html>
 
+use crate::deploy_cache;
+use crate::deployed::Deployed;
 use crate::error_page::error_page;
 use crate::forward;
 use crate::object::{Purpose, exists, object};
+use crate::password;
 use crate::programs;
 use crate::proxy::Server;
 use crate::website::{Website, bucket_of, host};
-use http::header::{HeaderValue, LOCATION, ORIGIN};
+use http::header::{CACHE_CONTROL, HeaderValue, LOCATION, ORIGIN};
 use http::request::Parts;
 use http::{Method, Request as HttpRequest, StatusCode, Uri};
 use http_body_util::Either;
@@ -24,11 +27,10 @@ use object_http::traffic::Served;
 use object_http::worker::Worker;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use s3_wire::error::{ErrorCode, S3Error};
-use s3_wire::names::{Resource, check_key, split_path};
+use s3_wire::location;
+use s3_wire::names::{Resource, check_bucket_name, check_key, split_path};
 use s3_wire::routing::Operation;
-use s3_wire::settings::{
-    Protocol, RedirectResponse, WebsiteConfiguration, WebsiteRequest, encoded_path,
-};
+use s3_wire::settings::{Protocol, RedirectResponse, WebsiteConfiguration, WebsiteRequest};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Instant;
@@ -50,7 +52,7 @@ impl Handler for Web {
         let (method, mut body) = (head.method.clone(), Some(body));
         let span = runtime::trace::begin(protocol::trace::Side::Served, "web", &method);
         let (mut answer, served) = match WebRequest::new(&worker, head, peer, request_id) {
-            Ok(request) => (request.answer(&mut body).await, request.served()),
+            Ok(mut request) => (request.answer(&mut body).await, request.served()),
             Err(error) => (
                 error_page(&error, None, request_id, &method),
                 Served::invalid(peer.address),
@@ -71,14 +73,16 @@ impl Handler for Web {
 
     fn tick(self, _: &Rc<Worker>) {
         Server::refresh();
+        deploy_cache::tick();
+        password::tick();
     }
 }
 
 /// One request.
-struct WebRequest<'a> {
-    worker: &'a Rc<Worker>,
-    /// Without the query, which websites ignore.
-    head: Parts,
+pub(crate) struct WebRequest<'a> {
+    pub(crate) worker: &'a Rc<Worker>,
+    /// Without the query, which only redirects use.
+    pub(crate) head: Parts,
     /// With the query.
     uri: Uri,
     client: Client,
@@ -87,7 +91,9 @@ struct WebRequest<'a> {
     host: String,
     protocol: Protocol,
     /// A bucket name or alias.
-    bucket: String,
+    pub(crate) bucket: String,
+    /// The id of the preview that the host names.
+    pub(crate) preview: Option<String>,
     /// Decoded; empty for the root page.
     key: String,
     /// The kinds of settings that the bucket has; filled in once the bucket is looked up.
@@ -122,6 +128,7 @@ impl<'a> WebRequest<'a> {
             host,
             protocol,
             bucket,
+            preview: None,
             key: key.unwrap_or_default(),
             settings: Rc::default(),
         })
@@ -143,13 +150,14 @@ impl<'a> WebRequest<'a> {
 
     /// A program takes precedence over an object. The cache may not know yet that the bucket has
     /// functions, so metadata is asked before a request fails.
-    async fn answer(&self, body: &mut Option<Incoming>) -> Answer {
+    async fn answer(&mut self, body: &mut Option<Incoming>) -> Answer {
         if let Some(server) = Server::find(&self.bucket)
             && let Some(body) = body.take()
         {
             let head = self.forwarded_head();
             return Box::pin(server.answer(self.worker, &self.head, head, body)).await;
         }
+        self.find_preview().await;
         if let Some(answer) = self.call_function(body, false).await {
             return answer;
         }
@@ -158,6 +166,20 @@ impl<'a> WebRequest<'a> {
             true => self.call_function(body, true).await.unwrap_or(answer),
             false => answer,
         }
+    }
+
+    /// Splits the name of a preview into its id and its bucket, unless a bucket has that name.
+    async fn find_preview(&mut self) {
+        let Some((id, site)) = stored_sites::split_preview_name(&self.bucket) else {
+            return;
+        };
+        if check_bucket_name(&self.bucket).is_ok() {
+            let found = Box::pin(self.worker.authorize(None, Some(&self.bucket))).await;
+            if !found.is_ok_and(|found| found.bucket.is_none()) {
+                return;
+            }
+        }
+        (self.preview, self.bucket) = (Some(id.to_owned()), site.to_owned());
     }
 
     /// `None` if the path names no function.
@@ -202,7 +224,7 @@ impl<'a> WebRequest<'a> {
     /// needs no call to metadata (a redirect, or no such website) must not rely on the cache alone,
     /// so it is repeated with fresh data.
     async fn serve(&self) -> Answer {
-        let mut fresh = false;
+        let mut fresh = self.preview.is_some();
         for _ in 0..CHANGES_MAX {
             let website = match Website::find(self.worker, &self.bucket, fresh).await {
                 Ok(website) => website,
@@ -212,6 +234,14 @@ impl<'a> WebRequest<'a> {
                 }
                 Err(error) => return self.error_page(&error, None),
             };
+            let has_password = website.authorized.kinds.has(SettingKind::SitePassword);
+            if has_password && let Err(refusal) = Box::pin(password::check(self, fresh)).await {
+                match fresh {
+                    true => return *refusal,
+                    false => fresh = true,
+                }
+                continue;
+            }
             let configuration = &*website.configuration;
             if let Some(target) = configuration.redirect_before_lookup(self.as_website_request()) {
                 match fresh {
@@ -223,13 +253,11 @@ impl<'a> WebRequest<'a> {
             let WebsiteConfiguration::Pages { index, error, .. } = configuration else {
                 continue; // unreachable: such a website redirects every request
             };
-            let answer = match self.get(index).await {
-                Ok(answer) => answer,
-                Err(failed) => {
-                    self.error_response(&website, index, error.as_deref(), failed)
-                        .await
-                }
-            };
+            let mut answer = self.page(&website, index, error.as_deref()).await;
+            if has_password {
+                let private = HeaderValue::from_static("private");
+                answer.headers_mut().append(CACHE_CONTROL, private);
+            }
             if self.worker.credentials.revision() == website.authorized.revision {
                 return answer;
             }
@@ -237,14 +265,33 @@ impl<'a> WebRequest<'a> {
         self.error_page(&ErrorCode::ServiceUnavailable.into(), None)
     }
 
-    /// Serves the requested object, or the index document of a directory.
-    async fn get(&self, index: &str) -> Result<Answer, S3Error> {
+    /// The response from the site's deploy or, if it has none, from the bucket's objects.
+    async fn page(&self, website: &Website, index: &str, error: Option<&str>) -> Answer {
         let key = match self.key.is_empty() || self.key.ends_with('/') {
             true => [&self.key, index].concat(),
             false => self.key.clone(),
         };
-        check_key(&key)?;
-        object(&self.object_request(&key), Purpose::Requested).await
+        if self.preview.is_some() || website.authorized.kinds.has(SettingKind::Site) {
+            let served = async {
+                match Deployed::find(self, &key).await? {
+                    Some(deployed) => deployed.answer(website, index, error).await.map(Some),
+                    None => Ok(None),
+                }
+            };
+            match Box::pin(served).await {
+                Ok(Some(answer)) => return answer,
+                Ok(None) => {}
+                Err(failed) => return self.error_page(&failed, None),
+            }
+        }
+        let served = async {
+            check_key(&key)?;
+            object(&self.object_request(&key), Purpose::Requested).await
+        };
+        match served.await {
+            Ok(answer) => answer,
+            Err(failed) => self.error_response(website, index, error, failed).await,
+        }
     }
 
     /// The response when the requested object cannot be served: a redirect, the error document or
@@ -260,7 +307,7 @@ impl<'a> WebRequest<'a> {
         if failed.code == ErrorCode::NoSuchKey && self.is_directory(index).await {
             return redirect(&RedirectResponse {
                 code: 302,
-                location: format!("{}/", encoded_path(&self.key)),
+                location: location::of_path(&format!("/{}/", self.key), self.uri.query()),
             });
         }
         let request = self.as_website_request();
@@ -298,7 +345,7 @@ impl<'a> WebRequest<'a> {
     }
 
     /// The request as an anonymous request for the object `key`.
-    fn object_request(&self, key: &str) -> Rc<ParsedRequest> {
+    pub(crate) fn object_request(&self, key: &str) -> Rc<ParsedRequest> {
         Rc::new(ParsedRequest {
             head: self.head.clone(),
             sent_headers: None,
@@ -310,21 +357,23 @@ impl<'a> WebRequest<'a> {
             routed: Ok(Operation::GetObject),
             client: self.client,
             is_v2_form: false,
+            is_visit: true,
             settings: self.settings.clone(),
             caller: Rc::default(),
             worker: self.worker.clone(),
         })
     }
 
-    fn as_website_request(&self) -> WebsiteRequest<'_> {
+    pub(crate) fn as_website_request(&self) -> WebsiteRequest<'_> {
         WebsiteRequest {
             host: &self.host,
             protocol: self.protocol,
             key: &self.key,
+            query: self.uri.query(),
         }
     }
 
-    fn error_page(&self, error: &S3Error, document_error: Option<&S3Error>) -> Answer {
+    pub(crate) fn error_page(&self, error: &S3Error, document_error: Option<&S3Error>) -> Answer {
         if error.status() >= 500 {
             let (method, path) = (&self.head.method, self.head.uri.path());
             runtime::warn!("{} {method} {path}: {error}", self.request_id);
@@ -333,7 +382,7 @@ impl<'a> WebRequest<'a> {
     }
 }
 
-fn redirect(target: &RedirectResponse) -> Answer {
+pub(crate) fn redirect(target: &RedirectResponse) -> Answer {
     let status = StatusCode::from_u16(target.code).unwrap_or(StatusCode::FOUND);
     let mut answer = answer::empty(status);
     if let Ok(location) = HeaderValue::from_str(&target.location) {
