@@ -87,10 +87,10 @@ fn with_buckets(
     }
     let open = |bucket: &str| match &own {
         Some(own) => own.bucket(bucket),
-        None => Ok(Bucket::with(bucket, |name| match name {
-            "AWS_ENDPOINT_URL_S3" => location.endpoint.clone(),
-            _ => std::env::var(name).ok(),
-        })?),
+        None => Ok(Bucket::at(
+            location.endpoint.as_deref().unwrap_or_default(),
+            bucket,
+        )?),
     };
     action(&Buckets {
         site: open(&name)?,

@@ -117,7 +117,8 @@ pub(super) fn run(
 }
 
 fn import_one(options: &KeyImportOptions, sender: Sender<'_>) -> Result<ExitCode, Error> {
-    let secret = read_secret().map_err(|error| format!("cannot read the secret key: {error}"))?;
+    let secret = read_secret("Secret key: ")
+        .map_err(|error| format!("cannot read the secret key: {error}"))?;
     let key = Key {
         access_key: options.access_key.clone().unwrap_or_default(),
         secret_key: secret
@@ -150,7 +151,7 @@ fn import_one(options: &KeyImportOptions, sender: Sender<'_>) -> Result<ExitCode
 }
 
 /// Reads the standard input; on a terminal, one line without echo.
-fn read_secret() -> io::Result<String> {
+pub(super) fn read_secret(prompt: &str) -> io::Result<String> {
     let (stdin, mut secret) = (io::stdin(), String::new());
     let Ok(before) = tcgetattr(&stdin) else {
         stdin.take(SECRET_BYTES_MAX).read_to_string(&mut secret)?;
@@ -160,7 +161,7 @@ fn read_secret() -> io::Result<String> {
     silent.local_modes.remove(LocalModes::ECHO);
     silent.local_modes.insert(LocalModes::ECHONL);
     tcsetattr(&stdin, OptionalActions::Now, &silent)?;
-    notice("Secret key: ");
+    notice(prompt);
     let result = stdin.read_line(&mut secret);
     tcsetattr(&stdin, OptionalActions::Now, &before)?;
     result.map(|_| secret)

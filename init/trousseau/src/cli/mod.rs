@@ -20,6 +20,7 @@ pub(crate) mod remote;
 mod restore;
 pub(crate) mod services;
 mod shared_options;
+mod site;
 #[cfg(test)]
 mod tests;
 mod up;
@@ -103,6 +104,11 @@ enum Command {
     /// See docs/operations/failover.md.
     #[command(subcommand)]
     Volume(volume::Command),
+    /// Deploy static web sites, with rollbacks and previews.
+    ///
+    /// See docs/operations/sites.md.
+    #[command(subcommand)]
+    Site(site::Command),
     /// Deploy and manage functions.
     #[command(subcommand)]
     Function(function::Command),
@@ -245,6 +251,7 @@ fn dispatch(
         Command::Withdraw(options) => options.run(data)?,
         Command::Uninstall { name } => install::uninstall(data, &name)?,
         Command::Volume(command) => command.run(data)?,
+        Command::Site(command) => command.run(data)?,
         Command::New(options) => options.run()?,
         Command::Run { manifests } => services::run(data, &manifests)?,
         Command::Stop { names } => services::stop(data, &names)?,

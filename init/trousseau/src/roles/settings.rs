@@ -115,6 +115,7 @@ pub(super) fn metadata(facts: &Facts<'_>) -> metadata::Settings {
 }
 
 pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Settings {
+    let address = public_address(node);
     s3_frontend::Settings {
         region: region(node),
         other_regions: node.s3.other_regions.clone().unwrap_or_default(),
@@ -127,6 +128,12 @@ pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Setti
         },
         webhooks: node.webhooks.names(),
         console: node.console.address(),
+        // A command can add a local address for web sites, and changed settings restart S3.
+        site_addresses: store_commands::PublicAddress {
+            web: address.web.filter(|_| !node.web.domains.is_empty()),
+            ..address
+        }
+        .sites(),
     }
 }
 
@@ -291,22 +298,26 @@ pub(super) fn netfilter(&Facts { node, .. }: &Facts<'_>) -> netfilter::Settings 
 }
 
 pub(super) fn console(facts: &Facts<'_>) -> store_commands::Settings {
-    let (node, https) = (facts.node, &facts.node.https);
-    let web_port = node.web.listen.map(|address| address.port());
+    let node = facts.node;
     store_commands::Settings {
         console: console::Settings {
             destinations: destinations(facts),
             has_netfilter: is_appliance(facts),
         },
         root_key: node.s3.access_key.clone().zip(node.s3.secret_key.clone()),
-        address: store_commands::PublicAddress {
-            https_port: https.listen.map(|address| address.port()),
-            domains: lowercase(&https.domains),
-            opens_ports: !https.forwarded_ports().is_empty(),
-            is_forwarded: !https.public_addresses.is_empty(),
-            is_public: https.is_public(),
-            web: web_port.zip(web_domains(node).into_iter().next()),
-        },
+        address: public_address(node),
+    }
+}
+
+fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
+    let (https, web_port) = (&node.https, node.web.listen.map(|address| address.port()));
+    store_commands::PublicAddress {
+        https_port: https.listen.map(|address| address.port()),
+        domains: lowercase(&https.domains),
+        opens_ports: !https.forwarded_ports().is_empty(),
+        is_forwarded: !https.public_addresses.is_empty(),
+        is_public: https.is_public(),
+        web: web_port.zip(web_domains(node).into_iter().next()),
     }
 }
 

@@ -1,0 +1,184 @@
+//! The bucket of a site, on this node or at an S3 endpoint.
+
+use crate::local_s3::LocalS3;
+use crate::output::notice;
+use crate::running_node::{enable_web, field, query};
+use clap::Args;
+use http::{HeaderMap, Method};
+use s3_client::{Bucket, Failure};
+use s3_wire::settings::WebsiteConfiguration;
+use site_deploy::{Result, Store};
+use std::path::Path;
+use stored_sites::{Addresses, Description, PREFIX, Password, State};
+
+/// The number of files that are compressed and uploaded at a time.
+const THREADS: usize = 8;
+
+#[derive(Args)]
+pub(in crate::cli) struct Target {
+    /// The site: the name or an alias of its bucket.
+    #[arg(long, value_name = "NAME", value_parser = site_name)]
+    site: String,
+    /// Use this S3 endpoint instead of the local node, with the key in AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY.
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+}
+
+pub(super) struct Connection<'a> {
+    pub(super) name: String,
+    deploys: Deploys,
+    /// The data directory of the local node, and the temporary key.
+    local: Option<(&'a Path, LocalS3<'a>)>,
+}
+
+/// The objects below [`PREFIX`].
+struct Deploys(Bucket);
+
+fn site_name(name: &str) -> Result<String> {
+    let checked = s3_wire::names::check_bucket_name(name);
+    checked.map(|()| name.into()).map_err(|error| error.message)
+}
+
+/// The message of an error that concerns the whole bucket.
+fn without_prefix(failure: Failure) -> String {
+    failure.0.replace(PREFIX, "")
+}
+
+impl Target {
+    pub(super) fn open<'a>(&self, data: &'a Path) -> Result<Connection<'a>> {
+        let path = format!("{}/{PREFIX}", self.site);
+        let (bucket, local) = match &self.endpoint {
+            Some(endpoint) => (Bucket::at(endpoint, &path).map_err(without_prefix)?, None),
+            None => {
+                let s3 = LocalS3::open(data)?;
+                (s3.bucket(&path)?, Some((data, s3)))
+            }
+        };
+        let (name, deploys) = (self.site.clone(), Deploys(bucket));
+        Ok(Connection {
+            name,
+            deploys,
+            local,
+        })
+    }
+
+    /// A missing bucket is created as a public web site. An existing one is never made public.
+    pub(super) fn open_or_create<'a>(&self, data: &'a Path) -> Result<Connection<'a>> {
+        let name = &self.site;
+        let announce = || notice(&format!("Creating bucket {name} as a public web site.\n"));
+        if self.endpoint.is_none() {
+            query(data, &["status"])?; // fails if the node is not running
+            if query(data, &["bucket", "info", name]).is_err() {
+                announce();
+                query(data, &["bucket", "create", name])?;
+                query(data, &["bucket", "website", name, "--public"])?;
+            }
+            return self.open(data);
+        }
+        let site = self.open(data)?;
+        if site.deploys.0.is_missing()? {
+            announce();
+            let website = WebsiteConfiguration::Pages {
+                index: "index.html".into(),
+                error: None,
+                rules: Vec::new(),
+            };
+            let policy = store_commands::public_policy(name).unwrap_or_default();
+            for (query, body) in [
+                ("", ""),
+                ("policy", &policy),
+                ("website", &website.to_xml()),
+            ] {
+                site.deploys.request(Method::PUT, query, body.as_bytes())?;
+            }
+        }
+        Ok(site)
+    }
+}
+
+impl Connection<'_> {
+    pub(super) fn store(&self) -> &dyn Store {
+        &self.deploys
+    }
+
+    pub(super) fn describe(&self) -> Result<Description> {
+        self.deploys.describe()
+    }
+
+    /// Makes the local node serve web sites, if it does not yet.
+    pub(super) fn enable_web(&self) -> Result<()> {
+        self.local
+            .as_ref()
+            .map_or(Ok(()), |(data, _)| enable_web(data))
+    }
+
+    /// Adds the local node's own address to those that S3 has `described`.
+    pub(super) fn addresses(&self, mut described: Addresses) -> Result<Addresses> {
+        if let Some((data, _)) = &self.local {
+            let pattern = query(data, &["site-url", "*"])?;
+            described.subdomain =
+                Some(field(&pattern, "url").to_owned()).filter(|url| !url.is_empty());
+        }
+        Ok(described)
+    }
+
+    pub(super) fn set_password(&self, password: Option<&Password>) -> Result<()> {
+        let (method, hash) = match password {
+            Some(password) => (Method::PUT, password.to_text()),
+            None => (Method::DELETE, String::new()),
+        };
+        self.deploys
+            .request(method, "site-password", hash.as_bytes())
+            .map(drop)
+    }
+}
+
+impl Deploys {
+    /// A request for the bucket itself.
+    fn request(&self, method: Method, query: &str, body: &[u8]) -> Result<Vec<u8>> {
+        let response = self.0.request(method, None, query, HeaderMap::new(), body);
+        response.map_err(without_prefix)
+    }
+
+    fn describe(&self) -> Result<Description> {
+        let body = self.request(Method::GET, "site", &[])?;
+        let unknown = format!("{} does not support deploys", self.0.endpoint());
+        serde_json::from_slice(&body).or(Err(unknown))
+    }
+}
+
+impl Store for Deploys {
+    fn threads(&self) -> usize {
+        THREADS
+    }
+
+    fn state(&self) -> Result<State> {
+        Ok(self.describe()?.state)
+    }
+
+    fn replace_state(&self, state: &State) -> Result<bool> {
+        let body = serde_json::to_vec(state).map_err(|error| error.to_string())?;
+        match self.request(Method::PUT, "site-state", &body) {
+            Ok(_) => Ok(true),
+            Err(_) if self.state().is_ok_and(|now| now.version >= state.version) => Ok(false),
+            Err(why) => Err(why),
+        }
+    }
+
+    fn list(&self) -> Result<Vec<String>> {
+        Ok(self.0.list("")?)
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        Ok(self.0.get(name, None)?)
+    }
+
+    fn put(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        Ok(self.0.put(name, bytes)?)
+    }
+
+    fn delete(&self, name: &str) -> Result<()> {
+        Ok(self.0.delete(name)?)
+    }
+}
