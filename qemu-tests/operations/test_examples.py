@@ -276,6 +276,15 @@ PAGES = {
         copy=keys_from("key create"),
         files=provide_functions,
     ),
+    "docs/operations/sites.md": Page(
+        before={
+            "site deploy": "trousseau up\nmkdir public && echo one >public/index.html",
+            "--endpoint": "echo two >public/index.html && trousseau key create author\n"
+            f"trousseau key allow KEY --bucket blog --read --write && {EXPORT_KEY}",
+        },
+        replace={"https://s3.example.org": "http://127.0.0.1:3900"},
+        copy=keys_from("key create"),
+    ),
     "docs/operations/https.md": Page(
         retry=("certificate authority",), skip={"trousseau publish": PUBLIC_CA}, files=write_certificate
     ),
