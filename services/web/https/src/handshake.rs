@@ -4,13 +4,13 @@
 //! together with the end of the handshake, is still in the socket when the connection is handed
 //! over.
 
-use crate::configs::{ACME_PROTOCOL, Configs, HTTP_2, Purpose};
 use protocol::passage::PIECE_BYTES_MAX;
 use protocol::tls::{SessionKeys, TlsVersion};
 use rustls::server::{Accepted, AcceptedAlert, Acceptor};
 use rustls::{ProtocolVersion, ServerConnection};
 use std::io;
 use std::time::Duration;
+use tls_configs::{ACME_PROTOCOL, Configs, HTTP_2, Purpose};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -7,14 +7,13 @@
 //! this process reads no request and no object. It has no access to S3 keys, the ACME account or
 //! metadata.
 //!
-//! How to read it: [`handshake`] talks with a client, [`configs`] caches the TLS configuration of
+//! How to read it: [`handshake`] talks with a client, [`tls_configs`] caches the TLS configuration of
 //! each host, [`hand_over`] passes the connection on, [`redirect`] answers port 80. [`routes`]
 //! knows the domains of other nodes, and [`passage`] forwards their clients. [`server_ports`]
 //! performs handshakes on behalf of installed servers.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
-mod configs;
 mod hand_over;
 mod handshake;
 mod passage;
@@ -22,7 +21,6 @@ mod redirect;
 mod routes;
 mod server_ports;
 
-use configs::{Configs, Purpose};
 use hand_over::{HandOver, Port};
 use manifests::ENCODED_SETTINGS;
 use passage::{Arrivals, Passages};
@@ -43,6 +41,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener as StdTcpListener};
 use std::rc::Rc;
 use std::time::Duration;
+use tls_configs::{Configs, Purpose};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 

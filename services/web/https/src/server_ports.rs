@@ -1,6 +1,5 @@
 //! Handshakes for the ports of installed servers, whatever protocol follows.
 
-use crate::configs::Purpose;
 use crate::{Shared, handshake};
 use protocol::bus::Accept;
 use protocol::handshakes::Handshakes;
@@ -11,6 +10,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use tls_configs::Purpose;
 use tokio::net::TcpStream;
 
 pub(crate) struct ServerPorts {

@@ -1,4 +1,6 @@
 //! The TLS configuration of each host. Only recently used hosts are cached.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 use protocol::certificates::{
     Certificates, CertificatesAnswer, CertificatesCall, CertifiedKey as FoundKey,
@@ -26,18 +28,21 @@ const CACHE_TTL: Duration = Duration::from_secs(60);
 const PROVISIONAL_TTL: Duration = Duration::from_secs(2);
 
 /// The ALPN protocol that a CA uses for validation (RFC 8737, 6.2).
-pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
+pub const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 /// The ALPN protocol of HTTP/2.
-pub(crate) const HTTP_2: &[u8] = b"h2";
+pub const HTTP_2: &[u8] = b"h2";
 const HTTP_1_1: &[u8] = b"http/1.1";
+const HTTP_3: &[u8] = b"h3";
 
 /// Why a client connects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// To use a service, with HTTP/1.1.
     Service,
     /// To visit a site, with HTTP/2 if the client supports it.
     Site,
+    /// To visit a site over QUIC.
+    Http3,
     /// To use a port of an installed server, with a protocol that this service does not know.
     ServerPort,
     /// A CA is validating a challenge.
@@ -50,6 +55,7 @@ impl Purpose {
         match self {
             Self::Service => &[HTTP_1_1],
             Self::Site => &[HTTP_2, HTTP_1_1],
+            Self::Http3 => &[HTTP_3],
             // Otherwise a client that offers only its own protocol, such as `imap`, is refused.
             Self::ServerPort => &[],
             Self::Challenge => &[ACME_PROTOCOL],
@@ -58,7 +64,7 @@ impl Purpose {
 }
 
 /// The configurations by host.
-pub(crate) struct Configs {
+pub struct Configs {
     certificates: Rc<Link<Certificates>>,
     provider: Arc<CryptoProvider>,
     /// Lets clients resume their sessions, with any certificate. `None` if the kernel's RNG is
@@ -68,7 +74,7 @@ pub(crate) struct Configs {
 }
 
 /// `None` for a host that is not served.
-type HostConfig = Option<Arc<ServerConfig>>;
+pub type HostConfig = Option<Arc<ServerConfig>>;
 
 /// A cache with two generations of hosts. A host moves to the current generation when it is used.
 /// When that is full, it replaces the previous one. This bounds memory and keeps the hosts in use.
@@ -98,7 +104,8 @@ impl Generations {
 }
 
 impl Configs {
-    pub(crate) fn new(certificates: Rc<Link<Certificates>>) -> Self {
+    /// An empty cache, which asks `certificates` for each new host.
+    pub fn new(certificates: Rc<Link<Certificates>>) -> Self {
         let provider = CryptoProvider {
             // AES-128 first: every client supports it, CPUs have instructions for it, and the
             // kernel supports it.
@@ -124,7 +131,7 @@ impl Configs {
     }
 
     /// The configuration for a host. The error says why it is currently unavailable.
-    pub(crate) async fn find(&self, host: &str, purpose: Purpose) -> Result<HostConfig, String> {
+    pub async fn find(&self, host: &str, purpose: Purpose) -> Result<HostConfig, String> {
         let found = match purpose {
             Purpose::Challenge => {
                 let call = CertificatesCall::FindChallenge { host: host.into() };
