@@ -44,7 +44,7 @@ use mesh::{Identity, Records};
 use remote_nodes::RemoteNodes;
 use router::Router;
 use sockets::Sockets;
-pub use sockets::{guest_listener, listener};
+pub use sockets::{listener, open_endpoint};
 
 /// The service's manifest, as TOML.
 pub const MANIFEST: &str = include_str!("../manifest.toml");

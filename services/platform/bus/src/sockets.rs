@@ -71,9 +71,14 @@ impl Sockets {
         directory: &str,
         mut inherited: BTreeMap<String, OwnedFd>,
     ) -> Result<Self, Error> {
-        let mut tcp = |name: &str, at: SocketAddr| match inherited.remove(name) {
-            Some(listener) => Ok(listener),
-            None => listener(at).map_err(|errno| Error::Socket(name.into(), bind_error(at, errno))),
+        let mut inet = |name: &str, at: SocketAddr| {
+            let endpoint = Endpoint::of_listener(name, at);
+            let opened = match inherited.remove(name) {
+                Some(listener) => Ok(listener),
+                None if endpoint.is_udp => udp_socket(at),
+                None => listener(at),
+            };
+            opened.map_err(|errno| Error::Socket(name.into(), bind_error(endpoint, errno)))
         };
         let unix = |name: &str| {
             let path = format!("{directory}/{name}.sock");
@@ -81,16 +86,16 @@ impl Sockets {
                 .map_err(|errno| Error::Socket(name.into(), bind_error(path, errno)))
         };
         let optional = settings.listeners.iter();
-        let optional = optional.map(|(name, at)| Ok((name.clone(), tcp(name, *at)?)));
+        let optional = optional.map(|(name, at)| Ok((name.clone(), inet(name, *at)?)));
         let gossip_error =
             |errno| Error::Socket("gossip".into(), bind_error(settings.gossip, errno));
         Ok(Self {
             optional: optional.collect::<Result<_, Error>>()?,
             mesh: settings
                 .mesh
-                .map(|at| tcp("mesh", supported(at)))
+                .map(|at| inet("mesh", supported(at)))
                 .transpose()?,
-            s3: tcp("s3", settings.s3)?,
+            s3: inet("s3", settings.s3)?,
             control: unix("control")?,
             backup: unix("backup")?,
             gossip: udp_socket(supported(settings.gossip)).map_err(gossip_error)?,
@@ -308,9 +313,9 @@ fn inet_socket(address: &SocketAddr, kind: SocketType) -> Result<OwnedFd, Errno>
     socket_with(family, kind, flags, None)
 }
 
-/// The socket for a guest's own address. Init opens it, because the bus has no privilege to bind
-/// ports below 1024. The error is a message for the operator.
-pub fn guest_listener(endpoint: Endpoint) -> Result<OwnedFd, String> {
+/// A TCP listener or a UDP socket. Init and the launcher call this, because the bus has no privilege
+/// to bind ports below 1024. The error is a message for the operator.
+pub fn open_endpoint(endpoint: Endpoint) -> Result<OwnedFd, String> {
     let Endpoint { address, is_udp } = endpoint;
     let opened = match is_udp {
         false => listener(address),
@@ -330,7 +335,7 @@ pub fn listener(address: SocketAddr) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
-/// Binds a UDP socket. After a restart of the bus, membership holds the old socket until it notices
+/// Binds a UDP socket. After a restart of the bus, a service holds the old socket until it notices
 /// that the old bus has exited, so this waits for the address. (SO_REUSEADDR would avoid the wait,
 /// but would also let two programs share the address.)
 fn udp_socket(address: SocketAddr) -> Result<OwnedFd, Errno> {

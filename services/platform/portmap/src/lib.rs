@@ -118,6 +118,8 @@ enum Failure {
 pub struct Settings {
     /// Each external port, with the listener to which it is forwarded.
     pub ports: Vec<(u16, SocketAddr)>,
+    /// The external UDP port for HTTP/3, with the socket to which it is forwarded.
+    pub http3: Option<(u16, SocketAddr)>,
     /// The TCP listener for other nodes. The external port has the same number.
     pub mesh: Option<SocketAddr>,
     /// The UDP socket for other nodes. The external port has the same number.
@@ -151,7 +153,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             settings,
             history: Mutex::default(),
             last: RefCell::default(),
-            mesh_results: RefCell::default(),
+            optional_results: RefCell::default(),
         });
         tokio::task::spawn_local(state.clone().keep_open());
         runtime::serve::<Ports, _>(door, supervisor, state).await
@@ -166,8 +168,8 @@ struct State {
     history: Mutex<History>,
     /// The result of the last request for each https port.
     last: RefCell<Vec<PortMapping>>,
-    /// The result of the last request for each mesh port.
-    mesh_results: RefCell<BTreeMap<Port, PortMapping>>,
+    /// The result of the last request for each port of the mesh and of HTTP/3.
+    optional_results: RefCell<BTreeMap<Port, PortMapping>>,
 }
 
 impl Serve<Ports> for State {
@@ -189,7 +191,7 @@ impl Serve<Ports> for State {
                 self.last.borrow().clone()
             }
             ListPorts::Mesh => {
-                let results = self.mesh_results.borrow();
+                let results = self.optional_results.borrow();
                 let tcp = results
                     .iter()
                     .filter(|(port, _)| port.transport == Transport::Tcp);
@@ -213,27 +215,37 @@ impl State {
         let mut history = self.history.lock().await;
         let mut router = Router::connect(&self.bus, &self.secret, &mut history).await;
         self.renew_https(&mut router).await;
-        let Settings { mesh, gossip, .. } = self.settings;
-        for (transport, socket) in [(Transport::Tcp, mesh), (Transport::Udp, gossip)] {
-            if let Some(socket) = socket {
-                self.renew_mesh(&mut router, transport, socket).await;
+        let same_number = |socket: Option<SocketAddr>| socket.map(|at| (at.port(), at));
+        for (user, transport, forwarding) in [
+            ("the mesh", Transport::Tcp, same_number(self.settings.mesh)),
+            (
+                "the mesh",
+                Transport::Udp,
+                same_number(self.settings.gossip),
+            ),
+            ("HTTP/3", Transport::Udp, self.settings.http3),
+        ] {
+            if let Some((external, socket)) = forwarding {
+                let port = Port {
+                    external,
+                    internal: socket.port(),
+                    transport,
+                };
+                self.renew_optional(&mut router, port, socket.ip(), user)
+                    .await;
             }
         }
     }
 
-    /// A failure is only logged, because the mesh does not depend on the mapping.
-    async fn renew_mesh(&self, router: &mut Router<'_>, transport: Transport, socket: SocketAddr) {
-        let (number, ip) = (socket.port(), socket.ip());
-        let port = Port {
-            external: number,
-            internal: number,
-            transport,
-        };
-        if ip.is_ipv6() {
+    /// A failure is only logged, because nodes and browsers have other paths.
+    async fn renew_optional(&self, router: &mut Router<'_>, port: Port, ip: IpAddr, user: &str) {
+        let number = port.external;
+        // An IPv6 firewall does not translate ports.
+        if ip.is_ipv6() && port.external == port.internal {
             router.open_firewall(port, ip).await;
         }
-        // The router forwards to this host's address in its network. If the mesh uses another
-        // address, such as a VPN address, the mapping would expose some other program.
+        // The router forwards to this host's address in its network. If the socket has another
+        // address, such as that of a VPN, the mapping would expose some other program.
         if !ip.is_unspecified() && Some(ip) != router.own_address() {
             return;
         }
@@ -243,8 +255,13 @@ impl State {
             None => "is forwarded to this node".to_owned(),
             Some(problem) => format!("is not forwarded: {problem}"),
         };
-        if self.mesh_results.borrow_mut().insert(port, status.clone()) != Some(status) {
-            runtime::info!("{} port {number} of the mesh {line}", transport.name());
+        if self
+            .optional_results
+            .borrow_mut()
+            .insert(port, status.clone())
+            != Some(status)
+        {
+            runtime::info!("{} port {number} of {user} {line}", port.transport.name());
         }
     }
 

@@ -1,10 +1,12 @@
-//! The address of a guest's dedicated listener.
+//! The address of a listener, with its protocol.
 
 use std::fmt;
 use std::net::{AddrParseError, SocketAddr};
 use std::str::FromStr;
 
 const UDP_SUFFIX: &str = "/udp";
+/// The only listener of the node that is a UDP socket.
+pub(crate) const UDP_LISTENER: &str = "http3";
 
 /// `IP:PORT`, or `IP:PORT/udp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,6 +15,14 @@ pub struct Endpoint {
     pub address: SocketAddr,
     /// UDP instead of TCP.
     pub is_udp: bool,
+}
+
+impl Endpoint {
+    /// The endpoint of the node's listener that manifests call `name`.
+    pub fn of_listener(name: &str, address: SocketAddr) -> Self {
+        let is_udp = name == UDP_LISTENER;
+        Self { address, is_udp }
+    }
 }
 
 impl FromStr for Endpoint {

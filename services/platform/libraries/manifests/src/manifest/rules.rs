@@ -1,6 +1,7 @@
 //! The rules that apply to a single manifest. All violations are reported at once.
 
 use super::{Call, Dial, Grant, Kind, Limits, Manifest, Serve};
+use crate::endpoint::UDP_LISTENER;
 use crate::{Outside, port_of};
 use protocol::bus::NAME_BYTES_MAX;
 use protocol::schedule::COUNT_MAX;
@@ -9,10 +10,11 @@ use protocol::schedule::COUNT_MAX;
 type Violation<'a> = (&'a str, String);
 
 /// The listeners that every node has, or can have by its configuration.
-const LISTENERS: [&str; 9] = [
+const LISTENERS: [&str; 10] = [
     "s3",
     "web",
     "https",
+    UDP_LISTENER,
     "http",
     "console-plain",
     "console-tls",
@@ -82,6 +84,9 @@ impl Manifest {
     fn check_address<'a>(&self, grant: &'a Grant) -> Option<Violation<'a>> {
         let listen = grant.listen.as_deref()?;
         let message = match grant.own_address() {
+            None if listen == UDP_LISTENER && !self.is_built_in() => {
+                format!("{listen:?} is reserved: a UDP socket can send to any address")
+            }
             None if LISTENERS.contains(&listen) => return None,
             None => format!(
                 "{listen:?} is not an address: expected IP:PORT or one of {}",

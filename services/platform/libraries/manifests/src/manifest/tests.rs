@@ -159,6 +159,14 @@ fn errors_name_the_rule_and_the_line() {
 }
 
 #[test]
+fn udp_socket_of_the_node_is_only_for_built_in_services() {
+    let grant = "[[grant]]\nname = 'udp'\nkind = 'listener'\nlisten = 'http3'\nwhy = 'x'";
+    assert!(Manifest::parse("store.toml", &format!("{GOOD}{grant}")).is_ok());
+    let error = Manifest::parse("store.toml", &format!("program = 'x'{GOOD}{grant}")).unwrap_err();
+    assert!(error.to_string().contains("is reserved"), "{error}");
+}
+
+#[test]
 fn placement_needs_a_program_without_data() {
     let placed =
         |more: &str, placement: &str| format!("rank = 4\n{more}\nplacement = {{ {placement} }}");
