@@ -296,9 +296,9 @@ fn no_service_has_the_calls_of_its_supervisor() {
                 "container" => {
                     "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork mount pivot_root setns umount2 unshare"
                 }
-                // Used between its own threads before Ready, and in https for clients of other
-                // nodes.
-                "s3-frontend" | "web" | "pages" | "https" => "socketpair",
+                // Used between its own threads before Ready, in https for clients of other nodes,
+                // and in http3 for its connections to web.
+                "s3-frontend" | "web" | "pages" | "https" | "http3" => "socketpair",
                 _ => "",
             };
             assert!(

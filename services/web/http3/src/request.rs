@@ -1,0 +1,139 @@
+//! Copies one request to `web`, and its response back.
+
+use crate::limits::HEAD_TIMEOUT;
+use crate::transport::{Duplex, Receiver, Sender, StreamEnd, Transport};
+use bytes::{Buf, Bytes};
+use h2::client::{ResponseFuture, SendRequest};
+use h3::error::{Code, StreamError};
+use h3::server::{RequestResolver, RequestStream};
+use http::header::CONTENT_LENGTH;
+use http::{Request, Response, Version};
+use std::future::{pending, poll_fn};
+use tokio::time::timeout;
+
+/// Serves the request until the client has received the response or has cancelled it (`end`).
+/// `None` if it failed; its stream is then reset.
+pub(crate) async fn serve(
+    resolver: RequestResolver<Transport, Bytes>,
+    mut end: StreamEnd,
+    web: SendRequest<Bytes>,
+) -> Option<()> {
+    let resolved = tokio::select! {
+        biased;
+        resolved = timeout(HEAD_TIMEOUT, resolver.resolve_request()) => resolved.ok()?,
+        // A failure, because h3 never forgets a stream that had no head.
+        () = &mut end => return None,
+    };
+    let served = async {
+        match resolved {
+            Ok((request, stream)) => exchange(request, stream, web).await?,
+            // The library has written a response with status 431.
+            Err(StreamError::HeaderTooBig { .. }) => {}
+            Err(_) => return None,
+        }
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        () = end => Some(()),
+        failed = served => failed,
+    }
+}
+
+async fn exchange(
+    mut request: Request<()>,
+    stream: RequestStream<Duplex, Bytes>,
+    web: SendRequest<Bytes>,
+) -> Option<()> {
+    *request.version_mut() = Version::HTTP_2;
+    let (mut to_client, mut from_client) = stream.split();
+    // Without a length, only the end of the stream shows that there is no body.
+    let length = request.headers().get(CONTENT_LENGTH);
+    let first = match length.is_some_and(|length| length != "0") {
+        true => Some(Bytes::new()),
+        false => next_piece(&mut from_client).await.ok()?,
+    };
+    let Ok(mut web) = web.ready().await else {
+        return reject(&mut to_client);
+    };
+    let (response, mut to_web) = match web.send_request(request, first.is_none()) {
+        Ok(sent) => sent,
+        Err(error) if error.is_go_away() => return reject(&mut to_client),
+        Err(_) => return None,
+    };
+    let upload = async {
+        if let Some(first) = first {
+            copy_request(first, &mut from_client, &mut to_web).await?;
+        }
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        copied = copy_response(response, &mut to_client) => copied,
+        failed = upload => failed,
+    }
+}
+
+/// Tells the client that the request was not processed, so that it may repeat it.
+fn reject(to_client: &mut RequestStream<Sender, Bytes>) -> Option<()> {
+    to_client.stop_stream(Code::H3_REQUEST_REJECTED);
+    None
+}
+
+async fn next_piece(
+    from_client: &mut RequestStream<Receiver, Bytes>,
+) -> Result<Option<Bytes>, StreamError> {
+    let piece = from_client.recv_data().await?;
+    Ok(piece.map(|mut piece| piece.copy_to_bytes(piece.remaining())))
+}
+
+/// `None` if the client's body is incomplete. `web` may stop reading it, and still respond.
+async fn copy_request(
+    first: Bytes,
+    from_client: &mut RequestStream<Receiver, Bytes>,
+    to_web: &mut h2::SendStream<Bytes>,
+) -> Option<()> {
+    let mut next = Some(first);
+    while let Some(piece) = next {
+        if !piece.is_empty() && send_piece(to_web, piece).await.is_none() {
+            return Some(());
+        }
+        next = next_piece(from_client).await.ok()?;
+    }
+    let _ = to_web.send_data(Bytes::new(), true);
+    Some(())
+}
+
+async fn send_piece(to_web: &mut h2::SendStream<Bytes>, piece: Bytes) -> Option<()> {
+    to_web.reserve_capacity(piece.len());
+    while to_web.capacity() == 0 {
+        poll_fn(|context| to_web.poll_capacity(context))
+            .await?
+            .ok()?;
+    }
+    to_web.send_data(piece, false).ok()
+}
+
+async fn copy_response(
+    response: ResponseFuture,
+    to_client: &mut RequestStream<Sender, Bytes>,
+) -> Option<()> {
+    let (head, mut body) = match response.await {
+        Ok(response) => response.into_parts(),
+        Err(error) if error.reason() == Some(h2::Reason::REFUSED_STREAM) => {
+            return reject(to_client);
+        }
+        Err(_) => return None,
+    };
+    to_client
+        .send_response(Response::from_parts(head, ()))
+        .await
+        .ok()?;
+    while let Some(piece) = body.data().await {
+        let piece = piece.ok()?;
+        let length = piece.len();
+        to_client.send_data(piece).await.ok()?;
+        let _ = body.flow_control().release_capacity(length);
+    }
+    to_client.finish().await.ok()
+}
