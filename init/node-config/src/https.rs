@@ -25,6 +25,8 @@ pub struct Https {
     pub listen: Option<SocketAddr>,
     /// The address for plain HTTP clients, which are redirected to https; `None`: no such listener.
     pub http: Option<SocketAddr>,
+    /// Also serves web sites over HTTP/3, on the UDP port of `listen`; `None`: no.
+    pub http3: Option<bool>,
     /// The operator's domains: S3 is at `s3.DOMAIN`, and web sites are at `BUCKET.DOMAIN`. A
     /// certificate authority (CA) issues certificates for these names.
     pub domains: Vec<String>,
@@ -124,10 +126,24 @@ impl Https {
             .collect()
     }
 
+    /// The UDP address for HTTP/3, if it is enabled.
+    pub fn http3_address(&self) -> Option<SocketAddr> {
+        self.listen.filter(|_| self.http3 == Some(true))
+    }
+
+    /// The UDP port that the router should forward for HTTP/3, with its socket.
+    pub fn forwarded_http3(&self) -> Option<(u16, SocketAddr)> {
+        let address = self
+            .http3_address()
+            .filter(|_| self.open_ports == Some(true));
+        Some((HTTPS_PORT, address?))
+    }
+
     pub(crate) fn overridden_by(self, overrides: Self) -> Self {
         Self {
             listen: overrides.listen.or(self.listen),
             http: overrides.http.or(self.http),
+            http3: overrides.http3.or(self.http3),
             domains: list(overrides.domains, self.domains),
             acme: overrides.acme.or(self.acme),
             acme_email: overrides.acme_email.or(self.acme_email),
@@ -156,6 +172,7 @@ impl Https {
         }
         let others = [
             ("http", self.http.is_some()),
+            ("http3", self.http3 == Some(true)),
             ("public_addresses", !self.public_addresses.is_empty()),
             ("domains", !self.domains.is_empty()),
             ("certificates", !self.certificates.is_empty()),

@@ -196,7 +196,7 @@ impl<'a> Installer<'a> {
             .iter()
             .filter(|one| !held.contains(&port(one)))
         {
-            bus::guest_listener(listen.endpoint).map_err(|why| format!("--listen: {why}"))?;
+            bus::open_endpoint(listen.endpoint).map_err(|why| format!("--listen: {why}"))?;
         }
         match previous.is_none()
             && server.volume.is_none()

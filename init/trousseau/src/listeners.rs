@@ -4,7 +4,7 @@
 
 use manifests::Endpoint;
 use node_config::{Console, NodeConfig, Platform};
-use rustix::net::getsockname;
+use rustix::net::{SocketType, getsockname, sockopt};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -19,6 +19,7 @@ pub(crate) fn addresses(node: &NodeConfig) -> impl Iterator<Item = (&'static str
         ("ssh", node.ssh.listen),
         ("web", node.web.listen),
         ("https", node.https.listen),
+        ("http3", node.https.http3_address()),
         ("http", node.https.http),
         ("console-plain", node.console_without_tls()),
         ("console-tls", node.console_with_tls()),
@@ -38,9 +39,12 @@ pub(crate) fn local(address: SocketAddr) -> SocketAddr {
 /// bus retries it and reports the error.
 pub(crate) fn open(node: &NodeConfig, mut kept: Vec<OwnedFd>) -> Listeners {
     let opened = addresses(node).filter_map(|(name, address)| {
-        let found = kept.iter().position(|one| address_of(one) == Some(address));
+        let endpoint = Endpoint::of_listener(name, address);
+        let found = kept
+            .iter()
+            .position(|one| endpoint_of(one) == Some(endpoint));
         let found = found.map(|at| kept.swap_remove(at));
-        Some((name, found.or_else(|| bus::listener(address).ok())?))
+        Some((name, found.or_else(|| bus::open_endpoint(endpoint).ok())?))
     });
     opened.collect()
 }
@@ -49,9 +53,10 @@ pub(crate) fn open(node: &NodeConfig, mut kept: Vec<OwnedFd>) -> Listeners {
 /// before the bus opens those of the node, and a guest must not keep the node from starting.
 pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<OwnedFd, String> {
     let wanted = endpoint.address;
-    let overlaps = |(_, at): (_, SocketAddr)| {
+    let overlaps = |(name, at): (_, SocketAddr)| {
         let is_any = at.ip().is_unspecified() || wanted.ip().is_unspecified();
-        !endpoint.is_udp && at.port() == wanted.port() && (is_any || at.ip() == wanted.ip())
+        let is_same_protocol = Endpoint::of_listener(name, at).is_udp == endpoint.is_udp;
+        is_same_protocol && at.port() == wanted.port() && (is_any || at.ip() == wanted.ip())
     };
     // An appliance binds the mesh and gossip ports on all addresses.
     let cluster_address = match endpoint.is_udp {
@@ -64,7 +69,7 @@ pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<Ow
         true => Err(format!(
             "{endpoint} is in use by the node itself: choose another address"
         )),
-        false => bus::guest_listener(endpoint),
+        false => bus::open_endpoint(endpoint),
     }
 }
 
@@ -149,18 +154,41 @@ fn address_of(listener: &OwnedFd) -> Option<SocketAddr> {
     SocketAddr::try_from(getsockname(listener).ok()?).ok()
 }
 
+fn endpoint_of(listener: &OwnedFd) -> Option<Endpoint> {
+    Some(Endpoint {
+        address: address_of(listener)?,
+        is_udp: sockopt::socket_type(listener).ok()? == SocketType::DGRAM,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn guest_never_takes_an_address_of_the_node() {
-        let text = "cluster.mesh = '192.0.2.1:3901'\nhttps.listen = '[::]:443'";
+        let text = "cluster.mesh = '192.0.2.1:3901'\nhttps.listen = '[::]:443'\nhttps.http3 = true";
         let node = NodeConfig::parse(text).unwrap();
-        for taken in ["127.0.0.1:443", "0.0.0.0:3901", "0.0.0.0:3901/udp"] {
+        for taken in [
+            "127.0.0.1:443",
+            "127.0.0.1:443/udp",
+            "0.0.0.0:3901",
+            "0.0.0.0:3901/udp",
+        ] {
             let why = open_for_guest(taken.parse().unwrap(), &node).unwrap_err();
             assert!(why.contains("by the node itself"), "{why}");
         }
         assert!(open_for_guest("127.0.0.1:0".parse().unwrap(), &node).is_ok());
+    }
+
+    #[test]
+    fn kept_sockets_of_one_address_keep_their_protocols() {
+        let udp = OwnedFd::from(std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+        let address = address_of(&udp).unwrap();
+        let text = format!("https.listen = '{address}'\nhttps.http3 = true");
+        let opened = open(&NodeConfig::parse(&text).unwrap(), vec![udp]);
+        let is_udp = |(name, one): &(_, OwnedFd)| (*name, endpoint_of(one).unwrap().is_udp);
+        let protocols = Vec::from_iter(opened.iter().map(is_udp));
+        assert_eq!(protocols, [("https", false), ("http3", true)]);
     }
 }

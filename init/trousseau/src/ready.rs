@@ -137,6 +137,9 @@ fn text_report(options: &Options, key: &Value, shows_secret: bool) -> String {
     }
     if let Some(at) = node.https.listen {
         row("HTTPS", &url(("https", at)));
+        if node.https.http3_address().is_some() {
+            row("", &format!("HTTP/3 on UDP port {}", at.port()));
+        }
         row("", "publish a site with `trousseau publish BUCKET`");
         row(
             "",

@@ -61,6 +61,7 @@ const ROLES: &[Role] = &[
     role!("certificates", certificates::MANIFEST, certificates::run, settings::certificates),
     role!("pages", pages::MANIFEST, pages::run, settings::pages),
     role!("https", https::MANIFEST, https::run, settings::https),
+    role!("http3", http3::MANIFEST, http3::run),
     role!("notifier", notifier::MANIFEST, notifier::run, settings::notifier),
     role!("backup", backup::MANIFEST, backup::run),
     role!("importer", importer::MANIFEST, importer::run),

@@ -62,6 +62,9 @@ pub(super) struct Options {
     /// Where the node redirects browsers to https, and answers ACME challenges.
     #[arg(long, help_heading = "HTTPS", value_name = ADDRESS, value_parser = listener(80))]
     http: Option<SocketAddr>,
+    /// Also serve web sites over HTTP/3, on the UDP port of --https.
+    #[arg(long, help_heading = "HTTPS")]
+    http3: bool,
     /// Your domain: S3 at s3.NAME, web sites at BUCKET.NAME, with certificates from Let's Encrypt,
     /// whose terms you thereby accept.
     #[arg(long, help_heading = "HTTPS", value_name = "NAME")]
@@ -203,6 +206,7 @@ impl Options {
         node.trusted_proxies = self.trusted_proxy;
         node.https.listen = self.https;
         node.https.http = self.http;
+        node.https.http3 = self.http3.then_some(true);
         node.https.domains = Vec::from_iter(self.domain.iter().map(|one| one.to_ascii_lowercase()));
         node.https.open_ports = self.open_ports.then_some(true);
         node.https.public_addresses = self.public_address;

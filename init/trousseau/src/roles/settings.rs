@@ -253,6 +253,7 @@ pub(super) fn portmap(facts: &Facts<'_>) -> portmap::Settings {
     let mesh = bus.as_ref().and_then(|bus| bus.mesh).filter(is_reachable);
     portmap::Settings {
         ports: https.forwarded_ports(),
+        http3: https.forwarded_http3(),
         mesh,
         gossip: mesh.and(bus).map(|bus| bus.gossip).filter(is_reachable),
     }

@@ -120,6 +120,21 @@ fn mesh_port_is_forwarded_without_https() {
 }
 
 #[test]
+fn http3_runs_and_is_forwarded_only_if_it_is_enabled() {
+    for is_enabled in [false, true] {
+        let text = NODE.replace("[https]", &format!("[https]\nhttp3 = {is_enabled}"));
+        on_node(&text, &[], |facts| {
+            let services = settings::membership(facts).services;
+            assert_eq!(services.contains(&"http3".into()), is_enabled);
+            let forwarded = is_enabled.then(|| (443, "[::]:8443".parse().unwrap()));
+            assert_eq!(settings::portmap(facts).http3, forwarded);
+        });
+    }
+    let why = NodeConfig::parse("https.http3 = true").unwrap_err();
+    assert!(why.to_string().contains("needs an https address"), "{why}");
+}
+
+#[test]
 fn settings_that_manifests_name_keep_their_formats() {
     on_node(NODE, &[], |facts| {
         for (name, expected) in [

@@ -30,6 +30,7 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         "s3" => join_spaced(node.s3.listen),
         "web" => join_spaced(node.web.listen),
         "https" => join_spaced(https.listen),
+        "http3" => join_spaced(https.http3_address()),
         "http" => join_spaced(https.http),
         "ssh" => join_spaced(node.ssh.listen),
         "console" => join_spaced(node.console.address()),
