@@ -1,13 +1,21 @@
 """Clients that send several requests at a time on one connection."""
 
+import select
+import socket
 import ssl
+import time
 from collections import defaultdict
 from dataclasses import dataclass, field
 
+import aioquic.h3.events
+import aioquic.quic.events
 import h2.config
 import h2.connection
 import h2.events
 import h2.exceptions
+from aioquic.h3.connection import H3Connection
+from aioquic.quic.configuration import QuicConfiguration
+from aioquic.quic.connection import QuicConnection
 
 from browser import connect
 
@@ -115,4 +123,82 @@ class Http2(Client):
                     self.is_closed = True
 
     def close(self):
+        self.socket.close()
+
+
+class HeadAwareConnection(H3Connection):
+    def _check_content_length(self, stream):
+        """aioquic expects a body of that length even in the response to HEAD."""
+        if stream.content_length:
+            super()._check_content_length(stream)
+
+
+class Http3(Client):
+    def __init__(self, port, host, root, address="127.0.0.1", **options):
+        """`options` are those of aioquic's QuicConfiguration."""
+        super().__init__(port, host)
+        self.socket = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 21)
+        self.socket.connect((address, port))
+        configuration = QuicConfiguration(alpn_protocols=["h3"], server_name=host, cafile=str(root), **options)
+        self.quic, self.is_connected = QuicConnection(configuration=configuration), False
+        self.quic.connect(self.socket.getpeername(), time.monotonic())
+        self.http = HeadAwareConnection(self.quic)
+        try:
+            self.wait(lambda: self.is_connected)
+        except ConnectionError:
+            self.socket.close()
+            raise
+
+    def send(self, path, body=b"", **head):
+        stream = self.quic.get_next_available_stream_id()
+        self.http.send_headers(stream, self.head(path, **head), end_stream=not body)
+        if body:
+            self.http.send_data(stream, body, end_stream=True)
+        self.flush()
+        return stream
+
+    def cancel(self, stream):
+        self.http.terminate_request(stream)
+        self.flush()
+
+    def flush(self):
+        for datagram, _ in self.quic.datagrams_to_send(time.monotonic()):
+            self.socket.send(datagram)
+
+    def receive(self):
+        self.flush()
+        timeout = max(0, self.quic.get_timer() - time.monotonic())
+        for _ in range(64):
+            if not select.select([self.socket], [], [], timeout)[0]:
+                break
+            self.quic.receive_datagram(*self.socket.recvfrom(1 << 16), time.monotonic())
+            timeout = 0
+        if self.quic.get_timer() <= time.monotonic():
+            self.quic.handle_timer(time.monotonic())
+        while event := self.quic.next_event():
+            self.on_event(event)
+        self.flush()
+
+    def on_event(self, event):
+        match event:
+            case aioquic.quic.events.HandshakeCompleted():
+                self.is_connected = True
+            case aioquic.quic.events.StreamReset():
+                self.responses[event.stream_id].is_reset = True
+            case aioquic.quic.events.ConnectionTerminated():
+                self.is_closed, self.error_code = True, event.error_code
+        for part in self.http.handle_event(event):
+            match part:
+                case aioquic.h3.events.HeadersReceived():
+                    self.responses[part.stream_id].begin(part.headers)
+                case aioquic.h3.events.DataReceived():
+                    self.responses[part.stream_id].body += part.data
+                case _:
+                    continue
+            self.responses[part.stream_id].has_ended = part.stream_ended
+
+    def close(self):
+        self.quic.close()
+        self.flush()
         self.socket.close()

@@ -28,6 +28,7 @@ from crash_load import Load
 from guests import counter_in, install, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
 from machine import Image, Machine, node_toml
+from multiplexed import Http2, Http3
 from outside import DOMAIN, Outside
 from public_homes import home_behind_carrier_nat, public_homes
 from replicated import output, shell_image
@@ -43,7 +44,7 @@ PRIORITY = ["nice", "-n", "-3"]
 """These nodes are so slow that they lose their quorum if other tests take the CPUs."""
 SERVICES = [
     "s3-frontend", "web", "notifier", "block-store", "metadata", "console", "relay", "backup", "resolver",
-    "certificates", "https", "pages",
+    "certificates", "https", "http3", "pages",
 ]
 SITE_SERVICES = ["web", "block-store", "metadata", "certificates", "https"]
 """The services that take part in a request for a page."""
@@ -65,7 +66,7 @@ def learner():
 def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, rng, tmp_path):
     ports = {"https": free_port(), "http": free_port()}
     addresses = [word for name, port in ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
-    addresses += ["--service", str(counter_in(tmp_path)[0])]
+    addresses += ["--http3", "--service", str(counter_in(tmp_path)[0])]
     with (
         Outside() as outside,
         Authority(outside, **ports) as authority,
@@ -330,13 +331,20 @@ def exercise_pages(home):
 
 
 def exercise_https(port, authority):
-    """Requests pages over TLS, with certificates from a CA."""
+    """Requests pages with each version of HTTP, with certificates from a CA."""
     def is_served(size):
         with suppress(ssl.SSLError, ConnectionError):
             return browse(port, f"home.{DOMAIN}", authority.root, f"/o/{size}/0")[1] == bytes_of(size)
 
+    def are_multiplexed(version):
+        with suppress(ConnectionError), version(port, f"home.{DOMAIN}", authority.root) as browser:
+            browser.fetch("/", bytes_of(40_000), method="POST")
+            return all(browser.fetch(f"/o/{size}/0").body == bytes_of(size) for size in (100, 40_000, 300_000))
+
     for size in (100, 40_000, 9 * MIB):
         wait_until(lambda: is_served(size), 60, "a page is served with TLS")
+    for version in (Http2, Http3):
+        wait_until(lambda: are_multiplexed(version), 60, f"pages are served with {version.__name__}")
 
 
 def exercise_events(home, hook):

@@ -44,7 +44,7 @@ def home(request, tmp_path_factory):
     webhooks = ["hook=http://hook.example.test/"]
     options = ["--nameserver", f"127.0.0.1:{free_port()}"]
     options += [word for flag in ("--https", "--http") for word in (flag, f"127.0.0.1:{free_port()}")]
-    options += console_options()
+    options += ["--http3", *console_options()]
     with SshHome.start(
         user=request.param,
         keys=Keys(tmp_path_factory.mktemp("keys")),
@@ -306,6 +306,9 @@ REACH = [
     ("s3-frontend", "outside:webhook", False),
     ("metadata", "outside:webhook", False),
     ("web", "outside:webhook", False),
+    ("http3", "web:clients", True),
+    ("http3", "s3-frontend", False),
+    ("http3", "metadata", False),
     ("console", "notifier", False),
     ("metadata", "directory:run", False),
     ("membership", "metadata", False),

@@ -1,25 +1,31 @@
-"""HTTP/2 for web sites, functions and installed applications."""
+"""HTTP/2 and HTTP/3 for web sites, functions and installed applications."""
 
 import json
+import resource
 import shutil
+import socket
 import ssl
 import subprocess
+import time
 from contextlib import ExitStack
 
 import pytest
 import trustme
+from aioquic.quic.configuration import QuicConfiguration
+from aioquic.quic.connection import QuicConnection
 from playwright.sync_api import sync_playwright
 
 from guests import archive, install, probe_in, python
-from home import wait_until
-from multiplexed import Http2
+from home import DidNotStart, wait_until
+from multiplexed import Http2, Http3
 from samples import KIB, MIB, SIZES, bytes_of
 from test_https import PAGE, HttpsHome
 
 SITE, APP, FUNCTION, S3 = (f"{name}.example.org" for name in ("site", "app", "probe", "site.s3"))
 LARGE = 3 * MIB + 5
 IMAGES = 150
-VERSIONS = pytest.mark.parametrize("version", [Http2])
+H3_NO_ERROR = 0x100
+VERSIONS = pytest.mark.parametrize("version", [Http2, Http3])
 
 SERVER = b"""
 import asyncio, base64, hashlib, re
@@ -76,7 +82,8 @@ def node(tmp_path_factory):
     certificate = authority.issue_cert("*.example.org", "*.s3.example.org")
     certificate.private_key_and_cert_chain_pem.write_to_path(directory / "all.pem")
     (directory / "app.tar").write_bytes(archive({"app.py": SERVER}))
-    with HttpsHome.start(web_domains=["example.org"], options=["--s3-domain", "s3.example.org"]) as home:
+    options = ["--s3-domain", "s3.example.org", "--http3"]
+    with HttpsHome.start(web_domains=["example.org"], options=options) as home:
         home.root = directory / "root.pem"
         authority.cert_pem.write_to_path(home.root)
         home.ask("certificate", "add", "--file", directory / "all.pem")
@@ -90,6 +97,7 @@ def node(tmp_path_factory):
         wait_until(lambda: home.visit(APP)[0] == 200, 30, home.log)
         yield home
         assert not [one["name"] for one in home.ask("caps") if one["alarm"]]
+        assert "denied" not in home.log()
 
 
 def client(node, version, host=SITE):
@@ -111,8 +119,9 @@ def test_curl_gets_http2_for_sites_and_not_for_s3(node):
 
 @VERSIONS
 def test_objects_of_all_sizes_share_a_connection(node, version):
+    sizes = [size for size in SIZES if version is Http2 or size <= MIB]  # aioquic is slow.
     with client(node, version) as browser:
-        streams = {size: browser.send(f"/{size}") for size in [LARGE, *SIZES]}
+        streams = {size: browser.send(f"/{size}") for size in [LARGE, *sizes]}
         for size, stream in streams.items():
             response = browser.response(stream)
             assert (response.status, response.body) == (200, bytes_of(size))
@@ -200,6 +209,23 @@ def test_rapid_resets_close_only_their_connection(node):
     assert node.browse(SITE, node.root)[1] == PAGE
 
 
+@pytest.mark.long
+def test_many_connections_fall_back_to_http1(node):
+    def negotiated():
+        return curl(node, SITE, "/", "-w", "%{http_version}").removeprefix(PAGE)
+
+    resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+    context = ssl.create_default_context(cafile=str(node.root))
+    context.set_alpn_protocols(["h2", "http/1.1"])
+    with ExitStack() as stack:
+        first = stack.enter_context(client(node, Http2))
+        protocols = [stack.enter_context(node.connect(SITE, context)).selected_alpn_protocol() for _ in range(2100)]
+        assert set(protocols[:1900]) == {"h2"} and protocols[-1] == "http/1.1"
+        assert negotiated() == b"1.1"
+        assert first.fetch().body == PAGE
+    wait_until(lambda: negotiated() == b"2", 30, "HTTP/2 is offered again")
+
+
 def test_restart_ends_idle_connections_with_goaway(node):
     with client(node, Http2) as browser:
         assert browser.fetch().body == PAGE
@@ -218,29 +244,104 @@ def test_stalled_stream_ends_and_its_connection_stays(node):
         assert browser.fetch().body == PAGE
 
 
+def alt_svc(node):
+    with client(node, Http2) as browser:
+        return browser.fetch().headers.get("alt-svc")
+
+
+def test_http3_is_advertised_again_after_restarts(node):
+    for service in ("http3", "web"):
+        with client(node, Http3) as browser:
+            assert browser.fetch().body == PAGE
+            node.ask("restart", service)
+            browser.wait(lambda one=browser: one.is_closed)
+            assert browser.error_code == H3_NO_ERROR
+        wait_until(lambda: alt_svc(node) == f'h3=":{node.https_port}"', 30, "web advertises HTTP/3")
+    with client(node, Http3) as browser:
+        assert browser.fetch().body == PAGE
+
+
+def test_http3_is_off_by_default_and_reports_a_port_in_use():
+    with HttpsHome.start(web_domains=[]) as home, socket.socket(type=socket.SOCK_DGRAM) as other:
+        other.bind(("127.0.0.1", home.https_port))
+        home.publish("home")
+        with Http2(home.https_port, "home.web.localhost", home.write_root()) as browser:
+            assert "alt-svc" not in browser.fetch().headers
+        assert "http3" not in home.services()
+        assert home.stop() == 0
+        home.arguments.append("--http3")
+        with pytest.raises(DidNotStart, match=f"{home.https_port}/udp is in use"):
+            home.run()
+
+
+def test_http3_serves_only_sites(node):
+    with client(node, Http3, S3) as browser:
+        assert browser.fetch("/index.html").status == 421
+    for host in ("127.0.0.1", "unknown.example.com"):
+        with pytest.raises(ConnectionError):
+            client(node, Http3, host)
+
+
+def test_large_client_hello_after_abandoned_handshakes(node):
+    """The abandoned handshakes make the service ask for a proof of the address (Retry)."""
+    address = ("127.0.0.1", node.https_port)
+    for number in range(60):
+        quic = QuicConnection(configuration=QuicConfiguration(alpn_protocols=["h3"], server_name=SITE))
+        quic.connect(address, 0)
+        hello = [datagram for datagram, _ in quic.datagrams_to_send(0)]
+        with socket.socket(type=socket.SOCK_DGRAM) as sender:
+            sender.settimeout(30)
+            for datagram in (*hello, hello[0][:number * 20], bytes_of(1200 + number)):
+                sender.sendto(datagram, address)
+            sender.recv(1)
+    with Http3(node.https_port, SITE, node.root, quantum_readiness_test=True) as browser:
+        assert browser.quic._retry_count == 1
+        assert browser.fetch().body == PAGE
+
+
+def test_invalid_http3_requests_end_only_their_streams(node):
+    with client(node, Http3) as browser:
+        # Frames of type HEADERS: one that announces 1 GiB, and one that is cut off.
+        for frame, is_last in [(b"\x01\xc0\0\0\0\x40\0\0\0", False), (b"\x01\x09\0\0", True)]:
+            stream = browser.quic.get_next_available_stream_id()
+            browser.quic.send_stream_data(stream, frame, is_last)
+            assert browser.response(stream).is_reset
+        assert browser.fetch().body == PAGE
+
+
 VISIT = """async ([images, app, s3]) => {
     const texts = await Promise.all(Array.from({length: images}, (_, n) => fetch(`/?${n}`).then(one => one.text())));
     const other = await fetch(s3).then(one => one.text());
     const message = await new Promise((done, fail) => {
         Object.assign(new WebSocket(app), {onmessage: event => done(event.data), onerror: fail});
     });
-    return [[...new Set(texts)], other, message, performance.getEntriesByType("navigation")[0].nextHopProtocol];
+    return [[...new Set(texts)], other, message];
 }"""
+PROTOCOL = "performance.getEntriesByType('navigation')[0].nextHopProtocol"
 
 
-def test_chromium_loads_a_site_s3_and_a_websocket(node, tmp_path):
+@pytest.mark.parametrize("protocol", ["h2", "h3"])
+def test_chromium_loads_a_site_s3_and_a_websocket(node, tmp_path, protocol):
     store, port = tmp_path / ".pki/nssdb", node.https_port
     store.mkdir(parents=True)
     subprocess.run(["certutil", "-d", f"sql:{store}", "-A", "-t", "C,,", "-n", "test", "-i", node.root], check=True)
     rule = {"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}
     node.s3.put_bucket_cors(Bucket="home", CORSConfiguration={"CORSRules": [rule]})
     options = ["--host-resolver-rules=MAP *.example.org 127.0.0.1, MAP * ~NOTFOUND", "--no-proxy-server"]
+    # Chromium accepts a private CA for QUIC only for the hosts in this option. The port is
+    # another one, so that it has to follow Alt-Svc.
+    options.append(f"--origin-to-force-quic-on={SITE}:1,{APP}:1" if protocol == "h3" else "--disable-quic")
     with sync_playwright() as playwright:
         program, environment = shutil.which("chromium"), {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin"}
         page = playwright.chromium.launch(executable_path=program, env=environment, args=options).new_page()
-        page.goto(f"https://{APP}:{port}/")
-        assert "cookie: a=1; b=2" in page.goto(f"https://{APP}:{port}/").text()
-        page.goto(f"https://{SITE}:{port}/")
+
+        def visit(host):
+            response = page.goto(f"https://{host}:{port}/?{time.monotonic()}")
+            return page.evaluate(PROTOCOL) == protocol and response.text()
+
+        wait_until(lambda: visit(APP), 30, f"Chromium uses {protocol}")
+        assert "cookie: a=1; b=2" in visit(APP)
+        wait_until(lambda: visit(SITE), 30, f"Chromium uses {protocol}")
         visited = page.evaluate(VISIT, [IMAGES, f"wss://{APP}:{port}/", f"https://{S3}:{port}/index.html"])
-        assert visited == [[PAGE.decode()], PAGE.decode(), "hello", "h2"]
+        assert visited == [[PAGE.decode()], PAGE.decode(), "hello"]
     assert "GetObject" in json.dumps(node.ask("logs", "--requests"))

@@ -9,6 +9,7 @@ import pytest
 
 from home import Home, wait_until
 from internet import Internet
+from multiplexed import Http3
 from outside import DOMAIN
 from public_homes import RFC_2136
 from quirky_upnp import quirky_upnp
@@ -55,6 +56,19 @@ def test_node_is_reached_also_after_the_router_forgets(internet, speaks):
         home.ask("reach")
         assert_finding(home, "lost its port forwarding", "router's settings")
         assert internet.fetch("-k", f"https://{public}/")
+
+
+def test_http3_is_reached_through_the_router_and_over_ipv6(internet):
+    with Router(internet) as router, node_behind(router, https="[::]:443", more=["--http3"]) as home:
+        wait_until(lambda: "UDP port 443 of HTTP/3 is forwarded" in home.log(), 60, home.log)
+        with router.lan.entered():
+            home.put("index.html", b"hello")
+        home.ask("bucket", "website", "home", "--public")
+        root = home.own / "root.pem"
+        root.write_text(wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, home.log))
+        for address in (router.public, router.node_v6):
+            with internet.entered(), Http3(443, "home.web.localhost", root, address) as browser:
+                assert browser.fetch().body == b"hello"
 
 
 def test_firewall_of_ipv6_is_opened_for_https_only(internet):

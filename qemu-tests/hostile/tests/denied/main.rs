@@ -17,6 +17,7 @@ use supervisor::{Settings, Status};
 const RIGHTS: &[(&str, &str)] = &[
     ("bus", "socketpair"),
     ("https", "socketpair"),
+    ("http3", "socketpair"),
     ("functions", "socketpair"),
     ("functions", "socket-unix"),
     ("functions", "bind-abstract"),
