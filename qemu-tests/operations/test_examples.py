@@ -79,6 +79,7 @@ EXPORT_KEY = "export AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=SECRET AWS_DEFA
 APT = "installs packages on the host"
 SYSTEMD = "needs systemd; test_packages.py checks the units"
 APPLIANCE = "needs an appliance; see the tests in machine/"
+MOVING_IN = "test_moving_in.py runs this page with the real store"
 PUBLIC_CA = "needs a router and a public CA; test_publish.py emulates them"
 
 
@@ -261,6 +262,8 @@ PAGES = {
         },
         files=provide_site,
     ),
+    "docs/operations/from-garage.md": Page(skip={"": MOVING_IN}),
+    "docs/operations/from-minio.md": Page(skip={"": MOVING_IN}),
     "docs/operations/functions.md": Page(
         before={
             "cc -static": "trousseau up",
