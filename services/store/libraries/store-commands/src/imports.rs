@@ -30,8 +30,8 @@ pub(crate) async fn findings(console: &Console) -> Result<Vec<Finding>, CommandE
         Finding {
             level: Level::Note,
             subject: "import".into(),
-            what: format!("The import of {buckets} from {endpoint} is unfinished.{}", through.unwrap_or_default()),
-            todo: "When no client writes to the old store any more, run `trousseau import` with --finish.".into(),
+            message: format!("The import of {buckets} from {endpoint} is unfinished.{}", through.unwrap_or_default()),
+            remedy: "When no client writes to the old store any more, run `trousseau import` with --finish.".into(),
         }
     };
     Ok(imports.into_iter().map(finding).collect())
