@@ -14,7 +14,7 @@ use crate::threads::{connect, distribute};
 use crate::{comparison, process_tree};
 use md5_lanes::Md5;
 use nix::time::{ClockId, clock_gettime};
-use object_http::answer;
+use object_http::response;
 use object_http::traffic::{Served, TrafficLog};
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -137,7 +137,7 @@ fn logging() -> f64 {
             served,
             "0123456789ABCDEF",
             Instant::now(),
-            &mut answer::empty(Default::default()),
+            &mut response::empty(Default::default()),
         );
     }
     thread_cpu().saturating_sub(before).as_secs_f64() * 1e6 / float(count)

@@ -8,9 +8,9 @@ use crate::operations::{Deletions, deliver_log};
 use crate::request::S3;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, REFERER, USER_AGENT};
 use hyper::body::Body;
-use object_http::answer::Answer;
 use object_http::credentials::{LOGGING, Logging};
 use object_http::parsed_request::ParsedRequest;
+use object_http::response::Response;
 use object_http::worker::Worker;
 use protocol::bucket_settings::SettingKind;
 use protocol::text::count;
@@ -154,7 +154,7 @@ impl AccessLog {
 pub(crate) async fn add(
     s3: S3,
     parsed: &ParsedRequest,
-    answer: &mut Answer,
+    response: &mut Response,
     request_id: &str,
     began: Instant,
 ) {
@@ -171,15 +171,15 @@ pub(crate) async fn add(
     };
     let bucket = authorized.bucket.as_ref().map(|bucket| bucket.name.clone());
     let bucket = bucket.unwrap_or_else(|| name.clone());
-    let deletions = answer.extensions_mut().remove::<Deletions>();
+    let deletions = response.extensions_mut().remove::<Deletions>();
     let deletions = deletions.map_or_else(Vec::new, |Deletions(all)| all);
     let head = &parsed.head;
     let header = |name| head.headers.get(name).map(|value| value.as_bytes());
-    let version = answer.headers().get("x-amz-version-id");
+    let version = response.headers().get("x-amz-version-id");
     let requester = parsed.caller.borrow().as_ref().map(|name| user_arn(name));
     let is_upload = head.headers.contains_key(CONTENT_LENGTH);
     let request_line = format!("{} {} {:?}", head.method, head.uri, head.version);
-    let error = answer.extensions().get::<ErrorCode>();
+    let error = response.extensions().get::<ErrorCode>();
     let at_s = worker.now_s();
     let creator = authorized
         .bucket
@@ -195,9 +195,9 @@ pub(crate) async fn add(
         operation: &operation_name(operation, head.method.as_str()),
         key: parsed.resource.key.as_deref(),
         request_line: &request_line,
-        status: answer.status().as_u16(),
+        status: response.status().as_u16(),
         error: error.map(|code| code.as_str()),
-        object_bytes: object_bytes(operation, answer, &head.headers),
+        object_bytes: object_bytes(operation, response, &head.headers),
         // For an upload, it would include the client's transfer time.
         turn_around_ms: (!is_upload).then(|| elapsed_ms(began)),
         referer: header(REFERER),
@@ -227,7 +227,7 @@ pub(crate) async fn add(
         logging: (*logging).clone(),
         day_s: at_s / DAY_S * DAY_S,
     };
-    answer.body_mut().when_sent(move |bytes| {
+    response.body_mut().when_sent(move |bytes| {
         let line = line.finish(bytes, elapsed_ms(began));
         s3.access_log.add(destination, &(line + &deleted), None);
     });
@@ -243,7 +243,7 @@ fn elapsed_ms(began: Instant) -> u64 {
 }
 
 /// The size of the object that was read or written.
-fn object_bytes(operation: Operation, answer: &Answer, request: &HeaderMap) -> Option<u64> {
+fn object_bytes(operation: Operation, response: &Response, request: &HeaderMap) -> Option<u64> {
     use Operation as O;
     let number = |headers: &HeaderMap, name: &str| {
         let value = headers.get(name)?.to_str().ok()?;
@@ -251,12 +251,12 @@ fn object_bytes(operation: Operation, answer: &Answer, request: &HeaderMap) -> O
         value.rsplit('/').next()?.parse().ok()
     };
     match operation {
-        _ if !answer.status().is_success() => None,
+        _ if !response.status().is_success() => None,
         O::GetObject | O::HeadObject => {
-            let headers = answer.headers();
+            let headers = response.headers();
             let part = number(headers, CONTENT_RANGE.as_str());
             let whole = || number(headers, CONTENT_LENGTH.as_str());
-            part.or_else(whole).or(answer.body().size_hint().exact())
+            part.or_else(whole).or(response.body().size_hint().exact())
         }
         O::PutObject | O::UploadPart => {
             let decoded = number(request, "x-amz-decoded-content-length");

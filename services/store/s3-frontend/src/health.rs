@@ -3,8 +3,8 @@
 //! `_health` is not a valid bucket name. `minio` is, so only unsigned requests get MinIO's paths.
 
 use http::{Method, StatusCode};
-use object_http::answer::{self, Answer};
 use object_http::parsed_request::ParsedRequest;
+use object_http::response::{self, Response};
 use std::time::Duration;
 
 /// A node whose metadata takes longer to answer is not ready.
@@ -43,7 +43,7 @@ impl Probe {
     }
 
     /// The response, which reveals nothing but its status.
-    pub(crate) async fn answer(self, parsed: &ParsedRequest) -> Answer {
+    pub(crate) async fn respond(self, parsed: &ParsedRequest) -> Response {
         let status = match self {
             Self::Live => StatusCode::OK,
             Self::Maintenance => StatusCode::PRECONDITION_FAILED,
@@ -55,8 +55,8 @@ impl Probe {
                 }
             }
         };
-        let mut answer = answer::empty(status);
-        answer::set(&mut answer, "cache-control", "no-store");
-        answer
+        let mut response = response::empty(status);
+        response::set(&mut response, "cache-control", "no-store");
+        response
     }
 }

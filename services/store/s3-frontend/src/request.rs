@@ -15,10 +15,10 @@ use http::{Method, Request as HttpRequest};
 use hyper::body::Incoming;
 use object_http::access::{RequiredRight, required_right};
 use object_http::admission::{self, Admission, Authentication};
-use object_http::answer::{self, Answer};
 use object_http::client::Peer;
 use object_http::cors;
 use object_http::parsed_request::ParsedRequest;
+use object_http::response::{self, Response};
 use object_http::server::Handler;
 use object_http::traffic::{self, Served};
 use object_http::virtual_host;
@@ -143,14 +143,14 @@ pub(crate) struct S3 {
 }
 
 impl Handler for S3 {
-    fn answer(
+    fn respond(
         self,
         worker: Rc<Worker>,
         peer: Peer,
         request: HttpRequest<Incoming>,
         request_id: &str,
-    ) -> impl Future<Output = Answer> {
-        answer(self, worker, peer, request, request_id)
+    ) -> impl Future<Output = Response> {
+        respond(self, worker, peer, request, request_id)
     }
 
     fn tick(self, worker: &Rc<Worker>) {
@@ -162,13 +162,13 @@ impl Handler for S3 {
     }
 }
 
-async fn answer(
+async fn respond(
     s3: S3,
     worker: Rc<Worker>,
     peer: Peer,
     request: HttpRequest<Incoming>,
     request_id: &str,
-) -> Answer {
+) -> Response {
     let began = Instant::now();
     let (head, body) = request.into_parts();
     let mut body = Frames::new(body);
@@ -182,29 +182,29 @@ async fn answer(
         .console
         .and_then(|address| console_origin::headers(&head, address));
     let is_preflight = head.method == Method::OPTIONS;
-    let (mut answer, served) = match ParsedRequest::new(&worker, head, peer) {
+    let (mut response, served) = match ParsedRequest::new(&worker, head, peer) {
         Ok(parsed) => {
             // Probes come every few seconds, so they are neither counted nor logged.
             if let Some(probe) = Probe::of(&parsed).filter(|_| body.has_ended()) {
-                return Box::pin(probe.answer(&parsed)).await;
+                return Box::pin(probe.respond(&parsed)).await;
             }
             let parsed = Rc::new(parsed);
             let handled = match virtual_host::check(&parsed).await {
                 _ if is_preflight && console_headers.is_some() => {
-                    Ok(answer::empty(http::StatusCode::OK))
+                    Ok(response::empty(http::StatusCode::OK))
                 }
                 Ok(()) => handle(s3, &parsed, &mut body).await,
                 Err(unknown_host) => Err(unknown_host),
             };
-            let mut answer =
+            let mut response =
                 handled.unwrap_or_else(|error| refuse(error, &parsed.head, request_id));
-            cors::add(&parsed, &mut answer).await;
-            access_log::add(s3, &parsed, &mut answer, request_id, began).await;
+            cors::add(&parsed, &mut response).await;
+            access_log::add(s3, &parsed, &mut response, request_id, began).await;
             let served = served(&parsed);
             if !is_copy(&parsed) {
-                answer.body_mut().set_request_bytes(served.body_bytes);
+                response.body_mut().set_request_bytes(served.body_bytes);
             }
-            (answer, served)
+            (response, served)
         }
         Err(refused) => {
             let (error, head) = *refused;
@@ -215,23 +215,23 @@ async fn answer(
         }
     };
     if let Some(headers) = console_headers {
-        answer.headers_mut().extend(headers);
+        response.headers_mut().extend(headers);
     }
-    worker.traffic.add(served, request_id, began, &mut answer);
+    worker.traffic.add(served, request_id, began, &mut response);
     // A HEAD error has no body, so this header is how a client learns the right region.
     if is_head {
-        answer::set(&mut answer, "x-amz-bucket-region", &worker.region);
+        response::set(&mut response, "x-amz-bucket-region", &worker.region);
     }
     // After an error response, a client that waits for "100 Continue" may or may not send its body.
     // The server cannot know, so the connection must close.
     let keep_alive =
         (body.has_ended() && !skipped_continue) || (!expects_continue && body.drain().await);
     if !keep_alive {
-        answer
+        response
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    answer
+    response
 }
 
 /// Whether this is a server-side copy, which can move far more bytes than its bodies contain.
@@ -260,7 +260,7 @@ fn served(parsed: &ParsedRequest) -> Served {
 }
 
 /// Converts an error to a response.
-fn refuse(error: S3Error, head: &Parts, request_id: &str) -> Answer {
+fn refuse(error: S3Error, head: &Parts, request_id: &str) -> Response {
     if error.status() >= 500 && error.code != ErrorCode::NotImplemented {
         runtime::warn!("{request_id} {} {}: {error}", head.method, head.uri.path());
     }
@@ -269,12 +269,16 @@ fn refuse(error: S3Error, head: &Parts, request_id: &str) -> Answer {
         Some(_) => error,
     };
     let code = error.code;
-    let mut answer = answer::error(error, request_id, head.method == Method::HEAD);
-    answer.extensions_mut().insert(code); // for the access log
-    answer
+    let mut response = response::error(error, request_id, head.method == Method::HEAD);
+    response.extensions_mut().insert(code); // for the access log
+    response
 }
 
-async fn handle(s3: S3, parsed: &Rc<ParsedRequest>, body: &mut Frames) -> Result<Answer, S3Error> {
+async fn handle(
+    s3: S3,
+    parsed: &Rc<ParsedRequest>,
+    body: &mut Frames,
+) -> Result<Response, S3Error> {
     let (worker, head, resource) = (&parsed.worker, &parsed.head, &parsed.resource);
     let view = parsed.signed_view();
     let query = Query::parse(view.query)?;

@@ -1,13 +1,13 @@
 //! Passes signed commands to the `console` service ([`protocol::signed`]).
 
-use crate::{TEXT, respond};
+use crate::{TEXT, with_body};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hmac::{Hmac, Mac};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::inspect::{INPUT_BYTES_MAX, OperatorCommand, Outcome, SIGNED};
 use protocol::roles::Role;
 use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
@@ -36,7 +36,7 @@ impl Client<'_> {
         &self,
         headers: &HeaderMap,
         body: Incoming,
-    ) -> Result<Answer, String> {
+    ) -> Result<Response, String> {
         let body = timeout(BODY_TIMEOUT, Limited::new(body, INPUT_BYTES_MAX).collect()).await;
         let text = body
             .ok()
@@ -46,10 +46,10 @@ impl Client<'_> {
             .and_then(|value| value.to_str().ok());
         let (Some(text), Some(signature)) = (text, signature) else {
             let why = format!("expected x-signature and at most {INPUT_BYTES_MAX} bytes of text\n");
-            return Ok(respond(StatusCode::BAD_REQUEST, TEXT, why));
+            return Ok(with_body(StatusCode::BAD_REQUEST, TEXT, why));
         };
         let json = self.forward(signature, text).await?;
-        Ok(respond(StatusCode::OK, "application/json", json))
+        Ok(with_body(StatusCode::OK, "application/json", json))
     }
 
     /// `GET /metrics`. Prometheus cannot sign, so it sends its key as user and password.
@@ -57,7 +57,7 @@ impl Client<'_> {
         &self,
         headers: &HeaderMap,
         request_id: &str,
-    ) -> Result<Answer, String> {
+    ) -> Result<Response, String> {
         let Some((access_key, secret)) = basic_credentials(headers) else {
             return Ok(unauthorized(
                 "log in with an access key that has a role, and its secret key",
@@ -82,7 +82,7 @@ impl Client<'_> {
                 SignedAnswer::Failed(why) => return Err(why),
                 SignedAnswer::Done(lines) => {
                     let text = lines.join("\n") + "\n";
-                    return Ok(respond(StatusCode::OK, "text/plain; version=0.0.4", text));
+                    return Ok(with_body(StatusCode::OK, "text/plain; version=0.0.4", text));
                 }
             }
         }
@@ -121,8 +121,8 @@ fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     Some((user.into(), password.into()))
 }
 
-fn unauthorized(why: &str) -> Answer {
-    let mut response = respond(StatusCode::UNAUTHORIZED, TEXT, format!("{why}\n"));
-    answer::set(&mut response, "www-authenticate", "Basic realm=\"metrics\"");
+fn unauthorized(why: &str) -> Response {
+    let mut response = with_body(StatusCode::UNAUTHORIZED, TEXT, format!("{why}\n"));
+    response::set(&mut response, "www-authenticate", "Basic realm=\"metrics\"");
     response
 }

@@ -1,10 +1,10 @@
 //! The files of the web console, and their security headers.
 
-use crate::{TEXT, respond};
+use crate::{TEXT, with_body};
 use http::header::HOST;
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode};
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use std::net::SocketAddr;
 
 macro_rules! files {
@@ -19,16 +19,16 @@ const FILES: &[(&str, &str)] = files!(
 );
 
 /// The file at `path`. `s3` is the [`origin`] of S3.
-pub(crate) fn file(path: &str, s3: &str) -> Answer {
+pub(crate) fn file(path: &str, s3: &str) -> Response {
     let kind = if path.ends_with(".css") {
         "text/css"
     } else {
         "text/javascript"
     };
     match FILES.iter().find(|(name, _)| *name == path) {
-        Some((_, text)) => respond(StatusCode::OK, kind, *text),
-        None if path == "/" => respond(StatusCode::OK, "text/html", PAGE.replace("{S3}", s3)),
-        None => respond(StatusCode::NOT_FOUND, TEXT, "no such page\n"),
+        Some((_, text)) => with_body(StatusCode::OK, kind, *text),
+        None if path == "/" => with_body(StatusCode::OK, "text/html", PAGE.replace("{S3}", s3)),
+        None => with_body(StatusCode::NOT_FOUND, TEXT, "no such page\n"),
     }
 }
 
@@ -53,16 +53,16 @@ pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) ->
 
 /// Sets a Content-Security-Policy that allows only the console's own files and S3. Requiring
 /// Trusted Types without a policy blocks all DOM injection sinks.
-pub(crate) fn set_security_headers(response: &mut Answer, s3: &str) {
+pub(crate) fn set_security_headers(response: &mut Response, s3: &str) {
     let policy = format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {s3}; \
          img-src data: {s3}; media-src {s3}; frame-src {s3}; base-uri 'none'; form-action 'none'; \
          frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
     );
-    answer::set(response, "content-security-policy", &policy);
-    answer::set(response, "cross-origin-opener-policy", "same-origin");
-    answer::set(response, "x-content-type-options", "nosniff");
-    answer::set(response, "cache-control", "no-store");
+    response::set(response, "content-security-policy", &policy);
+    response::set(response, "cross-origin-opener-policy", "same-origin");
+    response::set(response, "x-content-type-options", "nosniff");
+    response::set(response, "cache-control", "no-store");
 }
 
 #[cfg(test)]

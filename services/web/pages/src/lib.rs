@@ -15,9 +15,9 @@ mod files;
 use http::{Method, Request, StatusCode};
 use hyper::body::{Bytes, Incoming};
 pub use object_http::Error;
-use object_http::answer::{self, Answer, AnswerBody, Chunk};
 use object_http::client::Peer;
 use object_http::limits::ConnectionLimits;
+use object_http::response::{self, Chunk, Response, ResponseBody};
 use object_http::server::Handler;
 use object_http::thread_pool::ThreadPool;
 use object_http::worker::{self, Worker};
@@ -68,13 +68,13 @@ struct Pages {
 }
 
 impl Handler for Pages {
-    async fn answer(
+    async fn respond(
         self,
         worker: Rc<Worker>,
         peer: Peer,
         request: Request<Incoming>,
         request_id: &str,
-    ) -> Answer {
+    ) -> Response {
         let (head, body) = request.into_parts();
         let client = commands::Client {
             bus: &worker.bus,
@@ -88,19 +88,19 @@ impl Handler for Pages {
             (&Method::POST, "/command") => client.command(&head.headers, body).await,
             (&Method::GET, "/metrics") => client.metrics(&head.headers, request_id).await,
             (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &s3)),
-            _ => Ok(respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),
+            _ => Ok(with_body(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),
         };
         let mut response =
-            result.unwrap_or_else(|why| respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why));
+            result.unwrap_or_else(|why| with_body(StatusCode::SERVICE_UNAVAILABLE, TEXT, why));
         files::set_security_headers(&mut response, &s3);
         response
     }
 }
 
 /// A response with this body.
-fn respond(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Answer {
-    let mut response = Answer::new(AnswerBody::of(Chunk::Bytes(body.into())));
+fn with_body(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(ResponseBody::of(Chunk::Bytes(body.into())));
     *response.status_mut() = status;
-    answer::set(&mut response, "content-type", content_type);
+    response::set(&mut response, "content-type", content_type);
     response
 }

@@ -7,9 +7,9 @@ use crate::website::{Website, bucket_of};
 use http::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, RANGE, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use object_http::admission::Admission;
-use object_http::answer::{self, Answer};
 use object_http::credentials::SITE;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::settings::{Protocol, RedirectResponse};
 use std::rc::Rc;
@@ -64,12 +64,12 @@ impl<'a> Deployed<'a> {
     }
 
     /// `index` and `error` are the documents in the configuration of `website`.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
         website: &Website,
         index: &str,
         error: Option<&str>,
-    ) -> Result<Answer, S3Error> {
+    ) -> Result<Response, S3Error> {
         let sent = self.request.as_website_request();
         let visit = Visit {
             uses_tls: sent.protocol == Protocol::Https,
@@ -78,7 +78,7 @@ impl<'a> Deployed<'a> {
             query: sent.query,
         };
         let headers = self.site.headers(visit);
-        let mut answer = match self.site.route(visit, index, error) {
+        let mut response = match self.site.route(visit, index, error) {
             Route::File(status, entry) => self.file(status, entry, &headers).await?,
             Route::Redirect(code, location) => redirect(&RedirectResponse { code, location }),
             Route::Missing(page) => {
@@ -92,8 +92,8 @@ impl<'a> Deployed<'a> {
                 }
             }
         };
-        self.add_headers(&mut answer, headers);
-        Ok(answer)
+        self.add_headers(&mut response, headers);
+        Ok(response)
     }
 
     async fn file(
@@ -101,7 +101,7 @@ impl<'a> Deployed<'a> {
         status: u16,
         (path, file): (&String, &File),
         custom: &HeaderMap,
-    ) -> Result<Answer, S3Error> {
+    ) -> Result<Response, S3Error> {
         // The policy must also allow the file that the path resolves to.
         let admission = match path == self.key {
             true => self.admission.clone(),
@@ -126,26 +126,26 @@ impl<'a> Deployed<'a> {
         } else {
             Purpose::ErrorDocument
         };
-        let mut answer = send(&admission, head, object, purpose).await?;
+        let mut response = send(&admission, head, object, purpose).await?;
         if purpose == Purpose::ErrorDocument {
-            *answer.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::NOT_FOUND);
+            *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::NOT_FOUND);
         }
         if !file.compressed.is_empty() {
-            answer::set(&mut answer, "vary", "Accept-Encoding");
+            response::set(&mut response, "vary", "Accept-Encoding");
         }
-        if answer.status() != StatusCode::NOT_MODIFIED {
-            answer::set(&mut answer, "content-type", &file.content_type);
+        if response.status() != StatusCode::NOT_MODIFIED {
+            response::set(&mut response, "content-type", &file.content_type);
             if let Some(encoding) = encoding {
-                answer::set(&mut answer, "content-encoding", encoding.name());
+                response::set(&mut response, "content-encoding", encoding.name());
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// The headers of `_headers` replace our own, except `Vary`.
-    fn add_headers(&self, answer: &mut Answer, mut custom: HeaderMap) {
-        let is_missing = answer.status() == StatusCode::NOT_FOUND;
-        let headers = answer.headers_mut();
+    fn add_headers(&self, response: &mut Response, mut custom: HeaderMap) {
+        let is_missing = response.status() == StatusCode::NOT_FOUND;
+        let headers = response.headers_mut();
         if custom.contains_key(VARY)
             && let Some(own) = headers.remove(VARY)
         {

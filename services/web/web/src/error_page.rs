@@ -5,7 +5,7 @@
 
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, StatusCode};
-use object_http::answer::{self, Answer, AnswerBody, Chunk};
+use object_http::response::{self, Chunk, Response, ResponseBody};
 use s3_wire::error::S3Error;
 use std::fmt::Write;
 
@@ -16,24 +16,24 @@ pub(crate) fn error_page(
     document_error: Option<&S3Error>,
     request_id: &str,
     method: &Method,
-) -> Answer {
+) -> Response {
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let html = html(status, error, document_error, request_id);
     let length = html.len();
-    let mut answer = answer::empty(status);
+    let mut response = response::empty(status);
     if *method == Method::HEAD {
-        answer::set(&mut answer, "content-length", &length.to_string());
+        response::set(&mut response, "content-length", &length.to_string());
     } else {
-        *answer.body_mut() = AnswerBody::of(Chunk::Bytes(html.into()));
+        *response.body_mut() = ResponseBody::of(Chunk::Bytes(html.into()));
     }
     let html = HeaderValue::from_static("text/html; charset=utf-8");
-    answer.headers_mut().insert(CONTENT_TYPE, html);
-    answer::set(&mut answer, "x-amz-error-code", error.code.as_str());
-    answer::set(&mut answer, "x-amz-error-message", &error.message);
+    response.headers_mut().insert(CONTENT_TYPE, html);
+    response::set(&mut response, "x-amz-error-code", error.code.as_str());
+    response::set(&mut response, "x-amz-error-message", &error.message);
     for (name, value) in &error.headers {
-        answer::set(&mut answer, name, value);
+        response::set(&mut response, name, value);
     }
-    answer
+    response
 }
 
 fn html(

@@ -6,14 +6,14 @@
 use crate::sites::Site;
 use http::header::{CONNECTION, CONTENT_LENGTH, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
-use http::{HeaderMap, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, Request, StatusCode, Uri, Version};
 use http_body_util::{BodyExt, Either, Empty};
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use object_http::answer::{self, Answer, AnswerBody, Chunk};
 use object_http::client::Client;
 use object_http::limits::BUFFER_BYTES_MAX;
+use object_http::response::{self, Chunk, Response, ResponseBody};
 use protocol::functions::TRIGGER;
 use rustix::net::{Shutdown, shutdown};
 use std::io;
@@ -55,9 +55,9 @@ pub(crate) type RequestBody = Either<Incoming, Empty<Bytes>>;
 
 /// The outcome of a proxied request.
 pub(crate) enum Reply {
-    Response(Answer),
+    Response(Response),
     /// The program sent status 101, followed by these bytes.
-    Switched(Response<()>, Connection, Vec<u8>),
+    Switched(http::Response<()>, Connection, Vec<u8>),
     TimedOut,
     /// The program closed the connection without a valid response.
     Invalid,
@@ -143,7 +143,7 @@ impl Connection {
         });
         let reply = match head.await {
             Ok(head) => Some(Reply::Response(
-                head.map(|length| AnswerBody::proxied(pieces, length)),
+                head.map(|length| ResponseBody::proxied(pieces, length)),
             )),
             Err(_) => task.await.ok().flatten(),
         };
@@ -159,9 +159,9 @@ impl Connection {
     async fn pass(
         &mut self,
         request: Request<RequestBody>,
-        head: oneshot::Sender<Response<Option<u64>>>,
+        head: oneshot::Sender<http::Response<Option<u64>>>,
         pieces: &mpsc::Sender<io::Result<Chunk>>,
-    ) -> hyper::Result<Option<(Response<()>, Vec<u8>)>> {
+    ) -> hyper::Result<Option<(http::Response<()>, Vec<u8>)>> {
         let mut http = http1::Builder::new();
         let (mut sender, connection) = http
             .max_buf_size(BUFFER_BYTES_MAX)
@@ -172,14 +172,14 @@ impl Connection {
             let (mut parts, mut body) = sender.send_request(request).await?.into_parts();
             parts.version = Version::HTTP_11;
             if parts.status == StatusCode::SWITCHING_PROTOCOLS {
-                let head = Response::from_parts(parts, ());
+                let head = http::Response::from_parts(parts, ());
                 return Ok(buffered_bytes
                     .await
                     .ok()
                     .map(|buffered_bytes| (head, buffered_bytes)));
             }
             remove_hop_by_hop(&mut parts.headers);
-            let _ = head.send(Response::from_parts(parts, body.size_hint().exact()));
+            let _ = head.send(http::Response::from_parts(parts, body.size_hint().exact()));
             while let Some(frame) = body.frame().await {
                 let bytes = frame?.into_data().unwrap_or_default();
                 let _ = pieces.send(Ok(Chunk::Bytes(bytes))).await;
@@ -217,9 +217,9 @@ impl Lifetime {
 
 impl Reply {
     /// The response to a request that did not ask for a protocol upgrade.
-    pub(crate) fn into_answer(self) -> Answer {
+    pub(crate) fn into_response(self) -> Response {
         match self {
-            Self::Response(answer) => answer,
+            Self::Response(response) => response,
             Self::TimedOut => failure(StatusCode::GATEWAY_TIMEOUT, "timed out"),
             Self::Switched(..) | Self::Invalid => {
                 failure(StatusCode::BAD_GATEWAY, "sent no valid HTTP response")
@@ -228,17 +228,17 @@ impl Reply {
     }
 }
 
-pub(crate) fn unavailable(why: &str) -> Answer {
+pub(crate) fn unavailable(why: &str) -> Response {
     failure(
         StatusCode::SERVICE_UNAVAILABLE,
         &format!("is unavailable: {why}"),
     )
 }
 
-fn failure(status: StatusCode, what: &str) -> Answer {
+fn failure(status: StatusCode, what: &str) -> Response {
     let text = format!("The application {what}. See its log for details.\n");
-    let mut answer = answer::empty(status);
-    *answer.body_mut() = AnswerBody::of(Chunk::Bytes(text.into()));
-    answer::set(&mut answer, "content-type", "text/plain; charset=utf-8");
-    answer
+    let mut response = response::empty(status);
+    *response.body_mut() = ResponseBody::of(Chunk::Bytes(text.into()));
+    response::set(&mut response, "content-type", "text/plain; charset=utf-8");
+    response
 }

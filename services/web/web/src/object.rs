@@ -6,13 +6,13 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use object_http::access::RequiredRight;
 use object_http::admission::{self, Admission, Authentication};
-use object_http::answer::{self, Answer};
 use object_http::blocks::ReadFailure;
 use object_http::encryption;
 use object_http::find_object::find_object;
 use object_http::limits::CHANGES_MAX;
 use object_http::parsed_request::ParsedRequest;
 use object_http::reading::{self, Selection, Wanted};
+use object_http::response::{self, Response};
 use protocol::metadata::{Object, stored_header};
 use s3_wire::conditions::ReadConditions;
 use s3_wire::error::S3Error;
@@ -41,7 +41,7 @@ pub(crate) enum Purpose {
 pub(crate) async fn object(
     request: &Rc<ParsedRequest>,
     purpose: Purpose,
-) -> Result<Answer, S3Error> {
+) -> Result<Response, S3Error> {
     let admission = admit(request).await?;
     let key = request.resource.key.as_deref().unwrap_or_default();
     for _ in 0..CHANGES_MAX {
@@ -71,7 +71,7 @@ pub(crate) async fn send(
     head: &Parts,
     mut object: Object,
     purpose: Purpose,
-) -> Result<Answer, ReadFailure> {
+) -> Result<Response, ReadFailure> {
     let none = HeaderMap::new();
     let headers = match purpose {
         Purpose::Requested => &head.headers,
@@ -88,15 +88,15 @@ pub(crate) async fn send(
         Ok(selection) => selection,
         Err(not_modified) => return Ok(not_modified),
     };
-    let mut answer = describe(&object, &selection);
+    let mut response = describe(&object, &selection);
     if head.method == Method::HEAD {
         let length = selection.range.end - selection.range.start;
-        answer::set(&mut answer, "content-length", &length.to_string());
-        return Ok(answer);
+        response::set(&mut response, "content-length", &length.to_string());
+        return Ok(response);
     }
     let stream = unlocked.stream.as_ref();
-    *answer.body_mut() = reading::body(admission, &mut object, selection.range, stream).await?;
-    Ok(answer)
+    *response.body_mut() = reading::body(admission, &mut object, selection.range, stream).await?;
+    Ok(response)
 }
 
 /// Whether the object that `request` names exists and is public.
@@ -111,27 +111,27 @@ pub(crate) async fn exists(request: &Rc<ParsedRequest>) -> bool {
     }
 }
 
-fn redirect(object: &Object) -> Option<Answer> {
+fn redirect(object: &Object) -> Option<Response> {
     let location = stored_header(&object.headers, REDIRECT_LOCATION)?;
     let location = HeaderValue::try_from(s3_wire::location::of_url(location)).ok()?;
-    let mut answer = answer::empty(StatusCode::MOVED_PERMANENTLY);
-    answer.headers_mut().insert(LOCATION, location);
-    Some(answer)
+    let mut response = response::empty(StatusCode::MOVED_PERMANENTLY);
+    response.headers_mut().insert(LOCATION, location);
+    Some(response)
 }
 
-fn describe(object: &Object, selection: &Selection) -> Answer {
-    let mut answer = answer::empty(match selection.content_range {
+fn describe(object: &Object, selection: &Selection) -> Response {
+    let mut response = response::empty(match selection.content_range {
         Some(_) => StatusCode::PARTIAL_CONTENT,
         None => StatusCode::OK,
     });
     let stored = object.headers.iter();
     for (name, value) in stored.filter(|(name, _)| name != REDIRECT_LOCATION) {
-        reading::set_stored_header(&mut answer, name, value);
+        reading::set_stored_header(&mut response, name, value);
     }
-    reading::set_validators(&mut answer, object);
-    answer::set(&mut answer, "accept-ranges", "bytes");
+    reading::set_validators(&mut response, object);
+    response::set(&mut response, "accept-ranges", "bytes");
     if let Some(content_range) = &selection.content_range {
-        answer::set(&mut answer, "content-range", content_range);
+        response::set(&mut response, "content-range", content_range);
     }
-    answer
+    response
 }

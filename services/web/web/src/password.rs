@@ -3,9 +3,9 @@
 use crate::request::WebRequest;
 use http::StatusCode;
 use http::header::AUTHORIZATION;
-use object_http::answer::{self, Answer};
 use object_http::credentials::SITE_PASSWORD;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use s3_wire::error::ErrorCode;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -29,7 +29,7 @@ pub(crate) fn tick() {
 
 /// Checks a request to a site that has a password. The error is the response. Accepts only
 /// passwords that it remembers, unless the cached settings are `fresh`.
-pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), Box<Answer>> {
+pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), Box<Response>> {
     let found = request
         .worker
         .setting(&request.bucket, false, &SITE_PASSWORD)
@@ -58,12 +58,12 @@ pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), B
     Ok(())
 }
 
-fn challenge() -> Answer {
-    let mut answer = answer::empty(StatusCode::UNAUTHORIZED);
-    answer::set(
-        &mut answer,
+fn challenge() -> Response {
+    let mut response = response::empty(StatusCode::UNAUTHORIZED);
+    response::set(
+        &mut response,
         "www-authenticate",
         r#"Basic realm="site", charset="UTF-8""#,
     );
-    answer
+    response
 }

@@ -11,8 +11,8 @@ use http::Request;
 use http::request::Parts;
 use http_body_util::{Either, Empty};
 use hyper::body::{Body, Incoming};
-use object_http::answer::{self, Answer};
 use object_http::limits::WORKERS_MAX;
+use object_http::response::{self, Response};
 use object_http::worker::Worker;
 use protocol::Conversation;
 use protocol::bus::BusError;
@@ -112,13 +112,13 @@ impl Server {
 
     /// Answers a request. `received` is its head as the visitor has sent it, and `head` as the
     /// server gets it.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
         worker: &Worker,
         received: &Parts,
         mut head: Parts,
         body: Incoming,
-    ) -> Answer {
+    ) -> Response {
         let Some(admission) = self.site.admit() else {
             return overloaded();
         };
@@ -141,23 +141,23 @@ impl Server {
                 .send(&worker.bus, head, Either::Right(Empty::new()))
                 .await;
         }
-        let mut answer = match reply {
+        let mut response = match reply {
             Reply::Switched(head, connection, buffered_bytes) if protocols.is_some() => {
                 let tunnel = Tunnel {
                     connection,
                     admission,
                     _upstream: upstream,
                 };
-                let mut answer = tunnel.into_answer(head, buffered_bytes);
-                answer.body_mut().set_reservation(extra_slot);
-                return answer;
+                let mut response = tunnel.into_response(head, buffered_bytes);
+                response.body_mut().set_reservation(extra_slot);
+                return response;
             }
-            other => other.into_answer(),
+            other => other.into_response(),
         };
-        answer
+        response
             .body_mut()
             .set_reservation((admission, upstream, extra_slot));
-        answer
+        response
     }
 
     async fn send(&self, bus: &Bus, head: Parts, body: RequestBody) -> Reply {
@@ -225,8 +225,8 @@ impl Server {
     }
 }
 
-fn overloaded() -> Answer {
-    let mut answer = forward::unavailable("too many connections");
-    answer::set(&mut answer, "retry-after", "5");
-    answer
+fn overloaded() -> Response {
+    let mut response = forward::unavailable("too many connections");
+    response::set(&mut response, "retry-after", "5");
+    response
 }

@@ -17,11 +17,11 @@ use http::request::Parts;
 use http::{Method, Request as HttpRequest, StatusCode, Uri};
 use http_body_util::Either;
 use hyper::body::{Body, Incoming};
-use object_http::answer::{self, Answer};
 use object_http::client::{Client, Peer};
 use object_http::cors;
 use object_http::limits::CHANGES_MAX;
 use object_http::parsed_request::ParsedRequest;
+use object_http::response::{self, Response};
 use object_http::server::Handler;
 use object_http::traffic::Served;
 use object_http::worker::Worker;
@@ -40,31 +40,31 @@ use std::time::Instant;
 pub(crate) struct Web;
 
 impl Handler for Web {
-    async fn answer(
+    async fn respond(
         self,
         worker: Rc<Worker>,
         peer: Peer,
         request: HttpRequest<Incoming>,
         request_id: &str,
-    ) -> Answer {
+    ) -> Response {
         let began = Instant::now();
         let (head, body) = request.into_parts();
         let (method, mut body) = (head.method.clone(), Some(body));
         let span = runtime::trace::begin(protocol::trace::Side::Served, "web", &method);
-        let (mut answer, served) = match WebRequest::new(&worker, head, peer, request_id) {
-            Ok(mut request) => (request.answer(&mut body).await, request.served()),
+        let (mut response, served) = match WebRequest::new(&worker, head, peer, request_id) {
+            Ok(mut request) => (request.respond(&mut body).await, request.served()),
             Err(error) => (
                 error_page(&error, None, request_id, &method),
                 Served::invalid(peer.address),
             ),
         };
-        worker.traffic.add(served, request_id, began, &mut answer);
+        worker.traffic.add(served, request_id, began, &mut response);
         span.over(0, 0);
         // Only programs read request bodies. Close the connection rather than drain an unread one.
         if body.is_some_and(|body| !body.is_end_stream()) {
-            answer::set(&mut answer, "connection", "close");
+            response::set(&mut response, "connection", "close");
         }
-        answer
+        response
     }
 
     async fn serves_host(self, worker: &Worker, host: &str) -> bool {
@@ -150,21 +150,21 @@ impl<'a> WebRequest<'a> {
 
     /// A program takes precedence over an object. The cache may not know yet that the bucket has
     /// functions, so metadata is asked before a request fails.
-    async fn answer(&mut self, body: &mut Option<Incoming>) -> Answer {
+    async fn respond(&mut self, body: &mut Option<Incoming>) -> Response {
         if let Some(server) = Server::find(&self.bucket)
             && let Some(body) = body.take()
         {
             let head = self.forwarded_head();
-            return Box::pin(server.answer(self.worker, &self.head, head, body)).await;
+            return Box::pin(server.respond(self.worker, &self.head, head, body)).await;
         }
         self.find_preview().await;
-        if let Some(answer) = self.call_function(body, false).await {
-            return answer;
+        if let Some(response) = self.call_function(body, false).await {
+            return response;
         }
-        let answer = self.answer_from_objects().await;
-        match answer.status().is_client_error() {
-            true => self.call_function(body, true).await.unwrap_or(answer),
-            false => answer,
+        let response = self.serve_objects().await;
+        match response.status().is_client_error() {
+            true => self.call_function(body, true).await.unwrap_or(response),
+            false => response,
         }
     }
 
@@ -183,7 +183,7 @@ impl<'a> WebRequest<'a> {
     }
 
     /// `None` if the path names no function.
-    async fn call_function(&self, body: &mut Option<Incoming>, fresh: bool) -> Option<Answer> {
+    async fn call_function(&self, body: &mut Option<Incoming>, fresh: bool) -> Option<Response> {
         let name = programs::name_in(self.uri.path())?;
         let kinds = programs::settings(self.worker, &self.bucket, fresh).await?;
         self.settings.set(kinds);
@@ -191,7 +191,7 @@ impl<'a> WebRequest<'a> {
         let opened = Box::pin(programs::function(self.worker, &self.bucket, name)).await?;
         let request = HttpRequest::from_parts(self.forwarded_head(), Either::Left(body.take()?));
         Some(match opened {
-            Ok(connection) => Box::pin(connection.exchange(request)).await.into_answer(),
+            Ok(connection) => Box::pin(connection.exchange(request)).await.into_response(),
             Err(why) => forward::unavailable(&why),
         })
     }
@@ -200,30 +200,30 @@ impl<'a> WebRequest<'a> {
         forward::head(&self.head, &self.uri, &self.host, self.client)
     }
 
-    async fn answer_from_objects(&self) -> Answer {
-        let mut answer = match self.head.method {
+    async fn serve_objects(&self) -> Response {
+        let mut response = match self.head.method {
             Method::GET | Method::HEAD => self.serve().await,
             Method::OPTIONS => match cors::preflight(&self.object_request(&self.key)).await {
-                Ok(answer) => answer,
+                Ok(response) => response,
                 Err(error) => self.error_page(&error, None),
             },
             _ => {
-                let mut answer = self.error_page(&ErrorCode::MethodNotAllowed.into(), None);
-                answer::set(&mut answer, "allow", "GET, HEAD, OPTIONS");
-                answer
+                let mut response = self.error_page(&ErrorCode::MethodNotAllowed.into(), None);
+                response::set(&mut response, "allow", "GET, HEAD, OPTIONS");
+                response
             }
         };
         let has_rules = self.settings.get().has(SettingKind::Cors);
         if has_rules || self.head.headers.contains_key(ORIGIN) {
-            cors::add(&self.object_request(&self.key), &mut answer).await;
+            cors::add(&self.object_request(&self.key), &mut response).await;
         }
-        answer
+        response
     }
 
     /// Repeats while the cached website configuration turns out to be outdated. A response that
     /// needs no call to metadata (a redirect, or no such website) must not rely on the cache alone,
     /// so it is repeated with fresh data.
-    async fn serve(&self) -> Answer {
+    async fn serve(&self) -> Response {
         let mut fresh = self.preview.is_some();
         for _ in 0..CHANGES_MAX {
             let website = match Website::find(self.worker, &self.bucket, fresh).await {
@@ -253,20 +253,20 @@ impl<'a> WebRequest<'a> {
             let WebsiteConfiguration::Pages { index, error, .. } = configuration else {
                 continue; // unreachable: such a website redirects every request
             };
-            let mut answer = self.page(&website, index, error.as_deref()).await;
+            let mut response = self.page(&website, index, error.as_deref()).await;
             if has_password {
                 let private = HeaderValue::from_static("private");
-                answer.headers_mut().append(CACHE_CONTROL, private);
+                response.headers_mut().append(CACHE_CONTROL, private);
             }
             if self.worker.credentials.revision() == website.authorized.revision {
-                return answer;
+                return response;
             }
         }
         self.error_page(&ErrorCode::ServiceUnavailable.into(), None)
     }
 
     /// The response from the site's deploy or, if it has none, from the bucket's objects.
-    async fn page(&self, website: &Website, index: &str, error: Option<&str>) -> Answer {
+    async fn page(&self, website: &Website, index: &str, error: Option<&str>) -> Response {
         let key = match self.key.is_empty() || self.key.ends_with('/') {
             true => [&self.key, index].concat(),
             false => self.key.clone(),
@@ -274,12 +274,12 @@ impl<'a> WebRequest<'a> {
         if self.preview.is_some() || website.authorized.kinds.has(SettingKind::Site) {
             let served = async {
                 match Deployed::find(self, &key).await? {
-                    Some(deployed) => deployed.answer(website, index, error).await.map(Some),
+                    Some(deployed) => deployed.respond(website, index, error).await.map(Some),
                     None => Ok(None),
                 }
             };
             match Box::pin(served).await {
-                Ok(Some(answer)) => return answer,
+                Ok(Some(response)) => return response,
                 Ok(None) => {}
                 Err(failed) => return self.error_page(&failed, None),
             }
@@ -289,7 +289,7 @@ impl<'a> WebRequest<'a> {
             object(&self.object_request(&key), Purpose::Requested).await
         };
         match served.await {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(failed) => self.error_response(website, index, error, failed).await,
         }
     }
@@ -302,7 +302,7 @@ impl<'a> WebRequest<'a> {
         index: &str,
         error_key: Option<&str>,
         failed: S3Error,
-    ) -> Answer {
+    ) -> Response {
         let status = failed.status();
         if failed.code == ErrorCode::NoSuchKey && self.is_directory(index).await {
             return redirect(&RedirectResponse {
@@ -324,12 +324,12 @@ impl<'a> WebRequest<'a> {
             return self.error_page(&failed, None);
         };
         match object(&self.object_request(key), Purpose::ErrorDocument).await {
-            Ok(mut answer) => {
-                *answer.status_mut() =
+            Ok(mut response) => {
+                *response.status_mut() =
                     StatusCode::from_u16(status).unwrap_or(StatusCode::NOT_FOUND);
-                answer::set(&mut answer, "x-amz-error-code", failed.code.as_str());
-                answer::set(&mut answer, "x-amz-error-message", &failed.message);
-                answer
+                response::set(&mut response, "x-amz-error-code", failed.code.as_str());
+                response::set(&mut response, "x-amz-error-message", &failed.message);
+                response
             }
             Err(document_error) => self.error_page(&failed, Some(&document_error)),
         }
@@ -373,7 +373,7 @@ impl<'a> WebRequest<'a> {
         }
     }
 
-    pub(crate) fn error_page(&self, error: &S3Error, document_error: Option<&S3Error>) -> Answer {
+    pub(crate) fn error_page(&self, error: &S3Error, document_error: Option<&S3Error>) -> Response {
         if error.status() >= 500 {
             let (method, path) = (&self.head.method, self.head.uri.path());
             runtime::warn!("{} {method} {path}: {error}", self.request_id);
@@ -382,11 +382,11 @@ impl<'a> WebRequest<'a> {
     }
 }
 
-pub(crate) fn redirect(target: &RedirectResponse) -> Answer {
+pub(crate) fn redirect(target: &RedirectResponse) -> Response {
     let status = StatusCode::from_u16(target.code).unwrap_or(StatusCode::FOUND);
-    let mut answer = answer::empty(status);
+    let mut response = response::empty(status);
     if let Ok(location) = HeaderValue::from_str(&target.location) {
-        answer.headers_mut().insert(LOCATION, location);
+        response.headers_mut().insert(LOCATION, location);
     }
-    answer
+    response
 }

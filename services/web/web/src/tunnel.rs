@@ -5,10 +5,10 @@ use crate::forward::{self, Connection};
 use crate::sites::Admission;
 use http::header::{CONNECTION, HeaderValue, UPGRADE};
 use http::request::Parts;
-use http::{HeaderMap, Response, Version};
+use http::{HeaderMap, Version};
 use hyper_util::rt::TokioIo;
-use object_http::answer::{Answer, AnswerBody};
 use object_http::connections::Upstream;
+use object_http::response::{Response, ResponseBody};
 use object_http::upgrade::{Upgraded, poll_piece};
 use runtime::send_some;
 use rustix::net::{Shutdown, shutdown, sockopt};
@@ -55,7 +55,11 @@ pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
 impl Tunnel {
     /// The response that hands the visitor's connection to this tunnel. The server has sent `head`
     /// and then `buffered_bytes`.
-    pub(crate) fn into_answer(self, mut head: Response<()>, buffered_bytes: Vec<u8>) -> Answer {
+    pub(crate) fn into_response(
+        self,
+        mut head: http::Response<()>,
+        buffered_bytes: Vec<u8>,
+    ) -> Response {
         let protocol = head.headers().get(UPGRADE).cloned();
         forward::remove_hop_by_hop(head.headers_mut());
         if let Some(protocol) = protocol {
@@ -64,7 +68,7 @@ impl Tunnel {
         // Without TCP_NODELAY, a small message can wait 40 ms for a delayed acknowledgement.
         let _ = sockopt::set_tcp_nodelay(&self.connection.stream, true);
         head.map(|()| {
-            AnswerBody::upgrading(Box::new(|visitor| {
+            ResponseBody::upgrading(Box::new(|visitor| {
                 Box::pin(self.run(visitor, buffered_bytes))
             }))
         })

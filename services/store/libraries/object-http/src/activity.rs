@@ -131,11 +131,11 @@ impl Activity {
     }
 
     /// Sets whether the connection parks as soon as the current response is sent.
-    pub(crate) fn park_after_answer(&self, parks: bool) {
+    pub(crate) fn park_after_response(&self, parks: bool) {
         self.parks_next.set(parks);
     }
 
-    /// See [`crate::answer::AnswerBody::set_reservation`].
+    /// See [`crate::response::ResponseBody::set_reservation`].
     pub(crate) fn set_reservation(&self, reservation: Option<Box<dyn Any>>) {
         self.reservation.replace(reservation);
     }
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connection_is_idle_after_an_answer() {
+    fn connection_is_idle_after_a_response() {
         let activity = Activity::new(Rc::default());
         activity.enter(Phase::Idle);
         for phase in [Phase::Headers, Phase::Busy, Phase::Flushing, Phase::Idle] {

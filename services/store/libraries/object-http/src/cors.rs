@@ -3,10 +3,10 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/cors.html>
 
-use crate::answer::{self, Answer};
 use crate::credentials::CORS;
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
+use crate::response::{self, Response};
 use http::StatusCode;
 use http::header::{self, HeaderValue, ORIGIN};
 use protocol::bucket_settings::SettingKind;
@@ -21,7 +21,7 @@ use s3_wire::settings::{Preflight, VARY};
 ///
 /// # Errors
 /// `BadRequest`, and `AccessForbidden` with AWS's reasons.
-pub async fn preflight(parsed: &ParsedRequest) -> Result<Answer, S3Error> {
+pub async fn preflight(parsed: &ParsedRequest) -> Result<Response, S3Error> {
     let header = |name: &str| single(&parsed.head.headers, name);
     let request = Preflight::new(
         header("origin")?,
@@ -44,12 +44,12 @@ pub async fn preflight(parsed: &ParsedRequest) -> Result<Answer, S3Error> {
     let headers = rules
         .preflight(&request)
         .ok_or(ErrorCode::AccessForbidden)?;
-    let mut answer = answer::empty(StatusCode::OK);
-    answer::set(&mut answer, "vary", VARY);
+    let mut response = response::empty(StatusCode::OK);
+    response::set(&mut response, "vary", VARY);
     for (name, value) in headers {
-        answer::set(&mut answer, name, &value);
+        response::set(&mut response, name, &value);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Adds the CORS headers to a response. Adds none if there are no rules or metadata does not
@@ -57,12 +57,12 @@ pub async fn preflight(parsed: &ParsedRequest) -> Result<Answer, S3Error> {
 ///
 /// `Vary` is set even for requests without an `Origin`. Otherwise a cache could serve such a
 /// response to a cross-origin request, and the browser would reject it for lack of CORS headers.
-pub async fn add(parsed: &ParsedRequest, answer: &mut Answer) {
+pub async fn add(parsed: &ParsedRequest, response: &mut Response) {
     if parsed.head.method == http::Method::OPTIONS {
         return;
     }
     if parsed.settings.get().has(SettingKind::Cors) {
-        add_vary(answer);
+        add_vary(response);
     }
     let (Some(origin), Some(bucket)) = (
         parsed.head.headers.get(ORIGIN),
@@ -76,16 +76,16 @@ pub async fn add(parsed: &ParsedRequest, answer: &mut Answer) {
     }
     let rules = parsed.worker.setting(bucket, false, &CORS).await;
     let Ok((_, Some(rules))) = rules else { return };
-    add_vary(answer);
-    let headers = rules.answer(origin, parsed.head.method.as_str());
+    add_vary(response);
+    let headers = rules.response_headers(origin, parsed.head.method.as_str());
     for (name, value) in headers.into_iter().flatten() {
-        answer::set(answer, name, &value);
+        response::set(response, name, &value);
     }
 }
 
 /// Keeps the other values of `Vary`, such as `Accept-Encoding`.
-fn add_vary(answer: &mut Answer) {
-    let headers = answer.headers_mut();
+fn add_vary(response: &mut Response) {
+    let headers = response.headers_mut();
     if !headers
         .get_all(header::VARY)
         .iter()

@@ -29,25 +29,25 @@ pub(crate) fn is_supported<B>(request: &Request<B>) -> bool {
         && !headers.contains_key(VIA)
 }
 
-/// Waits for `answer`, and requests interim responses meanwhile. Must be polled by hyper, which
+/// Waits for `response`, and requests interim responses meanwhile. Must be polled by hyper, which
 /// then flushes the socket.
 pub(crate) async fn keep_waiting<T>(
     activity: &Activity,
-    mut answer: impl Future<Output = T> + Unpin,
+    mut response: impl Future<Output = T> + Unpin,
 ) -> T {
     for _ in 0..RESPONSES_MAX {
-        match tokio::time::timeout(INTERVAL, &mut answer).await {
-            Ok(answer) => {
+        match tokio::time::timeout(INTERVAL, &mut response).await {
+            Ok(response) => {
                 // A response that is still due must not land inside the final one.
                 activity.is_interim_due.set(false);
-                return answer;
+                return response;
             }
             Err(_) => activity.is_interim_due.set(true),
         }
     }
-    let answer = answer.await;
+    let response = response.await;
     activity.is_interim_due.set(false);
-    answer
+    response
 }
 
 #[cfg(test)]

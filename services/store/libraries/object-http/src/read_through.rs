@@ -2,10 +2,10 @@
 //! has changed here has the state of the old store, which the service `importer` reads.
 
 use crate::admission::Admission;
-use crate::answer::{AnswerBody, Chunk};
 use crate::credentials::READ_THROUGH;
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
+use crate::response::{Chunk, ResponseBody};
 use crate::worker::Worker;
 use protocol::import::{
     Origin, ReadThrough, SERVICE, SourceAnswer, SourceCall, SourceRequest, USER_AGENT,
@@ -292,7 +292,7 @@ pub(crate) async fn body(
     admission: &Admission,
     (key, etag): (String, String),
     mut range: Range<u64>,
-) -> Result<Option<AnswerBody>, S3Error> {
+) -> Result<Option<ResponseBody>, S3Error> {
     let worker = admission.worker();
     let Some(source) = Source::of(worker, admission.bucket()?, false).await? else {
         return Ok(None);
@@ -315,7 +315,9 @@ pub(crate) async fn body(
             }
         }
     });
-    Ok(Some(AnswerBody::stream(first, rest, length).holding(share)))
+    Ok(Some(
+        ResponseBody::stream(first, rest, length).holding(share),
+    ))
 }
 
 /// The reason names the old store's address, so only the log gets it.

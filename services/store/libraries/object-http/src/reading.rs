@@ -6,10 +6,10 @@
 //! connection.
 
 use crate::admission::Admission;
-use crate::answer::{self, Answer, AnswerBody, Chunk};
 use crate::blocks::{Extent, OpenBlock, ReadFailure, Reader, each_piece};
 use crate::body::file_range::{FileRange, Placeholders};
 use crate::encryption::{DecryptingReader, StreamKey, unlock};
+use crate::response::{self, Chunk, Response, ResponseBody};
 use crate::version_id;
 use bytes::{Buf, Bytes};
 use http::StatusCode;
@@ -54,7 +54,7 @@ pub fn begin(
     bucket: &Bucket,
     object: &Object,
     wanted: &Wanted,
-) -> Result<Result<Selection, Answer>, S3Error> {
+) -> Result<Result<Selection, Response>, S3Error> {
     match conditions.evaluate(&object.etag, object.modified_ms / 1000) {
         Outcome::Proceed => {}
         Outcome::PreconditionFailed(header) => return Err(failed(header)),
@@ -112,14 +112,14 @@ fn part(object: &Object, number: u16) -> Result<Selection, S3Error> {
 }
 
 /// `ETag` and `Last-Modified`.
-pub fn set_validators(answer: &mut Answer, object: &Object) {
-    answer::set(answer, "etag", &s3_wire::conditions::quoted(&object.etag));
+pub fn set_validators(response: &mut Response, object: &Object) {
+    response::set(response, "etag", &s3_wire::conditions::quoted(&object.etag));
     let modified = http_date(object.modified_ms / 1000);
-    answer::set(answer, "last-modified", &modified);
+    response::set(response, "last-modified", &modified);
 }
 
 /// Sets a header that was stored with the object.
-pub fn set_stored_header(answer: &mut Answer, name: &str, value: &str) {
+pub fn set_stored_header(response: &mut Response, name: &str, value: &str) {
     if name == ACCESS_LIST {
         return;
     }
@@ -131,21 +131,21 @@ pub fn set_stored_header(answer: &mut Answer, name: &str, value: &str) {
     let value = http::HeaderValue::from_bytes(value.as_bytes());
     // The name and value came from upload headers, so they are valid.
     if let (Ok(name), Ok(value)) = (name, value) {
-        answer.headers_mut().insert(name, value);
+        response.headers_mut().insert(name, value);
     }
 }
 
-fn not_modified(bucket: &Bucket, object: &Object) -> Answer {
-    let mut answer = answer::empty(StatusCode::NOT_MODIFIED);
-    set_validators(&mut answer, object);
-    version_id::set(&mut answer, bucket, object.version);
+fn not_modified(bucket: &Bucket, object: &Object) -> Response {
+    let mut response = response::empty(StatusCode::NOT_MODIFIED);
+    set_validators(&mut response, object);
+    version_id::set(&mut response, bucket, object.version);
     for (name, value) in &object.headers {
         // The headers that a cache needs to refresh its entry (RFC 9110, 15.4.5).
         if matches!(name.as_str(), "cache-control" | "expires") {
-            set_stored_header(&mut answer, name, value);
+            set_stored_header(&mut response, name, value);
         }
     }
-    answer
+    response
 }
 
 /// The selected bytes as a body; `stream` is the key of an encrypted object. Takes inline bytes out
@@ -158,9 +158,9 @@ pub async fn body(
     object: &mut Object,
     range: Range<u64>,
     stream: Option<&StreamKey>,
-) -> Result<AnswerBody, ReadFailure> {
+) -> Result<ResponseBody, ReadFailure> {
     if range.is_empty() {
-        return Ok(AnswerBody::empty());
+        return Ok(ResponseBody::empty());
     }
     let bucket = admission.bucket()?.id;
     let length = range.end - range.start;
@@ -174,7 +174,7 @@ pub async fn body(
             let mut bytes = Bytes::from(std::mem::take(bytes));
             bytes.truncate(range.end as usize);
             bytes.advance(bytes.len().min(range.start as usize));
-            return Ok(AnswerBody::of(Chunk::Bytes(bytes)));
+            return Ok(ResponseBody::of(Chunk::Bytes(bytes)));
         }
         (None, Content::Remote(key)) => {
             let name = (key.clone(), object.etag.clone());
@@ -253,12 +253,12 @@ async fn stream_of(
     admission: &Admission,
     mut chunks: Chunks,
     length: u64,
-) -> Result<AnswerBody, ReadFailure> {
+) -> Result<ResponseBody, ReadFailure> {
     let share = admission.worker().budget.take(chunks.kib()).await?;
     let first = chunks.next().await?;
     let first = first.ok_or(ReadFailure::Error(ErrorCode::InternalError.into()))?;
     if first.remaining() as u64 == length {
-        return Ok(AnswerBody::of(first).holding(share));
+        return Ok(ResponseBody::of(first).holding(share));
     }
     let (sender, rest) = mpsc::channel(1);
     tokio::task::spawn_local(async move {
@@ -275,7 +275,7 @@ async fn stream_of(
             }
         }
     });
-    Ok(AnswerBody::stream(first, rest, length).holding(share))
+    Ok(ResponseBody::stream(first, rest, length).holding(share))
 }
 
 async fn next_chunk(

@@ -48,7 +48,7 @@ async fn forward_calls(thread: AsyncChannel, bus: Client<Connect>, bus_gone: mps
         // reachable.
         tokio::task::spawn_local(async move {
             let (body, descriptors) = match bus.call(&body, &[]).await {
-                Ok(answer) => answer,
+                Ok(response) => response,
                 Err(error) => {
                     if matches!(error, CallError::NotSent | CallError::Lost) {
                         let _ = bus_gone.try_send(());

@@ -2,7 +2,6 @@
 //! connections that it is given.
 
 use crate::activity::Instruction;
-use crate::answer::{self, Answer};
 use crate::body::client_stream::ClientStream;
 use crate::body::socket::Socket;
 use crate::client::Peer;
@@ -14,6 +13,7 @@ use crate::limits::{
     BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, LARGE_BUFFER_BYTES, LARGE_BUFFERS_MAX,
     LINGER_BYTES_MAX, LINGER_TIMEOUT,
 };
+use crate::response::{self, Response};
 use crate::upgrade::{Upgrade, Upgraded};
 use crate::worker::Worker;
 use http::Request as HttpRequest;
@@ -38,13 +38,13 @@ static LARGE_BUFFERS: Semaphore = Semaphore::const_new(LARGE_BUFFERS_MAX);
 pub trait Handler: Copy + Send + 'static {
     /// Answers one request of `peer`. Never fails: an error becomes a response, or a response whose
     /// body ends early.
-    fn answer(
+    fn respond(
         self,
         worker: Rc<Worker>,
         peer: Peer,
         request: HttpRequest<Incoming>,
         request_id: &str,
-    ) -> impl Future<Output = Answer>;
+    ) -> impl Future<Output = Response>;
 
     /// Whether the service answers for `host` on an HTTP/2 connection that was routed for another
     /// host.
@@ -238,17 +238,17 @@ async fn requests<H: Handler>(
         Box::pin(async move {
             let request_id = worker.request_id();
             let supports_interim = interim::is_supported(&http);
-            let answer = pin!(handler.answer(worker.clone(), peer, http, &request_id));
-            let mut answer = match supports_interim {
-                true => interim::keep_waiting(activity, answer).await,
-                false => answer.await,
+            let response = pin!(handler.respond(worker.clone(), peer, http, &request_id));
+            let mut response = match supports_interim {
+                true => interim::keep_waiting(activity, response).await,
+                false => response.await,
             };
             let active = worker.connections.active_count();
-            activity.park_after_answer(lending.on_response(answer.body().is_small(), active));
-            answer::set_common_headers(&mut answer, &request_id);
-            answer.body_mut().attach(activity.clone());
-            upgrade.set(answer.body_mut().take_upgrade());
-            Ok::<_, Infallible>(answer)
+            activity.park_after_response(lending.on_response(response.body().is_small(), active));
+            response::set_common_headers(&mut response, &request_id);
+            response.body_mut().attach(activity.clone());
+            upgrade.set(response.body_mut().take_upgrade());
+            Ok::<_, Infallible>(response)
         })
     });
     let large_buffer = LARGE_BUFFERS.try_acquire();

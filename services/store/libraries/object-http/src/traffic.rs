@@ -1,7 +1,7 @@
 //! Counts the requests of this process and keeps the most recent ones, across all threads.
 
-use crate::answer::Answer;
 use crate::limits::LOGGED_BYTES_MAX;
+use crate::response::Response;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
@@ -89,9 +89,9 @@ impl TrafficLog {
     }
 
     /// Logs a request once its response is sent or aborted.
-    pub fn add(&self, served: Served, id: &str, began: Instant, answer: &mut Answer) {
-        let (log, id, status) = (self.clone(), id.to_owned(), answer.status());
-        answer.body_mut().when_sent(move |sent_bytes| {
+    pub fn add(&self, served: Served, id: &str, began: Instant, response: &mut Response) {
+        let (log, id, status) = (self.clone(), id.to_owned(), response.status());
+        response.body_mut().when_sent(move |sent_bytes| {
             let request = LoggedRequest {
                 at_ms: runtime::unix_ms(),
                 id,
@@ -198,8 +198,8 @@ mod tests {
         for number in 0..5_000 {
             let mut served = Served::invalid([10, 0, 0, 1].into());
             served.resource.key = Some("k".repeat(1_024));
-            let mut answer = crate::answer::empty(http::StatusCode::FORBIDDEN);
-            log.add(served, &number.to_string(), Instant::now(), &mut answer);
+            let mut response = crate::response::empty(http::StatusCode::FORBIDDEN);
+            log.add(served, &number.to_string(), Instant::now(), &mut response);
         }
         assert_eq!(log.counts(0).operations[0].1.statuses[&403], 5_000);
         assert!(log.lock().requests.len() < LOGGED_BYTES_MAX / 1_024);

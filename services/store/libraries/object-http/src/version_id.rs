@@ -1,6 +1,6 @@
 //! Version ids as clients see them: opaque text, or `null`.
 
-use crate::answer::{self, Answer};
+use crate::response::{self, Response};
 use protocol::metadata::{Bucket, VersionId};
 use s3_wire::error::S3Error;
 
@@ -32,17 +32,17 @@ pub fn parse(text: &str) -> Result<VersionId, S3Error> {
 }
 
 /// Adds the version of an object to a response, unless the bucket never had versions.
-pub fn set(answer: &mut Answer, bucket: &Bucket, version: VersionId) {
+pub fn set(response: &mut Response, bucket: &Bucket, version: VersionId) {
     if bucket.versioned || version != VersionId::Null {
-        answer::set(answer, HEADER, &text(version));
+        response::set(response, HEADER, &text(version));
     }
 }
 
 /// Adds the version that a write created. AWS sends no header for the version `null`, which a write
 /// replaces.
-pub fn set_created(answer: &mut Answer, version: Option<VersionId>) {
+pub fn set_created(response: &mut Response, version: Option<VersionId>) {
     if let Some(version @ VersionId::Number(_)) = version {
-        answer::set(answer, HEADER, &text(version));
+        response::set(response, HEADER, &text(version));
     }
 }
 

@@ -4,12 +4,12 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::metadata::request::AbortUpload;
 use s3_wire::error::S3Error;
 
 /// Handles an AbortMultipartUpload request.
-pub(super) async fn abort(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn abort(request: &mut Request<'_>) -> Result<Response, S3Error> {
     for name in ["x-amz-if-match-initiated-time", "if-match"] {
         if request.parameters.header(name)?.is_some() {
             return Err(S3Error::not_implemented("Header", name));
@@ -21,5 +21,5 @@ pub(super) async fn abort(request: &mut Request<'_>) -> Result<Answer, S3Error> 
         upload: request.parameters.upload_id().to_owned(),
     };
     request.admission.write(change).await?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }

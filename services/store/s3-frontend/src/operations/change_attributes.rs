@@ -3,8 +3,8 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
 use object_http::find_object::refusal;
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::AttributeChange;
 use protocol::metadata::request::ChangeAttributes;
@@ -20,7 +20,7 @@ pub(super) async fn change_attributes(
     request: &Request<'_>,
     change: AttributeChange,
     status: StatusCode,
-) -> Result<Answer, S3Error> {
+) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
     let change = ChangeAttributes {
@@ -31,7 +31,7 @@ pub(super) async fn change_attributes(
     };
     let changed = request.admission.write(change).await;
     let changed = changed.map_err(|failure| refusal(failure, request.key(), version))?;
-    let mut answer = answer::empty(status);
-    version_id::set(&mut answer, bucket, changed.version);
-    Ok(answer)
+    let mut response = response::empty(status);
+    version_id::set(&mut response, bucket, changed.version);
+    Ok(response)
 }

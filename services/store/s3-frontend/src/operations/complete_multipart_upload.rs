@@ -10,10 +10,10 @@ use super::list_parts::{checksum_of, find_parts};
 use super::{algorithm_of, type_of, xml_checksum};
 use crate::parameters::Parameters;
 use crate::request::Request;
-use object_http::answer::{self, Answer};
 use object_http::encryption;
 use object_http::find_object::find_object;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::CompleteUpload;
 use protocol::metadata::{
@@ -68,7 +68,7 @@ impl<'a> Input<'a> {
 }
 
 /// Handles a CompleteMultipartUpload request.
-pub(super) async fn complete(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn complete(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let admission = request.admission.clone();
     let input = Input::parse(request.parameters)?;
     let kib = request.document_kib(COMPLETE_BYTES_MAX);
@@ -128,17 +128,17 @@ pub(super) async fn complete(request: &mut Request<'_>) -> Result<Answer, S3Erro
         etag: &etag,
         checksum: checksum.as_ref().and_then(xml_checksum),
     };
-    let mut answer = answer::xml(result.to_xml());
-    version_id::set_created(&mut answer, version);
-    encryption::set_headers(&mut answer, headers.as_ref());
+    let mut response = response::xml(result.to_xml());
+    version_id::set_created(&mut response, version);
+    encryption::set_headers(&mut response, headers.as_ref());
     let object = Expiring {
         key,
         size,
         tags: &tags,
         modified_ms,
     };
-    set_expiration(&mut answer, &admission, &object).await;
-    Ok(answer)
+    set_expiration(&mut response, &admission, &object).await;
+    Ok(response)
 }
 
 /// Validates the client's part list against the uploaded parts. Returns the entity tag and checksum

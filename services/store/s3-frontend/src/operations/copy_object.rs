@@ -16,11 +16,11 @@ use super::put_object::check_precondition;
 use super::xml_checksum;
 use crate::parameters::Parameters;
 use crate::request::Request;
-use object_http::answer::{self, Answer};
 use object_http::blocks::{Hold, ReadFailure, Reader};
 use object_http::encryption::{self, Cipher};
 use object_http::limits::CHANGES_MAX;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::PutObject;
 use protocol::metadata::{Attributes, Content, EventKind, MetadataError, NewObject, Precondition};
@@ -77,7 +77,7 @@ impl<'a> Input<'a> {
 }
 
 /// Handles a CopyObject request.
-pub(super) async fn copy_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn copy_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let access_list = acl_for_new_object(&request.admission, request.parameters.headers).await?;
     let input = Input::parse(request.parameters, request.worker.now_s())?;
     let algorithm = input.checksum;
@@ -150,18 +150,18 @@ pub(super) async fn copy_object(request: &mut Request<'_>) -> Result<Answer, S3E
             etag: &etag,
             checksum: checksum.as_ref().and_then(xml_checksum),
         };
-        let mut answer = answer::xml(result.to_xml());
-        version_id::set_created(&mut answer, version);
-        source.set_version(&mut answer);
-        encryption::set_headers(&mut answer, cipher.map(|one| &one.headers));
+        let mut response = response::xml(result.to_xml());
+        version_id::set_created(&mut response, version);
+        source.set_version(&mut response);
+        encryption::set_headers(&mut response, cipher.map(|one| &one.headers));
         let copy = Expiring {
             key: request.key(),
             size,
             tags: &tags,
             modified_ms,
         };
-        set_expiration(&mut answer, &request.admission, &copy).await;
-        return Ok(answer);
+        set_expiration(&mut response, &request.admission, &copy).await;
+        return Ok(response);
     }
     Err(ReadFailure::Gone.into())
 }

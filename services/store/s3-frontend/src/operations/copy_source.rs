@@ -4,9 +4,9 @@
 use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::access::{RequiredRight, Target, get_action};
-use object_http::answer::{self, Answer};
 use object_http::encryption::{self, StreamKey};
 use object_http::find_object::find_object;
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::{Bucket, Object, VersionId};
 use s3_wire::conditions::ReadConditions;
@@ -104,11 +104,11 @@ impl<'a> SourceInput<'a> {
 
 impl Source {
     /// Adds the version that was copied to a response.
-    pub(super) fn set_version(&self, answer: &mut Answer) {
+    pub(super) fn set_version(&self, response: &mut Response) {
         let version = self.object.version;
         if self.bucket.versioned || version != VersionId::Null {
             let text = version_id::text(version);
-            answer::set(answer, "x-amz-copy-source-version-id", &text);
+            response::set(response, "x-amz-copy-source-version-id", &text);
         }
     }
 }

@@ -8,10 +8,10 @@ use super::access_control_list::{
 use super::bucket_settings::write_to;
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
 use object_http::credentials::ACCESS_LISTS;
 use object_http::encryption::random;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use protocol::block::HashKey;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::request::{CreateBucket, DeleteBucket};
@@ -28,7 +28,7 @@ const LOCKED: &str = "x-amz-bucket-object-lock-enabled";
 const LENIENT_REGION: &str = "us-east-1";
 
 /// Handles a CreateBucket request.
-pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = request.document(CREATE_BUCKET_BYTES_MAX).await?;
     let configuration = CreateBucketConfiguration::parse(&document)?;
     if let Some(region) = &configuration.location_constraint
@@ -132,10 +132,10 @@ async fn has_requested_access(
     Ok(current == wanted && !is_too_open)
 }
 
-fn created(name: &str) -> Answer {
-    let mut answer = answer::empty(StatusCode::OK);
-    answer::set(&mut answer, "location", &format!("/{name}"));
-    answer
+fn created(name: &str) -> Response {
+    let mut response = response::empty(StatusCode::OK);
+    response::set(&mut response, "location", &format!("/{name}"));
+    response
 }
 
 /// The access control lists of the new bucket; `None` if it has none.

@@ -8,8 +8,8 @@ use super::object_input::ObjectInput;
 use super::owners::new_upload_id;
 use crate::parameters::Parameters;
 use crate::request::Request;
-use object_http::answer::{self, Answer};
 use object_http::encryption::{self, Cipher};
+use object_http::response::{self, Response};
 use protocol::metadata::Upload;
 use protocol::metadata::request::CreateUpload;
 use s3_wire::checksum::{Algorithm, ChecksumType, chosen_algorithm};
@@ -47,7 +47,7 @@ impl Input {
 }
 
 /// Handles a CreateMultipartUpload request.
-pub(super) async fn create(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn create(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let access_list = acl_for_new_object(&request.admission, request.parameters.headers).await?;
     let input = Input::parse(request.parameters, request.worker.now_s())?;
     let Input {
@@ -77,13 +77,13 @@ pub(super) async fn create(request: &mut Request<'_>) -> Result<Answer, S3Error>
         key: request.key(),
         upload_id: &name,
     };
-    let mut answer = answer::xml(result.to_xml());
-    encryption::set_headers(&mut answer, cipher.as_ref().map(|one| &one.headers));
+    let mut response = response::xml(result.to_xml());
+    encryption::set_headers(&mut response, cipher.as_ref().map(|one| &one.headers));
     let now_ms = request.worker.now_s() * 1_000;
-    set_abort_date(&mut answer, &request.admission, request.key(), now_ms).await;
+    set_abort_date(&mut response, &request.admission, request.key(), now_ms).await;
     if let Some((algorithm, kind)) = checksum {
-        answer::set(&mut answer, "x-amz-checksum-algorithm", algorithm.name());
-        answer::set(&mut answer, "x-amz-checksum-type", kind.name());
+        response::set(&mut response, "x-amz-checksum-algorithm", algorithm.name());
+        response::set(&mut response, "x-amz-checksum-type", kind.name());
     }
-    Ok(answer)
+    Ok(response)
 }

@@ -4,20 +4,20 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
 use object_http::limits::CHANGES_MAX;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use protocol::metadata::request::{AbortUpload, DeleteBucket, ListUploads, ListVersions};
 use protocol::metadata::{BucketId, MetadataError, PAGE_MAX, reply};
 use s3_wire::error::{ErrorCode, S3Error};
 
 /// Handles a DeleteBucket request.
-pub(super) async fn delete_bucket(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn delete_bucket(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?.clone();
     for _ in 0..CHANGES_MAX {
         let name = bucket.name.clone();
         match request.admission.write(DeleteBucket { name }).await {
-            Ok(()) => return Ok(answer::empty(StatusCode::NO_CONTENT)),
+            Ok(()) => return Ok(response::empty(StatusCode::NO_CONTENT)),
             // Metadata refuses to delete a bucket with unfinished uploads. They are invisible to
             // users, so they must not block the deletion.
             Err(Failure::Metadata(MetadataError::BucketNotEmpty))

@@ -7,7 +7,7 @@ use super::object_attributes::{BYPASS, may_bypass};
 use crate::parameters::Parameters;
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::DeleteObject;
 use protocol::metadata::{Precondition, VersionId, reply};
@@ -32,7 +32,7 @@ impl Input {
 }
 
 /// Handles a DeleteObject request.
-pub(super) async fn delete_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn delete_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters)?;
     if input.bypass {
         may_bypass(&request.admission, request.key(), input.version).await?;
@@ -45,12 +45,16 @@ pub(super) async fn delete_object(request: &mut Request<'_>) -> Result<Answer, S
         bypass: input.bypass,
     };
     let reply::Deleted { version, marker } = request.admission.write(change).await?;
-    let mut answer = answer::empty(StatusCode::NO_CONTENT);
+    let mut response = response::empty(StatusCode::NO_CONTENT);
     if let Some(version) = version {
-        answer::set(&mut answer, version_id::HEADER, &version_id::text(version));
+        response::set(
+            &mut response,
+            version_id::HEADER,
+            &version_id::text(version),
+        );
     }
     if marker {
-        answer::set(&mut answer, "x-amz-delete-marker", "true");
+        response::set(&mut response, "x-amz-delete-marker", "true");
     }
-    Ok(answer)
+    Ok(response)
 }

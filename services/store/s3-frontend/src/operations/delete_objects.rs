@@ -8,7 +8,7 @@ use crate::request::Request;
 use futures_util::StreamExt;
 use object_http::access::{RequiredRight, delete_action};
 use object_http::admission::Admission;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{Precondition, VersionId, reply, request};
@@ -41,7 +41,7 @@ impl Input {
 }
 
 /// Handles a DeleteObjects request.
-pub(super) async fn delete_objects(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn delete_objects(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let admission = request.admission.clone();
     let Input { digests, bypass } = Input::parse(request.parameters)?;
     let kib = request.document_kib(DELETE_BYTES_MAX);
@@ -64,19 +64,19 @@ pub(super) async fn delete_objects(request: &mut Request<'_>) -> Result<Answer, 
             (object.key.clone(), object.version_id.clone(), error)
         }));
     }
-    let mut answer = DeleteResult::default();
+    let mut response = DeleteResult::default();
     for (object, result) in wanted.objects.iter().zip(&results) {
         let (key, version_id) = (object.key.as_str(), object.version_id.as_deref());
         match result {
             Ok(_) if wanted.quiet => {}
             Ok(marker) => {
-                answer.deleted.push(Deleted {
+                response.deleted.push(Deleted {
                     key,
                     version_id,
                     delete_marker_version_id: marker.as_deref(),
                 });
             }
-            Err(error) => answer.errors.push(DeleteError {
+            Err(error) => response.errors.push(DeleteError {
                 key,
                 version_id,
                 code: error.code,
@@ -84,11 +84,11 @@ pub(super) async fn delete_objects(request: &mut Request<'_>) -> Result<Answer, 
             }),
         }
     }
-    let mut answer = answer::xml(answer.to_xml());
+    let mut response = response::xml(response.to_xml());
     if !logged.is_empty() {
-        answer.extensions_mut().insert(Deletions(logged));
+        response.extensions_mut().insert(Deletions(logged));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// The keys of a request for the access log, as an extension of the response: key, version and

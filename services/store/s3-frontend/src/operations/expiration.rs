@@ -3,8 +3,8 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
 
 use object_http::admission::Admission;
-use object_http::answer::{self, Answer};
 use object_http::credentials::LIFECYCLE;
+use object_http::response::{self, Response};
 use protocol::bucket_settings::{Lifecycle, SettingKind};
 use s3_wire::dates::http_date;
 use s3_wire::query::encode;
@@ -21,7 +21,7 @@ pub(super) struct Expiring<'a> {
 
 /// Adds `x-amz-expiration` if a rule removes the object.
 pub(super) async fn set_expiration(
-    answer: &mut Answer,
+    response: &mut Response,
     admission: &Admission,
     object: &Expiring<'_>,
 ) {
@@ -37,13 +37,13 @@ pub(super) async fn set_expiration(
     if let Some((at_ms, rule)) = lifecycle.expires(key, size, tags, modified_ms) {
         let (date, rule) = (http_date(at_ms / 1_000), encode(rule));
         let value = format!("expiry-date=\"{date}\", rule-id=\"{rule}\"");
-        answer::set(answer, "x-amz-expiration", &value);
+        response::set(response, "x-amz-expiration", &value);
     }
 }
 
 /// Adds `x-amz-abort-date` and `x-amz-abort-rule-id` if a rule aborts the upload.
 pub(super) async fn set_abort_date(
-    answer: &mut Answer,
+    response: &mut Response,
     admission: &Admission,
     key: &str,
     initiated_ms: u64,
@@ -53,8 +53,8 @@ pub(super) async fn set_abort_date(
         .as_ref()
         .and_then(|rules| rules.aborts(key, initiated_ms));
     if let Some((at_ms, rule)) = date {
-        answer::set(answer, "x-amz-abort-date", &http_date(at_ms / 1_000));
-        answer::set(answer, "x-amz-abort-rule-id", &encode(rule));
+        response::set(response, "x-amz-abort-date", &http_date(at_ms / 1_000));
+        response::set(response, "x-amz-abort-rule-id", &encode(rule));
     }
 }
 

@@ -8,12 +8,12 @@ use super::object_data::set_checksum;
 use crate::parameters::Parameters;
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
 use object_http::blocks::ReadFailure;
 use object_http::encryption;
 use object_http::find_object::find_object;
 use object_http::limits::CHANGES_MAX;
 use object_http::reading::{self, Selection, Wanted, set_stored_header, set_validators};
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::ListObjectParts;
 use protocol::metadata::{Bucket, Checksum, Content, Object, VersionId};
@@ -52,7 +52,7 @@ impl<'a> Input<'a> {
 }
 
 /// Handles a GetObject request.
-pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters)?;
     let bucket = request.admission.bucket()?;
     for _ in 0..CHANGES_MAX {
@@ -66,11 +66,11 @@ pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Answer, S3Er
         let stream = unlocked.stream.as_ref();
         match reading::body(&request.admission, &mut object, range, stream).await {
             Ok(body) => {
-                let mut answer = describe(&input, bucket, &object, &selection);
-                encryption::set_headers(&mut answer, unlocked.headers.as_ref());
-                add_extra_headers(&mut answer, request, &input, &object).await?;
-                *answer.body_mut() = body;
-                return Ok(answer);
+                let mut response = describe(&input, bucket, &object, &selection);
+                encryption::set_headers(&mut response, unlocked.headers.as_ref());
+                add_extra_headers(&mut response, request, &input, &object).await?;
+                *response.body_mut() = body;
+                return Ok(response);
             }
             // The object was replaced after metadata answered: ask for the new one.
             Err(ReadFailure::Gone) => {
@@ -84,7 +84,7 @@ pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Answer, S3Er
 }
 
 /// Handles a HeadObject request.
-pub(super) async fn head_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn head_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters)?;
     let bucket = request.admission.bucket()?;
     let object = find(request, input.version).await?;
@@ -93,12 +93,12 @@ pub(super) async fn head_object(request: &mut Request<'_>) -> Result<Answer, S3E
         Ok(selection) => selection,
         Err(not_modified) => return Ok(not_modified),
     };
-    let mut answer = describe(&input, bucket, &object, &selection);
-    encryption::set_headers(&mut answer, unlocked.headers.as_ref());
-    add_extra_headers(&mut answer, request, &input, &object).await?;
+    let mut response = describe(&input, bucket, &object, &selection);
+    encryption::set_headers(&mut response, unlocked.headers.as_ref());
+    add_extra_headers(&mut response, request, &input, &object).await?;
     let length = selection.range.end - selection.range.start;
-    answer::set(&mut answer, "content-length", &length.to_string());
-    Ok(answer)
+    response::set(&mut response, "content-length", &length.to_string());
+    Ok(response)
 }
 
 fn wanted(parameters: Parameters<'_>) -> Result<Wanted, S3Error> {
@@ -121,7 +121,7 @@ async fn find(request: &Request<'_>, version: Option<VersionId>) -> Result<Objec
 
 /// Adds the part checksum and expiration headers, which occasionally need a metadata call.
 async fn add_extra_headers(
-    answer: &mut Answer,
+    response: &mut Response,
     request: &Request<'_>,
     input: &Input<'_>,
     object: &Object,
@@ -131,7 +131,7 @@ async fn add_extra_headers(
         && let Some(checksum) = part_checksum(request, object, number).await?
         && let Some(algorithm) = Algorithm::from_name(&checksum.algorithm)
     {
-        answer::set(answer, algorithm.header(), &checksum.value);
+        response::set(response, algorithm.header(), &checksum.value);
     }
     if input.version.is_none() {
         let object = Expiring {
@@ -140,7 +140,7 @@ async fn add_extra_headers(
             tags: &object.attributes.tags,
             modified_ms: object.modified_ms,
         };
-        set_expiration(answer, &request.admission, &object).await;
+        set_expiration(response, &request.admission, &object).await;
     }
     Ok(())
 }
@@ -166,35 +166,40 @@ async fn part_checksum(
 }
 
 /// The headers of the response.
-fn describe(input: &Input<'_>, bucket: &Bucket, object: &Object, selection: &Selection) -> Answer {
+fn describe(
+    input: &Input<'_>,
+    bucket: &Bucket,
+    object: &Object,
+    selection: &Selection,
+) -> Response {
     let partial = selection.content_range.is_some();
-    let mut answer = answer::empty(if partial {
+    let mut response = response::empty(if partial {
         StatusCode::PARTIAL_CONTENT
     } else {
         StatusCode::OK
     });
     for (name, value) in &object.headers {
-        set_stored_header(&mut answer, name, value);
+        set_stored_header(&mut response, name, value);
     }
     for (header, value) in input.overrides {
         if let Some(value) = value {
-            answer::set(&mut answer, header, value);
+            response::set(&mut response, header, value);
         }
     }
-    set_validators(&mut answer, object);
-    version_id::set(&mut answer, bucket, object.version);
-    object_attributes::set_headers(&mut answer, &object.attributes);
-    answer::set(&mut answer, "accept-ranges", "bytes");
+    set_validators(&mut response, object);
+    version_id::set(&mut response, bucket, object.version);
+    object_attributes::set_headers(&mut response, &object.attributes);
+    response::set(&mut response, "accept-ranges", "bytes");
     if let Some(content_range) = &selection.content_range {
-        answer::set(&mut answer, "content-range", content_range);
+        response::set(&mut response, "content-range", content_range);
     }
     if let Some(count) = selection.parts_count {
-        answer::set(&mut answer, "x-amz-mp-parts-count", &count.to_string());
+        response::set(&mut response, "x-amz-mp-parts-count", &count.to_string());
     }
     // The stored checksum covers the whole object, and a client would compare it with the range
     // that it receives.
     if !partial && input.shows_checksum {
-        set_checksum(&mut answer, object.checksum.as_ref());
+        set_checksum(&mut response, object.checksum.as_ref());
     }
-    answer
+    response
 }

@@ -6,9 +6,9 @@ use super::list_parts::checksum_of;
 use super::xml_checksum;
 use crate::parameters::Parameters;
 use crate::request::Request;
-use object_http::answer::{self, Answer};
 use object_http::encryption;
 use object_http::find_object::find_object;
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::ListObjectParts;
 use protocol::metadata::{
@@ -77,7 +77,7 @@ impl Input {
 }
 
 /// Handles a GetObjectAttributes request.
-pub(super) async fn get_object_attributes(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn get_object_attributes(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters)?;
     let wanted = &input.wanted;
     let bucket = request.admission.bucket()?;
@@ -100,11 +100,11 @@ pub(super) async fn get_object_attributes(request: &mut Request<'_>) -> Result<A
             .then_some(storage_class.unwrap_or("STANDARD")),
         size: wanted.size.then_some(object.size),
     };
-    let mut answer = answer::xml(attributes.to_xml());
+    let mut response = response::xml(attributes.to_xml());
     let modified = http_date(object.modified_ms / 1_000);
-    answer::set(&mut answer, "last-modified", &modified);
-    version_id::set(&mut answer, bucket, object.version);
-    Ok(answer)
+    response::set(&mut response, "last-modified", &modified);
+    version_id::set(&mut response, bucket, object.version);
+    Ok(response)
 }
 
 /// The requested page of parts.

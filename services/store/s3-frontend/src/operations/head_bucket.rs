@@ -6,19 +6,19 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use s3_wire::error::S3Error;
 use s3_wire::xml::LocationConstraint;
 
 /// Confirms that the bucket exists and that the caller has access to it.
-pub(super) fn head_bucket(request: &Request<'_>) -> Result<Answer, S3Error> {
+pub(super) fn head_bucket(request: &Request<'_>) -> Result<Response, S3Error> {
     request.admission.bucket()?;
-    Ok(answer::empty(StatusCode::OK))
+    Ok(response::empty(StatusCode::OK))
 }
 
 /// Returns the only region of this store.
-pub(super) fn get_bucket_location(request: &Request<'_>) -> Result<Answer, S3Error> {
+pub(super) fn get_bucket_location(request: &Request<'_>) -> Result<Response, S3Error> {
     request.admission.bucket()?;
     let region = &request.worker.region;
-    Ok(answer::xml(LocationConstraint { region }.to_xml()))
+    Ok(response::xml(LocationConstraint { region }.to_xml()))
 }

@@ -4,7 +4,7 @@
 
 use super::owners::owner;
 use crate::request::Request;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::metadata::request::ListBuckets;
 use protocol::metadata::{Bucket, PAGE_MAX};
 use s3_wire::error::S3Error;
@@ -14,7 +14,7 @@ use s3_wire::xml::{BucketEntry, ListBucketsResult};
 const BUCKETS_MAX: u32 = 10_000;
 
 /// Handles a ListBuckets request. Paginates only if the request has `max-buckets`, as with AWS.
-pub(super) async fn list_buckets(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn list_buckets(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let query = request.parameters.query;
     let limit = query
         .number("max-buckets", BUCKETS_MAX, BUCKETS_MAX)?
@@ -62,5 +62,5 @@ pub(super) async fn list_buckets(request: &mut Request<'_>) -> Result<Answer, S3
             .map(|last| last.name.as_str()),
         prefix,
     };
-    Ok(answer::xml(result.to_xml()))
+    Ok(response::xml(result.to_xml()))
 }

@@ -6,7 +6,7 @@ use super::algorithm_of;
 use super::list_objects::{LISTING_MEMORY_KIB, is_common_prefix};
 use super::owners::{UploadOwners, owner};
 use crate::request::Request;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::metadata::request::ListUploadEntries;
 use protocol::metadata::{AfterUpload, PAGE_MAX, UploadEntry, reply};
 use s3_wire::error::S3Error;
@@ -24,7 +24,7 @@ struct ListInput<'a> {
 }
 
 /// Handles a ListMultipartUploads request.
-pub(super) async fn list_uploads(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn list_uploads(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = ListInput::from_query(request.parameters.query)?;
     let _share = request.worker.budget.take(LISTING_MEMORY_KIB).await?;
     let (listing, is_truncated) = input.fetch(request).await?;
@@ -52,7 +52,7 @@ pub(super) async fn list_uploads(request: &mut Request<'_>) -> Result<Answer, S3
             .collect(),
         common_prefixes: listing.iter().filter_map(prefix).collect(),
     };
-    Ok(answer::xml(result.to_xml()))
+    Ok(response::xml(result.to_xml()))
 }
 
 impl<'a> ListInput<'a> {

@@ -7,7 +7,7 @@ use super::algorithm_of;
 use super::list_objects::{LISTING_MEMORY_KIB, ListInput, class_of};
 use super::owners::{self, owner};
 use crate::request::Request;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::ListVersions;
 use protocol::metadata::{After, AfterVersion, VersionEntry, reply};
@@ -15,7 +15,7 @@ use s3_wire::error::S3Error;
 use s3_wire::xml::{ListVersionsResult, ListedVersion, ListedVersionObject, Owner};
 
 /// Handles a ListObjectVersions request.
-pub(super) async fn list_object_versions(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn list_object_versions(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let query = request.parameters.query;
     let input = ListInput::from_query(query)?;
     let key_marker = query.get("key-marker").unwrap_or_default();
@@ -65,7 +65,7 @@ pub(super) async fn list_object_versions(request: &mut Request<'_>) -> Result<An
         versions,
         common_prefixes,
     };
-    Ok(answer::xml(result.to_xml()))
+    Ok(response::xml(result.to_xml()))
 }
 
 /// The listing position after the client-supplied markers.

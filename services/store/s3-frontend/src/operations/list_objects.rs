@@ -5,7 +5,7 @@
 use super::algorithm_of;
 use super::owners::{self, owner};
 use crate::request::Request;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::metadata::request::ListObjects;
 use protocol::metadata::{After, Entries, Entry, PAGE_MAX, reply};
 use s3_wire::error::{ErrorCode, S3Error};
@@ -162,7 +162,7 @@ async fn add_owners<'a>(
 }
 
 /// Handles a ListObjects request.
-pub(super) async fn list_objects(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn list_objects(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = ListInput::from_query(request.parameters.query)?;
     let marker = request.parameters.query.get("marker").unwrap_or_default();
     let after = (!marker.is_empty()).then(|| input.position_after(marker));
@@ -189,11 +189,11 @@ pub(super) async fn list_objects(request: &mut Request<'_>) -> Result<Answer, S3
         objects,
         common_prefixes,
     };
-    Ok(answer::xml(result.to_xml()))
+    Ok(response::xml(result.to_xml()))
 }
 
 /// Handles a ListObjectsV2 request.
-pub(super) async fn list_objects_v2(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn list_objects_v2(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let query = request.parameters.query;
     let input = ListInput::from_query(query)?;
     let start_after = query.get("start-after").filter(|key| !key.is_empty());
@@ -223,7 +223,7 @@ pub(super) async fn list_objects_v2(request: &mut Request<'_>) -> Result<Answer,
         objects,
         common_prefixes,
     };
-    Ok(answer::xml(result.to_xml()))
+    Ok(response::xml(result.to_xml()))
 }
 
 /// Encodes a position in a listing as text that is valid in XML and URLs. It contains only a key

@@ -8,9 +8,9 @@ use super::owners::{UploadOwners, owner};
 use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::admission::Admission;
-use object_http::answer::{self, Answer};
 use object_http::encryption;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use protocol::metadata::request::ListParts;
 use protocol::metadata::{PAGE_MAX, PARTS_MAX, Part, STORAGE_CLASS, Upload, stored_header};
 use s3_wire::checksum::{Algorithm, Checksum};
@@ -40,7 +40,7 @@ impl<'a> Input<'a> {
 }
 
 /// Handles a ListParts request.
-pub(super) async fn list_parts(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn list_parts(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters)?;
     let Input {
         max_parts, marker, ..
@@ -79,9 +79,9 @@ pub(super) async fn list_parts(request: &mut Request<'_>) -> Result<Answer, S3Er
             })
             .collect(),
     };
-    let mut answer = answer::xml(result.to_xml());
-    set_abort_date(&mut answer, &request.admission, key, upload.initiated_ms).await;
-    Ok(answer)
+    let mut response = response::xml(result.to_xml());
+    set_abort_date(&mut response, &request.admission, key, upload.initiated_ms).await;
+    Ok(response)
 }
 
 /// The upload, and at most `wanted` of its parts after `after`, without their blocks.

@@ -44,7 +44,7 @@ mod versioning;
 
 use crate::request::Request;
 use bucket_settings::{access_lists, documents, fixed, lifecycle, logging, notification, policy};
-use object_http::answer::Answer;
+use object_http::response::Response;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::Checksum;
 use s3_wire::checksum::{Algorithm, ChecksumType};
@@ -63,7 +63,7 @@ pub(crate) use post_object::post_object;
 pub(crate) async fn dispatch(
     operation: Operation,
     request: &mut Request<'_>,
-) -> Result<Answer, S3Error> {
+) -> Result<Response, S3Error> {
     use {ErrorCode as E, Operation as O, SettingKind as K};
     // Each future is boxed separately, so that small requests do not pay to move and zero an
     // upload-sized future.
@@ -161,7 +161,7 @@ pub(crate) async fn dispatch(
 }
 
 /// A running operation.
-type RunningOperation<'a> = Pin<Box<dyn Future<Output = Result<Answer, S3Error>> + 'a>>;
+type RunningOperation<'a> = Pin<Box<dyn Future<Output = Result<Response, S3Error>> + 'a>>;
 
 /// Converts algorithm and type of a stored checksum.
 fn algorithm_of<T: AsRef<str>>(stored: &(T, bool)) -> Option<(Algorithm, ChecksumType)> {

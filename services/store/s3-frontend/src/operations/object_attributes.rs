@@ -4,7 +4,7 @@
 
 use object_http::access::{RequiredRight, Target};
 use object_http::admission::Admission;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::metadata::{Attributes, RetentionMode, VersionId};
 use s3_wire::dates::iso8601;
 use s3_wire::error::S3Error;
@@ -47,17 +47,17 @@ pub(super) async fn may_bypass(
 }
 
 /// Adds the headers for tags and object lock.
-pub(super) fn set_headers(answer: &mut Answer, attributes: &Attributes) {
+pub(super) fn set_headers(response: &mut Response, attributes: &Attributes) {
     if !attributes.tags.is_empty() {
         let count = attributes.tags.len().to_string();
-        answer::set(answer, "x-amz-tagging-count", &count);
+        response::set(response, "x-amz-tagging-count", &count);
     }
     if let Some(retention) = attributes.retention {
-        answer::set(answer, MODE, mode_from_metadata(retention.mode).name());
-        answer::set(answer, UNTIL, &iso8601(retention.until_ms));
+        response::set(response, MODE, mode_from_metadata(retention.mode).name());
+        response::set(response, UNTIL, &iso8601(retention.until_ms));
     }
     if let Some(on) = attributes.legal_hold {
-        answer::set(answer, HOLD, LegalHold { on }.name());
+        response::set(response, HOLD, LegalHold { on }.name());
     }
 }
 

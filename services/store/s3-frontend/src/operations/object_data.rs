@@ -4,10 +4,10 @@
 use super::copy_source::Source;
 use crate::body::incoming::Upload;
 use crate::request::Request;
-use object_http::answer::{self, Answer};
 use object_http::blocks::{Placed, ReadFailure, Reader, copy_into};
 use object_http::encryption::{self, Cipher, DecryptingReader, ObjectWriter};
 use object_http::limits::{PUT_BYTES_MAX, UPLOAD_KIB};
+use object_http::response::{self, Response};
 use object_http::worker::Worker;
 use protocol::metadata::{Attributes, Bucket, Checksum as StoredChecksum, Content, NewObject};
 use s3_wire::body::{BodyChecks, BodySummary};
@@ -31,21 +31,21 @@ pub(super) fn stored_checksum(checksum: &Checksum) -> StoredChecksum {
 }
 
 /// Adds the headers for the checksum of an object to a response.
-pub(super) fn set_checksum(answer: &mut Answer, checksum: Option<&StoredChecksum>) {
+pub(super) fn set_checksum(response: &mut Response, checksum: Option<&StoredChecksum>) {
     let Some(checksum) = checksum else { return };
     if let Some(algorithm) = Algorithm::from_name(&checksum.algorithm) {
-        answer::set(answer, algorithm.header(), &checksum.value);
+        response::set(response, algorithm.header(), &checksum.value);
         let kind = super::type_of(checksum.composite);
-        answer::set(answer, "x-amz-checksum-type", kind.name());
+        response::set(response, "x-amz-checksum-type", kind.name());
     }
 }
 
 /// The response to an upload, with the entity tag and the checksum.
-pub(super) fn stored_answer(etag: &str, checksum: Option<&StoredChecksum>) -> Answer {
-    let mut answer = answer::empty(http::StatusCode::OK);
-    answer::set(&mut answer, "etag", &quoted(etag));
-    set_checksum(&mut answer, checksum);
-    answer
+pub(super) fn upload_response(etag: &str, checksum: Option<&StoredChecksum>) -> Response {
+    let mut response = response::empty(http::StatusCode::OK);
+    response::set(&mut response, "etag", &quoted(etag));
+    set_checksum(&mut response, checksum);
+    response
 }
 
 /// A new object with this content. Headers and attributes are still empty.

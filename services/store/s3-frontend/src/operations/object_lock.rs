@@ -10,8 +10,8 @@ use super::versioning::{check_lock, find_versioning};
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
-use object_http::answer::{self, Answer};
 use object_http::find_object::find_object;
+use object_http::response::{self, Response};
 use protocol::metadata::request::PutObjectLock;
 use protocol::metadata::{
     AttributeChange, ObjectLock, Retention as StoredRetention, RetentionPeriod,
@@ -20,7 +20,7 @@ use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::xml::{LOCK_BYTES_MAX, LegalHold, LockSpan, ObjectLockConfiguration, Retention};
 
 /// GetObjectLockConfiguration: returns the object lock of a bucket with its default retention.
-pub(super) async fn get_configuration(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn get_configuration(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let (_, lock) = find_versioning(request).await?;
     let lock = lock.ok_or_else(|| {
         S3Error::new(ErrorCode::ObjectLockConfigurationNotFoundError)
@@ -33,12 +33,12 @@ pub(super) async fn get_configuration(request: &mut Request<'_>) -> Result<Answe
         };
         (mode_from_metadata(mode), span)
     });
-    Ok(answer::xml(ObjectLockConfiguration { default }.to_xml()))
+    Ok(response::xml(ObjectLockConfiguration { default }.to_xml()))
 }
 
 /// PutObjectLockConfiguration: enables object lock for a bucket with versioning, or changes the
 /// default retention. Object lock cannot be disabled again.
-pub(super) async fn put_configuration(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn put_configuration(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = request.document(LOCK_BYTES_MAX).await?;
     let configuration = ObjectLockConfiguration::parse(&document)?;
     let default = configuration.default.map(|(mode, span)| {
@@ -52,11 +52,11 @@ pub(super) async fn put_configuration(request: &mut Request<'_>) -> Result<Answe
     let lock = ObjectLock { default };
     let change = PutObjectLock { bucket, lock };
     request.admission.write(change).await?;
-    Ok(answer::empty(StatusCode::OK))
+    Ok(response::empty(StatusCode::OK))
 }
 
 /// GetObjectRetention: returns the retention of a version.
-pub(super) async fn get_retention(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn get_retention(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
     let object = find_object(&request.admission, bucket, request.key(), version).await?;
@@ -67,13 +67,13 @@ pub(super) async fn get_retention(request: &mut Request<'_>) -> Result<Answer, S
         mode: mode_from_metadata(stored.mode),
         until_s: stored.until_ms / 1_000,
     };
-    Ok(answer::xml(retention.to_xml()))
+    Ok(response::xml(retention.to_xml()))
 }
 
 /// PutObjectRetention: sets or extends the retention of a version. Callers with the right to change
 /// the bucket can bypass governance mode; nobody can bypass compliance mode. Metadata enforces this
 /// when it applies the change. An empty document deletes the retention, if that is allowed.
-pub(super) async fn put_retention(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn put_retention(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bypass = request.parameters.flag(BYPASS)?;
     if bypass {
         let version = request.parameters.version()?;
@@ -99,18 +99,18 @@ pub(super) async fn put_retention(request: &mut Request<'_>) -> Result<Answer, S
 }
 
 /// GetObjectLegalHold: returns whether a version has a legal hold.
-pub(super) async fn get_legal_hold(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn get_legal_hold(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
     let object = find_object(&request.admission, bucket, request.key(), version).await?;
     check_lock(request).await?;
     let on = object.attributes.legal_hold;
     let on = on.ok_or(ErrorCode::NoSuchObjectLockConfiguration)?;
-    Ok(answer::xml(LegalHold { on }.to_xml()))
+    Ok(response::xml(LegalHold { on }.to_xml()))
 }
 
 /// PutObjectLegalHold: sets or releases the legal hold of a version.
-pub(super) async fn put_legal_hold(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn put_legal_hold(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = request.document(LOCK_BYTES_MAX).await?;
     let hold = LegalHold::parse(&document)?;
     let change = AttributeChange::LegalHold(hold.on);

@@ -17,10 +17,10 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use object_http::access::RequiredRight;
 use object_http::admission::{self, Admission, Authentication};
-use object_http::answer::{self, Answer};
 use object_http::encryption::{self, ObjectWriter};
 use object_http::limits::{PUT_BYTES_MAX, UPLOAD_KIB};
 use object_http::parsed_request::ParsedRequest;
+use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::PutObject;
 use protocol::metadata::{EventKind, NewObject, Precondition};
@@ -60,7 +60,7 @@ pub(crate) async fn post_object(
     parsed: &Rc<ParsedRequest>,
     query: &Query<'_>,
     body: &mut Frames,
-) -> Result<Answer, S3Error> {
+) -> Result<Response, S3Error> {
     let worker = &parsed.worker;
     let mut form = FormUpload::new(body, &parsed.head.headers)?;
     let _share = worker.budget.take(UPLOAD_KIB).await?;
@@ -114,11 +114,11 @@ pub(crate) async fn post_object(
         key: &key,
         etag: &etag,
     };
-    let mut answer = stored.answer(&head.fields, &parsed)?;
-    set_checksum(&mut answer, checksum.as_ref());
-    version_id::set_created(&mut answer, version);
-    encryption::set_headers(&mut answer, cipher.as_ref().map(|one| &one.headers));
-    Ok(answer)
+    let mut response = stored.respond(&head.fields, &parsed)?;
+    set_checksum(&mut response, checksum.as_ref());
+    version_id::set_created(&mut response, version);
+    encryption::set_headers(&mut response, cipher.as_ref().map(|one| &one.headers));
+    Ok(response)
 }
 
 /// A form whose signer may store the object.
@@ -238,35 +238,35 @@ struct Stored<'a> {
 
 impl Stored<'_> {
     /// The response that the form fields request: a redirect, a document, or no body.
-    fn answer(&self, fields: &Fields, parsed: &ParsedRequest) -> Result<Answer, S3Error> {
+    fn respond(&self, fields: &Fields, parsed: &ParsedRequest) -> Result<Response, S3Error> {
         let redirect = fields
             .get("success_action_redirect")
             .or_else(|| fields.get("redirect"))
             .filter(|url| is_web_address(url));
         let location = parsed.address();
-        let mut answer = match (redirect, fields.get("success_action_status")) {
+        let mut response = match (redirect, fields.get("success_action_status")) {
             (Some(url), _) => self.redirection(url),
-            (None, Some("200")) => answer::empty(StatusCode::OK),
+            (None, Some("200")) => response::empty(StatusCode::OK),
             (None, Some("201")) => {
                 let mut document = Document::without_namespace("PostResponse");
                 document.text("Location", &location);
                 document.text("Bucket", self.bucket);
                 document.text("Key", self.key);
                 document.etag(self.etag);
-                let mut answer = answer::xml(document.finish());
-                *answer.status_mut() = StatusCode::CREATED;
-                answer
+                let mut response = response::xml(document.finish());
+                *response.status_mut() = StatusCode::CREATED;
+                response
             }
-            _ => answer::empty(StatusCode::NO_CONTENT),
+            _ => response::empty(StatusCode::NO_CONTENT),
         };
         if redirect.is_none() {
-            answer::set(&mut answer, "location", &location);
+            response::set(&mut response, "location", &location);
         }
-        answer::set(&mut answer, "etag", &quoted(self.etag));
-        Ok(answer)
+        response::set(&mut response, "etag", &quoted(self.etag));
+        Ok(response)
     }
 
-    fn redirection(&self, url: &str) -> Answer {
+    fn redirection(&self, url: &str) -> Response {
         let (url, fragment) = url
             .split_once('#')
             .map_or((url, None), |(u, f)| (u, Some(f)));
@@ -281,9 +281,9 @@ impl Stored<'_> {
             to.push('#');
             to.push_str(fragment);
         }
-        let mut answer = answer::empty(StatusCode::SEE_OTHER);
-        answer::set(&mut answer, "location", &to);
-        answer
+        let mut response = response::empty(StatusCode::SEE_OTHER);
+        response::set(&mut response, "location", &to);
+        response
     }
 }
 

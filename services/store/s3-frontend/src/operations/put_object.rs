@@ -9,14 +9,14 @@
 
 use super::access_control_list::acl_for_new_object;
 use super::expiration::{Expiring, set_expiration};
-use super::object_data::{DEFAULT_ALGORITHM, check_size, new_object, receive, stored_answer};
+use super::object_data::{DEFAULT_ALGORITHM, check_size, new_object, receive, upload_response};
 use super::object_input::ObjectInput;
 use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::admission::Admission;
-use object_http::answer::Answer;
 use object_http::encryption;
 use object_http::metadata::Failure;
+use object_http::response::Response;
 use object_http::version_id;
 use protocol::metadata::request::{GetObject, PutObject};
 use protocol::metadata::{
@@ -47,7 +47,7 @@ impl Input {
 }
 
 /// Handles a PutObject request.
-pub(super) async fn put_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn put_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let access_list = acl_for_new_object(&request.admission, request.parameters.headers).await?;
     let admission = request.admission.clone();
     let worker = request.worker.clone();
@@ -83,17 +83,17 @@ pub(super) async fn put_object(request: &mut Request<'_>) -> Result<Answer, S3Er
         event: EventKind::Put,
     };
     let written = admission.write_held(change, placed.hold).await?;
-    let mut answer = stored_answer(&etag, checksum.as_ref());
-    version_id::set_created(&mut answer, written.version);
-    encryption::set_headers(&mut answer, cipher.as_ref().map(|one| &one.headers));
+    let mut response = upload_response(&etag, checksum.as_ref());
+    version_id::set_created(&mut response, written.version);
+    encryption::set_headers(&mut response, cipher.as_ref().map(|one| &one.headers));
     let object = Expiring {
         key: request.key(),
         size: written.size,
         tags: &tags,
         modified_ms: written.modified_ms,
     };
-    set_expiration(&mut answer, &admission, &object).await;
-    Ok(answer)
+    set_expiration(&mut response, &admission, &object).await;
+    Ok(response)
 }
 
 /// Refuses an upload early if its precondition does not hold now. Metadata makes the final

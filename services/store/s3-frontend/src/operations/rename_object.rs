@@ -10,8 +10,8 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target, delete_action, get_action};
-use object_http::answer::{self, Answer};
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use protocol::metadata::request::RenameObject;
 use protocol::metadata::{Conditions, MetadataError, TOKEN_BYTES_MAX};
 use s3_wire::conditions::unquoted;
@@ -60,7 +60,7 @@ impl Input {
 }
 
 /// Handles a RenameObject request.
-pub(super) async fn rename_object(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn rename_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters, request.bucket_name())?;
     // A rename must not let a caller read, delete or write an object without that permission.
     let put = policy::action(Operation::PutObject, false).unwrap_or_default();
@@ -87,7 +87,7 @@ pub(super) async fn rename_object(request: &mut Request<'_>) -> Result<Answer, S
         token: input.token,
     };
     match request.admission.write(change).await {
-        Ok(_) => Ok(answer::empty(StatusCode::OK)),
+        Ok(_) => Ok(response::empty(StatusCode::OK)),
         Err(Failure::Metadata(MetadataError::NoSuchKey)) => {
             Err(S3Error::new(ErrorCode::NoSuchKey).and("Key", input.source))
         }

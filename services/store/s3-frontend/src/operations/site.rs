@@ -6,8 +6,8 @@ use super::site_store::{self, check_right, switch};
 use crate::request::Request;
 use crate::site_archives::Job;
 use http::StatusCode;
-use object_http::answer::{self, Answer, AnswerBody, Chunk};
 use object_http::encryption::random;
+use object_http::response::{self, Chunk, Response, ResponseBody};
 use protocol::bucket_settings::SettingKind;
 use protocol::units::duration_ms;
 use s3_wire::error::{ErrorCode, S3Error};
@@ -18,7 +18,7 @@ use stored_sites::{ARCHIVE_BYTES_MAX, Description, Password, STATE_BYTES_MAX, St
 const HASH_BYTES_MAX: usize = 256;
 
 /// GetBucketSite: the deploys, and whether visitors can see them.
-pub(super) async fn describe(request: &Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     let admission = &request.admission;
     json(&Description {
@@ -33,17 +33,17 @@ pub(super) async fn describe(request: &Request<'_>) -> Result<Answer, S3Error> {
 }
 
 /// PutBucketSiteState: the atomic switch. `PreconditionFailed` if another one came first.
-pub(super) async fn put_state(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn put_state(request: &mut Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     let document = body_within(request, STATE_BYTES_MAX).await?;
     let state: State =
         serde_json::from_slice(&document).map_err(|error| invalid(error.to_string()))?;
     switch(request, SettingKind::Site, Some(state.to_setting())).await?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// PutBucketSite: deploys the archive in the body.
-pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     if !request.admission.has_setting(SettingKind::Website) {
         let error = S3Error::new(ErrorCode::NoSuchWebsiteConfiguration);
@@ -71,27 +71,27 @@ pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Answer, 
 }
 
 /// PutBucketSitePassword: the body is the hash, so the password stays with its owner.
-pub(super) async fn put_password(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn put_password(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let hash = body_within(request, HASH_BYTES_MAX).await?;
     Password::parse(&hash).ok_or(invalid("The body is not the hash of a password."))?;
     switch(request, SettingKind::SitePassword, Some(hash)).await?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// DeleteBucketSitePassword.
-pub(super) async fn delete_password(request: &Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn delete_password(request: &Request<'_>) -> Result<Response, S3Error> {
     switch(request, SettingKind::SitePassword, None).await?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 fn invalid(message: impl Into<String>) -> S3Error {
     S3Error::with(ErrorCode::InvalidRequest, message)
 }
 
-fn json(value: &impl Serialize) -> Result<Answer, S3Error> {
+fn json(value: &impl Serialize) -> Result<Response, S3Error> {
     let text = serde_json::to_string(value).or(Err(ErrorCode::InternalError))? + "\n";
-    let mut answer = answer::empty(StatusCode::OK);
-    *answer.body_mut() = AnswerBody::of(Chunk::Bytes(text.into()));
-    answer::set(&mut answer, "content-type", "application/json");
-    Ok(answer)
+    let mut response = response::empty(StatusCode::OK);
+    *response.body_mut() = ResponseBody::of(Chunk::Bytes(text.into()));
+    response::set(&mut response, "content-type", "application/json");
+    Ok(response)
 }

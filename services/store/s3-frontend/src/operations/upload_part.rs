@@ -4,11 +4,13 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPart.html>
 
 use super::algorithm_of;
-use super::object_data::{DEFAULT_ALGORITHM, check_size, receive, stored_answer, stored_checksum};
+use super::object_data::{
+    DEFAULT_ALGORITHM, check_size, receive, stored_checksum, upload_response,
+};
 use crate::parameters::Parameters;
 use crate::request::Request;
-use object_http::answer::Answer;
 use object_http::encryption::{self, Cipher};
+use object_http::response::Response;
 use protocol::metadata::request::{GetUpload, PutPart};
 use protocol::metadata::{Content, Part, Upload};
 use s3_wire::body::BodySummary;
@@ -37,7 +39,7 @@ impl<'a> Input<'a> {
 }
 
 /// Handles an UploadPart request.
-pub(super) async fn upload_part(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn upload_part(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let admission = request.admission.clone();
     let worker = request.worker.clone();
     let bucket = admission.bucket()?.clone();
@@ -62,9 +64,9 @@ pub(super) async fn upload_part(request: &mut Request<'_>) -> Result<Answer, S3E
         copied: false,
     };
     admission.write_held(change, placed.hold).await?;
-    let mut answer = stored_answer(&etag, checksum.as_ref());
-    encryption::set_headers(&mut answer, cipher.as_ref().map(|one| &one.headers));
-    Ok(answer)
+    let mut response = upload_response(&etag, checksum.as_ref());
+    encryption::set_headers(&mut response, cipher.as_ref().map(|one| &one.headers));
+    Ok(response)
 }
 
 /// Finds the upload with this id for the request's key.

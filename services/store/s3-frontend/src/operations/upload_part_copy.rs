@@ -11,11 +11,11 @@ use super::object_data::{DEFAULT_ALGORITHM, check_size, copy_range};
 use super::upload_part::{blocks_of, find_upload, new_part, upload_algorithm};
 use crate::parameters::Parameters;
 use crate::request::Request;
-use object_http::answer::{self, Answer};
 use object_http::blocks::{Hold, ReadFailure};
 use object_http::encryption::{self, Cipher};
 use object_http::limits::CHANGES_MAX;
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use protocol::metadata::request::PutPart;
 use protocol::metadata::{Content, MetadataError, Part};
 use s3_wire::checksum::{Algorithm, Checksum};
@@ -49,7 +49,7 @@ impl<'a> Input<'a> {
 }
 
 /// Handles an UploadPartCopy request.
-pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?.clone();
     let input = Input::parse(request.parameters)?;
     let upload = find_upload(request, input.upload_id).await?;
@@ -106,10 +106,10 @@ pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Answer
             etag: &etag,
             checksum: checksum.and_then(|stored| Checksum::from_base64(algorithm, &stored.value)),
         };
-        let mut answer = answer::xml(result.to_xml());
-        source.set_version(&mut answer);
-        encryption::set_headers(&mut answer, cipher.map(|one| &one.headers));
-        return Ok(answer);
+        let mut response = response::xml(result.to_xml());
+        source.set_version(&mut response);
+        encryption::set_headers(&mut response, cipher.map(|one| &one.headers));
+        return Ok(response);
     }
     Err(ReadFailure::Gone.into())
 }

@@ -4,26 +4,26 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use protocol::metadata::request::{GetVersioning, PutVersioning};
 use protocol::metadata::{MetadataError, ObjectLock, Versioning};
 use s3_wire::error::S3Error;
 use s3_wire::xml::{LOCK_BYTES_MAX, VersioningConfiguration};
 
 /// GetBucketVersioning: returns the versioning state of a bucket.
-pub(super) async fn get(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn get(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let (versioning, _) = find_versioning(request).await?;
     let status = match versioning {
         Versioning::Off => None,
         Versioning::Enabled => Some("Enabled"),
         Versioning::Suspended => Some("Suspended"),
     };
-    Ok(answer::xml(VersioningConfiguration { status }.to_xml()))
+    Ok(response::xml(VersioningConfiguration { status }.to_xml()))
 }
 
 /// PutBucketVersioning: enables or suspends versioning. Existing objects get the version id `null`.
-pub(super) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(super) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = request.document(LOCK_BYTES_MAX).await?;
     let versioning = match VersioningConfiguration::parse(&document)? {
         true => Versioning::Enabled,
@@ -32,7 +32,7 @@ pub(super) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
     let name = request.admission.bucket()?.name.clone();
     let operation = PutVersioning { name, versioning };
     request.admission.write(operation).await?;
-    Ok(answer::empty(StatusCode::OK))
+    Ok(response::empty(StatusCode::OK))
 }
 
 /// Versioning and object lock of the request's bucket.

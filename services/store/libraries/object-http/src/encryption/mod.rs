@@ -14,8 +14,8 @@ pub use reader::DecryptingReader;
 pub use writer::ObjectWriter;
 
 use crate::admission::Admission;
-use crate::answer::{self, Answer};
 use crate::credentials::ENCRYPTION;
+use crate::response::{self, Response};
 use object_encryption::{Secret, proof, verify_proof};
 use protocol::metadata::request::KmsKeys;
 use protocol::metadata::{DataKey, Encryption, KeySource, KmsKey, KmsUse, Object, Salt, Upload};
@@ -50,32 +50,32 @@ pub enum EncryptionHeaders {
 
 impl EncryptionHeaders {
     /// Adds the headers.
-    pub fn set(&self, answer: &mut Answer) {
+    pub fn set(&self, response: &mut Response) {
         match self {
-            Self::Managed => answer::set(answer, MANAGED, ALGORITHM),
+            Self::Managed => response::set(response, MANAGED, ALGORITHM),
             Self::Kms(kms) => {
-                answer::set(answer, MANAGED, KMS);
-                answer::set(answer, KMS_KEY, &kms.arn);
+                response::set(response, MANAGED, KMS);
+                response::set(response, KMS_KEY, &kms.arn);
                 if kms.bucket_key {
-                    answer::set(answer, BUCKET_KEY, "true");
+                    response::set(response, BUCKET_KEY, "true");
                 }
                 if !kms.context.is_empty() {
-                    answer::set(answer, KMS_CONTEXT, &kms.context);
+                    response::set(response, KMS_CONTEXT, &kms.context);
                 }
             }
             Self::Customer { key_md5 } => {
                 let [algorithm, _, md5] = CUSTOMER;
-                answer::set(answer, algorithm, ALGORITHM);
-                answer::set(answer, md5, key_md5);
+                response::set(response, algorithm, ALGORITHM);
+                response::set(response, md5, key_md5);
             }
         }
     }
 }
 
 /// Adds the headers, if the object is encrypted.
-pub fn set_headers(answer: &mut Answer, headers: Option<&EncryptionHeaders>) {
+pub fn set_headers(response: &mut Response, headers: Option<&EncryptionHeaders>) {
     if let Some(headers) = headers {
-        headers.set(answer);
+        headers.set(response);
     }
 }
 

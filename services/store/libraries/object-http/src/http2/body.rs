@@ -2,11 +2,11 @@
 //! short ones, so files are read in pieces instead of being sent with sendfile(2).
 
 use super::streams::Stream;
-use crate::answer::{Answer, AnswerBody, Chunk};
 use crate::limits::STREAM_PIECE_BYTES;
+use crate::response::{Chunk, Response, ResponseBody};
 use bytes::{Buf, Bytes};
+use http::StatusCode;
 use http::header::CONTENT_LENGTH;
-use http::{Response, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
 use std::io;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 pub(super) struct StreamBody {
-    body: AnswerBody,
+    body: ResponseBody,
     /// The rest of the chunk that is being sent.
     chunk: Option<Chunk>,
     stream: Rc<Stream>,
@@ -27,25 +27,25 @@ pub(super) struct Piece {
 }
 
 /// Converts the handler's answer into the response on `stream`.
-pub(super) fn response(
-    mut answer: Answer,
+pub(super) fn for_stream(
+    mut response: Response,
     stream: Rc<Stream>,
     is_head: bool,
-) -> Response<StreamBody> {
-    stream.on_response(answer.body_mut().take_reservation());
-    let length = answer.body().size_hint().exact();
+) -> http::Response<StreamBody> {
+    stream.on_response(response.body_mut().take_reservation());
+    let length = response.body().size_hint().exact();
     if stream.is_proxied() || length.is_none() {
         stream.end_turn();
     }
     // hyper omits these bodies only in HTTP/1.1.
-    let status = answer.status();
+    let status = response.status();
     if is_head || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
-        *answer.body_mut() = AnswerBody::empty();
+        *response.body_mut() = ResponseBody::empty();
     }
     if let Some(length) = length.filter(|length| is_head && *length > 0) {
-        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
-    answer.map(|body| StreamBody {
+    response.map(|body| StreamBody {
         body,
         chunk: None,
         stream,

@@ -11,7 +11,6 @@ mod socket;
 mod streams;
 
 use crate::activity::Instruction;
-use crate::answer::{self, Answer};
 use crate::body::client_stream::ClientStream;
 use crate::body::socket::Socket;
 use crate::client::Peer;
@@ -20,12 +19,13 @@ use crate::limits::{
     HEAD_BYTES_MAX, HTTP2_CONNECTIONS_MAX, HTTP2_OFFERED_MAX, LARGE_WINDOW_BYTES,
     LARGE_WINDOWS_MAX, LINGER_TIMEOUT, STREAMS_MAX, TURN_WAIT_MAX, WINDOW_BYTES,
 };
+use crate::response::{self, Response};
 use crate::server::{Handler, linger};
 use crate::worker::Worker;
 use body::StreamBody;
 use http::header::{ALT_SVC, HeaderValue};
 use http::uri::Authority;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -84,7 +84,8 @@ impl<H: Handler> Connection<H> {
     /// Returns `true` if the protocol has ended, and `false` if the connection must close at once.
     async fn serve_streams(self: Rc<Self>, entry: &Entry, socket: &BatchingSocket) -> bool {
         let streams = Streams::new(entry.activity.clone(), self.worker.connections.clone());
-        let service = service_fn(|request| Box::pin(self.clone().respond(streams.open(), request)));
+        let service =
+            service_fn(|request| Box::pin(self.clone().serve_stream(streams.open(), request)));
         let large_window = LARGE_WINDOWS.try_acquire();
         let window_bytes = large_window
             .as_ref()
@@ -128,38 +129,38 @@ impl<H: Handler> Connection<H> {
     }
 
     /// Answers one stream. An error resets it, and tells the client that it may repeat the request.
-    async fn respond(
+    async fn serve_stream(
         self: Rc<Self>,
         stream: Rc<Stream>,
         mut request: Request<Incoming>,
-    ) -> Result<Response<StreamBody>, h2::Error> {
+    ) -> Result<http::Response<StreamBody>, h2::Error> {
         if !stream.admit(request::head_bytes(&request)).await {
             return Err(h2::Reason::REFUSED_STREAM.into());
         }
         let (request_id, is_head) = (self.worker.request_id(), request.method() == Method::HEAD);
-        let mut answer = match request::normalize(&mut request) {
-            Err(status) => answer::empty(status),
+        let mut response = match request::normalize(&mut request) {
+            Err(status) => response::empty(status),
             Ok(authority) if self.is_misdirected(&authority).await => {
-                answer::empty(StatusCode::MISDIRECTED_REQUEST)
+                response::empty(StatusCode::MISDIRECTED_REQUEST)
             }
             Ok(authority) => {
-                let mut answer = self.answer(&stream, request, &request_id).await;
-                self.advertise_http3(&mut answer, &authority);
-                answer
+                let mut response = self.respond(&stream, request, &request_id).await;
+                self.advertise_http3(&mut response, &authority);
+                response
             }
         };
-        answer::set_common_headers(&mut answer, &request_id);
-        Ok(body::response(answer, stream, is_head))
+        response::set_common_headers(&mut response, &request_id);
+        Ok(body::for_stream(response, stream, is_head))
     }
 
-    async fn answer(&self, stream: &Stream, request: Request<Incoming>, id: &str) -> Answer {
+    async fn respond(&self, stream: &Stream, request: Request<Incoming>, id: &str) -> Response {
         let worker = self.worker.clone();
-        let mut answer = pin!(self.handler.answer(worker, self.peer, request, id));
-        if let Ok(answer) = timeout(TURN_WAIT_MAX, &mut answer).await {
-            return answer;
+        let mut response = pin!(self.handler.respond(worker, self.peer, request, id));
+        if let Ok(response) = timeout(TURN_WAIT_MAX, &mut response).await {
+            return response;
         }
         stream.end_turn(); // probably a long poll
-        answer.await
+        response.await
     }
 
     /// Whether the client has reused the connection for a host that needs another one (RFC 9113,
@@ -172,11 +173,11 @@ impl<H: Handler> Connection<H> {
     }
 
     /// The UDP port has the number of the TCP port, both on this host and on a router before it.
-    fn advertise_http3(&self, answer: &mut Answer, authority: &Authority) {
+    fn advertise_http3(&self, response: &mut Response, authority: &Authority) {
         if self.client.is_direct && self.worker.http3_services.load(Ordering::Relaxed) > 0 {
             let port = authority.port_u16().unwrap_or(HTTPS_PORT);
             if let Ok(value) = HeaderValue::try_from(format!("h3=\":{port}\"")) {
-                answer.headers_mut().insert(ALT_SVC, value);
+                response.headers_mut().insert(ALT_SVC, value);
             }
         }
     }

@@ -42,7 +42,7 @@ pub(super) struct Stream {
     task: OnceCell<AbortHandle>,
     turn: Cell<Option<OwnedSemaphorePermit>>,
     slot: OnceCell<ActiveSlot>,
-    /// See [`crate::answer::AnswerBody::set_reservation`]. Set when the response begins.
+    /// See [`crate::response::ResponseBody::set_reservation`]. Set when the response begins.
     reservation: OnceCell<Option<Box<dyn Any>>>,
     /// Bytes of the response that wait for the client.
     unsent_bytes: Cell<usize>,

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::*;
-use crate::answer::{self, Answer};
 use crate::limits::{LENDING_THRESHOLD, LENT_MAX, PARK_DELAY_S, SMALL_BYTES_MAX};
+use crate::response::{self, Response};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use std::io::{BufRead, BufReader, Write};
@@ -13,17 +13,25 @@ use std::io::{BufRead, BufReader, Write};
 struct Names;
 
 impl Handler for Names {
-    async fn answer(self, _: Rc<Worker>, _: Peer, request: Request<Incoming>, _: &str) -> Answer {
+    async fn respond(
+        self,
+        _: Rc<Worker>,
+        _: Peer,
+        request: Request<Incoming>,
+        _: &str,
+    ) -> Response {
         let bytes = request.uri().path().trim_start_matches('/');
-        let mut answer = answer::empty(StatusCode::OK);
-        answer::set(
-            &mut answer,
+        let mut response = response::empty(StatusCode::OK);
+        response::set(
+            &mut response,
             "thread",
             std::thread::current().name().unwrap(),
         );
-        answer::set(&mut answer, "bytes", bytes);
-        answer.body_mut().set_request_bytes(bytes.parse().unwrap());
-        answer
+        response::set(&mut response, "bytes", bytes);
+        response
+            .body_mut()
+            .set_request_bytes(bytes.parse().unwrap());
+        response
     }
 }
 

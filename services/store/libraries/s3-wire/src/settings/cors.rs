@@ -141,7 +141,11 @@ impl CorsConfiguration {
     }
 
     /// The headers for all other responses; `None` if no rule allows the origin and method.
-    pub fn answer(&self, origin: &str, method: &str) -> Option<Vec<(&'static str, String)>> {
+    pub fn response_headers(
+        &self,
+        origin: &str,
+        method: &str,
+    ) -> Option<Vec<(&'static str, String)>> {
         let allows = |rule: &&CorsRule| rule.origin(origin).is_some() && rule.allows_method(method);
         self.rules.iter().find(allows)?.headers(origin)
     }

@@ -10,8 +10,8 @@ use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
 use object_http::access_lists::of_object;
-use object_http::answer::{self, Answer};
 use object_http::find_object::find_object;
+use object_http::response::{self, Response};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::AttributeChange;
 use s3_wire::acl::{self, AccessList, BucketAcl, Grant, Grantee, Owners};
@@ -21,21 +21,21 @@ use s3_wire::routing::Operation;
 use s3_wire::settings::{OwnershipControls, SETTING_BYTES_MAX};
 
 /// GetBucketAcl.
-pub(crate) async fn get_bucket_acl(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn get_bucket_acl(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let lists = request.admission.access_lists().await?;
     let list = lists.map(|lists| lists.list.clone());
     Ok(list_response(request, list))
 }
 
 /// GetObjectAcl.
-pub(crate) async fn get_object_acl(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn get_object_acl(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let list = object_acl(request).await?;
     let lists = request.admission.access_lists().await?;
     Ok(list_response(request, lists.map(|_| list)))
 }
 
 /// PutBucketAcl.
-pub(crate) async fn put_bucket_acl(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn put_bucket_acl(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket_owner = request.admission.bucket()?.owner.clone();
     match request.admission.access_lists().await? {
         None => accept_redundant(request, Level::Bucket).await?,
@@ -49,15 +49,15 @@ pub(crate) async fn put_bucket_acl(request: &mut Request<'_>) -> Result<Answer, 
             store(request, Some(&BucketAcl { ownership, list })).await?;
         }
     }
-    Ok(answer::empty(StatusCode::OK))
+    Ok(response::empty(StatusCode::OK))
 }
 
 /// PutObjectAcl.
-pub(crate) async fn put_object_acl(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn put_object_acl(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let current = object_acl(request).await?;
     if request.admission.access_lists().await?.is_none() {
         accept_redundant(request, Level::Object).await?;
-        return Ok(answer::empty(StatusCode::OK));
+        return Ok(response::empty(StatusCode::OK));
     }
     // Write access does not allow changing the ACL. The object's owner may change it through the
     // ACL itself.
@@ -83,7 +83,7 @@ pub(crate) async fn put_object_acl(request: &mut Request<'_>) -> Result<Answer, 
 }
 
 /// GetBucketOwnershipControls.
-pub(crate) async fn get_ownership(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn get_ownership(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let ownership = match stored(request).await? {
         Some(text) if text == BucketAcl::DELETED => {
             let missing = S3Error::new(ErrorCode::OwnershipControlsNotFoundError);
@@ -91,12 +91,12 @@ pub(crate) async fn get_ownership(request: &mut Request<'_>) -> Result<Answer, S
         }
         text => text.and_then(|text| Some(BucketAcl::from_text(&text)?.ownership)),
     };
-    Ok(answer::xml(OwnershipControls { ownership }.to_xml()))
+    Ok(response::xml(OwnershipControls { ownership }.to_xml()))
 }
 
 /// PutBucketOwnershipControls. `BucketOwnerEnforced` disables all ACLs. As with AWS, it is refused
 /// while the bucket's ACL grants to others, who would lose their access unnoticed.
-pub(crate) async fn put_ownership(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn put_ownership(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = body(request).await?;
     let OwnershipControls { ownership } = OwnershipControls::parse(&document)?;
     let before = stored(request).await?;
@@ -118,18 +118,18 @@ pub(crate) async fn put_ownership(request: &mut Request<'_>) -> Result<Answer, S
     if lists.is_some() || before.is_some() {
         store(request, lists.as_ref()).await?;
     }
-    Ok(answer::empty(StatusCode::OK))
+    Ok(response::empty(StatusCode::OK))
 }
 
 /// DeleteBucketOwnershipControls. Disables ACLs, and GetBucketOwnershipControls then returns 404.
-pub(crate) async fn delete_ownership(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn delete_ownership(request: &mut Request<'_>) -> Result<Response, S3Error> {
     write(
         request,
         SettingKind::AccessLists,
         Some(BucketAcl::DELETED.into()),
     )
     .await?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// The setting from metadata, because the cache can miss a change through another node.
@@ -146,7 +146,7 @@ async fn store(request: &Request<'_>, lists: Option<&BucketAcl>) -> Result<(), S
 }
 
 /// `list` is `None` if ACLs are disabled; then the bucket's owner has full control.
-fn list_response(request: &Request<'_>, list: Option<AccessList>) -> Answer {
+fn list_response(request: &Request<'_>, list: Option<AccessList>) -> Response {
     let admission = &request.admission;
     let mut list = list.unwrap_or_else(|| AccessList::private(admission.owner_id()));
     for grant in &mut list.grants {
@@ -154,7 +154,7 @@ fn list_response(request: &Request<'_>, list: Option<AccessList>) -> Answer {
             *id = shown_id(admission, id).to_owned();
         }
     }
-    answer::xml(acl::to_xml(
+    response::xml(acl::to_xml(
         &owner(shown_id(admission, &list.owner)),
         &list.grants,
     ))

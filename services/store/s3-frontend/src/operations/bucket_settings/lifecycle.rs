@@ -5,7 +5,7 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::bucket_settings::{Lifecycle, SettingKind};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::TRANSITION_MINIMUM;
@@ -17,27 +17,27 @@ const ALL_CLASSES: &str = "all_storage_classes_128K";
 const VARIES: &str = "varies_by_storage_class";
 
 /// GetBucketLifecycleConfiguration: returns the rules for automatic deletion.
-pub(crate) async fn get(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn get(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = super::read(request, SettingKind::Lifecycle).await?;
     let document = document.ok_or(ErrorCode::NoSuchLifecycleConfiguration)?;
     let lifecycle = Lifecycle::from_bytes(&document).ok_or(ErrorCode::InternalError)?;
-    let mut answer = answer::xml(lifecycle_to_xml(&lifecycle));
-    set_transition_minimum(&mut answer, &lifecycle);
-    Ok(answer)
+    let mut response = response::xml(lifecycle_to_xml(&lifecycle));
+    set_transition_minimum(&mut response, &lifecycle);
+    Ok(response)
 }
 
 /// Adds the header with the minimum object size for transitions.
-fn set_transition_minimum(answer: &mut Answer, lifecycle: &Lifecycle) {
+fn set_transition_minimum(response: &mut Response, lifecycle: &Lifecycle) {
     let value = match lifecycle.minimum_varies {
         true => VARIES,
         false => ALL_CLASSES,
     };
-    answer::set(answer, TRANSITION_MINIMUM, value);
+    response::set(response, TRANSITION_MINIMUM, value);
 }
 
 /// PutBucketLifecycleConfiguration: sets the rules for automatic deletion. Metadata applies them
 /// once an hour.
-pub(crate) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = super::body_within(request, RULES_BYTES_MAX).await?;
     let mut lifecycle = parse_lifecycle(&document)?;
     lifecycle.minimum_varies = match request.parameters.header(TRANSITION_MINIMUM)? {
@@ -46,7 +46,7 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
         Some(other) => return Err(S3Error::argument("", TRANSITION_MINIMUM, other)),
     };
     super::write(request, SettingKind::Lifecycle, Some(lifecycle.to_bytes())).await?;
-    let mut answer = answer::empty(StatusCode::OK);
-    set_transition_minimum(&mut answer, &lifecycle);
-    Ok(answer)
+    let mut response = response::empty(StatusCode::OK);
+    set_transition_minimum(&mut response, &lifecycle);
+    Ok(response)
 }

@@ -6,8 +6,8 @@ use super::{body, read, write};
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
-use object_http::answer::{self, Answer};
 use object_http::credentials::Logging;
+use object_http::response::{self, Response};
 use protocol::bucket_settings::SettingKind;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::ACCOUNT_ID;
@@ -15,15 +15,15 @@ use s3_wire::names::check_key;
 use s3_wire::settings::{BucketLogging, LogSource};
 
 /// GetBucketLogging: where the access log of a bucket goes.
-pub(crate) async fn get(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn get(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = read(request, SettingKind::Logging).await?;
     let logging = document.and_then(|document| Logging::from_bytes(&document));
     let target = logging.as_ref().map(|logging| &logging.target);
-    Ok(answer::xml(BucketLogging::to_xml(target)))
+    Ok(response::xml(BucketLogging::to_xml(target)))
 }
 
 /// PutBucketLogging: turns the access log of a bucket on or off.
-pub(crate) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = body(request).await?;
     let target = BucketLogging::parse(&document)?;
     // Disabling a disabled log writes nothing, so it also works with nodes of release 0.1.
@@ -36,7 +36,7 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
         let document = logging.map(|logging| logging.to_bytes());
         write(request, SettingKind::Logging, document).await?;
     }
-    Ok(answer::empty(StatusCode::OK))
+    Ok(response::empty(StatusCode::OK))
 }
 
 /// Checks that the caller may write to the target, since logs are delivered with its permissions.

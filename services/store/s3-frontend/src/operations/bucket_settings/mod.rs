@@ -10,7 +10,7 @@ pub(super) mod policy;
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
+use object_http::response::{self, Response};
 use protocol::bucket_settings::{self, SettingKind};
 use protocol::metadata::Bucket;
 use protocol::metadata::request::{GetBucketSetting, SetBucketSetting};
@@ -18,9 +18,9 @@ use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::settings::SETTING_BYTES_MAX;
 
 /// Deletes a setting, for DeleteBucketCors and similar operations.
-pub(super) async fn delete(request: &Request<'_>, kind: SettingKind) -> Result<Answer, S3Error> {
+pub(super) async fn delete(request: &Request<'_>, kind: SettingKind) -> Result<Response, S3Error> {
     write(request, kind, None).await?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Reads the body of a request as a document.

@@ -5,8 +5,8 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::answer::{self, Answer};
 use object_http::metadata::Failure;
+use object_http::response::{self, Response};
 use protocol::metadata::request::{Duties, GetNotification, PutNotification};
 use protocol::metadata::{DELIVERY_DUTY, MetadataError};
 use s3_wire::error::{ErrorCode, S3Error};
@@ -16,10 +16,10 @@ use s3_wire::settings::{
 
 /// GetBucketNotificationConfiguration: returns the destinations of the bucket's event
 /// notifications.
-pub(crate) async fn get(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn get(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?.id;
     let notification = request.admission.read(GetNotification { bucket }).await?;
-    Ok(answer::xml(notification_to_xml(&notification)))
+    Ok(response::xml(notification_to_xml(&notification)))
 }
 
 /// Accepts destinations that the operator has not registered yet.
@@ -37,7 +37,7 @@ async fn cluster_webhooks(request: &Request<'_>) -> Result<Vec<String>, S3Error>
 /// PutBucketNotificationConfiguration: sets the destinations of the bucket's event notifications.
 /// It applies to all changes after the response. Metadata queues the events together with each
 /// change, and the notifier delivers them.
-pub(crate) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
+pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?.id;
     let document = super::body_within(request, RULES_BYTES_MAX).await?;
     let notification = parse_notification(&document)?;
@@ -53,7 +53,7 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Answer, S3Error> {
         notification,
     };
     match request.admission.write(change).await {
-        Ok(()) => Ok(answer::empty(StatusCode::OK)),
+        Ok(()) => Ok(response::empty(StatusCode::OK)),
         // The parser has checked all limits of metadata except the number of webhooks in use.
         Err(Failure::Metadata(MetadataError::Refused(why))) => {
             Err(S3Error::with(ErrorCode::InvalidArgument, why))

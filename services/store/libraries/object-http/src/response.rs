@@ -7,7 +7,7 @@ use crate::limits::SMALL_BYTES_MAX;
 use crate::upgrade::Upgrade;
 use bytes::{Buf, Bytes};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, SERVER};
-use http::{HeaderMap, Response, StatusCode};
+use http::{HeaderMap, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::range::content_range_unsatisfied;
@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 const USUAL_HEADERS: usize = 12;
 
 /// A response to a request.
-pub type Answer = Response<AnswerBody>;
+pub type Response = http::Response<ResponseBody>;
 
 /// A piece of a body: bytes in memory, or a range of a file that the kernel will send.
 pub enum Chunk {
@@ -56,7 +56,7 @@ impl Buf for Chunk {
 }
 
 /// The body of a response.
-pub struct AnswerBody {
+pub struct ResponseBody {
     next: Option<Chunk>,
     /// The pieces after `next`.
     rest: Option<mpsc::Receiver<io::Result<Chunk>>>,
@@ -74,7 +74,7 @@ pub struct AnswerBody {
 /// Called with the number of bytes that were not sent.
 type AtEnd = Box<dyn FnOnce(u64)>;
 
-impl AnswerBody {
+impl ResponseBody {
     /// No body.
     pub fn empty() -> Self {
         Self {
@@ -172,7 +172,7 @@ impl AnswerBody {
     }
 }
 
-impl Body for AnswerBody {
+impl Body for ResponseBody {
     type Data = Chunk;
     type Error = io::Error;
 
@@ -212,7 +212,7 @@ impl Body for AnswerBody {
     }
 }
 
-impl Drop for AnswerBody {
+impl Drop for ResponseBody {
     fn drop(&mut self) {
         if let Some(activity) = &self.activity {
             activity.on_response_end();
@@ -224,34 +224,34 @@ impl Drop for AnswerBody {
 }
 
 /// A response without a body.
-pub fn empty(status: StatusCode) -> Answer {
-    let mut answer = Response::new(AnswerBody::empty());
-    *answer.status_mut() = status;
-    *answer.headers_mut() = HeaderMap::with_capacity(USUAL_HEADERS);
-    answer
+pub fn empty(status: StatusCode) -> Response {
+    let mut response = http::Response::new(ResponseBody::empty());
+    *response.status_mut() = status;
+    *response.headers_mut() = HeaderMap::with_capacity(USUAL_HEADERS);
+    response
 }
 
 /// An XML document.
-pub fn xml(document: String) -> Answer {
-    let mut answer = Response::new(AnswerBody::of(Chunk::Bytes(document.into())));
-    answer
+pub fn xml(document: String) -> Response {
+    let mut response = http::Response::new(ResponseBody::of(Chunk::Bytes(document.into())));
+    response
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
-    answer
+    response
 }
 
 /// Sets a header from an untrusted value. An invalid header value is omitted; no client could have
 /// sent it either.
-pub fn set(answer: &mut Answer, name: &'static str, value: &str) {
+pub fn set(response: &mut Response, name: &'static str, value: &str) {
     if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
-        answer
+        response
             .headers_mut()
             .insert(HeaderName::from_static(name), value);
     }
 }
 
 /// The response to a failed request. It has no body for HEAD and for status 304.
-pub fn error(mut error: S3Error, request_id: &str, is_head: bool) -> Answer {
+pub fn error(mut error: S3Error, request_id: &str, is_head: bool) -> Response {
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let size = error
         .extra
@@ -262,26 +262,26 @@ pub fn error(mut error: S3Error, request_id: &str, is_head: bool) -> Answer {
         .and_then(|(_, size)| size.parse().ok())
         .map(content_range_unsatisfied);
     let headers = std::mem::take(&mut error.headers);
-    let mut answer = if is_head || status == StatusCode::NOT_MODIFIED {
+    let mut response = if is_head || status == StatusCode::NOT_MODIFIED {
         empty(status)
     } else {
         xml(error.and("HostId", request_id).to_xml(request_id))
     };
-    *answer.status_mut() = status;
+    *response.status_mut() = status;
     for (name, value) in &headers {
-        set(&mut answer, name, value);
+        set(&mut response, name, value);
     }
     if let Some(unsatisfied) = unsatisfied {
-        set(&mut answer, "content-range", &unsatisfied);
+        set(&mut response, "content-range", &unsatisfied);
     }
-    answer
+    response
 }
 
 /// Adds the headers that all responses have.
-pub fn set_common_headers(answer: &mut Answer, request_id: &str) {
-    set(answer, "x-amz-request-id", request_id);
-    set(answer, "x-amz-id-2", request_id);
-    answer
+pub fn set_common_headers(response: &mut Response, request_id: &str) {
+    set(response, "x-amz-request-id", request_id);
+    set(response, "x-amz-id-2", request_id);
+    response
         .headers_mut()
         .insert(SERVER, HeaderValue::from_static("Trousseau"));
 }
