@@ -14,6 +14,10 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::Semaphore;
 
 const DATA: u64 = 0;
+/// CANCEL_PUSH, GOAWAY and MAX_PUSH_ID, whose payload is one integer.
+const INTEGER_TYPES: [u64; 3] = [3, 7, 0x0d];
+/// Only servers may send this type.
+const PUSH_PROMISE: u64 = 5;
 /// The last type that RFC 9114 defines or reserves (MAX_PUSH_ID).
 const KNOWN_TYPE_MAX: u64 = 0x0d;
 
@@ -81,7 +85,15 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         let mut frame = encode(&[kind, length]);
         let start = frame.len();
         frame.resize(start + length as usize, 0);
-        self.stream.read_exact(frame.split_at_mut(start).1).await?;
+        let payload = frame.split_at_mut(start).1;
+        self.stream.read_exact(payload).await?;
+        // h3 would read any bytes after the integer as the header of an unchecked frame.
+        let is_integer = payload
+            .first()
+            .is_some_and(|first| length == 1 << (first >> 6));
+        if kind == PUSH_PROMISE || INTEGER_TYPES.contains(&kind) && !is_integer {
+            return Err(ErrorKind::InvalidData.into());
+        }
         Ok((kind <= KNOWN_TYPE_MAX).then(|| frame.into()))
     }
 
@@ -137,6 +149,13 @@ mod tests {
         );
         for truncated in [&b"\x00\x03ab"[..], b"\x01\x03ab", b"\x01", b"\x40"] {
             assert_eq!(filtered(truncated, false), Err(ErrorKind::UnexpectedEof));
+        }
+        assert_eq!(
+            filtered(b"\x07\x02\x40\x01", false).unwrap(),
+            [&b"\x07\x02\x40\x01"[..]]
+        );
+        for invalid in [&b"\x0d\x03\x00\x21\x3f"[..], b"\x07\x00", b"\x05\x01\x00"] {
+            assert_eq!(filtered(invalid, false), Err(ErrorKind::InvalidData));
         }
         let oversized = encode(&[1, HEAD_BYTES_MAX as u64 + 1]);
         assert_eq!(filtered(&oversized, false), Err(ErrorKind::FileTooLarge));
