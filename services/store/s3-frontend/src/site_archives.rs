@@ -4,7 +4,6 @@
 use object_http::budget::{Budget, Share};
 use s3_wire::error::S3Error;
 use site_deploy::{Outcome, Request, Result, Source, Store};
-use std::sync::mpsc as std_mpsc;
 use stored_sites::{ARCHIVE_BYTES_MAX, State};
 use tokio::sync::{mpsc, oneshot};
 
@@ -15,7 +14,8 @@ const ARCHIVE_KIB_MIN: u64 = 1024;
 
 /// The handle of the thread.
 pub(crate) struct Deployer {
-    jobs: std_mpsc::Sender<Job>,
+    /// The budget limits their number. The channel of `std` would call sched_yield(2).
+    jobs: mpsc::UnboundedSender<Job>,
     budget: Budget,
 }
 
@@ -46,13 +46,14 @@ pub(crate) enum Call {
 impl Deployer {
     /// Starts the thread.
     pub(crate) fn start() -> std::io::Result<Self> {
-        let (jobs, queue) = std_mpsc::channel::<Job>();
-        let (started, start) = std_mpsc::channel();
+        let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
+        let (started, start) = std::sync::mpsc::channel();
         std::thread::Builder::new()
             .name("deploy".into())
             .spawn(move || {
                 let _ = started.send(());
-                for job in queue.into_iter().filter(|job| !job.calls.is_closed()) {
+                let jobs = std::iter::from_fn(|| queue.blocking_recv());
+                for job in jobs.filter(|job| !job.calls.is_closed()) {
                     job.run();
                     runtime::heap::trim();
                 }

@@ -153,7 +153,7 @@ pub const CACHE_TTL_S: u64 = 5;
 pub const LOGGED_BYTES_MAX: usize = 1_536 * 1024;
 /// Memory of the process without connections, with its cache of keys and policies.
 const BASE_KIB: usize = 10 * 1024;
-/// `memory_mb` in the manifest of `s3-frontend`, without the part for archives of web sites.
+/// `memory_mb` in the manifest of `s3-frontend`, without its 320 MB for archives of web sites.
 const MEMORY_KIB: usize = 344 * 1024;
 const _: () = assert!(
     CONNECTIONS_MAX * PARKED_KIB
@@ -284,7 +284,7 @@ mod tests {
         for (manifest, memory_kib) in [
             (
                 include_str!("../../../s3-frontend/manifest.toml"),
-                MEMORY_KIB,
+                MEMORY_KIB + 320 * 1024,
             ),
             (
                 include_str!("../../../../web/web/manifest.toml"),

@@ -1,9 +1,10 @@
 //! Unpacks an untrusted tar, tar.gz or zip archive into memory.
 
 use crate::Result;
-use crate::source::{Content, Source};
+use crate::source::{Content, Source, check_length};
 use flate2::bufread::{DeflateDecoder, MultiGzDecoder};
 use rawzip::{CompressionMethod, ZipArchive};
+use std::cell::Cell;
 use std::fmt::Display;
 use std::io::Read;
 use std::sync::Arc;
@@ -15,6 +16,8 @@ const UNPACKED_BYTES_MAX: u64 = 128 << 20;
 /// Includes folders and hidden files.
 const ENTRIES_MAX: usize = 4 * FILES_MAX;
 const TAR_BLOCK_BYTES: u64 = 512;
+/// The size limit of the headers of one entry, which `tar` keeps in memory.
+const TAR_HEADER_BYTES_MAX: u64 = 1 << 20;
 /// A name counts this many times towards the size limit, because a deploy holds copies of it.
 const NAME_COPIES: u64 = 8;
 
@@ -58,12 +61,26 @@ fn too_large() -> String {
     )
 }
 
+/// Like [`Read::take`], with a limit that can change while `tar` owns the reader.
+struct Limited<'a, R>(R, &'a Cell<u64>);
+
+impl<R: Read> Read for Limited<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let Self(reader, limit) = self;
+        if limit.get() == 0 {
+            return Err(std::io::Error::other("the header of an entry is too large"));
+        }
+        let length = reader.take(limit.get()).read(buffer)?;
+        limit.set(limit.get() - length as u64);
+        Ok(length)
+    }
+}
+
 impl Unpacker {
     fn tar(&mut self, stream: impl Read) -> Result<()> {
         // This limit also covers headers, long names and the entries that are skipped.
-        let mut archive = tar::Archive::new(stream.take(UNPACKED_BYTES_MAX));
-        let unpacked = self.tar_entries(&mut archive);
-        let mut rest = archive.into_inner();
+        let mut rest = stream.take(UNPACKED_BYTES_MAX);
+        let unpacked = self.tar_entries(&mut rest);
         // Reading to the end verifies gzip's checksum.
         let padding =
             unpacked.and_then(|()| std::io::copy(&mut rest, &mut std::io::sink()).map_err(damaged));
@@ -75,26 +92,41 @@ impl Unpacker {
         }
     }
 
-    fn tar_entries(&mut self, archive: &mut tar::Archive<impl Read>) -> Result<()> {
+    fn tar_entries(&mut self, stream: impl Read) -> Result<()> {
+        let limit = Cell::new(TAR_HEADER_BYTES_MAX);
+        let mut archive = tar::Archive::new(Limited(stream, &limit));
         for entry in archive.entries().map_err(damaged)? {
-            let entry = entry.map_err(damaged)?;
-            let kind = entry.header().entry_type();
-            let Some(path) = self.path(&entry.path_bytes())? else {
-                continue;
-            };
-            let target = entry.link_name_bytes().unwrap_or_default().into_owned();
-            match kind {
-                EntryType::Directory | EntryType::XGlobalHeader => {}
-                EntryType::Symlink => self.link(path, &target, true)?,
-                EntryType::Link => self.link(path, &target, false)?,
-                EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                    let bytes = self.read(entry.size(), entry)?;
-                    self.source.add(path, Content::Bytes(Arc::new(bytes)))?;
-                }
-                _ => return Err(format!("{path}: not a regular file")),
-            }
+            let mut entry = entry.map_err(damaged)?;
+            limit.set(u64::MAX);
+            self.tar_entry(&mut entry)?;
+            std::io::copy(&mut entry, &mut std::io::sink()).map_err(damaged)?;
+            limit.set(TAR_HEADER_BYTES_MAX);
         }
         Ok(())
+    }
+
+    fn tar_entry(&mut self, entry: &mut tar::Entry<'_, impl Read>) -> Result<()> {
+        let kind = entry.header().entry_type();
+        // `tar` reads their extents in quadratic time, and their holes can have any size.
+        if kind.is_gnu_sparse() {
+            return Err(
+                "sparse files are not supported; create the archive without --sparse".into(),
+            );
+        }
+        let Some(path) = self.path(&entry.path_bytes())? else {
+            return Ok(());
+        };
+        let target = entry.link_name_bytes().unwrap_or_default().into_owned();
+        match kind {
+            EntryType::Directory | EntryType::XGlobalHeader => Ok(()),
+            EntryType::Symlink => self.link(path, &target, true),
+            EntryType::Link => self.link(path, &target, false),
+            EntryType::Regular | EntryType::Continuous => {
+                let bytes = self.read(entry.size(), entry)?;
+                self.source.add(path, Content::Bytes(Arc::new(bytes)))
+            }
+            _ => Err(format!("{path}: not a regular file")),
+        }
     }
 
     fn zip(&mut self, bytes: &[u8]) -> Result<()> {
@@ -172,6 +204,7 @@ impl Unpacker {
     }
 
     fn link(&mut self, path: String, target: &[u8], is_symbolic: bool) -> Result<()> {
+        check_length(&path)?;
         self.charge(NAME_COPIES * target.len() as u64)?;
         let folder = path.rsplit_once('/').filter(|_| is_symbolic);
         let target = resolve(

@@ -12,6 +12,8 @@ const COMPRESSED_SIZES: RangeInclusive<usize> = 256..=32 << 20;
 /// Brotli's best quality compresses only about 1 MB/s, so it is for small scripts and style sheets,
 /// which all pages share and which rarely change.
 const BEST_QUALITY_BYTES_MAX: usize = 1 << 20;
+/// The first byte of a Brotli stream with a window of up to 1 GiB, which no browser decodes.
+const LARGE_WINDOW: u8 = 0x11;
 
 /// The compressed form of a file; `None` if it saves less than a tenth.
 pub(crate) fn compress(encoding: Encoding, content_type: &str, bytes: &[u8]) -> Option<Vec<u8>> {
@@ -58,6 +60,7 @@ pub(crate) fn compress(encoding: Encoding, content_type: &str, bytes: &[u8]) -> 
 pub(crate) fn is_form_of(encoding: Encoding, compressed: &[u8], bytes: &[u8]) -> bool {
     let decoder: Box<dyn Read> = match encoding {
         Encoding::Gzip => Box::new(MultiGzDecoder::new(compressed)),
+        Encoding::Brotli if compressed.first() == Some(&LARGE_WINDOW) => return false,
         Encoding::Brotli => Box::new(brotli::Decompressor::new(compressed, 4096)),
     };
     let mut plain = Vec::new();

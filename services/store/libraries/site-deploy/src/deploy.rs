@@ -172,7 +172,8 @@ impl<'a> Attempt<'a> {
         }
         let deploy = Deploy {
             id: id.to_owned(),
-            manifest: object_name(self.state.version, &format!("{id}.json")),
+            // A bucket's listing may be public, and the id is the address of a preview.
+            manifest: object_name(self.state.version, &(hash_of(id.as_bytes()) + ".json")),
             created_ms: now_ms,
             expires_ms: self.request.preview_ms.map(|ms| now_ms.saturating_add(ms)),
             files: progress.files,

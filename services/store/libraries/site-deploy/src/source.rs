@@ -48,6 +48,15 @@ pub(crate) fn at(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {}", path.display(), os_error(&error))
 }
 
+pub(crate) fn check_length(path: &str) -> Result<()> {
+    match path.len() > PATH_BYTES_MAX {
+        true => Err(format!(
+            "{path:.80}…: the path is longer than {PATH_BYTES_MAX} bytes"
+        )),
+        false => Ok(()),
+    }
+}
+
 /// The part of `path` up to its first hidden name, such as `.git` or `.env`.
 pub(crate) fn hidden_part(path: &str) -> Option<String> {
     let is_hidden =
@@ -82,11 +91,7 @@ impl Source {
     }
 
     pub(crate) fn add(&mut self, path: String, content: Content) -> Result<()> {
-        if path.len() > PATH_BYTES_MAX {
-            return Err(format!(
-                "{path:.80}…: the path is longer than {PATH_BYTES_MAX} bytes"
-            ));
-        }
+        check_length(&path)?;
         self.files.insert(path, content);
         match self.files.len() > FILES_MAX {
             true => Err(format!("a site may have at most {FILES_MAX} files")),

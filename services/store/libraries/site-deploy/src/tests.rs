@@ -158,6 +158,37 @@ fn archive_cannot_refer_to_anything_outside() {
     }
 }
 
+#[test]
+fn small_archive_cannot_cost_much_memory() {
+    let error = |kind, name_bytes| {
+        let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+        header.set_entry_type(kind);
+        header.set_size(0);
+        header.as_gnu_mut().unwrap().set_real_size(0);
+        builder
+            .append_link(&mut header, "a".repeat(name_bytes), "b")
+            .unwrap();
+        Source::of_archive(&builder.into_inner().unwrap()).unwrap_err()
+    };
+    assert!(error(EntryType::Symlink, 2_000).contains("path is longer"));
+    assert!(error(EntryType::Symlink, 2 << 20).contains("header of an entry is too large"));
+    assert!(error(EntryType::GNUSparse, 1).contains("sparse files"));
+}
+
+#[test]
+fn brotli_with_a_large_window_is_not_decoded() {
+    for large_window in [false, true] {
+        let parameters = brotli::enc::BrotliEncoderParams {
+            large_window,
+            ..Default::default()
+        };
+        let mut compressed = Vec::new();
+        brotli::BrotliCompress(&mut &b"text"[..], &mut compressed, &parameters).unwrap();
+        let is_used = compression::is_form_of(stored_sites::Encoding::Brotli, &compressed, b"text");
+        assert_eq!(is_used, !large_window);
+    }
+}
+
 proptest! {
     #[test]
     fn truncated_archive_is_refused_and_damage_causes_no_panic(at in 0..3072_usize, byte: u8) {

@@ -69,6 +69,9 @@ impl Headers {
                     headers.remove(name);
                     continue;
                 };
+                if bytes > RESPONSE_BYTES_MAX {
+                    continue;
+                }
                 let mut value = String::new();
                 for (text, is_from_request) in template.expand(&captures) {
                     match is_from_request {

@@ -12,10 +12,14 @@ use protocol::bucket_settings::SettingKind;
 use protocol::units::duration_ms;
 use s3_wire::error::{ErrorCode, S3Error};
 use serde::Serialize;
+use std::time::Duration;
 use stored_sites::{ARCHIVE_BYTES_MAX, Description, Password, STATE_BYTES_MAX, State};
+use tokio::time::timeout;
 
 /// The length limit of a password's hash.
 const HASH_BYTES_MAX: usize = 256;
+/// The time in which an archive must arrive. It holds memory that others may be waiting for.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// GetBucketSite: the deploys, and whether visitors can see them.
 pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error> {
@@ -58,9 +62,16 @@ pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Response
     });
     let preview_ms = preview.transpose()?;
     let share = request.deployer.reserve(request.announced_bytes()).await?;
+    let archive = timeout(
+        ARCHIVE_TIMEOUT,
+        request.document(ARCHIVE_BYTES_MAX as usize),
+    )
+    .await;
+    let too_slow = "The archive did not arrive in time. `trousseau site deploy` has no time limit.";
+    let archive = archive.or(Err(S3Error::with(ErrorCode::RequestTimeout, too_slow)))??;
     let (calls, receiver) = tokio::sync::mpsc::channel(1);
     request.deployer.submit(Job {
-        archive: request.document(ARCHIVE_BYTES_MAX as usize).await?,
+        archive,
         _share: share,
         random: u64::from_ne_bytes(random()?),
         preview_ms,
