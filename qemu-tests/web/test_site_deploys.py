@@ -216,15 +216,19 @@ def test_preview_has_its_own_address_and_expires(home, key, site):
     preview = site.deploy({"index.html": "draft"}, "--preview", "1d")
     host = f"{preview['id']}--{site.host}"
     assert preview["url"] == f"http://{host}:{home.web_port}"
+    impostor = host.removesuffix(f".{DOMAIN}")
+    home.put("index.html", b"impostor", bucket=impostor)
+    home.ask("bucket", "website", impostor, "--public")
     _, headers, body = home.visit(host)
     assert (body, headers["X-Robots-Tag"], site.visit()[2]) == (b"draft", "noindex", b"live")
     other_member = home.client(site.new_key())
     for name in site.objects():
+        assert preview["id"] not in name
         assert (site.anonymous_status(name), site.visit(f"/{name}")[0]) == (403, 403)
         with refused("AccessDenied", 403):
             other_member.get_object(Bucket=site.name, Key=name)
     site.ask("rollback", preview["id"])
-    assert (site.visit()[2], home.visit(host)[0]) == (b"draft", 404)
+    assert (site.visit()[2], home.visit(host)[2]) == (b"draft", b"impostor")
 
     # The command's shortest duration is a minute, so the test edits the state.
     host = f"{site.deploy({'index.html': 'brief'}, '--preview', '1m')['id']}--{site.host}"

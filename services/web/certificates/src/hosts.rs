@@ -43,9 +43,9 @@ impl Hosts {
             }
             HostService::Site(bucket) => (bucket, true),
         };
-        let found = match self.find(&bucket).await? {
-            None if is_site => self.site_of_preview(&bucket).await?,
-            found => found,
+        let found = match self.site_of_preview(&bucket).await? {
+            Some(site) if is_site => Some(site),
+            _ => self.find(&bucket).await?,
         };
         let Some((bucket, documents)) = found else {
             return Ok(Audience::Nobody);

@@ -3,6 +3,7 @@
 //! With HTTP/2, a browser reuses a connection for every host of its certificate. Such a host may
 //! belong to S3 or to another node. Status 421 makes the browser open a connection for it.
 
+use crate::deployed::find_preview;
 use crate::proxy::Server;
 use object_http::worker::Worker;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
@@ -20,7 +21,7 @@ pub(crate) async fn is_own_site(worker: &Worker, host: &str) -> bool {
     else {
         return false;
     };
-    if Server::find(&site).is_some() {
+    if Server::find(&site).is_some() || find_preview(worker, &site).await.is_some() {
         return true;
     }
     if check_bucket_name(&site).is_err() {

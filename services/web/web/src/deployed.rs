@@ -10,11 +10,26 @@ use object_http::admission::Admission;
 use object_http::credentials::SITE;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
+use object_http::worker::Worker;
+use protocol::metadata::MetadataError;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::settings::{Protocol, RedirectResponse};
 use std::rc::Rc;
 use std::sync::Arc;
 use stored_sites::{Encoding, File, Route, Site, Visit};
+
+/// The id and the site, if `name` is the name of a preview that has not expired. It takes precedence
+/// over a bucket with that name, which anybody could create to impersonate the preview.
+pub(crate) async fn find_preview<'a>(worker: &Worker, name: &'a str) -> Option<(&'a str, &'a str)> {
+    let (id, site) = stored_sites::split_preview_name(name)?;
+    let found = Box::pin(worker.setting(site, true, &SITE)).await;
+    let exists = match found {
+        Ok((_, state)) => state?.preview(id, runtime::unix_ms()).is_some(),
+        // The request to the site reports any other error.
+        Err(error) => !matches!(error, MetadataError::NoSuchBucket),
+    };
+    exists.then_some((id, site))
+}
 
 /// A request, and the deploy that answers it.
 pub(crate) struct Deployed<'a> {

@@ -7,24 +7,28 @@ use object_http::credentials::SITE_PASSWORD;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
 use s3_wire::error::ErrorCode;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashSet;
+use std::net::IpAddr;
 use stored_sites::Password;
 
 /// The passwords that one thread hashes per second. This limits guessing, and its cost.
-const ATTEMPTS_MAX: u32 = 20;
+const ATTEMPTS_MAX: usize = 30;
+/// The share of one client address, so that it cannot lock out other visitors.
+const CLIENT_ATTEMPTS_MAX: usize = 10;
 /// The correct passwords that one thread remembers.
 const VERIFIED_MAX: usize = 1_024;
 
 thread_local! {
-    static ATTEMPTS: Cell<u32> = const { Cell::new(0) };
+    /// The client of each attempt in this second.
+    static ATTEMPTS: RefCell<Vec<IpAddr>> = RefCell::default();
     /// See [`Password::fingerprint`].
     static VERIFIED: RefCell<HashSet<Vec<u8>>> = RefCell::default();
 }
 
 /// Called once a second.
 pub(crate) fn tick() {
-    ATTEMPTS.set(0);
+    ATTEMPTS.take();
 }
 
 /// Checks a request to a site that has a password. The error is the response. Accepts only
@@ -43,7 +47,7 @@ pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), B
     if VERIFIED.with_borrow(|verified| verified.contains(&fingerprint)) {
         return Ok(());
     }
-    if fresh && ATTEMPTS.replace(ATTEMPTS.get() + 1) >= ATTEMPTS_MAX {
+    if fresh && !admit_attempt(request.client.address) {
         return Err(request.error_page(&ErrorCode::SlowDown.into(), None).into());
     }
     if !fresh || !stored.verify(&sent) {
@@ -58,6 +62,15 @@ pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), B
     Ok(())
 }
 
+fn admit_attempt(client: IpAddr) -> bool {
+    ATTEMPTS.with_borrow_mut(|attempts| {
+        let own = attempts.iter().filter(|one| **one == client).count();
+        let is_admitted = own < CLIENT_ATTEMPTS_MAX && attempts.len() < ATTEMPTS_MAX;
+        attempts.extend(is_admitted.then_some(client));
+        is_admitted
+    })
+}
+
 fn challenge() -> Response {
     let mut response = response::empty(StatusCode::UNAUTHORIZED);
     response::set(
@@ -66,4 +79,21 @@ fn challenge() -> Response {
         r#"Basic realm="site", charset="UTF-8""#,
     );
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_client_cannot_use_up_all_attempts() {
+        let admitted = |client| {
+            (0..100)
+                .filter(|_| admit_attempt([10, 0, 0, client].into()))
+                .count()
+        };
+        assert_eq!([1, 2, 3, 4].map(admitted), [10, 10, 10, 0]);
+        tick();
+        assert_eq!(admitted(4), 10);
+    }
 }

@@ -4,7 +4,7 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/WebsiteHosting.html>
 
 use crate::deploy_cache;
-use crate::deployed::Deployed;
+use crate::deployed::{Deployed, find_preview};
 use crate::error_page::error_page;
 use crate::forward;
 use crate::object::{Purpose, exists, object};
@@ -28,7 +28,7 @@ use object_http::worker::Worker;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::location;
-use s3_wire::names::{Resource, check_bucket_name, check_key, split_path};
+use s3_wire::names::{Resource, check_key, split_path};
 use s3_wire::routing::Operation;
 use s3_wire::settings::{Protocol, RedirectResponse, WebsiteConfiguration, WebsiteRequest};
 use std::cell::Cell;
@@ -85,7 +85,7 @@ pub(crate) struct WebRequest<'a> {
     pub(crate) head: Parts,
     /// With the query.
     uri: Uri,
-    client: Client,
+    pub(crate) client: Client,
     request_id: &'a str,
     /// As received, for redirects.
     host: String,
@@ -157,7 +157,9 @@ impl<'a> WebRequest<'a> {
             let head = self.forwarded_head();
             return Box::pin(server.respond(self.worker, &self.head, head, body)).await;
         }
-        self.find_preview().await;
+        if let Some((id, site)) = find_preview(self.worker, &self.bucket).await {
+            (self.preview, self.bucket) = (Some(id.to_owned()), site.to_owned());
+        }
         if let Some(response) = self.call_function(body, false).await {
             return response;
         }
@@ -166,20 +168,6 @@ impl<'a> WebRequest<'a> {
             true => self.call_function(body, true).await.unwrap_or(response),
             false => response,
         }
-    }
-
-    /// Splits the name of a preview into its id and its bucket, unless a bucket has that name.
-    async fn find_preview(&mut self) {
-        let Some((id, site)) = stored_sites::split_preview_name(&self.bucket) else {
-            return;
-        };
-        if check_bucket_name(&self.bucket).is_ok() {
-            let found = Box::pin(self.worker.authorize(None, Some(&self.bucket))).await;
-            if !found.is_ok_and(|found| found.bucket.is_none()) {
-                return;
-            }
-        }
-        (self.preview, self.bucket) = (Some(id.to_owned()), site.to_owned());
     }
 
     /// `None` if the path names no function.
