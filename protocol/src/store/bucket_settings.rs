@@ -80,6 +80,13 @@ kinds! {
     SitePassword = 14,
 }
 
+impl SettingKind {
+    /// Whether release 0.2 cannot decode this kind.
+    pub fn needs_release_0_3(self) -> bool {
+        self.number() >= Self::ReadThrough.number()
+    }
+}
+
 /// A set of [`SettingKind`]s.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SettingKinds(u32);

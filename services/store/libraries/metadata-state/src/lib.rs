@@ -199,6 +199,9 @@ impl AnyChange {
             {
                 FORMAT_MAX
             }
+            Self::Client(Change::SetBucketSetting { kind, .. }) if kind.needs_release_0_3() => {
+                FORMAT_MAX
+            }
             _ => FORMAT,
         }
     }

@@ -490,10 +490,13 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 }
 
 /// The minimum data directory format that can contain this row. Release 0.2 would not update the
-/// cached upload size, or the origins of an import.
+/// cached upload size or the origins of an import, and cannot decode newer bucket settings.
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
         Some(b'y' | b'i') => crate::FORMAT_MAX,
+        Some(b'S') if setting_of(key).is_ok_and(SettingKind::needs_release_0_3) => {
+            crate::FORMAT_MAX
+        }
         _ => crate::FORMAT,
     }
 }

@@ -45,25 +45,7 @@ impl Service {
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
         }
-        if matches!(
-            call.operation,
-            Operation::GetUploadUsage { .. }
-                | Operation::GetOrigins { .. }
-                | Operation::Change(
-                    Change::Import { .. }
-                        | Change::SetBucketSetting {
-                            kind: SettingKind::ReadThrough,
-                            ..
-                        }
-                )
-                | Operation::Applications
-                | Operation::MoveApplication { .. }
-                | Operation::Change(Change::SetBucketSetting {
-                    kind: SettingKind::Site | SettingKind::SitePassword,
-                    ..
-                })
-        ) && !self.proposer.all_support(release::V0_3)
-        {
+        if needs_release_0_3(&call.operation) && !self.proposer.all_support(release::V0_3) {
             let why = "nodes before release 0.3 do not support this request: upgrade them first";
             return Err(unavailable(why));
         }
@@ -360,6 +342,19 @@ fn needs_release_0_2(operation: &Operation) -> bool {
         Change::ChangeAttributes { change, .. } => {
             matches!(change, AttributeChange::AccessList(_))
         }
+        _ => false,
+    }
+}
+
+/// Whether a node of release 0.2 cannot decode the operation, or its Raft command.
+fn needs_release_0_3(operation: &Operation) -> bool {
+    match operation {
+        Operation::GetUploadUsage { .. }
+        | Operation::GetOrigins { .. }
+        | Operation::Applications
+        | Operation::MoveApplication { .. }
+        | Operation::Change(Change::Import { .. }) => true,
+        Operation::Change(Change::SetBucketSetting { kind, .. }) => kind.needs_release_0_3(),
         _ => false,
     }
 }

@@ -193,3 +193,26 @@ fn lifecycle_keeps_fields_that_metadata_ignores() {
     assert_eq!(found.len(), 1);
     assert_eq!(found[0].1, lifecycle);
 }
+
+#[test]
+fn new_kinds_of_settings_raise_the_data_format() {
+    use protocol::bucket_settings::SettingKind;
+    for (kind, format) in [
+        (SettingKind::Functions, crate::FORMAT),
+        (SettingKind::ReadThrough, crate::FORMAT_MAX),
+        (SettingKind::Site, crate::FORMAT_MAX),
+        (SettingKind::SitePassword, crate::FORMAT_MAX),
+    ] {
+        let change = Change::SetBucketSetting {
+            name: String::new(),
+            bucket: BUCKET,
+            kind,
+            document: None,
+        };
+        assert_eq!(AnyChange::Client(change).format(), format);
+        assert_eq!(
+            crate::format_of_row(&crate::rows::setting(BUCKET, kind)),
+            format
+        );
+    }
+}
