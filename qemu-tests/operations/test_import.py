@@ -153,7 +153,8 @@ def test_interrupted_import_continues_and_keeps_local_changes(node, minio):
         uploads = node.s3.list_multipart_uploads(**bucket).get("Uploads", [])
         return uploads and node.s3.list_parts(**bucket, Key="large", UploadId=uploads[0]["UploadId"]).get("Parts")
 
-    assert "already has objects" in run_import(node, minio, "s3://slow", status=1)["problems"][0]
+    for options in [], ["--again"]:
+        assert "already has objects" in run_import(node, minio, "s3://slow", *options, status=1)["problems"][0]
     first = start_import(node, minio, "s3://slow", "--merge", "--rate", "20Mbit")
     wait_until(has_a_part, 30, "the first part is copied", interval_max=0.1)
     first.send_signal(signal.SIGKILL)
@@ -162,6 +163,7 @@ def test_interrupted_import_continues_and_keeps_local_changes(node, minio):
     old.delete_object(**bucket, Key="deleted-there")
     report = run_import(node, minio, "s3://slow", "--finish", "--skip-content")
     assert (report["removed"], report["kept"]) == (1, 2)
+    assert "slow/deleted-here" in str(report["notes"])
     assert report["read_bytes"] <= len(large) - PART_MIN
     assert [one[0] for one in listing(node.s3, "slow")] == ["large", "mine"]
     assert (node.get("large", "slow"), node.get("mine", "slow")) == (large, b"here before")
@@ -193,20 +195,51 @@ def test_policy_sees_the_tags_of_an_object_that_is_not_copied(node, minio):
     run_import(node, minio, "s3://tagged", "--read-through")
     node.s3.put_bucket_website(Bucket="tagged", WebsiteConfiguration=WEBSITE)
     assert [node.visit("tagged.web.test", path)[0] for path in ["/open", "/private"]] == [200, 403]
-    run_import(node, minio, "s3://tagged", "--abort")
+    assert run_import(node, minio, "s3://tagged", "--finish")["finished"] == 1
 
 
 def test_replaced_bucket_removes_nothing(node, minio):
     old, bucket = minio.s3, {"Bucket": "replaced"}
     old.create_bucket(**bucket)
     old.put_object(**bucket, Key="only-copy", Body=b"precious")
+    run_import(node, minio, "s3://replaced", "--read-through")
     run_import(node, minio, "s3://replaced")
     old.delete_object(**bucket, Key="only-copy")
     old.delete_bucket(**bucket)
     old.create_bucket(**bucket)
+    assert node.get("only-copy", "replaced") == b"precious"
     assert "has been replaced" in run_import(node, minio, "s3://replaced", "--finish", status=1)["problems"][0]
     run_import(node, minio, "s3://replaced", "--abort")
     assert node.get("only-copy", "replaced") == b"precious"
+
+
+def test_long_history_reads_through_as_its_newest_version(node, minio):
+    old, bucket = minio.s3, {"Bucket": "history"}
+    old.create_bucket(**bucket)
+    old.put_bucket_versioning(**bucket, VersioningConfiguration={"Status": "Enabled"})
+    for number in range(45):
+        old.put_object(**bucket, Key="k", Body=b"%d" % number)
+    run_import(node, minio, "s3://history", "--read-through")
+    assert node.get("k", "history") == b"44"
+    old.delete_object(**bucket, Key="k")
+    assert status_of(node.s3.head_object, **bucket, Key="k") == 404
+    assert run_import(node, minio, "s3://history", "--finish")["compared"] == 46
+
+
+def test_site_with_a_password_does_not_become_public(node):
+    def set_password(home):
+        command = [home.program, "--data", home.data, "site", "password", "--site", "members"]
+        subprocess.run(command, input=b"secret", check=True, capture_output=True)
+
+    with Home.start() as old:
+        set_password(old)
+        old.put("index.html", b"minutes", bucket="members")
+        old.environment = old.aws_variables
+        assert "has a password there" in run_import(node, old, "s3://members", "--finish", status=1)["problems"][0]
+        assert node.visit("members.web.test")[0] == 403
+        set_password(node)
+        assert run_import(node, old, "s3://members", "--finish")["finished"] == 1
+    assert node.visit("members.web.test")[0] == 401
 
 
 def test_mistakes_get_clear_errors_and_create_nothing(node, minio):

@@ -300,7 +300,8 @@ impl Session<'_> {
             None => self.create(&target.name).await?,
         };
         let mut known = Record::load(node, bucket.id).await?;
-        if records::is_finished(node, bucket.id).await? {
+        let has_finished = records::is_finished(node, bucket.id).await?;
+        if has_finished {
             if known.take().is_some() && !is_check {
                 // The command was interrupted while it ended the import.
                 end(node, &bucket, self.progress).await?;
@@ -321,7 +322,7 @@ impl Session<'_> {
             }
             None if is_check => return Err(not_begun()),
             None => {
-                let may_merge = self.arguments.merge || self.arguments.again;
+                let may_merge = self.arguments.merge || has_finished;
                 if !may_merge && plan::has_objects(node, bucket.id).await? {
                     return Err(Failure(
                         "it already has objects here. --merge keeps them, and applies the old bucket's policy and lifecycle rules to them".into(),

@@ -2,7 +2,7 @@
 
 use crate::listing::Version;
 use crate::walk::Pair;
-use crate::{Failure, Node, Progress, Record, Result, Source};
+use crate::{Failure, Node, Progress, Record, Result, Source, plan};
 use futures_util::TryStreamExt;
 use protocol::bucket_settings::SettingKind;
 use protocol::import::{ImportStep, Origin};
@@ -11,11 +11,14 @@ use protocol::metadata::{Bucket, Content, MetadataError, Object, StoredVersion, 
 use s3_client::streaming::Store;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 /// The attempts for a key, each with a new listing: it may change while it is copied.
 const ATTEMPTS_MAX: u32 = 3;
 /// The most keys in one call. A message has room for them, however long they are.
 const ORIGINS_MAX: usize = 100;
+/// How often a pass checks that the old bucket has not been replaced.
+const SOURCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A bucket of the old store, and the bucket that it is imported into.
 pub struct OldBucket<'a> {
@@ -29,6 +32,9 @@ pub struct OldBucket<'a> {
     pub(crate) encrypts: bool,
     /// The counters and limits.
     pub(crate) progress: &'a Progress,
+    record: Record,
+    /// The time of the last [`Self::check_source`].
+    source_checked: Cell<Option<Instant>>,
 }
 
 /// Why a key was not copied.
@@ -93,6 +99,8 @@ impl<'a> OldBucket<'a> {
                 .ok_or_else(|| Failure("the bucket was deleted".into()))?,
             encrypts: found.documents.kinds.has(SettingKind::Encryption),
             progress,
+            record: record.clone(),
+            source_checked: Cell::new(None),
         })
     }
 
@@ -141,7 +149,7 @@ impl<'a> OldBucket<'a> {
     pub async fn find(&self, key: &str) -> Result<Option<Object>> {
         let mut attempts = 0;
         loop {
-            let Pair { old, local, .. } = self.pair(key).await?;
+            let Pair { old, local, .. } = self.newest_pair(key).await?;
             let local = local.first().filter(|local| local.object.is_some());
             let Some((old, (size, etag))) =
                 old.first().and_then(|old| Some((old, old.object.clone()?)))
@@ -200,6 +208,9 @@ impl<'a> OldBucket<'a> {
         if self.origin(key).await? == Origin::Client {
             return self.complete_history(pair).await;
         }
+        if !local.is_empty() {
+            self.check_source().await?;
+        }
         // The newest first, so that an older version is never the current one.
         for version in old {
             let copy = local.iter().find(|copy| copy.id() == version.id());
@@ -228,9 +239,29 @@ impl<'a> OldBucket<'a> {
         Ok(())
     }
 
+    /// Fails if the old bucket was deleted and created again. Our copies may then be the only ones.
+    async fn check_source(&self) -> Result<()> {
+        let (record, now) = (&self.record, Instant::now());
+        if self
+            .source_checked
+            .get()
+            .is_none_or(|at| now - at >= SOURCE_CHECK_INTERVAL)
+        {
+            let created_ms = plan::creation_time(&self.source).await?;
+            record.check_source(&record.endpoint, &record.source, created_ms)?;
+            self.source_checked.set(Some(now));
+        }
+        Ok(())
+    }
+
     /// Adds the versions that are older than what a client has written here.
     async fn complete_history(&self, Pair { key, old, local }: &Pair) -> CopyResult<()> {
         let newest_ms = local.first().map(|newest| newest.modified_ms);
+        if local.is_empty() && !old.is_empty() {
+            let text = "Deleted here, and therefore not copied, although the old store has it";
+            self.progress
+                .note(&format!("{}/{key}", self.bucket.name), text);
+        }
         for version in old {
             if newest_ms.is_some_and(|newest_ms| version.modified_ms > newest_ms) {
                 let text = "Changed in both stores. The state here was kept, although the old store's is newer";

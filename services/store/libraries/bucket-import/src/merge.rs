@@ -23,15 +23,15 @@ impl OldBucket<'_> {
         limit: u32,
     ) -> Result<(Entries, Option<After>)> {
         let limit = limit.clamp(1, PAGE_MAX);
-        let (candidates, end) = self.candidates((prefix, delimiter), after, limit).await?;
+        let (candidates, mut origins, end) =
+            self.candidates((prefix, delimiter), after, limit).await?;
         let is_prefix = |(old, local): &(Option<Entry>, Option<Entry>)| {
             matches!(old.as_ref().or(local.as_ref()), Some(Entry::Prefix(_)))
         };
-        let mut origins = BTreeMap::new();
         for are_prefixes in [false, true] {
-            let names = candidates
-                .iter()
-                .filter(|(_, entries)| is_prefix(entries) == are_prefixes);
+            let names = candidates.iter().filter(|(name, entries)| {
+                is_prefix(entries) == are_prefixes && !origins.contains_key(*name)
+            });
             let names = Vec::from_iter(names.map(|(name, _)| name.clone()));
             let found = self.origins(&names, are_prefixes).await?;
             origins.extend(names.into_iter().zip(found));
@@ -56,17 +56,22 @@ impl OldBucket<'_> {
         Ok((entries, end))
     }
 
-    /// A page of each store, up to the position to which both are complete, and that position.
+    /// A page of each store, up to the position to which both are complete; the origins of the old
+    /// store's keys; and that position.
     async fn candidates(
         &self,
         (prefix, delimiter): (&str, &str),
         after: Option<After>,
         limit: u32,
-    ) -> Result<(Candidates, Option<After>)> {
+    ) -> Result<(Candidates, BTreeMap<String, Origin>, Option<After>)> {
         let old = self
             .source
             .objects((prefix, delimiter), after.as_ref(), limit)
             .await?;
+        // Before the local listing, or a key that a client writes in between would seem deleted.
+        let keys = Vec::from_iter(old.versions.iter().map(|(key, _)| key.clone()));
+        let origins = self.origins(&keys, false).await?;
+        let origins = keys.into_iter().zip(origins).collect();
         let request = ListObjects {
             bucket: self.bucket.id,
             prefix: prefix.into(),
@@ -106,7 +111,7 @@ impl OldBucket<'_> {
         let ends = old_end.into_iter().chain(local.next);
         let end = ends.min_by(|one, other| name_of(one).cmp(name_of(other)));
         candidates.retain(|name, _| end.as_ref().is_none_or(|end| name.as_str() <= name_of(end)));
-        Ok((candidates, end))
+        Ok((candidates, origins, end))
     }
 
     /// Whether the old store has a key with this prefix that no client has deleted here.

@@ -37,10 +37,28 @@ pub(crate) async fn list_buckets(
     if response.status() == 400 && store.adopt_region(&response) {
         response = store.fetch(&request).await?;
     }
+    buckets_in(&response, store, is_required)
+}
+
+/// The creation time of a bucket, if the key can list it.
+pub(crate) async fn creation_time(source: &Source) -> Result<Option<u64>> {
+    let response = source
+        .store
+        .fetch(&Request::new(Method::GET, "", None))
+        .await?;
+    let mut buckets = buckets_in(&response, &source.store, false)?;
+    Ok(buckets.remove(&source.bucket).flatten())
+}
+
+fn buckets_in(
+    response: &http::Response<Vec<u8>>,
+    store: &Store,
+    is_required: bool,
+) -> Result<BTreeMap<String, Option<u64>>> {
     let buckets = match response.status().as_u16() {
         200 => parse_buckets(response.body()),
         403 if !is_required => Ok(Vec::new()),
-        _ => Err(refusal(&response)),
+        _ => Err(refusal(response)),
     };
     Ok(buckets
         .map_err(with_context(&store.account().endpoint))?

@@ -10,6 +10,7 @@ use s3_client::streaming::{Request, Store, refusal};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use stored_sites::Description;
 
 /// The settings that are carried over, by their query parameter. Object lock needs versioning, the
 /// policy can depend on the website, and a public access block can forbid the policy.
@@ -84,7 +85,13 @@ impl<'a> Settings<'a> {
             if is_implied {
                 document = Some(public_policy(&record.bucket));
             }
-            match self.carry_one(record, name, document, may_write).await {
+            let carried = async {
+                if name == "policy" && is_website && !is_implied {
+                    self.check_site(record).await?;
+                }
+                self.carry_one(record, name, document, may_write).await
+            };
+            match carried.await {
                 Ok(true) if is_implied => self.progress.note(
                     &record.bucket,
                     "The old store serves web sites without a policy. Here everybody may now read their objects, also over S3 (`trousseau bucket public NAME off` ends that)",
@@ -105,6 +112,32 @@ impl<'a> Settings<'a> {
             }
         }
         Ok(is_complete)
+    }
+
+    /// Another Trousseau has deploys and passwords, which are not carried over. The policy alone
+    /// would publish a site that has a password there.
+    async fn check_site(&self, record: &Record) -> Result<()> {
+        let parse =
+            |document: Option<Vec<u8>>| serde_json::from_slice::<Description>(&document?).ok();
+        let old = self.read_old(&record.source, "site").await;
+        let Some(old) =
+            parse(old.map_err(with_context("cannot tell whether the site has a password"))?)
+        else {
+            return Ok(());
+        };
+        if old.state.live.is_some() {
+            self.progress.note(
+                &record.bucket,
+                "Deploys are not carried over. Run `trousseau site deploy` here",
+            );
+        }
+        let local = parse(self.read_local(&record.bucket, "site").await?);
+        match old.has_password && !local.is_some_and(|local| local.has_password) {
+            true => Err(Failure(
+                "the site has a password there; set one here with `trousseau site password`".into(),
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Returns whether it has written the setting.
@@ -192,7 +225,9 @@ fn document_of(name: &str, response: http::Response<Vec<u8>>) -> Result<Option<V
         .iter()
         .any(|(leaf, text)| leaf == "Code" && text == "NoSuchBucket");
     match response.status().as_u16() {
-        200 if name == "policy" || !leaves.is_empty() => Ok(Some(response.into_body())),
+        200 if matches!(name, "policy" | "site") || !leaves.is_empty() => {
+            Ok(Some(response.into_body()))
+        }
         200 | 204 => Ok(None),
         404 if !has_no_bucket => Ok(None),
         _ => Err(refusal(&response)),

@@ -42,6 +42,8 @@ struct Keys<'a> {
     page_size: u32,
     listed: VecDeque<(String, Version)>,
     has_more: bool,
+    /// Whether [`Self::take`] stops after the page that completes the newest millisecond.
+    is_newest_only: bool,
 }
 
 impl Keys<'_> {
@@ -55,9 +57,21 @@ impl Keys<'_> {
     /// The versions of `key`, if it is the next key.
     async fn take(&mut self, key: &str) -> Result<Vec<Version>> {
         let has_one_version = matches!(self.side, Side::Old(source, _) if !source.is_versioned);
-        let mut versions = Vec::new();
+        let mut versions: Vec<Version> = Vec::new();
         while (versions.is_empty() || !has_one_version) && self.peek().await? == Some(key) {
             versions.extend(self.listed.pop_front().map(|(_, version)| version));
+            let (Some(newest), Some(last)) =
+                (versions.iter().find(|one| one.is_latest), versions.last())
+            else {
+                continue;
+            };
+            // The versions within a page may be in any order.
+            if self.is_newest_only
+                && self.listed.is_empty()
+                && last.modified_ms < newest.modified_ms
+            {
+                break;
+            }
         }
         if let Side::Old(..) = self.side {
             assign_orders(&mut versions);
@@ -134,12 +148,25 @@ impl OldBucket<'_> {
             page_size,
             listed: VecDeque::new(),
             has_more: true,
+            is_newest_only: false,
         })
     }
 
     /// The present versions of one key.
     pub(crate) async fn pair(&self, key: &str) -> Result<Pair> {
-        let [mut old, mut local] = self.keys(key, KEY_PAGE);
+        self.list_key(key, false).await
+    }
+
+    /// As [`Self::pair`], but may leave out versions that are not the newest.
+    pub(crate) async fn newest_pair(&self, key: &str) -> Result<Pair> {
+        self.list_key(key, true).await
+    }
+
+    async fn list_key(&self, key: &str, is_newest_only: bool) -> Result<Pair> {
+        let [mut old, mut local] = self.keys(key, KEY_PAGE).map(|keys| Keys {
+            is_newest_only,
+            ..keys
+        });
         if !self.source.is_versioned {
             // MinIO answers this without reading the directory.
             old.page_size = 1;

@@ -6,11 +6,10 @@
 
 use super::changes::{self, Changes, scan_prefix, scan_range};
 use super::notifications::Cause;
-use super::objects;
 use super::rows::{self, ObjectHead, OlderVersion, UploadRow};
 use super::store::Rows;
 use super::versions::newest_older;
-use super::{AnyChange, ExpiryTime, Outcome};
+use super::{AnyChange, ExpiryTime, Outcome, importing, objects};
 use crate::Error;
 use protocol::bucket_settings::{Expiration, Lifecycle, LifecycleRule, expiry_ms};
 use protocol::metadata::{BucketId, Change, Precondition, Reply};
@@ -384,6 +383,11 @@ pub(super) fn expire<R: Rows>(
     what: Expired,
 ) -> Result<Outcome, Error> {
     let rows = changes.rows;
+    // The history of a key is incomplete during an import, and a pass would copy an expired version
+    // again.
+    if importing::is_unfinished(rows, bucket)? {
+        return Ok(Ok(Reply::Done));
+    }
     let current = objects::head(rows, bucket, key)?;
     let version = match what {
         Expired::Current { order, modified_ms } => {

@@ -253,6 +253,7 @@ async fn tags_of(
     parsed: &ParsedRequest,
 ) -> Result<Vec<(String, String)>, Failure> {
     if authorized.kinds.has(SettingKind::ReadThrough)
+        && !read_through::is_comparison(parsed, authorized)
         && let Some(bucket) = &authorized.bucket
         && let Some(object) = read_through::find(parsed, bucket, (&key, version)).await?
     {
@@ -631,8 +632,8 @@ impl Admission {
         task.await.map_err(stopped)?
     }
 
-    pub(crate) fn is_root(&self) -> bool {
-        self.authorized.key.as_ref().is_some_and(|key| key.root)
+    pub(crate) fn authorized(&self) -> &Authorized {
+        &self.authorized
     }
 
     pub(crate) fn request(&self) -> &ParsedRequest {

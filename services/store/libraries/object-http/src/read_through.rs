@@ -2,7 +2,7 @@
 //! has changed here has the state of the old store, which the service `importer` reads.
 
 use crate::admission::Admission;
-use crate::credentials::READ_THROUGH;
+use crate::credentials::{Authorized, READ_THROUGH};
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
 use crate::response::{Chunk, ResponseBody};
@@ -201,6 +201,11 @@ fn is_from_import(request: &ParsedRequest) -> bool {
     agent.is_some_and(|agent| agent == USER_AGENT)
 }
 
+/// The comparison of `trousseau import` must get the copy. Only a root key can ask for that.
+pub(crate) fn is_comparison(request: &ParsedRequest, authorized: &Authorized) -> bool {
+    is_from_import(request) && authorized.key.as_ref().is_some_and(|key| key.root)
+}
+
 /// Runs before a call to metadata. Returns the reply if the old store determines it. Otherwise
 /// metadata has everything that the operation depends on.
 pub(crate) async fn prepare(
@@ -210,8 +215,7 @@ pub(crate) async fn prepare(
     let Some((id, need)) = need(admission, operation) else {
         return Ok(None);
     };
-    // The comparison of `trousseau import` must get the copy. Only a root key can ask for that.
-    let is_comparison = is_from_import(admission.request()) && admission.is_root();
+    let is_comparison = is_comparison(admission.request(), admission.authorized());
     if is_comparison && matches!(operation, Operation::GetObject { .. }) {
         return Ok(None);
     }

@@ -110,3 +110,30 @@ fn end_of_an_import_leaves_no_rows_and_refuses_late_copies() {
     }
     assert_eq!(store.rows, before);
 }
+
+#[test]
+fn lifecycle_rules_wait_for_the_end_of_an_import() {
+    let mut store = store_with_bucket();
+    assert_eq!(step(&mut store, ImportStep::Begin), DONE);
+    assert_eq!(import(&mut store, "k", 0, inline("old")), DONE);
+    let survives_expiry = |store: &mut MemoryStore| {
+        let current = crate::objects::head(store, BUCKET, "k").unwrap().unwrap();
+        let what = crate::Expired::Current {
+            order: current.version.order,
+            modified_ms: current.modified_ms,
+        };
+        run(
+            store,
+            AnyChange::Expire {
+                bucket: BUCKET,
+                key: "k".into(),
+                what,
+            },
+        )
+        .unwrap();
+        content_of(store, "k").is_some()
+    };
+    assert!(survives_expiry(&mut store));
+    while step(&mut store, ImportStep::End) != DONE {}
+    assert!(!survives_expiry(&mut store));
+}
