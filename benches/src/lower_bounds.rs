@@ -15,7 +15,7 @@ use crate::{comparison, process_tree};
 use md5_lanes::Md5;
 use nix::time::{ClockId, clock_gettime};
 use object_http::response;
-use object_http::traffic::{Served, TrafficLog};
+use object_http::traffic::{RequestRecord, TrafficLog};
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::hint::black_box;
@@ -129,7 +129,7 @@ fn put(directory: &Path, bytes: usize, count: usize) -> Result<f64, Error> {
 fn logging() -> f64 {
     let (log, count, before) = (TrafficLog::default(), 500_000, thread_cpu());
     for _ in 0..count {
-        let mut served = Served::invalid([127, 0, 0, 1].into());
+        let mut served = RequestRecord::invalid([127, 0, 0, 1].into());
         served.caller = Some("laptop".into());
         served.resource.bucket = Some("photos".into());
         served.resource.key = Some("holidays/IMG_0001.jpg".into());

@@ -12,7 +12,7 @@ use console::report::{Report, format_bytes, format_date, printable};
 use protocol::text::{count, os_error};
 use rustix::rand::{GetRandomFlags, getrandom};
 use serde_json::json;
-use site_deploy::{Kept, Progress, Request, Source};
+use site_deploy::{Progress, Request, Retention, Source};
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -86,7 +86,7 @@ impl Command {
                 target,
             } => prune(
                 &target.open(data)?,
-                Kept {
+                Retention {
                     deploys: keep,
                     previews: !previews,
                 },
@@ -226,7 +226,7 @@ fn rollback(site: &Connection<'_>, id: Option<&str>) -> Result<Output, String> {
     Ok((printable(&text), json!({"site": site.name, "id": id})))
 }
 
-fn prune(site: &Connection<'_>, kept: Kept) -> Result<Output, String> {
+fn prune(site: &Connection<'_>, kept: Retention) -> Result<Output, String> {
     let before = site.describe()?.state.deploys;
     let state = site_deploy::prune(site.store(), kept)?;
     let removed = before.iter().map(|deploy| deploy.id.as_str());

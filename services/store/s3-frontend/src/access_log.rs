@@ -156,7 +156,7 @@ pub(crate) async fn add(
     parsed: &ParsedRequest,
     response: &mut Response,
     request_id: &str,
-    began: Instant,
+    started_at: Instant,
 ) {
     if !parsed.settings.get().has(SettingKind::Logging) {
         return;
@@ -199,7 +199,7 @@ pub(crate) async fn add(
         error: error.map(|code| code.as_str()),
         object_bytes: object_bytes(operation, response, &head.headers),
         // For an upload, it would include the client's transfer time.
-        turn_around_ms: (!is_upload).then(|| elapsed_ms(began)),
+        turn_around_ms: (!is_upload).then(|| elapsed_ms(started_at)),
         referer: header(REFERER),
         user_agent: header(USER_AGENT),
         version: version.and_then(|value| value.to_str().ok()),
@@ -219,7 +219,7 @@ pub(crate) async fn add(
                 object_bytes: None,
                 ..entry
             };
-            entry.begin().finish(0, elapsed_ms(began))
+            entry.begin().finish(0, elapsed_ms(started_at))
         })
         .collect();
     let destination = Destination {
@@ -227,8 +227,8 @@ pub(crate) async fn add(
         logging: (*logging).clone(),
         day_s: at_s / DAY_S * DAY_S,
     };
-    response.body_mut().when_sent(move |bytes| {
-        let line = line.finish(bytes, elapsed_ms(began));
+    response.body_mut().on_sent(move |bytes| {
+        let line = line.finish(bytes, elapsed_ms(started_at));
         s3.access_log.add(destination, &(line + &deleted), None);
     });
 }
@@ -238,8 +238,8 @@ fn user_arn(name: &str) -> String {
     format!("arn:aws:iam:::user/{name}")
 }
 
-fn elapsed_ms(began: Instant) -> u64 {
-    u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)
+fn elapsed_ms(started_at: Instant) -> u64 {
+    u64::try_from(started_at.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The size of the object that was read or written.

@@ -20,7 +20,7 @@ use object_http::cors;
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
 use object_http::server::Handler;
-use object_http::traffic::{self, Served};
+use object_http::traffic::{self, RequestRecord};
 use object_http::virtual_host;
 use object_http::worker::Worker;
 use s3_wire::acl::Ownership;
@@ -169,7 +169,7 @@ async fn respond(
     request: HttpRequest<Incoming>,
     request_id: &str,
 ) -> Response {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let (head, body) = request.into_parts();
     let mut body = Frames::new(body);
     let expects_continue = head.headers.contains_key(EXPECT);
@@ -182,7 +182,7 @@ async fn respond(
         .console
         .and_then(|address| console_origin::headers(&head, address));
     let is_preflight = head.method == Method::OPTIONS;
-    let (mut response, served) = match ParsedRequest::new(&worker, head, peer) {
+    let (mut response, record) = match ParsedRequest::new(&worker, head, peer) {
         Ok(parsed) => {
             // Probes come every few seconds, so they are neither counted nor logged.
             if let Some(probe) = Probe::of(&parsed).filter(|_| body.has_ended()) {
@@ -199,25 +199,27 @@ async fn respond(
             let mut response =
                 handled.unwrap_or_else(|error| refuse(error, &parsed.head, request_id));
             cors::add(&parsed, &mut response).await;
-            access_log::add(s3, &parsed, &mut response, request_id, began).await;
-            let served = served(&parsed);
+            access_log::add(s3, &parsed, &mut response, request_id, started_at).await;
+            let record = record(&parsed);
             if !is_copy(&parsed) {
-                response.body_mut().set_request_bytes(served.body_bytes);
+                response.body_mut().set_request_bytes(record.body_bytes);
             }
-            (response, served)
+            (response, record)
         }
         Err(refused) => {
             let (error, head) = *refused;
             (
                 refuse(error, &head, request_id),
-                Served::invalid(peer.address),
+                RequestRecord::invalid(peer.address),
             )
         }
     };
     if let Some(headers) = console_headers {
         response.headers_mut().extend(headers);
     }
-    worker.traffic.add(served, request_id, began, &mut response);
+    worker
+        .traffic
+        .add(record, request_id, started_at, &mut response);
     // A HEAD error has no body, so this header is how a client learns the right region.
     if is_head {
         response::set(&mut response, "x-amz-bucket-region", &worker.region);
@@ -243,9 +245,9 @@ fn is_copy(parsed: &ParsedRequest) -> bool {
     )
 }
 
-fn served(parsed: &ParsedRequest) -> Served {
+fn record(parsed: &ParsedRequest) -> RequestRecord {
     let has_body = matches!(parsed.head.method, Method::PUT | Method::POST);
-    Served {
+    RequestRecord {
         operation: parsed.operation().map_or(traffic::INVALID, Operation::name),
         client: parsed.client.address,
         caller: parsed.caller.take(),

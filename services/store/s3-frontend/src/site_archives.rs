@@ -102,7 +102,7 @@ impl Job {
             .map_err(|error| error.to_string())
     }
 
-    fn ask<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Result<T> {
+    fn request_reply<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Result<T> {
         let (sender, reply) = oneshot::channel();
         self.send(call(sender))?;
         reply.blocking_recv().map_err(|error| error.to_string())
@@ -115,19 +115,19 @@ impl Store for Job {
     }
 
     fn state(&self) -> Result<State> {
-        self.ask(Call::State)
+        self.request_reply(Call::State)
     }
 
     fn replace_state(&self, state: &State) -> Result<bool> {
-        self.ask(|reply| Call::ReplaceState(state.clone(), reply))
+        self.request_reply(|reply| Call::ReplaceState(state.clone(), reply))
     }
 
     fn list(&self) -> Result<Vec<String>> {
-        self.ask(Call::List)
+        self.request_reply(Call::List)
     }
 
     fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        self.ask(|reply| Call::Get(name.into(), reply))
+        self.request_reply(|reply| Call::Get(name.into(), reply))
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> Result<()> {

@@ -83,11 +83,11 @@ fn new_connections_replace_idle_ones_only() {
         one.send(rest);
         one.receive(false).expect(200);
     }
-    assert!(harness.alive());
+    assert!(harness.is_alive());
 }
 
 #[test]
-fn more_parallel_requests_than_slots_are_all_answered() {
+fn more_parallel_requests_than_slots_all_succeed() {
     let _one = ONE.lock();
     let (harness, limits) = start();
     let mut client = harness.client();
@@ -105,5 +105,5 @@ fn more_parallel_requests_than_slots_are_all_answered() {
             assert_eq!(one.receive(false).expect(200).body.len(), 20_000);
         }
     }
-    assert!(harness.alive());
+    assert!(harness.is_alive());
 }

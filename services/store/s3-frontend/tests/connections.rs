@@ -28,7 +28,7 @@ fn thousand_idle_connections_are_cheap() {
     for one in idle.iter_mut().step_by(50) {
         assert_eq!(one.get("/bucket/k").expect(200).body.len(), 100_000);
     }
-    assert!(harness.alive());
+    assert!(harness.is_alive());
 }
 
 #[test]
@@ -37,19 +37,25 @@ fn slow_request_headers_close_the_connection() {
     let mut slow = TcpStream::connect(harness.address).unwrap();
     slow.set_read_timeout(Some(Duration::from_millis(500)))
         .unwrap();
-    let began = Instant::now();
+    let started_at = Instant::now();
     for byte in b"GET / HTTP/1.1\r\nx-slow: ".iter().cycle() {
-        let mut answer = [0; 100];
+        let mut response = [0; 100];
         let gone = slow.write_all(&[*byte]).is_err()
-            || matches!(slow.read(&mut answer), Ok(0))
+            || matches!(slow.read(&mut response), Ok(0))
             || slow.take_error().unwrap().is_some();
         if gone {
             break;
         }
-        assert!(began.elapsed() < Duration::from_secs(120), "still there");
+        assert!(
+            started_at.elapsed() < Duration::from_secs(120),
+            "still there"
+        );
     }
-    assert!(began.elapsed() > Duration::from_secs(10), "cut too early");
-    assert!(harness.alive());
+    assert!(
+        started_at.elapsed() > Duration::from_secs(10),
+        "cut too early"
+    );
+    assert!(harness.is_alive());
 }
 
 #[test]
@@ -104,13 +110,13 @@ fn invalid_http_is_answered_and_closed() {
     ] {
         let mut client = harness.client();
         client.send(&sent);
-        let answer = client.receive(false).expect(status);
-        assert_eq!(answer.header("connection"), Some("close"));
+        let response = client.receive(false).expect(status);
+        assert_eq!(response.header("connection"), Some("close"));
     }
     let mut client = harness.client();
     client.send(b"GET /%ZZ HTTP/1.1\r\nhost: x\r\n\r\n");
     client.receive(false).refused(400, "InvalidURI");
-    assert!(harness.alive());
+    assert!(harness.is_alive());
 }
 
 #[test]
@@ -123,7 +129,7 @@ fn stop_waits_for_current_requests() {
     harness.faults.hold_puts.store(true, Ordering::SeqCst);
     let request = client.request("PUT", "/bucket/k", &[], &noise(100_000, 1));
     client.send(&request);
-    harness.until_held(1);
+    harness.wait_for_held_puts(1);
     let (faults, metadata) = (harness.faults.clone(), harness.metadata.clone());
     let stopping = std::thread::spawn(move || harness.stop());
     assert!(

@@ -35,7 +35,7 @@ fn blocks_of(harness: &Harness) -> Vec<BlockRef> {
 }
 
 #[test]
-fn lost_answer_to_a_write_is_503() {
+fn lost_reply_to_a_write_is_503() {
     let (harness, mut client) = start();
     for size in [10, 50_000, 5 * MIB] {
         let body = noise(size, 1);
@@ -65,10 +65,10 @@ fn service_restart_is_invisible_to_reads_and_new_writes() {
         let body = noise(size, 2);
         harness
             .faults
-            .lose_beginning
+            .lose_create
             .store(size > 8192, Ordering::SeqCst);
         client.put("/bucket/k", &body).expect(200);
-        assert!(!harness.faults.lose_beginning.load(Ordering::SeqCst));
+        assert!(!harness.faults.lose_create.load(Ordering::SeqCst));
         harness
             .faults
             .lose_metadata_read
@@ -106,9 +106,9 @@ fn full_disk_allows_reads_deletes_and_small_objects() {
     assert!(client.get("/bucket/k").expect(200).body == body);
     // The blocks are on other nodes only, and this node has no room for them to pass through. The
     // client may try again; deleting objects would not help.
-    harness.faults.packed.store(true, Ordering::SeqCst);
+    harness.faults.relay_full.store(true, Ordering::SeqCst);
     client.get("/bucket/k").refused(503, "ServiceUnavailable");
-    harness.faults.packed.store(false, Ordering::SeqCst);
+    harness.faults.relay_full.store(false, Ordering::SeqCst);
     assert!(client.get("/bucket/k").expect(200).body == body);
     client.call("DELETE", "/bucket/k", &[], b"").expect(204);
 }

@@ -36,7 +36,7 @@ fn measure(harness: &Harness, what: &str, count: usize, method: &str, key: &str,
     if !what.contains(&std::env::var("ONLY").unwrap_or_default()) {
         return;
     }
-    let (cpu, began) = (own_cpu_ns(), Instant::now());
+    let (cpu, started_at) = (own_cpu_ns(), Instant::now());
     std::thread::scope(|scope| {
         for number in 0..CLIENTS {
             let mut client = harness.client();
@@ -55,7 +55,7 @@ fn measure(harness: &Harness, what: &str, count: usize, method: &str, key: &str,
         }
     });
     let cpu_us = (own_cpu_ns() - cpu) as f64 / 1000.0 / count as f64;
-    let wall_us = began.elapsed().as_secs_f64() * 1e6 / count as f64;
+    let wall_us = started_at.elapsed().as_secs_f64() * 1e6 / count as f64;
     println!("{what:<16} {cpu_us:>9.1} us CPU, {wall_us:>9.1} us wall per operation");
 }
 

@@ -16,10 +16,10 @@ const MIB: usize = 1024 * 1024;
 const PART: usize = PART_BYTES_MIN as usize;
 
 fn begin(client: &mut Client, key: &str, headers: &[(&str, &str)]) -> String {
-    let begun = client
+    let initiated = client
         .call("POST", &format!("{key}?uploads"), headers, b"")
         .expect(200);
-    begun.element("UploadId").unwrap()
+    initiated.element("UploadId").unwrap()
 }
 
 fn part(client: &mut Client, key: &str, upload: &str, number: u16, body: &[u8]) -> String {

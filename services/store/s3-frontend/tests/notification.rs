@@ -134,11 +134,11 @@ fn each_kind_of_write_has_its_event_kind() {
         let source = [("x-amz-copy-source", "/bucket/k")];
         client.call("PUT", target, &source, b"").expect(200);
     }
-    let told = harness.metadata.lock().unwrap().told.clone();
+    let events = harness.metadata.lock().unwrap().events.clone();
     let expected = [
         (EventKind::Put, "k"),
         (EventKind::Copy, "copy"),
         (EventKind::Copy, "copy"),
     ];
-    assert_eq!(told, expected.map(|(kind, key)| (kind, key.to_owned())));
+    assert_eq!(events, expected.map(|(kind, key)| (kind, key.to_owned())));
 }

@@ -176,13 +176,13 @@ fn slow_reader_does_not_delay_others() {
         assert!(client.get("/bucket/large").expect(200).body == body);
     }
     let mut got = Vec::new();
-    let mut piece = vec![0; 70_001];
+    let mut chunk = vec![0; 70_001];
     loop {
-        let read = slow.stream().read(&mut piece).unwrap();
+        let read = slow.stream().read(&mut chunk).unwrap();
         if read == 0 {
             break;
         }
-        got.extend_from_slice(&piece[..read]);
+        got.extend_from_slice(&chunk[..read]);
         if got.len() < 2 * MIB {
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
@@ -200,11 +200,11 @@ fn disconnected_reader_leaves_no_resources() {
     client.put("/bucket/large", &noise(30 * MIB, 3)).expect(200);
     let open_before = open_files();
     for _ in 0..50 {
-        let mut leaver = harness.client();
-        let request = leaver.request("GET", "/bucket/large", &[], b"");
-        leaver.send(&request);
-        let mut piece = [0; 1000];
-        assert!(leaver.stream().read(&mut piece).unwrap() > 0);
+        let mut quitter = harness.client();
+        let request = quitter.request("GET", "/bucket/large", &[], b"");
+        quitter.send(&request);
+        let mut chunk = [0; 1000];
+        assert!(quitter.stream().read(&mut chunk).unwrap() > 0);
     }
     harness.eventually("descriptors are closed", |_| {
         open_files() <= open_before + 5
@@ -343,17 +343,17 @@ fn delete_objects_reports_each_key() {
         let headers = [("x-amz-checksum-crc32", sum.as_str())];
         client.call("POST", "/bucket?delete", &headers, document.as_bytes())
     };
-    let answer = delete(&document).expect(200).text();
+    let response = delete(&document).expect(200).text();
     for part in [
         "<Deleted><Key>k0</Key></Deleted><Deleted><Key>none</Key></Deleted>".to_owned(),
         format!("<Key>{long}</Key><Code>KeyTooLongError</Code>"),
         "<Key>k1</Key><Code>PreconditionFailed</Code>".to_owned(),
     ] {
-        assert!(answer.contains(&part), "{part} is not in {answer}");
+        assert!(response.contains(&part), "{part} is not in {response}");
     }
     let quiet = "<Delete><Quiet>true</Quiet><Object><Key>k2</Key></Object></Delete>";
-    let answer = delete(quiet).expect(200).text();
-    assert!(!answer.contains("Deleted>"), "{answer}");
+    let response = delete(quiet).expect(200).text();
+    assert!(!response.contains("Deleted>"), "{response}");
     delete("<Delete>").refused(400, "MalformedXML");
     client
         .call("POST", "/bucket?delete", &[], quiet.as_bytes())

@@ -149,10 +149,10 @@ fn interrupted_put_leaves_nothing() {
     for size in [100, 50_000, 6 * MIB, 21 * MIB] {
         let body = noise(size, 4);
         let request = client.request("PUT", "/bucket/k", &[], &body);
-        let mut leaver = harness.client();
-        leaver.send(&request[..request.len() - 1]);
+        let mut quitter = harness.client();
+        quitter.send(&request[..request.len() - 1]);
         std::thread::sleep(Duration::from_millis(100));
-        leaver.hang_up();
+        quitter.hang_up();
     }
     nothing_remains(&harness, &mut client);
 }
@@ -164,10 +164,10 @@ fn disconnect_after_last_byte_leaves_a_whole_object() {
     let body = noise(5 * MIB, 5);
     harness.faults.hold_puts.store(true, Ordering::SeqCst);
     let request = client.request("PUT", "/bucket/k", &[], &body);
-    let mut leaver = harness.client();
-    leaver.send(&request);
-    harness.until_held(1);
-    leaver.hang_up();
+    let mut quitter = harness.client();
+    quitter.send(&request);
+    harness.wait_for_held_puts(1);
+    quitter.hang_up();
     std::thread::sleep(Duration::from_millis(200));
     // The command is in flight: its blocks must stay pinned although the client has disconnected.
     assert_eq!(harness.blocks.lock().unwrap().pinned.len(), 2);
@@ -317,7 +317,7 @@ fn metadata_evaluates_conditional_writes() {
         let request = rival.request("PUT", "/bucket/new", &absent, &[number as u8]);
         rival.send(&request);
     }
-    harness.until_held(2);
+    harness.wait_for_held_puts(2);
     harness.faults.hold_puts.store(false, Ordering::SeqCst);
     let mut statuses = rivals.map(|mut rival| rival.receive(false).status);
     statuses.sort_unstable();

@@ -52,7 +52,7 @@ pub(crate) enum Challenge {
 
 impl Challenge {
     /// Describes a failed validation, including the CA's own message.
-    fn not_found(self, detail: Option<String>) -> String {
+    fn validation_failure(self, detail: Option<String>) -> String {
         let proof = match self {
             Self::Http => "this cluster on port 80",
             Self::Tls => "this cluster on port 443",
@@ -65,7 +65,9 @@ impl Challenge {
     /// Describes an error during the challenge.
     fn describe(self, error: Error) -> String {
         match error {
-            Error::Api(problem) if problem.detail.is_some() => self.not_found(problem.detail),
+            Error::Api(problem) if problem.detail.is_some() => {
+                self.validation_failure(problem.detail)
+            }
             other => describe(other),
         }
     }
@@ -305,10 +307,10 @@ impl Authority {
             };
             let problems = state.challenges.iter().filter_map(|one| one.error.as_ref());
             if let Some(detail) = problems.filter_map(|one| one.detail.clone()).next() {
-                return challenge.not_found(Some(detail));
+                return challenge.validation_failure(Some(detail));
             }
         }
-        challenge.not_found(None)
+        challenge.validation_failure(None)
     }
 
     /// Every node of the cluster presents this certificate to the CA.

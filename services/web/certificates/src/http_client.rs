@@ -31,10 +31,10 @@ const WAIT_S_MAX: u64 = 7 * 24 * 3_600;
 const BODY_BYTES_MAX: usize = 256 * 1024;
 
 type Body = BodyWrapper<Bytes>;
-type Answer = Result<Response<Full<Bytes>>, String>;
+type HttpResult = Result<Response<Full<Bytes>>, String>;
 
 /// The HTTP client passed to the ACME library.
-pub(crate) struct Client(mpsc::UnboundedSender<(Request<Body>, oneshot::Sender<Answer>)>);
+pub(crate) struct Client(mpsc::UnboundedSender<(Request<Body>, oneshot::Sender<HttpResult>)>);
 
 /// The connection parameters of the request task.
 struct Server {
@@ -61,7 +61,7 @@ impl Client {
             .map_err(|error| format!("{directory}: {error}"))?;
         let host = directory.into_parts().authority;
         let host = host.ok_or("the URL of the CA has no host")?;
-        let (sender, mut requests) = mpsc::unbounded_channel::<(_, oneshot::Sender<Answer>)>();
+        let (sender, mut requests) = mpsc::unbounded_channel::<(_, oneshot::Sender<HttpResult>)>();
         let server = Server {
             bus,
             tls,
@@ -70,10 +70,10 @@ impl Client {
         };
         tokio::task::spawn_local(async move {
             let mut idle = None;
-            while let Some((request, answer)) = requests.recv().await {
-                let answered = timeout(REQUEST_TIMEOUT, server.answer(request, &mut idle)).await;
+            while let Some((request, reply_sender)) = requests.recv().await {
+                let outcome = timeout(REQUEST_TIMEOUT, server.round_trip(request, &mut idle)).await;
                 let timed_out = format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
-                let _ = answer.send(answered.unwrap_or(Err(timed_out)));
+                let _ = reply_sender.send(outcome.unwrap_or(Err(timed_out)));
             }
         });
         Ok(Self(sender))
@@ -85,10 +85,10 @@ impl HttpClient for Client {
         &self,
         request: Request<Body>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
-        let (answer, answered) = oneshot::channel();
-        let _ = self.0.send((request, answer));
+        let (reply_sender, outcome) = oneshot::channel();
+        let _ = self.0.send((request, reply_sender));
         Box::pin(async move {
-            match answered.await {
+            match outcome.await {
                 Ok(Ok(response)) => Ok(response.into()),
                 Ok(Err(why)) => Err(Error::Other(why.into())),
                 Err(_) => Err(Error::Other("the HTTP client has stopped".into())),
@@ -98,11 +98,11 @@ impl HttpClient for Client {
 }
 
 impl Server {
-    async fn answer(
+    async fn round_trip(
         &self,
         mut request: Request<Body>,
         idle: &mut Option<SendRequest<Body>>,
-    ) -> Answer {
+    ) -> HttpResult {
         let parts = request.uri().clone().into_parts();
         if parts.authority.as_ref() != Some(&self.host) {
             return Err(format!("the CA sent a URL outside {}", self.host));

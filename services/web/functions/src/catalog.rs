@@ -2,7 +2,7 @@
 //! function uses no memory, and no node has to be notified of a change.
 
 use crate::Result;
-use crate::store::{Store, found};
+use crate::store::{Store, success_or_missing};
 use http::header::ETAG;
 use http::{HeaderMap, Method};
 use protocol::bucket_settings::SettingKind;
@@ -84,7 +84,8 @@ impl Catalog {
             Some(speculative_head) if last_grant.as_ref() == Some(&grant) => speculative_head?,
             _ => head(&grant).await?,
         };
-        let function = found(head)?.map(|head| Function::new(grant, name, head.headers()));
+        let function =
+            success_or_missing(head)?.map(|head| Function::new(grant, name, head.headers()));
         let mut cache = self.cache.borrow_mut();
         if cache.len() < CACHED_MAX {
             cache.insert(wanted, (fetched, function.clone()));
@@ -103,14 +104,14 @@ impl Catalog {
             access_key: None,
             bucket: Some(bucket.into()),
         };
-        let Some(bucket) = self.ask(request).await?.bucket else {
+        let Some(bucket) = self.call_metadata(request).await?.bucket else {
             return Ok(None);
         };
         let request = GetBucketSetting {
             bucket: bucket.id,
             kind: SettingKind::Functions,
         };
-        let Some(document) = self.ask(request).await? else {
+        let Some(document) = self.call_metadata(request).await? else {
             return Ok(None);
         };
         let grant: Grant = serde_json::from_slice(&document)?;
@@ -126,7 +127,7 @@ impl Catalog {
                 after: after.take(),
                 limit: PAGE,
             };
-            for (bucket, _) in self.ask(page).await?.buckets {
+            for (bucket, _) in self.call_metadata(page).await?.buckets {
                 let Some(name) = bucket.name.strip_prefix(BUCKET_PREFIX) else {
                     return Ok(grants);
                 };
@@ -147,7 +148,7 @@ impl Catalog {
     }
 
     /// Makes a call that is safe to repeat.
-    pub(crate) async fn ask<R: Request>(&self, request: R) -> Result<R::Reply> {
+    pub(crate) async fn call_metadata<R: Request>(&self, request: R) -> Result<R::Reply> {
         let (answer, _) = self.metadata.repeat(&Call::from(request)).await?;
         Ok(R::unpack(answer.result?)?)
     }

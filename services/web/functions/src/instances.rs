@@ -82,7 +82,7 @@ impl Instance {
 
     /// Returns when its process is no longer needed. Aborts requests that pass their deadline and
     /// calls `timed_out`. The process may be hung, so the next request goes to a new one.
-    pub(crate) async fn finished(&self, timed_out: impl Fn()) {
+    pub(crate) async fn wait_until_unused(&self, timed_out: impl Fn()) {
         while self.open_requests() > 0
             || (!self.is_retired.get() && self.last_used.get().elapsed() < IDLE_TIMEOUT)
         {

@@ -82,7 +82,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<()> {
         spawn_local(triggers::run(service.clone(), random));
         spawn_local(service.clone().clean_up());
         supervisor.ready("")?;
-        let visitors = Conversations::of::<Functions, _>(Rc::new(Visitors(service.clone())));
+        let visitors = Conversations::of::<Functions, _>(Rc::new(FunctionServer(service.clone())));
         let apply_settings = |mut given: Given| {
             let settings: Settings =
                 given.parsed_with(ENCODED_SETTINGS, |text| serde_json::from_str(text))?;
@@ -114,9 +114,9 @@ impl Service {
     }
 }
 
-struct Visitors(Rc<Service>);
+struct FunctionServer(Rc<Service>);
 
-impl Serve<Functions> for Visitors {
+impl Serve<Functions> for FunctionServer {
     type Session = ();
 
     fn connected(&self, _: Accept) {}

@@ -25,7 +25,7 @@ pub(crate) async fn serve(store: &Store, function: &Function, stream: UnixStream
                 .status(status)
                 .body(Body::Left(text.into()))
         };
-        if let Some(why) = refusal(function.manifest.access, &request) {
+        if let Some(why) = denial_reason(function.manifest.access, &request) {
             while let Some(Ok(_)) = Request::<Incoming>::frame(&mut request).await {}
             return text(StatusCode::FORBIDDEN, why.into());
         }
@@ -40,7 +40,7 @@ pub(crate) async fn serve(store: &Store, function: &Function, stream: UnixStream
         .await;
 }
 
-fn refusal(access: Access, request: &Request<Incoming>) -> Option<&'static str> {
+fn denial_reason(access: Access, request: &Request<Incoming>) -> Option<&'static str> {
     let query = s3_wire::query::decode(request.uri().query().unwrap_or_default(), false);
     if !request.uri().path().starts_with('/') {
         Some("the path must be /KEY")

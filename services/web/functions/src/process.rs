@@ -34,7 +34,7 @@ async fn supervise(service: Rc<Service>, instance: Rc<Instance>) {
         served = serve(&service, &instance, &mut process) => if let Err(why) = served {
             note(why.to_string());
         },
-        () = instance.finished(|| note(format!("request timed out after {seconds} s"))) => {}
+        () = instance.wait_until_unused(|| note(format!("request timed out after {seconds} s"))) => {}
     }
     service.instances.remove(&instance);
     if let Some(process) = process {

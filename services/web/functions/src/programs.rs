@@ -2,7 +2,7 @@
 
 use crate::Result;
 use crate::catalog::Function;
-use crate::store::{Store, found};
+use crate::store::{Store, success_or_missing};
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Body;
@@ -67,7 +67,7 @@ impl Programs {
         let Function { grant, name, .. } = function;
         let key = format!("{PROGRAMS}{name}");
         let response = store.object(grant, Method::GET, &key).await?;
-        let (head, mut body) = found(response)?
+        let (head, mut body) = success_or_missing(response)?
             .ok_or("the program was deleted")?
             .into_parts();
         let length = body.size_hint().exact();

@@ -97,7 +97,7 @@ impl Pool {
             return Ok(spare);
         }
         self.drop_spare();
-        self.make(kind).await
+        self.create_sandbox(kind).await
     }
 
     /// Creates the spare sandbox, assuming that the next function needs the same kind as the last.
@@ -108,7 +108,7 @@ impl Pool {
         }
         tokio::time::sleep(SPARE_DELAY).await;
         if self.spare.borrow().is_none() && !self.is_preparing.replace(true) {
-            self.spare.replace(self.make(kind).await.ok());
+            self.spare.replace(self.create_sandbox(kind).await.ok());
             self.is_preparing.set(false);
         }
     }
@@ -119,7 +119,7 @@ impl Pool {
         }
     }
 
-    async fn make(&self, kind: &StartSandbox) -> Result<Sandbox> {
+    async fn create_sandbox(&self, kind: &StartSandbox) -> Result<Sandbox> {
         let _slot = self.slots.clone().acquire_owned().await?;
         let (start, log, control) = (Channel::pair()?, pair()?, pair()?);
         let theirs = [start.1.as_fd(), log.1.as_fd(), control.1.as_fd()];

@@ -142,7 +142,7 @@ pub(crate) async fn start_http(stream: UnixStream) -> Result<SendRequest<Body>> 
 }
 
 /// The response if it is a success, or `None` if there is no such object.
-pub(crate) fn found(response: Reply) -> Result<Option<Reply>> {
+pub(crate) fn success_or_missing(response: Reply) -> Result<Option<Reply>> {
     match response.status() {
         status if status.is_success() => Ok(Some(response)),
         StatusCode::NOT_FOUND => Ok(None),
@@ -151,7 +151,7 @@ pub(crate) fn found(response: Reply) -> Result<Option<Reply>> {
 }
 
 async fn document(response: Reply) -> Result<Option<Bytes>> {
-    let Some(response) = found(response)? else {
+    let Some(response) = success_or_missing(response)? else {
         return Ok(None);
     };
     let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect();

@@ -5,7 +5,7 @@
 //! the function has responded with 2xx: an event is delivered at least once.
 
 use crate::catalog::Function;
-use crate::store::{Body, found, start_http};
+use crate::store::{Body, start_http, success_or_missing};
 use crate::{Result, Service, process};
 use bytes::Bytes;
 use events::Duty;
@@ -45,7 +45,7 @@ type Job = (String, String, Trigger);
 struct Triggers {
     service: Rc<Service>,
     duty: Duty,
-    has_duty: Rc<Cell<bool>>,
+    holds_lease: Rc<Cell<bool>>,
     /// The grants as of `revision`, each with a semaphore that limits concurrent calls.
     grants: BTreeMap<String, (Rc<Grant>, Arc<Semaphore>)>,
     revision: Option<u64>,
@@ -60,7 +60,7 @@ pub(crate) async fn run(service: Rc<Service>, holder: u64) {
     let mut triggers = Triggers {
         duty: Duty::new(service.catalog.metadata.clone(), name, holder),
         service,
-        has_duty: Rc::default(),
+        holds_lease: Rc::default(),
         grants: BTreeMap::new(),
         revision: None,
         minute: runtime::unix_ms() / MINUTE_MS,
@@ -69,7 +69,7 @@ pub(crate) async fn run(service: Rc<Service>, holder: u64) {
     };
     let mut has_failed = false;
     loop {
-        let result = triggers.turn().await;
+        let result = triggers.run_iteration().await;
         if let Err(why) = &result
             && !has_failed
             && !triggers.grants.is_empty()
@@ -85,13 +85,13 @@ pub(crate) async fn run(service: Rc<Service>, holder: u64) {
 
 impl Triggers {
     /// Returns whether there were events.
-    async fn turn(&mut self) -> Result<bool> {
+    async fn run_iteration(&mut self) -> Result<bool> {
         let minute = runtime::unix_ms() / MINUTE_MS;
         self.read_grants().await?;
-        self.has_duty
+        self.holds_lease
             .set(!self.grants.is_empty() && self.duty.hold().await?);
         let is_new_minute = std::mem::replace(&mut self.minute, minute) < minute;
-        if !self.has_duty.get() {
+        if !self.holds_lease.get() {
             return Ok(false);
         }
         if is_new_minute {
@@ -130,7 +130,7 @@ impl Triggers {
     async fn move_events(&self) -> Result<bool> {
         let Service { catalog, store, .. } = &*self.service;
         let webhook = QUEUE.into();
-        let events = catalog.ask(NextEvents { webhook }).await?.events;
+        let events = catalog.call_metadata(NextEvents { webhook }).await?.events;
         if events.is_empty() {
             return Ok(false);
         }
@@ -150,13 +150,15 @@ impl Triggers {
                 runtime::error!(
                     "dropped an event of {bucket}: its functions bucket is full or missing ({status})"
                 );
-            } else if found(response)?.is_some() {
+            } else if success_or_missing(response)?.is_some() {
                 let job = (event.bucket, event.rule, Trigger::Event);
                 self.due.borrow_mut().insert(job);
             }
         }
         let (webhook, events) = (QUEUE.into(), last.into_values().collect());
-        catalog.ask(ForgetEvents { webhook, events }).await?;
+        catalog
+            .call_metadata(ForgetEvents { webhook, events })
+            .await?;
         Ok(true)
     }
 
@@ -169,11 +171,11 @@ impl Triggers {
             let Some((_, permits)) = self.grants.get(&job.0).cloned() else {
                 continue;
             };
-            let (service, has_duty) = (self.service.clone(), self.has_duty.clone());
+            let (service, holds_lease) = (self.service.clone(), self.holds_lease.clone());
             let key = job.clone();
             let task = spawn_local(async move {
                 let (bucket, name) = (&job.0, &job.1);
-                if let Err(why) = run_job(&service, &job, &permits, &has_duty).await {
+                if let Err(why) = run_job(&service, &job, &permits, &holds_lease).await {
                     runtime::warn!("function {name} of {bucket}: {why}");
                 }
             });
@@ -203,12 +205,12 @@ async fn run_job(
     service: &Rc<Service>,
     (bucket, name, trigger): &Job,
     permits: &Semaphore,
-    has_duty: &Cell<bool>,
+    holds_lease: &Cell<bool>,
 ) -> Result<()> {
     let store = &service.store;
     let (prefix, mut waiting, mut failed) =
         (format!("{EVENTS}{name}/"), Vec::new(), BTreeSet::new());
-    while has_duty.get() && failed.len() < FAILURES_MAX {
+    while holds_lease.get() && failed.len() < FAILURES_MAX {
         let _permit = permits.acquire().await?;
         let wanted = OpenFunction {
             bucket: bucket.clone(),
@@ -236,7 +238,9 @@ async fn run_job(
             None => Err("event not found".into()),
         };
         match delivered {
-            Ok(()) => drop(found(store.object(grant, Method::DELETE, &key).await?)?),
+            Ok(()) => drop(success_or_missing(
+                store.object(grant, Method::DELETE, &key).await?,
+            )?),
             Err(why) => {
                 log(format!("{key} will be retried: {why}"));
                 failed.insert(key);

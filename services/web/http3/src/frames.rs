@@ -4,7 +4,7 @@
 //! an empty or truncated DATA frame for the end of a body. It gets only whole frames of a limited
 //! size instead, none of an unknown type, and no empty DATA frame.
 
-use crate::limits::{HEAD_BYTES_MAX, PIECE_BYTES_MAX};
+use crate::limits::{CHUNK_BYTES_MAX, HEAD_BYTES_MAX};
 use bytes::Bytes;
 use quinn::VarInt;
 use quinn_proto::coding::Codec;
@@ -65,14 +65,14 @@ impl<R: AsyncRead + Unpin> Frames<R> {
                 return Ok(frame);
             }
         }
-        let mut piece = vec![0; self.data_bytes.min(PIECE_BYTES_MAX as u64) as usize];
-        let length = self.stream.read(&mut piece).await?;
+        let mut chunk = vec![0; self.data_bytes.min(CHUNK_BYTES_MAX as u64) as usize];
+        let length = self.stream.read(&mut chunk).await?;
         if length == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        piece.truncate(length);
+        chunk.truncate(length);
         self.data_bytes -= length as u64;
-        self.payload = Some(piece.into());
+        self.payload = Some(chunk.into());
         Ok(Some(encode(&[DATA, length as u64]).into()))
     }
 
@@ -163,19 +163,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_give_bounded_pieces(bytes in vec(prop_oneof![0..16_u8, any::<u8>()], 0..64), is_uni: bool) {
-            let pieces = filtered(&bytes, is_uni).unwrap_or_default();
-            prop_assert!(pieces.iter().all(|piece| !piece.is_empty()));
-            prop_assert!(pieces.concat().len() <= bytes.len());
+        fn any_bytes_give_bounded_chunks(bytes in vec(prop_oneof![0..16_u8, any::<u8>()], 0..64), is_uni: bool) {
+            let chunks = filtered(&bytes, is_uni).unwrap_or_default();
+            prop_assert!(chunks.iter().all(|chunk| !chunk.is_empty()));
+            prop_assert!(chunks.concat().len() <= bytes.len());
         }
 
         #[test]
-        fn body_passes_unchanged(lengths in vec(0..3 * PIECE_BYTES_MAX, 0..5)) {
+        fn body_passes_unchanged(lengths in vec(0..3 * CHUNK_BYTES_MAX, 0..5)) {
             let frames = Vec::from_iter(lengths.iter().map(|length| vec![*length as u8; *length]));
             let framed = |data: &Vec<u8>| [encode(&[DATA, data.len() as u64]), data.clone()].concat();
-            let pieces = filtered(&Vec::from_iter(frames.iter().flat_map(framed)), false).unwrap();
+            let chunks = filtered(&Vec::from_iter(frames.iter().flat_map(framed)), false).unwrap();
             let mut body = Vec::<u8>::new();
-            for pair in pieces.chunks(2) {
+            for pair in chunks.chunks(2) {
                 prop_assert_eq!(&pair[0], &encode(&[DATA, pair[1].len() as u64]));
                 body.extend(&pair[1]);
             }

@@ -30,7 +30,7 @@ pub(crate) const SEND_WINDOW_BYTES: u32 = 1024 * 1024;
 /// The bytes of all responses that `web` may send before the client has room for them.
 pub(crate) const WEB_WINDOW_BYTES: u32 = 1024 * 1024;
 /// A request body is read in pieces of at most this size.
-pub(crate) const PIECE_BYTES_MAX: usize = 4 * 1024;
+pub(crate) const CHUNK_BYTES_MAX: usize = 4 * 1024;
 /// The receive buffer that all clients share. The kernel reduces it to `net.core.rmem_max`.
 pub(crate) const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// The number of recent Initial packets that are kept to find the hosts of their clients.
@@ -48,7 +48,7 @@ const _: () = assert!(
     CONNECTIONS_MAX
         * (CONNECTION_BYTES
             + INCOMPLETE_BYTES_MAX
-            + STREAMS_MAX as usize * 2 * PIECE_BYTES_MAX
+            + STREAMS_MAX as usize * 2 * CHUNK_BYTES_MAX
             + (RECEIVE_WINDOW_BYTES + SEND_WINDOW_BYTES + WEB_WINDOW_BYTES) as usize)
         + BASE_BYTES
         <= MEMORY_MIB << 20,

@@ -51,7 +51,7 @@ async fn exchange(
     let length = request.headers().get(CONTENT_LENGTH);
     let first = match length.is_some_and(|length| length != "0") {
         true => Some(Bytes::new()),
-        false => next_piece(&mut from_client).await.ok()?,
+        false => next_chunk(&mut from_client).await.ok()?,
     };
     let Ok(mut web) = web.ready().await else {
         return reject(&mut to_client);
@@ -80,11 +80,11 @@ fn reject(to_client: &mut RequestStream<Sender, Bytes>) -> Option<()> {
     None
 }
 
-async fn next_piece(
+async fn next_chunk(
     from_client: &mut RequestStream<Receiver, Bytes>,
 ) -> Result<Option<Bytes>, StreamError> {
-    let piece = from_client.recv_data().await?;
-    Ok(piece.map(|mut piece| piece.copy_to_bytes(piece.remaining())))
+    let chunk = from_client.recv_data().await?;
+    Ok(chunk.map(|mut chunk| chunk.copy_to_bytes(chunk.remaining())))
 }
 
 /// `None` if the client's body is incomplete. `web` may stop reading it, and still respond.
@@ -94,24 +94,24 @@ async fn copy_request(
     to_web: &mut h2::SendStream<Bytes>,
 ) -> Option<()> {
     let mut next = Some(first);
-    while let Some(piece) = next {
-        if !piece.is_empty() && send_piece(to_web, piece).await.is_none() {
+    while let Some(chunk) = next {
+        if !chunk.is_empty() && send_chunk(to_web, chunk).await.is_none() {
             return Some(());
         }
-        next = next_piece(from_client).await.ok()?;
+        next = next_chunk(from_client).await.ok()?;
     }
     let _ = to_web.send_data(Bytes::new(), true);
     Some(())
 }
 
-async fn send_piece(to_web: &mut h2::SendStream<Bytes>, piece: Bytes) -> Option<()> {
-    to_web.reserve_capacity(piece.len());
+async fn send_chunk(to_web: &mut h2::SendStream<Bytes>, chunk: Bytes) -> Option<()> {
+    to_web.reserve_capacity(chunk.len());
     while to_web.capacity() == 0 {
         poll_fn(|context| to_web.poll_capacity(context))
             .await?
             .ok()?;
     }
-    to_web.send_data(piece, false).ok()
+    to_web.send_data(chunk, false).ok()
 }
 
 async fn copy_response(
@@ -129,10 +129,10 @@ async fn copy_response(
         .send_response(Response::from_parts(head, ()))
         .await
         .ok()?;
-    while let Some(piece) = body.data().await {
-        let piece = piece.ok()?;
-        let length = piece.len();
-        to_client.send_data(piece).await.ok()?;
+    while let Some(chunk) = body.data().await {
+        let chunk = chunk.ok()?;
+        let length = chunk.len();
+        to_client.send_data(chunk).await.ok()?;
         let _ = body.flow_control().release_capacity(length);
     }
     to_client.finish().await.ok()

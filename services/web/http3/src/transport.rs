@@ -51,7 +51,7 @@ pub(crate) struct Sender {
 /// The receiving half of a stream.
 pub(crate) struct Receiver {
     id: StreamId,
-    pieces: LocalBoxStream<'static, io::Result<Bytes>>,
+    chunks: LocalBoxStream<'static, io::Result<Bytes>>,
 }
 
 /// Both halves of a request stream.
@@ -109,11 +109,11 @@ impl Transport {
             stream.id().dir() == quinn::Dir::Uni,
         );
         let reader = Reader(Frames::new(stream, self.memory.clone(), is_unidirectional));
-        let pieces = stream::try_unfold(reader, |mut reader| async {
-            Ok(reader.0.next().await?.map(|piece| (piece, reader)))
+        let chunks = stream::try_unfold(reader, |mut reader| async {
+            Ok(reader.0.next().await?.map(|chunk| (chunk, reader)))
         });
-        let pieces = pieces.fuse().boxed_local();
-        Ok(Receiver { id, pieces })
+        let chunks = chunks.fuse().boxed_local();
+        Ok(Receiver { id, chunks })
     }
 }
 
@@ -223,12 +223,12 @@ impl quic::RecvStream for Receiver {
     type Buf = Bytes;
 
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<StreamResult<Option<Bytes>>> {
-        let piece = ready!(self.pieces.poll_next_unpin(context));
-        Poll::Ready(piece.transpose().map_err(stream_error))
+        let chunk = ready!(self.chunks.poll_next_unpin(context));
+        Poll::Ready(chunk.transpose().map_err(stream_error))
     }
 
     fn stop_sending(&mut self, _: u64) {
-        self.pieces = stream::empty().boxed_local();
+        self.chunks = stream::empty().boxed_local();
     }
 
     fn recv_id(&self) -> StreamId {

@@ -59,7 +59,7 @@ impl HandOver {
     }
 
     /// Gives the connection to the service of its host, which answers from then on.
-    pub(crate) async fn pass_on(
+    pub(crate) async fn transfer(
         &self,
         tcp: TcpStream,
         client: IpAddr,

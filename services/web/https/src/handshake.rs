@@ -89,7 +89,7 @@ pub(crate) async fn read_hello(tcp: &mut TcpStream) -> io::Result<Hello> {
 
 /// Completes the handshake with a client that requests `host`. Returns `None` for a CA's
 /// TLS-ALPN-01 validation connection. Fails with `NotFound` if the host is not served.
-pub(crate) async fn answer(
+pub(crate) async fn accept(
     tcp: &mut TcpStream,
     Hello { accepted, .. }: Hello,
     host: String,

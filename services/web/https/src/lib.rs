@@ -227,11 +227,12 @@ impl Shared {
         if port == Port::Store
             && let Some(node) = self.routes.node_of(&host)
         {
-            self.passages.pass(&node, tcp, client, hello.bytes);
+            self.passages
+                .forward_client(&node, tcp, client, hello.bytes);
         } else if let Some(session) =
-            handshake::answer(&mut tcp, hello, host, purpose, &self.configs).await?
+            handshake::accept(&mut tcp, hello, host, purpose, &self.configs).await?
         {
-            self.hand_over.pass_on(tcp, client, session, port).await;
+            self.hand_over.transfer(tcp, client, session, port).await;
         }
         Ok(())
     }

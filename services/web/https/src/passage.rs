@@ -46,7 +46,13 @@ impl Passages {
     }
 
     /// Forwards a client in a separate task, or closes its connection if there are too many.
-    pub(crate) fn pass(&self, node: &str, tcp: TcpStream, client: IpAddr, hello: Vec<u8>) {
+    pub(crate) fn forward_client(
+        &self,
+        node: &str,
+        tcp: TcpStream,
+        client: IpAddr,
+        hello: Vec<u8>,
+    ) {
         if let Some(link) = self.link_to(node) {
             self.last_number.update(|last| last + 1);
             let open = PassageCall::Open(client, Piece(hello));

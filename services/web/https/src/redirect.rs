@@ -36,7 +36,7 @@ pub(crate) struct Listeners {
 pub(crate) async fn serve(tcp: TcpStream, ports: Listeners, certificates: Rc<Link<Certificates>>) {
     let service = service_fn(|request: Request<Incoming>| {
         let certificates = certificates.clone();
-        async move { Ok::<_, Infallible>(answer(&request, ports, &certificates).await) }
+        async move { Ok::<_, Infallible>(respond(&request, ports, &certificates).await) }
     });
     let served = http1::Builder::new()
         .keep_alive(false)
@@ -48,7 +48,7 @@ pub(crate) async fn serve(tcp: TcpStream, ports: Listeners, certificates: Rc<Lin
     let _ = timeout(REQUEST_TIMEOUT, served).await;
 }
 
-async fn answer(
+async fn respond(
     request: &Request<Incoming>,
     ports: Listeners,
     certificates: &Link<Certificates>,

@@ -30,7 +30,7 @@ impl ServerPorts {
             handshake::refuse_host(&mut tcp).await.ok()?;
             return None;
         }
-        let session = handshake::answer(
+        let session = handshake::accept(
             &mut tcp,
             hello,
             host,

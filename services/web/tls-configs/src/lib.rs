@@ -135,7 +135,7 @@ impl Configs {
         let found = match purpose {
             Purpose::Challenge => {
                 let call = CertificatesCall::FindChallenge { host: host.into() };
-                self.ask(call).await?.0
+                self.fetch_config(call).await?.0
             }
             _ => self.find_for_service(host).await?,
         };
@@ -159,7 +159,7 @@ impl Configs {
             return Ok(found);
         }
         let call = CertificatesCall::Find { host: host.into() };
-        let (found, ttl) = match (self.ask(call).await, cached) {
+        let (found, ttl) = match (self.fetch_config(call).await, cached) {
             (Ok(answer), _) => answer,
             // Fall back to the stale certificate, for example during a leader election.
             (Err(_), Some((found, _))) => (found, PROVISIONAL_TTL),
@@ -171,7 +171,7 @@ impl Configs {
     }
 
     /// The reply from `certificates`, and how long it is valid.
-    async fn ask(&self, call: CertificatesCall) -> Result<(HostConfig, Duration), String> {
+    async fn fetch_config(&self, call: CertificatesCall) -> Result<(HostConfig, Duration), String> {
         let answered = self.certificates.repeat(&call).await;
         let (found, ttl) = match answered.map_err(|error| error.to_string())?.0? {
             CertificatesAnswer::Certificate(found) => (found, CACHE_TTL),

@@ -28,12 +28,12 @@ static LOADING: Semaphore = Semaphore::const_new(4);
 type Key = (BucketId, String);
 
 struct Row {
-    asked: Instant,
+    fetched_at: Instant,
     revision: u64,
     object: Object,
 }
 
-struct Parsed {
+struct CachedManifest {
     used: Instant,
     bytes: u64,
     /// The error says why the manifest is invalid.
@@ -45,8 +45,8 @@ thread_local! {
 }
 
 /// All threads share the manifests.
-fn manifests() -> MutexGuard<'static, BTreeMap<Key, Parsed>> {
-    static MANIFESTS: Mutex<BTreeMap<Key, Parsed>> = Mutex::new(BTreeMap::new());
+fn manifests() -> MutexGuard<'static, BTreeMap<Key, CachedManifest>> {
+    static MANIFESTS: Mutex<BTreeMap<Key, CachedManifest>> = Mutex::new(BTreeMap::new());
     MANIFESTS.lock().unwrap_or_else(PoisonError::into_inner) // a panic ends the process
 }
 
@@ -60,9 +60,10 @@ pub(crate) fn tick() {
 /// call also detects changed settings.
 pub(crate) async fn object(admission: &Admission, name: &str) -> Result<Object, S3Error> {
     let (bucket, credentials) = (admission.bucket()?, &admission.worker().credentials);
-    let (key, asked) = ((bucket.id, [PREFIX, name].concat()), Instant::now());
-    let is_valid =
-        |row: &&Row| asked - row.asked < CACHE_TTL && row.revision == credentials.revision();
+    let (key, fetched_at) = ((bucket.id, [PREFIX, name].concat()), Instant::now());
+    let is_valid = |row: &&Row| {
+        fetched_at - row.fetched_at < CACHE_TTL && row.revision == credentials.revision()
+    };
     let cached = ROWS.with_borrow(|rows| Some(rows.get(&key).filter(is_valid)?.object.clone()));
     if let Some(object) = cached {
         return Ok(object);
@@ -76,7 +77,7 @@ pub(crate) async fn object(admission: &Admission, name: &str) -> Result<Object, 
         rows.insert(
             key,
             Row {
-                asked,
+                fetched_at,
                 revision,
                 object,
             },
@@ -124,7 +125,7 @@ fn cell_for(key: Key, bytes: u64) -> Arc<OnceCell<Result<Arc<Site>, String>>> {
     let site = Arc::<OnceCell<_>>::default();
     manifests.insert(
         key,
-        Parsed {
+        CachedManifest {
             used,
             bytes,
             site: site.clone(),

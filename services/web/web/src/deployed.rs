@@ -32,7 +32,7 @@ pub(crate) async fn find_preview<'a>(worker: &Worker, name: &'a str) -> Option<(
 }
 
 /// A request, and the deploy that answers it.
-pub(crate) struct Deployed<'a> {
+pub(crate) struct DeployRequest<'a> {
     request: &'a WebRequest<'a>,
     /// The key that `admission` allows.
     key: &'a str,
@@ -42,7 +42,7 @@ pub(crate) struct Deployed<'a> {
     modified_ms: u64,
 }
 
-impl<'a> Deployed<'a> {
+impl<'a> DeployRequest<'a> {
     /// `None` if the site has no live deploy, or if its manifest was deleted, as
     /// `aws s3 sync --delete` does. The bucket's policy applies to `key` as to an object.
     pub(crate) async fn find(

@@ -118,13 +118,13 @@ impl Connection {
     /// Returns once the response head has arrived. The body is streamed as the visitor reads it.
     pub(crate) async fn exchange(mut self, request: Request<RequestBody>) -> Reply {
         let lifetime = self.lifetime.clone();
-        let ((send_head, head), (send_pieces, pieces)) = (oneshot::channel(), mpsc::channel(1));
+        let ((send_head, head), (send_chunks, chunks)) = (oneshot::channel(), mpsc::channel(1));
         let task = tokio::task::spawn_local(async move {
             let lifetime = self.lifetime.clone();
             let proxy_result = tokio::select! {
-                () = send_pieces.closed() => return None,
+                () = send_chunks.closed() => return None,
                 () = lifetime.wait_for_removal() => None,
-                proxy_result = self.pass(request, send_head, &send_pieces) => proxy_result.ok(),
+                proxy_result = self.relay(request, send_head, &send_chunks) => proxy_result.ok(),
             };
             match proxy_result {
                 Some(Some((head, buffered_bytes))) => {
@@ -134,7 +134,7 @@ impl Connection {
                 Some(None) if !lifetime.has_timed_out() => {}
                 _ => {
                     drop(self); // The visitor may take long to read.
-                    let _ = send_pieces
+                    let _ = send_chunks
                         .send(Err(io::ErrorKind::UnexpectedEof.into()))
                         .await;
                 }
@@ -143,7 +143,7 @@ impl Connection {
         });
         let reply = match head.await {
             Ok(head) => Some(Reply::Response(
-                head.map(|length| ResponseBody::proxied(pieces, length)),
+                head.map(|length| ResponseBody::proxied(chunks, length)),
             )),
             Err(_) => task.await.ok().flatten(),
         };
@@ -156,11 +156,11 @@ impl Connection {
 
     /// Sends the request and relays the response. For status 101, returns the response head and the
     /// bytes that arrived after it instead.
-    async fn pass(
+    async fn relay(
         &mut self,
         request: Request<RequestBody>,
         head: oneshot::Sender<http::Response<Option<u64>>>,
-        pieces: &mpsc::Sender<io::Result<Chunk>>,
+        chunks: &mpsc::Sender<io::Result<Chunk>>,
     ) -> hyper::Result<Option<(http::Response<()>, Vec<u8>)>> {
         let mut http = http1::Builder::new();
         let (mut sender, connection) = http
@@ -182,7 +182,7 @@ impl Connection {
             let _ = head.send(http::Response::from_parts(parts, body.size_hint().exact()));
             while let Some(frame) = body.frame().await {
                 let bytes = frame?.into_data().unwrap_or_default();
-                let _ = pieces.send(Ok(Chunk::Bytes(bytes))).await;
+                let _ = chunks.send(Ok(Chunk::Bytes(bytes))).await;
             }
             Ok(None)
         };

@@ -11,7 +11,7 @@ use object_http::encryption;
 use object_http::find_object::find_object;
 use object_http::limits::CHANGES_MAX;
 use object_http::parsed_request::ParsedRequest;
-use object_http::reading::{self, Selection, Wanted};
+use object_http::reading::{self, RequestedPart, Selection};
 use object_http::response::{self, Response};
 use protocol::metadata::{Object, stored_header};
 use s3_wire::conditions::ReadConditions;
@@ -79,8 +79,8 @@ pub(crate) async fn send(
     };
     let conditions = ReadConditions::for_read(headers)?;
     let wanted = match single(headers, "range")?.and_then(RangeSpec::parse) {
-        Some(range) => Wanted::Range(range),
-        None => Wanted::All,
+        Some(range) => RequestedPart::Range(range),
+        None => RequestedPart::All,
     };
     // Browsers send no SSE-C key, so objects encrypted with one are not served.
     let unlocked = encryption::unlock(None, &object)?;

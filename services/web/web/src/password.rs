@@ -41,7 +41,7 @@ pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), B
     let (_, stored) =
         found.map_err(|error| request.error_page(&Failure::from(error).into(), None))?;
     let header = request.head.headers.get(AUTHORIZATION);
-    let sent = header.and_then(|value| Password::sent_in(value.to_str().ok()?));
+    let sent = header.and_then(|value| Password::from_basic_auth(value.to_str().ok()?));
     let (stored, sent) = stored.zip(sent).ok_or_else(challenge)?;
     let fingerprint = stored.fingerprint(&sent);
     if VERIFIED.with_borrow(|verified| verified.contains(&fingerprint)) {

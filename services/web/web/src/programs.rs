@@ -39,13 +39,13 @@ pub(crate) async fn function(
     let connect = || Link::new(worker.bus.clone(), "functions").into();
     let link = FUNCTIONS.with(|link| link.get_or_init(connect).clone());
     let (bucket, name) = (bucket.into(), name.into());
-    let (call, began) = (OpenFunction { bucket, name }, Instant::now());
+    let (call, started_at) = (OpenFunction { bucket, name }, Instant::now());
     // Spawned as a task, so that the connection is shut down even if the visitor disconnects first.
     let opened = tokio::task::spawn_local(async move {
         Some(match link.repeat(&call).await {
             Ok((Ok(seconds), mut sockets)) => Connection::new(
                 sockets.pop(),
-                Lifetime::Until(began + Duration::from_secs(seconds.into())),
+                Lifetime::Until(started_at + Duration::from_secs(seconds.into())),
             ),
             Ok((Err(FunctionError::Absent), _)) => return None,
             Ok((Err(FunctionError::Unavailable(why)), _)) => Err(why),

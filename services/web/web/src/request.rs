@@ -4,7 +4,7 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/WebsiteHosting.html>
 
 use crate::deploy_cache;
-use crate::deployed::{Deployed, find_preview};
+use crate::deployed::{DeployRequest, find_preview};
 use crate::error_page::error_page;
 use crate::forward;
 use crate::object::{Purpose, exists, object};
@@ -23,7 +23,7 @@ use object_http::limits::CHANGES_MAX;
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
 use object_http::server::Handler;
-use object_http::traffic::Served;
+use object_http::traffic::RequestRecord;
 use object_http::worker::Worker;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use s3_wire::error::{ErrorCode, S3Error};
@@ -47,18 +47,20 @@ impl Handler for Web {
         request: HttpRequest<Incoming>,
         request_id: &str,
     ) -> Response {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let (head, body) = request.into_parts();
         let (method, mut body) = (head.method.clone(), Some(body));
         let span = runtime::trace::begin(protocol::trace::Side::Served, "web", &method);
-        let (mut response, served) = match WebRequest::new(&worker, head, peer, request_id) {
-            Ok(mut request) => (request.respond(&mut body).await, request.served()),
+        let (mut response, record) = match WebRequest::new(&worker, head, peer, request_id) {
+            Ok(mut request) => (request.respond(&mut body).await, request.into_record()),
             Err(error) => (
                 error_page(&error, None, request_id, &method),
-                Served::invalid(peer.address),
+                RequestRecord::invalid(peer.address),
             ),
         };
-        worker.traffic.add(served, request_id, began, &mut response);
+        worker
+            .traffic
+            .add(record, request_id, started_at, &mut response);
         span.over(0, 0);
         // Only programs read request bodies. Close the connection rather than drain an unread one.
         if body.is_some_and(|body| !body.is_end_stream()) {
@@ -134,8 +136,8 @@ impl<'a> WebRequest<'a> {
         })
     }
 
-    fn served(self) -> Served {
-        Served {
+    fn into_record(self) -> RequestRecord {
+        RequestRecord {
             operation: "Visit",
             client: self.client.address,
             caller: None,
@@ -261,7 +263,7 @@ impl<'a> WebRequest<'a> {
         };
         if self.preview.is_some() || website.authorized.kinds.has(SettingKind::Site) {
             let served = async {
-                match Deployed::find(self, &key).await? {
+                match DeployRequest::find(self, &key).await? {
                     Some(deployed) => deployed.respond(website, index, error).await.map(Some),
                     None => Ok(None),
                 }

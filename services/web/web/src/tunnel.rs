@@ -9,7 +9,7 @@ use http::{HeaderMap, Version};
 use hyper_util::rt::TokioIo;
 use object_http::connections::Upstream;
 use object_http::response::{Response, ResponseBody};
-use object_http::upgrade::{Upgraded, poll_piece};
+use object_http::upgrade::{Upgraded, poll_chunk};
 use runtime::send_some;
 use rustix::net::{Shutdown, shutdown, sockopt};
 use std::future::poll_fn;
@@ -93,9 +93,9 @@ impl Tunnel {
 
 async fn copy_to_server(visitor: &Upgraded, server: &UnixStream) -> io::Result<()> {
     loop {
-        let piece = visitor.read().await?;
+        let chunk = visitor.read().await?;
         // If the server has closed its connection, its last bytes must still reach the visitor.
-        if piece.is_empty() || write(server, &piece).await.is_err() {
+        if chunk.is_empty() || write(server, &chunk).await.is_err() {
             let _ = shutdown(server, Shutdown::Write);
             return Ok(());
         }
@@ -111,11 +111,11 @@ async fn copy_to_visitor(
     drop(buffered_bytes);
     let mut server = TokioIo::new(server);
     loop {
-        let piece = poll_fn(|context| poll_piece(&mut server, context)).await?;
-        if piece.is_empty() {
+        let chunk = poll_fn(|context| poll_chunk(&mut server, context)).await?;
+        if chunk.is_empty() {
             return visitor.shutdown().await;
         }
-        visitor.write(&piece).await?;
+        visitor.write(&chunk).await?;
     }
 }
 

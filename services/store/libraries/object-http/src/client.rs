@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// The node itself. Its requests do not cross a network.
-    pub fn own() -> Self {
+    pub fn internal() -> Self {
         Self {
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             uses_tls: Some(true),

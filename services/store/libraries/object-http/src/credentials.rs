@@ -231,7 +231,7 @@ impl Credentials {
         };
         let (reply, revision) = metadata.request_boxed(operation, 0).await?;
         self.set_revision(revision);
-        let authorized = Rc::new(self.parse_answer(revision, reply));
+        let authorized = Rc::new(self.parse_reply(revision, reply));
         // If a newer revision arrived in the meantime, the reply is used once and not cached.
         if revision == self.revision.get() {
             let mut known = self.known.borrow_mut();
@@ -246,7 +246,7 @@ impl Credentials {
         Ok(authorized)
     }
 
-    fn parse_answer(&self, revision: u64, reply: reply::Authorized) -> Authorized {
+    fn parse_reply(&self, revision: u64, reply: reply::Authorized) -> Authorized {
         let (bucket, documents) = (reply.bucket, reply.documents);
         let block = documents.public_access_block.as_deref();
         let block = block.map(|text| PublicAccessBlock::parse(text.as_bytes()));

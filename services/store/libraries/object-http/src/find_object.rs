@@ -11,7 +11,7 @@ use s3_wire::error::{ErrorCode, S3Error};
 /// Finds the object with this key; `version` is `None` for the current one.
 ///
 /// # Errors
-/// Those of [`refusal`].
+/// Those of [`object_error`].
 pub async fn find_object(
     admission: &Admission,
     bucket: &Bucket,
@@ -24,7 +24,7 @@ pub async fn find_object(
         version,
     };
     let found = admission.read(operation).await;
-    found.map_err(|failure| refusal(failure, key, version))
+    found.map_err(|failure| object_error(failure, key, version))
 }
 
 /// The S3 error for a failed operation on one version of an object.
@@ -32,7 +32,7 @@ pub async fn find_object(
 /// `NoSuchKey` includes the key; `NoSuchVersion` includes the key and the version. A delete marker
 /// is `MethodNotAllowed` if the request named its version, otherwise `NoSuchKey`; both have the
 /// headers that describe the marker. Other errors are the same as in other operations.
-pub fn refusal(failure: Failure, key: &str, version: Option<VersionId>) -> S3Error {
+pub fn object_error(failure: Failure, key: &str, version: Option<VersionId>) -> S3Error {
     match failure {
         Failure::Metadata(MetadataError::DeleteMarker {
             version: marker,

@@ -31,7 +31,7 @@ pub(crate) fn is_supported<B>(request: &Request<B>) -> bool {
 
 /// Waits for `response`, and requests interim responses meanwhile. Must be polled by hyper, which
 /// then flushes the socket.
-pub(crate) async fn keep_waiting<T>(
+pub(crate) async fn send_until<T>(
     activity: &Activity,
     mut response: impl Future<Output = T> + Unpin,
 ) -> T {

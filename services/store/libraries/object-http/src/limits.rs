@@ -29,9 +29,9 @@ impl ConnectionLimits {
     /// the manifest says; then half of them are reserved for block files.
     pub fn within(files: u64) -> Self {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
-        let for_clients = files.saturating_sub(FILES_SPARE.min(files / 4));
-        let active_max = ACTIVE_MAX.min(for_clients / 2 / FILES_PER_CONNECTION);
-        let connections = for_clients.saturating_sub(active_max * FILES_PER_CONNECTION);
+        let client_files = files.saturating_sub(FILES_SPARE.min(files / 4));
+        let active_max = ACTIVE_MAX.min(client_files / 2 / FILES_PER_CONNECTION);
+        let connections = client_files.saturating_sub(active_max * FILES_PER_CONNECTION);
         Self {
             connections: Self::EXTENDED.connections.min(connections),
             active_max,
@@ -128,9 +128,9 @@ pub const WRITE_BYTES: usize = 128 * 1024;
 /// block that is too small for a file, or [`WRITE_BYTES`].
 pub const UPLOAD_KIB: u32 = 256;
 /// Memory of an upload piece queued for MD5 hashing, which may retain a whole hyper buffer.
-pub const PIECE_KIB: u32 = (LARGE_BUFFER_BYTES / 1024) as u32;
+pub const BACKLOG_CHUNK_KIB: u32 = (LARGE_BUFFER_BYTES / 1024) as u32;
 /// The maximum number of pieces per upload queued for MD5 hashing.
-pub const BACKLOG_PIECES_MAX: usize = 16;
+pub const BACKLOG_CHUNKS_MAX: usize = 16;
 /// Memory of one response with packed blocks: one that is being sent and one that is queued,
 /// [`protocol::block::PACKED_BYTES_MAX`] each.
 pub const PACKED_KIB: u32 = 64;
@@ -198,7 +198,7 @@ pub const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 /// Memory for the waiting streams of all connections, in bytes.
 pub const QUEUED_TOTAL_BYTES_MAX: usize = 128 * QUEUED_BYTES_MAX;
 /// A stream reads a file in pieces of this size. It holds two, in place of the buffers of HTTP/1.1.
-pub const STREAM_PIECE_BYTES: usize = 32 * 1024;
+pub const STREAM_CHUNK_BYTES: usize = 32 * 1024;
 /// A connection is closed once this many more of its streams were cancelled than answered (rapid
 /// reset, CVE-2023-44487).
 pub const CANCELLED_MAX: usize = 5 * STREAMS_MAX as usize;
@@ -211,7 +211,7 @@ const _: () = assert!(
         + HTTP2_CONNECTIONS_MAX * (HTTP2_KIB + WINDOW_BYTES as usize / 1024)
         + LARGE_WINDOWS_MAX * LARGE_WINDOW_BYTES as usize / 1024
         + QUEUED_TOTAL_BYTES_MAX / 1024
-        + ACTIVE_MAX * 2 * STREAM_PIECE_BYTES / 1024
+        + ACTIVE_MAX * 2 * STREAM_CHUNK_BYTES / 1024
         <= PROXY_MEMORY_KIB,
     "memory also covers the additional slot of each proxied request, and HTTP/2"
 );

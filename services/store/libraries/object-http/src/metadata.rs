@@ -99,13 +99,13 @@ impl From<MetadataError> for Failure {
 impl From<Failure> for S3Error {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Metadata(error) => refusal(error),
+            Failure::Metadata(error) => to_s3_error(error),
             Failure::Denied(error) => error,
         }
     }
 }
 
-fn refusal(error: MetadataError) -> S3Error {
+fn to_s3_error(error: MetadataError) -> S3Error {
     match error {
         MetadataError::NoSuchAccessKey => ErrorCode::InvalidAccessKeyId.into(),
         MetadataError::NoSuchBucket => ErrorCode::NoSuchBucket.into(),

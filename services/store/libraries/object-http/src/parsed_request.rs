@@ -114,12 +114,12 @@ impl ParsedRequest {
     ///
     /// # Errors
     /// As [`ParsedRequest::new`].
-    pub fn own_put(worker: &Rc<Worker>, bucket: &str, key: &str) -> Result<Self, S3Error> {
+    pub fn internal_put(worker: &Rc<Worker>, bucket: &str, key: &str) -> Result<Self, S3Error> {
         let mut path = format!("/{bucket}/");
         encode_into(&mut path, key, true);
         let request = http::Request::put(path).header(HOST, "localhost").body(());
         let (head, ()) = request.map_err(|_| ErrorCode::InvalidURI)?.into_parts();
-        let client = Client::own();
+        let client = Client::internal();
         let peer = Peer {
             address: client.address,
             uses_tls: true,

@@ -59,7 +59,11 @@ impl Source {
         }))
     }
 
-    async fn ask(&self, request: SourceRequest, limit: Duration) -> Result<SourceAnswer, String> {
+    async fn call_importer(
+        &self,
+        request: SourceRequest,
+        limit: Duration,
+    ) -> Result<SourceAnswer, String> {
         let call = SourceCall {
             bucket: self.bucket,
             request,
@@ -76,7 +80,7 @@ impl Source {
             etag: etag.into(),
             range: range.clone(),
         };
-        match self.ask(request, TIMEOUT).await? {
+        match self.call_importer(request, TIMEOUT).await? {
             SourceAnswer::Bytes(bytes)
                 if (1..=range.end - range.start).contains(&(bytes.len() as u64)) =>
             {
@@ -89,7 +93,7 @@ impl Source {
 }
 
 /// What an operation needs from the old store.
-enum Need<'a> {
+enum Dependency<'a> {
     Listing(SourceRequest),
     /// The current object, whose bytes may stay in the old store.
     Object(&'a str),
@@ -99,7 +103,7 @@ enum Need<'a> {
     History(&'a str),
 }
 
-impl Need<'_> {
+impl Dependency<'_> {
     fn keys(&self) -> Vec<String> {
         match self {
             Self::Listing(_) => Vec::new(),
@@ -118,7 +122,10 @@ impl Need<'_> {
 }
 
 /// `None` if the result does not depend on what the old store has.
-fn need<'a>(admission: &Admission, operation: &'a Operation) -> Option<(BucketId, Need<'a>)> {
+fn dependency<'a>(
+    admission: &Admission,
+    operation: &'a Operation,
+) -> Option<(BucketId, Dependency<'a>)> {
     Some(match operation {
         Operation::ListObjects {
             bucket,
@@ -133,7 +140,7 @@ fn need<'a>(admission: &Admission, operation: &'a Operation) -> Option<(BucketId
                 after: after.clone(),
                 limit: *limit,
             };
-            (*bucket, Need::Listing(request))
+            (*bucket, Dependency::Listing(request))
         }
         Operation::ListVersions {
             bucket,
@@ -142,7 +149,7 @@ fn need<'a>(admission: &Admission, operation: &'a Operation) -> Option<(BucketId
             ..
         } => {
             let request = SourceRequest::CopyPrefix(prefix.clone());
-            (*bucket, Need::Listing(request))
+            (*bucket, Dependency::Listing(request))
         }
         Operation::GetObject {
             bucket,
@@ -162,9 +169,9 @@ fn need<'a>(admission: &Admission, operation: &'a Operation) -> Option<(BucketId
                 version: Some(_),
                 ..
             },
-        ) => (*bucket, Need::History(key)),
+        ) => (*bucket, Dependency::History(key)),
         Operation::GetObject { bucket, key, .. } if can_stream(admission) => {
-            (*bucket, Need::Object(key))
+            (*bucket, Dependency::Object(key))
         }
         Operation::Change(
             Change::PutObject { precondition, .. }
@@ -177,13 +184,13 @@ fn need<'a>(admission: &Admission, operation: &'a Operation) -> Option<(BucketId
             | Change::CompleteUpload { bucket, key, .. }
             | Change::DeleteObject { bucket, key, .. }
             | Change::ChangeAttributes { bucket, key, .. },
-        ) => (*bucket, Need::Copies(vec![key])),
+        ) => (*bucket, Dependency::Copies(vec![key])),
         Operation::Change(Change::RenameObject {
             bucket,
             source,
             key,
             ..
-        }) => (*bucket, Need::Copies(vec![source, key])),
+        }) => (*bucket, Dependency::Copies(vec![source, key])),
         _ => return None,
     })
 }
@@ -212,7 +219,7 @@ pub(crate) async fn prepare(
     admission: &Admission,
     operation: &Operation,
 ) -> Result<Option<Reply>, Failure> {
-    let Some((id, need)) = need(admission, operation) else {
+    let Some((id, dependency)) = dependency(admission, operation) else {
         return Ok(None);
     };
     let is_comparison = is_comparison(admission.request(), admission.authorized());
@@ -223,8 +230,8 @@ pub(crate) async fn prepare(
         return Ok(None);
     };
     // This call also proves that the caller's rights and the cached settings are current.
-    let origins = admission.read(need.origins(id)).await?;
-    consult(admission.request(), &bucket, need, origins).await
+    let origins = admission.read(dependency.origins(id)).await?;
+    query_source(admission.request(), &bucket, dependency, origins).await
 }
 
 /// The object whose tags a policy needs, if only the old store has it. Otherwise metadata has it,
@@ -234,23 +241,25 @@ pub(crate) async fn find(
     bucket: &Bucket,
     (key, version): (&str, Option<VersionId>),
 ) -> Result<Option<Object>, Failure> {
-    let need = match version {
-        Some(_) => Need::History(key),
-        None => Need::Object(key),
+    let dependency = match version {
+        Some(_) => Dependency::History(key),
+        None => Dependency::Object(key),
     };
     let metadata = &request.worker.metadata;
-    let (origins, _) = metadata.request(need.origins(bucket.id), 0).await?;
-    Ok(match consult(request, bucket, need, origins).await? {
-        Some(Reply::Object(object)) => Some(object),
-        _ => None,
-    })
+    let (origins, _) = metadata.request(dependency.origins(bucket.id), 0).await?;
+    Ok(
+        match query_source(request, bucket, dependency, origins).await? {
+            Some(Reply::Object(object)) => Some(object),
+            _ => None,
+        },
+    )
 }
 
-/// Asks the old store for what clients have not changed here. `origins` are those of `need`.
-async fn consult(
+/// Asks the old store for what clients have not changed here. `origins` are those of `dependency`.
+async fn query_source(
     request: &ParsedRequest,
     bucket: &Bucket,
-    need: Need<'_>,
+    dependency: Dependency<'_>,
     origins: Vec<Origin>,
 ) -> Result<Option<Reply>, Failure> {
     let worker = &request.worker;
@@ -261,21 +270,21 @@ async fn consult(
         let why = "the address of the old store points to this store";
         return Err(Failure::Denied(unavailable(why)));
     }
-    let has_copy = matches!(need, Need::Object(_)) && origins == [Origin::Imported];
-    let unchanged = need.keys().into_iter().zip(origins);
+    let has_copy = matches!(dependency, Dependency::Object(_)) && origins == [Origin::Imported];
+    let unchanged = dependency.keys().into_iter().zip(origins);
     let unchanged = unchanged.filter_map(|(key, origin)| (origin != Origin::Client).then_some(key));
-    let requests = match need {
-        Need::Listing(request) => vec![request],
-        Need::History(key) => vec![SourceRequest::Copy(key.into())],
-        Need::Object(_) => unchanged.map(SourceRequest::Find).collect(),
-        Need::Copies(_) => unchanged.map(SourceRequest::Copy).collect(),
+    let requests = match dependency {
+        Dependency::Listing(request) => vec![request],
+        Dependency::History(key) => vec![SourceRequest::Copy(key.into())],
+        Dependency::Object(_) => unchanged.map(SourceRequest::Find).collect(),
+        Dependency::Copies(_) => unchanged.map(SourceRequest::Copy).collect(),
     };
     let limit = match has_copy {
         true => REVALIDATION_TIMEOUT,
         false => TIMEOUT,
     };
     for request in requests {
-        match source.ask(request, limit).await {
+        match source.call_importer(request, limit).await {
             Ok(SourceAnswer::Object(object)) => return Ok(Some(Reply::Object(*object))),
             Ok(SourceAnswer::Page { entries, next }) => {
                 return Ok(Some(Reply::Page { entries, next }));
@@ -320,7 +329,7 @@ pub(crate) async fn body(
         }
     });
     Ok(Some(
-        ResponseBody::stream(first, rest, length).holding(share),
+        ResponseBody::stream(first, rest, length).with_share(share),
     ))
 }
 

@@ -6,7 +6,7 @@
 //! connection.
 
 use crate::admission::Admission;
-use crate::blocks::{Extent, OpenBlock, ReadFailure, Reader, each_piece};
+use crate::blocks::{Extent, OpenBlock, ReadFailure, Reader, for_each_chunk};
 use crate::body::file_range::{FileRange, Placeholders};
 use crate::encryption::{DecryptingReader, StreamKey, unlock};
 use crate::response::{self, Chunk, Response, ResponseBody};
@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 
 /// The part of an object that a request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum RequestedPart {
     /// The whole object.
     All,
     /// A range of bytes.
@@ -53,7 +53,7 @@ pub fn begin(
     conditions: &ReadConditions<'_>,
     bucket: &Bucket,
     object: &Object,
-    wanted: &Wanted,
+    wanted: &RequestedPart,
 ) -> Result<Result<Selection, Response>, S3Error> {
     match conditions.evaluate(&object.etag, object.modified_ms / 1000) {
         Outcome::Proceed => {}
@@ -61,7 +61,7 @@ pub fn begin(
         Outcome::NotModified => return Ok(Err(not_modified(bucket, object))),
     }
     let selection = match wanted {
-        Wanted::Range(range) if conditions.allow_range(&object.etag) => {
+        RequestedPart::Range(range) if conditions.allow_range(&object.etag) => {
             let range = range.resolve(object.size)?;
             Selection {
                 range: range.first..range.last.saturating_add(1),
@@ -69,12 +69,12 @@ pub fn begin(
                 parts_count: None,
             }
         }
-        Wanted::All | Wanted::Range(_) => Selection {
+        RequestedPart::All | RequestedPart::Range(_) => Selection {
             range: 0..object.size,
             content_range: None,
             parts_count: None,
         },
-        Wanted::Part(number) => part(object, *number)?,
+        RequestedPart::Part(number) => part(object, *number)?,
     };
     Ok(Ok(selection))
 }
@@ -207,17 +207,17 @@ pub async fn content(
         (Some(stream), content) => {
             let whole = (content, object.size);
             let mut reader = DecryptingReader::new(admission, bucket, whole, all, &stream);
-            while let Some(piece) = reader.next().await? {
-                bytes.extend_from_slice(&piece);
+            while let Some(data) = reader.next().await? {
+                bytes.extend_from_slice(&data);
             }
         }
         (None, Content::Inline(inline)) => bytes.extend_from_slice(inline),
         (None, content) => {
-            let append = async |piece: &[u8]| {
-                bytes.extend_from_slice(piece);
+            let append = async |data: &[u8]| {
+                bytes.extend_from_slice(data);
                 Ok(())
             };
-            each_piece(Reader::new(admission, bucket, content, all), append).await?;
+            for_each_chunk(Reader::new(admission, bucket, content, all), append).await?;
         }
     }
     Ok(bytes)
@@ -258,7 +258,7 @@ async fn stream_of(
     let first = chunks.next().await?;
     let first = first.ok_or(ReadFailure::Error(ErrorCode::InternalError.into()))?;
     if first.remaining() as u64 == length {
-        return Ok(ResponseBody::of(first).holding(share));
+        return Ok(ResponseBody::of(first).with_share(share));
     }
     let (sender, rest) = mpsc::channel(1);
     tokio::task::spawn_local(async move {
@@ -275,7 +275,7 @@ async fn stream_of(
             }
         }
     });
-    Ok(ResponseBody::stream(first, rest, length).holding(share))
+    Ok(ResponseBody::stream(first, rest, length).with_share(share))
 }
 
 async fn next_chunk(

@@ -66,13 +66,13 @@ pub struct ResponseBody {
     is_small: bool,
     activity: Option<Rc<Activity>>,
     share: Option<Share>,
-    at_end: Option<AtEnd>,
+    on_end: Option<EndCallback>,
     reservation: Option<Box<dyn Any>>,
     upgrade: Option<Upgrade>,
 }
 
 /// Called with the number of bytes that were not sent.
-type AtEnd = Box<dyn FnOnce(u64)>;
+type EndCallback = Box<dyn FnOnce(u64)>;
 
 impl ResponseBody {
     /// No body.
@@ -85,7 +85,7 @@ impl ResponseBody {
             is_small: false,
             activity: None,
             share: None,
-            at_end: None,
+            on_end: None,
             reservation: None,
             upgrade: None,
         }
@@ -106,11 +106,11 @@ impl ResponseBody {
         body
     }
 
-    /// A body that is proxied from another program. Without a `length` it ends with `pieces`.
-    pub fn proxied(pieces: mpsc::Receiver<io::Result<Chunk>>, length: Option<u64>) -> Self {
+    /// A body that is proxied from another program. Without a `length` it ends with `chunks`.
+    pub fn proxied(chunks: mpsc::Receiver<io::Result<Chunk>>, length: Option<u64>) -> Self {
         let mut body = Self::empty();
         (body.rest, body.remaining, body.has_length) =
-            (Some(pieces), length.unwrap_or(u64::MAX), length.is_some());
+            (Some(chunks), length.unwrap_or(u64::MAX), length.is_some());
         body
     }
 
@@ -137,20 +137,20 @@ impl ResponseBody {
     }
 
     /// Holds a share of the thread's memory budget until the body is sent.
-    pub fn holding(mut self, share: Share) -> Self {
+    pub fn with_share(mut self, share: Share) -> Self {
         self.share = Some(share);
         self
     }
 
-    /// Calls `at_end` with the number of sent bytes when the response is complete, or has ended
+    /// Calls `on_end` with the number of sent bytes when the response is complete, or has ended
     /// early.
-    pub fn when_sent(&mut self, at_end: impl FnOnce(u64) + 'static) {
-        let (length, earlier) = (self.remaining, self.at_end.take());
-        self.at_end = Some(Box::new(move |left| {
-            if let Some(earlier) = earlier {
-                earlier(left);
+    pub fn on_sent(&mut self, on_end: impl FnOnce(u64) + 'static) {
+        let (length, previous) = (self.remaining, self.on_end.take());
+        self.on_end = Some(Box::new(move |left| {
+            if let Some(previous) = previous {
+                previous(left);
             }
-            at_end(length.saturating_sub(left));
+            on_end(length.saturating_sub(left));
         }));
     }
 
@@ -217,8 +217,8 @@ impl Drop for ResponseBody {
         if let Some(activity) = &self.activity {
             activity.on_response_end();
         }
-        if let Some(at_end) = self.at_end.take() {
-            at_end(self.remaining);
+        if let Some(on_end) = self.on_end.take() {
+            on_end(self.remaining);
         }
     }
 }

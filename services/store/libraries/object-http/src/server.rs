@@ -240,7 +240,7 @@ async fn requests<H: Handler>(
             let supports_interim = interim::is_supported(&http);
             let response = pin!(handler.respond(worker.clone(), peer, http, &request_id));
             let mut response = match supports_interim {
-                true => interim::keep_waiting(activity, response).await,
+                true => interim::send_until(activity, response).await,
                 false => response.await,
             };
             let active = worker.connections.active_count();

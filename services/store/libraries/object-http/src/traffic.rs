@@ -18,7 +18,7 @@ use std::time::Instant;
 pub const INVALID: &str = "Invalid";
 
 /// A handler's record of a request that it has answered.
-pub struct Served {
+pub struct RequestRecord {
     /// The name of its operation, or [`INVALID`].
     pub operation: &'static str,
     /// The address of the client.
@@ -33,7 +33,7 @@ pub struct Served {
     pub body_bytes: u64,
 }
 
-impl Served {
+impl RequestRecord {
     /// A request that could not be parsed.
     pub fn invalid(client: IpAddr) -> Self {
         Self {
@@ -89,29 +89,35 @@ impl TrafficLog {
     }
 
     /// Logs a request once its response is sent or aborted.
-    pub fn add(&self, served: Served, id: &str, began: Instant, response: &mut Response) {
+    pub fn add(
+        &self,
+        record: RequestRecord,
+        id: &str,
+        started_at: Instant,
+        response: &mut Response,
+    ) {
         let (log, id, status) = (self.clone(), id.to_owned(), response.status());
-        response.body_mut().when_sent(move |sent_bytes| {
+        response.body_mut().on_sent(move |sent_bytes| {
             let request = LoggedRequest {
                 at_ms: runtime::unix_ms(),
                 id,
-                caller: served.caller,
-                client: served.client,
-                operation: served.operation.into(),
-                bucket: served.resource.bucket,
-                object: served.resource.key,
+                caller: record.caller,
+                client: record.client,
+                operation: record.operation.into(),
+                bucket: record.resource.bucket,
+                object: record.resource.key,
                 status: status.as_u16(),
                 received_bytes: if status.is_success() {
-                    served.body_bytes
+                    record.body_bytes
                 } else {
                     0
                 },
                 sent_bytes,
-                duration_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
+                duration_us: u64::try_from(started_at.elapsed().as_micros()).unwrap_or(u64::MAX),
             };
             let mut state = log.lock();
             state.count(&request);
-            if !served.settings.has(SettingKind::Unlogged) {
+            if !record.settings.has(SettingKind::Unlogged) {
                 state.keep(request);
             }
         });
@@ -196,10 +202,10 @@ mod tests {
     fn all_requests_count_and_the_last_ones_fit_a_message() {
         let log = TrafficLog::default();
         for number in 0..5_000 {
-            let mut served = Served::invalid([10, 0, 0, 1].into());
-            served.resource.key = Some("k".repeat(1_024));
+            let mut record = RequestRecord::invalid([10, 0, 0, 1].into());
+            record.resource.key = Some("k".repeat(1_024));
             let mut response = crate::response::empty(http::StatusCode::FORBIDDEN);
-            log.add(served, &number.to_string(), Instant::now(), &mut response);
+            log.add(record, &number.to_string(), Instant::now(), &mut response);
         }
         assert_eq!(log.counts(0).operations[0].1.statuses[&403], 5_000);
         assert!(log.lock().requests.len() < LOGGED_BYTES_MAX / 1_024);

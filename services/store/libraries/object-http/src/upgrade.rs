@@ -40,17 +40,17 @@ impl Upgraded {
     pub async fn read(&self) -> io::Result<Vec<u8>> {
         let read = poll_fn(|context| {
             let mut socket = self.socket.borrow_mut();
-            let read = poll_piece(&mut *socket, context);
+            let read = poll_chunk(&mut *socket, context);
             socket.stream().release_empty_buffer();
             read
         });
-        let piece = match read.await {
+        let chunk = match read.await {
             // Kernel TLS reports close_notify as `EIO`.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Vec::new(),
             other => other?,
         };
-        self.activity.on_upgraded_progress(piece.is_empty());
-        Ok(piece)
+        self.activity.on_upgraded_progress(chunk.is_empty());
+        Ok(chunk)
     }
 
     /// Writes all of `bytes` to the socket.
@@ -77,7 +77,7 @@ impl Upgraded {
 
 /// Reads at most one TLS record's worth of bytes, and allocates only when some have arrived. The
 /// result is empty at the end of the stream.
-pub fn poll_piece(
+pub fn poll_chunk(
     reader: &mut (impl Read + Unpin),
     context: &mut Context<'_>,
 ) -> Poll<io::Result<Vec<u8>>> {

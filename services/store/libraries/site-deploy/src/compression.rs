@@ -57,7 +57,7 @@ pub(crate) fn compress(encoding: Encoding, content_type: &str, bytes: &[u8]) -> 
 }
 
 /// Whether `compressed` decompresses to `bytes`. A build may have left an outdated file behind.
-pub(crate) fn is_form_of(encoding: Encoding, compressed: &[u8], bytes: &[u8]) -> bool {
+pub(crate) fn decompresses_to(encoding: Encoding, compressed: &[u8], bytes: &[u8]) -> bool {
     let decoder: Box<dyn Read> = match encoding {
         Encoding::Gzip => Box::new(MultiGzDecoder::new(compressed)),
         Encoding::Brotli if compressed.first() == Some(&LARGE_WINDOW) => return false,

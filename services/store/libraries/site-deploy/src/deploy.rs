@@ -1,7 +1,7 @@
 //! Uploads the files that the bucket lacks, then the manifest, and switches to it. An interrupted
 //! deploy changes nothing for visitors, and the next one reuses its uploads.
 
-use crate::compression::{compress, is_form_of};
+use crate::compression::{compress, decompresses_to};
 use crate::history::{change, collect_garbage, manifest_of, object_name, split_object_name};
 use crate::media_types::content_type;
 use crate::source::{Content, Source};
@@ -113,14 +113,14 @@ impl<'a> Attempt<'a> {
                 bases.extend(manifest_of(store, deploy)?.map(|found| (deploy.id.clone(), found)));
             }
         }
-        let in_bases: HashSet<_> = bases.values().flat_map(Manifest::objects).collect();
+        let base_objects: HashSet<_> = bases.values().flat_map(Manifest::objects).collect();
         let mut shared = Shared::default();
         shared.progress.total = request.source.files.len();
         shared.notes.clone_from(&request.source.notes);
         // Only listed objects are reused, so a deploy repairs a site that has lost some.
         for name in store.list()? {
             match split_object_name(&name) {
-                Some((_, content)) if in_bases.contains(&name) => {
+                Some((_, content)) if base_objects.contains(&name) => {
                     shared.stored.insert(content.to_owned(), name);
                 }
                 Some((version, content)) if version >= state.floor => {
@@ -204,10 +204,10 @@ impl<'a> Attempt<'a> {
     /// Whether `state` still protects all objects of the new deploy from garbage collection.
     fn is_intact(&self, state: &State, deploy: &Deploy, manifest: &Manifest) -> bool {
         let bases = self.bases.iter().filter(|(id, _)| state.get(id).is_some());
-        let in_bases: HashSet<_> = bases.flat_map(|(_, base)| base.objects()).collect();
+        let base_objects: HashSet<_> = bases.flat_map(|(_, base)| base.objects()).collect();
         manifest.objects().chain([&deploy.manifest]).all(|name| {
             let is_recent = |(version, _)| version >= state.floor;
-            in_bases.contains(name) || split_object_name(name).is_some_and(is_recent)
+            base_objects.contains(name) || split_object_name(name).is_some_and(is_recent)
         })
     }
 
@@ -219,14 +219,17 @@ impl<'a> Attempt<'a> {
         // The compressed forms go first. So a stored file without them does not compress well.
         for encoding in Encoding::ALL {
             let form = format!("{hash}{}", encoding.extension());
-            let object = if let Some(ready) = self.ready_form(path, encoding, &bytes)? {
-                Some(self.upload(&hash_of(&ready), &ready)?)
-            } else if known.is_some() {
-                self.stored(&form)
-            } else {
-                let made = compress(encoding, &content_type, &bytes);
-                made.map(|made| self.upload(&form, &made)).transpose()?
-            };
+            let object =
+                if let Some(compressed_file) = self.precompressed(path, encoding, &bytes)? {
+                    Some(self.upload(&hash_of(&compressed_file), &compressed_file)?)
+                } else if known.is_some() {
+                    self.stored(&form)
+                } else {
+                    let output = compress(encoding, &content_type, &bytes);
+                    output
+                        .map(|output| self.upload(&form, &output))
+                        .transpose()?
+                };
             compressed.extend(object.map(|object| (encoding, object)));
         }
         let object = self.upload(&hash, &bytes)?;
@@ -243,19 +246,24 @@ impl<'a> Attempt<'a> {
     }
 
     /// The content of `path.gz` or `path.br`, if the source has it and it is up to date.
-    fn ready_form(&self, path: &str, encoding: Encoding, bytes: &[u8]) -> Result<Option<Vec<u8>>> {
+    fn precompressed(
+        &self,
+        path: &str,
+        encoding: Encoding,
+        bytes: &[u8],
+    ) -> Result<Option<Vec<u8>>> {
         let name = format!("{path}{}", encoding.extension());
         let Some(content) = self.request.source.files.get(&name) else {
             return Ok(None);
         };
-        let ready = content.read()?;
-        if !is_form_of(encoding, &ready, bytes) {
+        let compressed_file = content.read()?;
+        if !decompresses_to(encoding, &compressed_file, bytes) {
             self.shared().notes.push(format!(
                 "{name} does not match {path}, and is not served in its place."
             ));
             return Ok(None);
         }
-        Ok(Some(ready.into()))
+        Ok(Some(compressed_file.into()))
     }
 
     /// Stores `bytes` unless the bucket has them. Returns the object's name.

@@ -12,7 +12,7 @@ const GRACE_VERSIONS: u64 = DEPLOYS_MAX as u64;
 
 /// What [`prune`] keeps.
 #[derive(Clone, Copy, Debug)]
-pub struct Kept {
+pub struct Retention {
     /// The number of deploys, including the live one. With 0, the site serves the bucket's ordinary
     /// objects again.
     pub deploys: usize,
@@ -85,7 +85,7 @@ pub fn rollback(store: &dyn Store, id: Option<&str>) -> Result<Deploy> {
 
 /// Removes deploys from the list, and gives up the uploads of unfinished ones. Pass the result to
 /// [`collect_garbage`].
-pub fn prune(store: &dyn Store, kept: Kept) -> Result<State> {
+pub fn prune(store: &dyn Store, kept: Retention) -> Result<State> {
     change(store, |state| {
         if kept.deploys == 0 {
             state.live = None;

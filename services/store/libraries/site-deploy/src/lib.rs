@@ -17,7 +17,7 @@ mod source;
 mod tests;
 
 pub use deploy::{Outcome, Progress, Request, deploy};
-pub use history::{Kept, collect_garbage, prune, rollback};
+pub use history::{Retention, collect_garbage, prune, rollback};
 pub use source::Source;
 
 use stored_sites::State;

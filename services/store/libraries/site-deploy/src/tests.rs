@@ -123,7 +123,7 @@ fn storage_is_bounded_and_kept_deploys_are_complete() {
 #[test]
 fn deploy_survives_a_concurrent_prune_or_deploy() {
     let prune_all: Hook = Box::new(|store| {
-        let kept = Kept {
+        let kept = Retention {
             deploys: 0,
             previews: false,
         };

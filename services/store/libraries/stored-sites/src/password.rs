@@ -42,7 +42,7 @@ impl Password {
     }
 
     /// The password in an `Authorization` header of the Basic scheme. The user name is ignored.
-    pub fn sent_in(authorization: &str) -> Option<Vec<u8>> {
+    pub fn from_basic_auth(authorization: &str) -> Option<Vec<u8>> {
         let (scheme, encoded) = authorization.split_once(' ')?;
         scheme.eq_ignore_ascii_case("basic").then_some(())?;
         let mut pair = STANDARD.decode(encoded.trim()).ok()?;

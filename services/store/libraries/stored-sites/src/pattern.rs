@@ -49,10 +49,10 @@ enum Token {
 
 /// Text in which placeholders are replaced.
 #[derive(Debug)]
-pub(crate) struct Template(pub(crate) Vec<Piece>);
+pub(crate) struct Template(pub(crate) Vec<Fragment>);
 
 #[derive(Debug)]
-pub(crate) enum Piece {
+pub(crate) enum Fragment {
     Text(String),
     Placeholder(String),
 }
@@ -220,28 +220,28 @@ impl Template {
 
     /// Only the defined `names` are placeholders; other colons are text.
     pub(crate) fn parse(text: &str, names: &[&str]) -> Result<Self, String> {
-        let (mut pieces, mut start) = (Vec::new(), 0);
-        let part = |from, to| Piece::Text(text.get(from..to).unwrap_or_default().to_owned());
+        let (mut fragments, mut start) = (Vec::new(), 0);
+        let part = |from, to| Fragment::Text(text.get(from..to).unwrap_or_default().to_owned());
         for (at, _) in text.match_indices(':') {
             if let Some((name, _)) = split_name(text.split_at(at).1)
                 && names.contains(&name)
             {
-                pieces.extend([part(start, at), Piece::Placeholder(name.into())]);
+                fragments.extend([part(start, at), Fragment::Placeholder(name.into())]);
                 start = at + 1 + name.len();
             }
         }
-        if pieces.len() > 2 * Self::PLACEHOLDERS_MAX {
+        if fragments.len() > 2 * Self::PLACEHOLDERS_MAX {
             return Err(format!("more than {} placeholders", Self::PLACEHOLDERS_MAX));
         }
-        pieces.push(part(start, text.len()));
-        Ok(Self(pieces))
+        fragments.push(part(start, text.len()));
+        Ok(Self(fragments))
     }
 
     /// The first name that looks like a placeholder, but is not defined.
     pub(crate) fn undefined_name(&self) -> Option<&str> {
-        self.0.iter().find_map(|piece| match piece {
-            Piece::Text(text) => Some(split_name(text.split_at(find_placeholder(text)?).1)?.0),
-            Piece::Placeholder(_) => None,
+        self.0.iter().find_map(|fragment| match fragment {
+            Fragment::Text(text) => Some(split_name(text.split_at(find_placeholder(text)?).1)?.0),
+            Fragment::Placeholder(_) => None,
         })
     }
 
@@ -250,9 +250,9 @@ impl Template {
         &'a self,
         captures: &'a [(&'a str, &'a str)],
     ) -> impl Iterator<Item = (&'a str, bool)> {
-        self.0.iter().map(move |piece| match piece {
-            Piece::Text(text) => (text.as_str(), false),
-            Piece::Placeholder(name) => {
+        self.0.iter().map(move |fragment| match fragment {
+            Fragment::Text(text) => (text.as_str(), false),
+            Fragment::Placeholder(name) => {
                 let found = captures.iter().rfind(|(known, _)| known == name);
                 (found.map_or("", |(_, value)| value), true)
             }

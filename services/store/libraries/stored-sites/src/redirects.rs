@@ -2,7 +2,7 @@
 //!
 //! Source: <https://docs.netlify.com/routing/redirects>
 
-use crate::pattern::{Pattern, Piece, Template, Visit, each_line, split_url};
+use crate::pattern::{Fragment, Pattern, Template, Visit, each_line, split_url};
 use crate::site::REDIRECTS_FILE;
 use s3_wire::location::{self, Location};
 use s3_wire::query::{Query, decode};
@@ -49,7 +49,7 @@ impl Redirects {
                 return Err(format!("more than {RULES_MAX} rules"));
             }
             let rule = Rule::parse(line)?;
-            if let ([Piece::Text(_)], false) = (rule.to.0.as_slice(), rule.is_redirect())
+            if let ([Fragment::Text(_)], false) = (rule.to.0.as_slice(), rule.is_redirect())
                 && !exists(&rule.rewritten_path(&[]))
             {
                 return Err(format!("the site has no file {}", rule.rewritten_path(&[])));
@@ -143,7 +143,7 @@ impl Rule {
         };
         // The first piece must contain the whole host, or a visitor could choose it.
         let is_fixed = match self.to.0.as_slice() {
-            [Piece::Text(start), _, ..] => {
+            [Fragment::Text(start), _, ..] => {
                 split_url(start).is_some_and(|(_, rest)| !rest.is_empty())
             }
             _ => true,

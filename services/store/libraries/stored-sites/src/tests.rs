@@ -33,7 +33,7 @@ fn visit(target: &str) -> Visit<'_> {
     }
 }
 
-fn answer(site: &Site, target: &str) -> String {
+fn response(site: &Site, target: &str) -> String {
     match site.route(visit(target), "index.html", None) {
         Route::File(status, (path, _)) => format!("{status} {path}"),
         Route::Redirect(status, location) => format!("{status} {location}"),
@@ -94,7 +94,7 @@ fn requests_are_routed_by_files_and_rules() {
         ),
     ] {
         assert_eq!(
-            answer(&site(rules, "").unwrap(), target),
+            response(&site(rules, "").unwrap(), target),
             expected,
             "{rules}"
         );
@@ -176,9 +176,9 @@ fn encoding_follows_q_values() {
 fn password_survives_storage_and_may_have_colons() {
     let text = Password::new(b"a:b", [7; 16]).to_text();
     let password = Password::parse(text.as_bytes()).unwrap();
-    assert!(password.verify(&Password::sent_in("basic bWU6YTpi").unwrap()));
+    assert!(password.verify(&Password::from_basic_auth("basic bWU6YTpi").unwrap()));
     assert!(!password.verify(b"a"));
-    assert_eq!(Password::sent_in("Bearer bWU6YTpi"), None);
+    assert_eq!(Password::from_basic_auth("Bearer bWU6YTpi"), None);
 }
 
 #[test]
@@ -233,7 +233,7 @@ proptest! {
     #[test]
     fn any_rule_file_is_parsed_or_refused(text in "(/|\\*|:a|é|%| |\n|!|=|https://|200|a: ){0,16}") {
         for site in [site(&text, ""), site("", &text)].into_iter().flatten() {
-            answer(&site, "/é/a?a=1");
+            response(&site, "/é/a?a=1");
             site.headers(visit("/é/a"));
         }
     }

@@ -48,9 +48,9 @@ impl Frames {
             let time_left = (BODY_TIMEOUT + extra_time)
                 .saturating_sub(self.waited)
                 .min(BODY_TIMEOUT);
-            let began = Instant::now();
+            let started_at = Instant::now();
             let frame = tokio::time::timeout(time_left, self.body.frame()).await;
-            self.waited += began.elapsed();
+            self.waited += started_at.elapsed();
             match frame {
                 Err(_) => return Err(ErrorCode::RequestTimeout.into()),
                 Ok(None) => self.has_ended = true,

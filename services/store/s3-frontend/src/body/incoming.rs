@@ -81,17 +81,17 @@ impl<'a> Upload<'a> {
     /// `RequestTimeout`, `IncompleteBody`, and those of the [`Decoder`].
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
         loop {
-            let piece = match &mut self.decoder {
+            let chunk = match &mut self.decoder {
                 Some(decoder) => decoder.decode(&mut self.undecoded)?,
                 None => Some(std::mem::take(&mut self.undecoded)).filter(|rest| !rest.is_empty()),
             };
-            if let Some(piece) = piece {
-                self.checks.update_except_md5(&piece);
-                self.lane.update(&piece).await;
+            if let Some(chunk) = chunk {
+                self.checks.update_except_md5(&chunk);
+                self.lane.update(&chunk).await;
                 if self.checks.bytes() > self.length {
                     return Err(ErrorCode::IncompleteBody.into());
                 }
-                return Ok(Some(piece));
+                return Ok(Some(chunk));
             }
             match self.body.next().await? {
                 Some(data) => self.undecoded = data,
@@ -130,8 +130,8 @@ impl<'a> Upload<'a> {
                 .and("MaxMessageLengthBytes", bytes_max.to_string()));
         }
         let mut document = Vec::new();
-        while let Some(piece) = self.next().await? {
-            document.extend_from_slice(&piece);
+        while let Some(chunk) = self.next().await? {
+            document.extend_from_slice(&chunk);
         }
         self.finish().await?;
         Ok(document)

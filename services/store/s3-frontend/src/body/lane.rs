@@ -8,13 +8,13 @@
 use bytes::{Buf, Bytes};
 use md5_lanes::{LANES, Md5};
 use object_http::budget::{Budget, Share};
-use object_http::limits::{BACKLOG_PIECES_MAX, PIECE_KIB};
+use object_http::limits::{BACKLOG_CHUNK_KIB, BACKLOG_CHUNKS_MAX};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 /// Shorter pieces are hashed at once, which is cheaper than queueing them.
-const PIECE_BYTES_MIN: usize = 2 * 1024;
+const CHUNK_BYTES_MIN: usize = 2 * 1024;
 
 #[derive(Default)]
 struct Stream {
@@ -42,23 +42,23 @@ impl<'a> Lane<'a> {
     }
 
     /// Adds a piece.
-    pub(super) async fn update(&self, piece: &Bytes) {
-        let before = self.pieces();
+    pub(super) async fn update(&self, chunk: &Bytes) {
+        let before = self.chunks();
         if before == 0 {
-            if piece.len() < PIECE_BYTES_MIN {
-                return self.stream.borrow_mut().md5.update(piece);
+            if chunk.len() < CHUNK_BYTES_MIN {
+                return self.stream.borrow_mut().md5.update(chunk);
             }
             BACKLOGGED.with_borrow_mut(|backlogged| backlogged.push(Rc::downgrade(&self.stream)));
         }
-        let share = self.budget.take_spare(PIECE_KIB);
-        let pieces_max = match share {
+        let share = self.budget.take_spare(BACKLOG_CHUNK_KIB);
+        let chunks_max = match share {
             None => 0,
             Some(_) if BACKLOGGED.with_borrow(Vec::len) >= LANES => before,
-            Some(_) => BACKLOG_PIECES_MAX,
+            Some(_) => BACKLOG_CHUNKS_MAX,
         };
-        let piece = (piece.clone(), share);
-        self.stream.borrow_mut().backlog.push_back(piece);
-        self.catch_up(pieces_max).await;
+        let chunk = (chunk.clone(), share);
+        self.stream.borrow_mut().backlog.push_back(chunk);
+        self.catch_up(chunks_max).await;
     }
 
     /// The digest of all pieces.
@@ -67,16 +67,16 @@ impl<'a> Lane<'a> {
         self.stream.borrow().md5
     }
 
-    fn pieces(&self) -> usize {
+    fn chunks(&self) -> usize {
         self.stream.borrow().backlog.len()
     }
 
-    /// Hashes until the backlog has at most `pieces_max` pieces. Other tasks run before each piece.
-    async fn catch_up(&self, pieces_max: usize) {
-        while self.pieces() > pieces_max {
+    /// Hashes until the backlog has at most `chunks_max` pieces. Other tasks run before each piece.
+    async fn catch_up(&self, chunks_max: usize) {
+        while self.chunks() > chunks_max {
             tokio::task::yield_now().await;
-            let pieces = self.pieces();
-            while pieces > pieces_max && self.pieces() == pieces {
+            let chunks = self.chunks();
+            while chunks > chunks_max && self.chunks() == chunks {
                 BACKLOGGED.with_borrow_mut(|backlogged| self.hash_with(backlogged));
             }
         }
@@ -89,15 +89,18 @@ impl<'a> Lane<'a> {
         let chosen: Vec<_> = others.take(LANES - 1).collect();
         let chosen = chosen.iter().chain([&self.stream]);
         let mut streams: Vec<_> = chosen.map(|stream| stream.borrow_mut()).collect();
-        let firsts = streams.iter().filter_map(|stream| stream.backlog.front());
-        let bytes = firsts.map(|(piece, _)| piece.len()).min().unwrap_or(0);
+        let first_chunks = streams.iter().filter_map(|stream| stream.backlog.front());
+        let bytes = first_chunks
+            .map(|(chunk, _)| chunk.len())
+            .min()
+            .unwrap_or(0);
         Md5::update_all(streams.iter_mut().filter_map(|stream| {
             let Stream { md5, backlog } = &mut **stream;
             Some((md5, backlog.front()?.0.get(..bytes)?))
         }));
         for mut stream in streams {
             match stream.backlog.front_mut() {
-                Some((piece, _)) if piece.len() > bytes => piece.advance(bytes),
+                Some((chunk, _)) if chunk.len() > bytes => chunk.advance(bytes),
                 _ => drop(stream.backlog.pop_front()),
             }
         }
@@ -115,24 +118,24 @@ mod tests {
 
     /// Returns the peak backlog length.
     async fn upload(budget: &Budget, byte: u8) -> usize {
-        let (lane, mut expected, mut pieces_max) = (Lane::new(budget), Md5::default(), 0);
+        let (lane, mut expected, mut chunks_max) = (Lane::new(budget), Md5::default(), 0);
         for number in 0..usize::from(byte) * 3 {
             let length = (5_001 + usize::from(byte)) >> (number % 3);
-            let piece: Bytes = (0..length).map(|at| (at + number) as u8 ^ byte).collect();
-            lane.update(&piece).await;
-            expected.update(&piece);
-            pieces_max = pieces_max.max(lane.pieces());
+            let chunk: Bytes = (0..length).map(|at| (at + number) as u8 ^ byte).collect();
+            lane.update(&chunk).await;
+            expected.update(&chunk);
+            chunks_max = chunks_max.max(lane.chunks());
         }
         assert_eq!(lane.finish().await.finish(), expected.finish());
-        pieces_max
+        chunks_max
     }
 
     #[tokio::test]
     async fn each_upload_gets_its_digest_with_any_spare_memory() {
-        for pieces in [0, 1, 5, 1_000] {
-            let budget = Budget::new(3 * pieces * PIECE_KIB);
+        for chunks in [0, 1, 5, 1_000] {
+            let budget = Budget::new(3 * chunks * BACKLOG_CHUNK_KIB);
             let longest = join_all((0..20).map(|byte| upload(&budget, byte))).await;
-            let limit = BACKLOG_PIECES_MAX.min(pieces as usize);
+            let limit = BACKLOG_CHUNKS_MAX.min(chunks as usize);
             assert!(longest.iter().all(|longest| *longest <= limit));
             assert_eq!(upload(&budget, 20).await, limit);
         }
@@ -142,16 +145,16 @@ mod tests {
     async fn upload_hashes_idle_streams_but_not_dropped_ones() {
         let budget = Budget::new(1 << 20);
         let (idle, dropped) = (Lane::new(&budget), Lane::new(&budget));
-        let piece = Bytes::from(vec![7; 4_000]);
-        idle.update(&piece).await;
-        dropped.update(&piece).await;
-        assert_eq!((idle.pieces(), dropped.pieces()), (1, 1));
+        let chunk = Bytes::from(vec![7; 4_000]);
+        idle.update(&chunk).await;
+        dropped.update(&chunk).await;
+        assert_eq!((idle.chunks(), dropped.chunks()), (1, 1));
         drop(dropped);
-        assert!(!piece.is_unique());
+        assert!(!chunk.is_unique());
         upload(&budget, 1).await;
-        assert!(piece.is_unique(), "no backlog has it");
+        assert!(chunk.is_unique(), "no backlog has it");
         let mut expected = Md5::default();
-        expected.update(&piece);
+        expected.update(&chunk);
         assert_eq!(idle.finish().await.finish(), expected.finish());
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::find_object::refusal;
+use object_http::find_object::object_error;
 use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::AttributeChange;
@@ -30,7 +30,7 @@ pub(super) async fn change_attributes(
         change,
     };
     let changed = request.admission.write(change).await;
-    let changed = changed.map_err(|failure| refusal(failure, request.key(), version))?;
+    let changed = changed.map_err(|failure| object_error(failure, request.key(), version))?;
     let mut response = response::empty(status);
     version_id::set(&mut response, bucket, changed.version);
     Ok(response)

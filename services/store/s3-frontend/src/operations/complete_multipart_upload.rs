@@ -5,7 +5,7 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
 
-use super::expiration::{Expiring, set_expiration};
+use super::expiration::{ExpirationInput, set_expiration};
 use super::list_parts::{checksum_of, find_parts};
 use super::{algorithm_of, type_of, xml_checksum};
 use crate::parameters::Parameters;
@@ -131,7 +131,7 @@ pub(super) async fn complete(request: &mut Request<'_>) -> Result<Response, S3Er
     let mut response = response::xml(result.to_xml());
     version_id::set_created(&mut response, version);
     encryption::set_headers(&mut response, headers.as_ref());
-    let object = Expiring {
+    let object = ExpirationInput {
         key,
         size,
         tags: &tags,
@@ -225,8 +225,8 @@ fn whole_checksum(upload: &Upload, parts: &[&Part]) -> Option<StoredChecksum> {
     let value = match kind {
         ChecksumType::Composite => checksum::composite(algorithm, &sums)?,
         ChecksumType::FullObject => {
-            let pieces = sums.iter().zip(parts).map(|(sum, part)| (sum, part.size));
-            let whole = checksum::full_object(pieces)?;
+            let sized_sums = sums.iter().zip(parts).map(|(sum, part)| (sum, part.size));
+            let whole = checksum::full_object(sized_sums)?;
             Some(whole)
                 .filter(|whole| whole.algorithm() == algorithm)?
                 .to_base64()

@@ -9,7 +9,7 @@
 
 use super::access_control_list::acl_for_new_object;
 use super::copy_source::{Source, SourceInput};
-use super::expiration::{Expiring, set_expiration};
+use super::expiration::{ExpirationInput, set_expiration};
 use super::object_data::{DEFAULT_ALGORITHM, check_size, copy_range, new_object};
 use super::object_input::{ObjectInput, is_non_inherited};
 use super::put_object::check_precondition;
@@ -154,7 +154,7 @@ pub(super) async fn copy_object(request: &mut Request<'_>) -> Result<Response, S
         version_id::set_created(&mut response, version);
         source.set_version(&mut response);
         encryption::set_headers(&mut response, cipher.map(|one| &one.headers));
-        let copy = Expiring {
+        let copy = ExpirationInput {
             key: request.key(),
             size,
             tags: &tags,

@@ -128,8 +128,8 @@ async fn has_requested_access(
         .bucket_policy
         .as_ref()
         .is_some_and(|policy| policy.is_public());
-    let is_too_open = names_acl && !wanted.is_public() && has_public_policy;
-    Ok(current == wanted && !is_too_open)
+    let exceeds_request = names_acl && !wanted.is_public() && has_public_policy;
+    Ok(current == wanted && !exceeds_request)
 }
 
 fn created(name: &str) -> Response {

@@ -21,7 +21,7 @@ pub(crate) async fn deliver_log(
 ) -> Result<(), S3Error> {
     check_key(key)?;
     let target = &logging.target.target_bucket;
-    let parsed = Rc::new(ParsedRequest::own_put(worker, target, key)?);
+    let parsed = Rc::new(ParsedRequest::internal_put(worker, target, key)?);
     let authentication = Authentication::OnBehalf(&logging.access_key);
     let (admission, _) = admit(&parsed, &authentication, RequiredRight::Write, false).await?;
     put_bytes(&Rc::new(admission), key, "text/plain", text.as_bytes()).await

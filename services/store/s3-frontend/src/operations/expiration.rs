@@ -12,7 +12,7 @@ use s3_wire::tags::Tag;
 use std::rc::Rc;
 
 /// The fields of a current object that decide when it expires.
-pub(super) struct Expiring<'a> {
+pub(super) struct ExpirationInput<'a> {
     pub(super) key: &'a str,
     pub(super) size: u64,
     pub(super) tags: &'a [Tag],
@@ -23,12 +23,12 @@ pub(super) struct Expiring<'a> {
 pub(super) async fn set_expiration(
     response: &mut Response,
     admission: &Admission,
-    object: &Expiring<'_>,
+    object: &ExpirationInput<'_>,
 ) {
     let Some(lifecycle) = lifecycle(admission).await else {
         return;
     };
-    let Expiring {
+    let ExpirationInput {
         key,
         size,
         tags,

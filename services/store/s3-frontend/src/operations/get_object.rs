@@ -2,7 +2,7 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
 
-use super::expiration::{Expiring, set_expiration};
+use super::expiration::{ExpirationInput, set_expiration};
 use super::object_attributes;
 use super::object_data::set_checksum;
 use crate::parameters::Parameters;
@@ -12,7 +12,7 @@ use object_http::blocks::ReadFailure;
 use object_http::encryption;
 use object_http::find_object::find_object;
 use object_http::limits::CHANGES_MAX;
-use object_http::reading::{self, Selection, Wanted, set_stored_header, set_validators};
+use object_http::reading::{self, RequestedPart, Selection, set_stored_header, set_validators};
 use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::request::ListObjectParts;
@@ -28,7 +28,7 @@ use s3_wire::range::RangeSpec;
 #[derive(Debug)]
 pub(super) struct Input<'a> {
     version: Option<VersionId>,
-    wanted: Wanted,
+    wanted: RequestedPart,
     conditions: ReadConditions<'a>,
     customer_key: Option<CustomerKey>,
     /// Headers of the response that the client overrides.
@@ -101,12 +101,12 @@ pub(super) async fn head_object(request: &mut Request<'_>) -> Result<Response, S
     Ok(response)
 }
 
-fn wanted(parameters: Parameters<'_>) -> Result<Wanted, S3Error> {
+fn wanted(parameters: Parameters<'_>) -> Result<RequestedPart, S3Error> {
     let range = parameters.header("range")?.and_then(RangeSpec::parse);
     match (range, parameters.query.get("partNumber")) {
-        (None, None) => Ok(Wanted::All),
-        (Some(range), None) => Ok(Wanted::Range(range)),
-        (None, Some(_)) => Ok(Wanted::Part(parameters.part_number()?)),
+        (None, None) => Ok(RequestedPart::All),
+        (Some(range), None) => Ok(RequestedPart::Range(range)),
+        (None, Some(_)) => Ok(RequestedPart::Part(parameters.part_number()?)),
         (Some(_), Some(_)) => {
             let message = "Cannot specify both Range header and partNumber query parameter";
             Err(S3Error::with(ErrorCode::InvalidRequest, message))
@@ -126,7 +126,7 @@ async fn add_extra_headers(
     input: &Input<'_>,
     object: &Object,
 ) -> Result<(), S3Error> {
-    if let Wanted::Part(number) = input.wanted
+    if let RequestedPart::Part(number) = input.wanted
         && input.shows_checksum
         && let Some(checksum) = part_checksum(request, object, number).await?
         && let Some(algorithm) = Algorithm::from_name(&checksum.algorithm)
@@ -134,7 +134,7 @@ async fn add_extra_headers(
         response::set(response, algorithm.header(), &checksum.value);
     }
     if input.version.is_none() {
-        let object = Expiring {
+        let object = ExpirationInput {
             key: request.key(),
             size: object.size,
             tags: &object.attributes.tags,

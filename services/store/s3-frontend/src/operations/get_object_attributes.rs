@@ -24,7 +24,7 @@ const WANTED: &str = "x-amz-object-attributes";
 
 /// The requested attributes.
 #[derive(Debug, Default)]
-struct Wanted {
+struct RequestedAttributes {
     etag: bool,
     checksum: bool,
     parts: bool,
@@ -32,7 +32,7 @@ struct Wanted {
     size: bool,
 }
 
-impl Wanted {
+impl RequestedAttributes {
     fn parse(header: &str) -> Result<Self, S3Error> {
         let mut wanted = Self::default();
         for name in header.split(',').map(str::trim) {
@@ -56,7 +56,7 @@ impl Wanted {
 /// The parameters of GetObjectAttributes.
 #[derive(Debug)]
 pub(super) struct Input {
-    wanted: Wanted,
+    wanted: RequestedAttributes,
     version: Option<VersionId>,
     customer_key: Option<CustomerKey>,
     /// The page of parts: at most `max_parts`, after the part `marker`.
@@ -67,7 +67,7 @@ pub(super) struct Input {
 impl Input {
     pub(super) fn parse(parameters: Parameters<'_>) -> Result<Self, S3Error> {
         Ok(Self {
-            wanted: Wanted::parse(parameters.header(WANTED)?.unwrap_or_default())?,
+            wanted: RequestedAttributes::parse(parameters.header(WANTED)?.unwrap_or_default())?,
             version: parameters.version()?,
             customer_key: parameters.customer_key()?,
             max_parts: number(parameters, "x-amz-max-parts", PAGE_MAX, PAGE_MAX)?,

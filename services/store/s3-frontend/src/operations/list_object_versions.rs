@@ -88,7 +88,7 @@ fn after(input: &ListInput<'_>, key: &str, version: &str) -> Result<Option<After
 }
 
 /// The entries, their storage classes by index, and the position after them.
-type Found = (Vec<VersionEntry>, Vec<(u32, String)>, Option<AfterVersion>);
+type VersionPage = (Vec<VersionEntry>, Vec<(u32, String)>, Option<AfterVersion>);
 
 /// Calls metadata until there are `max_keys` entries or no more. Its pages can be shorter than
 /// requested.
@@ -96,7 +96,7 @@ async fn fetch(
     request: &Request<'_>,
     input: &ListInput<'_>,
     mut after: Option<AfterVersion>,
-) -> Result<Found, S3Error> {
+) -> Result<VersionPage, S3Error> {
     let bucket = request.admission.bucket()?.id;
     let (mut found, mut found_classes) = (Vec::new(), Vec::new());
     loop {

@@ -4,7 +4,7 @@
 use super::copy_source::Source;
 use crate::body::incoming::Upload;
 use crate::request::Request;
-use object_http::blocks::{Placed, ReadFailure, Reader, copy_into};
+use object_http::blocks::{ReadFailure, Reader, StoredData, copy_into};
 use object_http::encryption::{self, Cipher, DecryptingReader, ObjectWriter};
 use object_http::limits::{PUT_BYTES_MAX, UPLOAD_KIB};
 use object_http::response::{self, Response};
@@ -92,7 +92,7 @@ pub(super) async fn receive(
     mut upload: Upload<'_>,
     may_inline: bool,
     cipher: Option<&Cipher>,
-) -> Result<(Placed, BodySummary), S3Error> {
+) -> Result<(StoredData, BodySummary), S3Error> {
     let _share = worker.budget.take(UPLOAD_KIB).await?;
     let stream = cipher.map(|cipher| &cipher.stream);
     let length = upload.length();
@@ -117,7 +117,7 @@ pub(super) async fn copy_range(
     algorithm: Algorithm,
     may_inline: bool,
     cipher: Option<&Cipher>,
-) -> Result<(Placed, BodySummary), ReadFailure> {
+) -> Result<(StoredData, BodySummary), ReadFailure> {
     let key = request.admission.bucket()?.hash_key;
     let _share = request.worker.budget.take(UPLOAD_KIB).await?;
     let mut checks = BodyChecks::new(Expected::default(), PayloadHash::Unsigned, Some(algorithm));

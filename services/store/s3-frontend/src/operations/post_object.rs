@@ -65,7 +65,7 @@ pub(crate) async fn post_object(
     let mut form = FormUpload::new(body, &parsed.head.headers)?;
     let _share = worker.budget.take(UPLOAD_KIB).await?;
     let head = form.head().await?;
-    let Admitted {
+    let AdmittedForm {
         admission,
         length,
         access_list,
@@ -109,7 +109,7 @@ pub(crate) async fn post_object(
         event: EventKind::Post,
     };
     let version = admission.write_held(change, placed.hold).await?.version;
-    let stored = Stored {
+    let stored = StoredObject {
         bucket: &bucket.name,
         key: &key,
         etag: &etag,
@@ -122,7 +122,7 @@ pub(crate) async fn post_object(
 }
 
 /// A form whose signer may store the object.
-struct Admitted {
+struct AdmittedForm {
     admission: Rc<Admission>,
     /// The limits for the size of the file.
     length: Option<(u64, u64)>,
@@ -133,7 +133,7 @@ struct Admitted {
 }
 
 /// Checks the signature and the policy of the form, and whether the signer may store this object.
-async fn admit(parsed: &Rc<ParsedRequest>, head: &FormHead) -> Result<Admitted, S3Error> {
+async fn admit(parsed: &Rc<ParsedRequest>, head: &FormHead) -> Result<AdmittedForm, S3Error> {
     let fields = &head.fields;
     let bucket = parsed.resource.bucket.clone().unwrap_or_default();
     let key = fields.key(&head.filename)?;
@@ -180,7 +180,7 @@ async fn admit(parsed: &Rc<ParsedRequest>, head: &FormHead) -> Result<Admitted, 
         policy.check(fields, &bucket, &key, parsed.worker.now_s())?;
     }
     let access_list = acl_for_new_object(&admission, &parsed.head.headers).await?;
-    Ok(Admitted {
+    Ok(AdmittedForm {
         admission: Rc::new(admission),
         length: policy.as_ref().and_then(PostPolicy::length),
         access_list,
@@ -230,13 +230,13 @@ fn headers_of(sent: &HeaderMap, form: &FormHead) -> Result<HeaderMap, S3Error> {
 }
 
 /// The stored object, as the response describes it.
-struct Stored<'a> {
+struct StoredObject<'a> {
     bucket: &'a str,
     key: &'a str,
     etag: &'a str,
 }
 
-impl Stored<'_> {
+impl StoredObject<'_> {
     /// The response that the form fields request: a redirect, a document, or no body.
     fn respond(&self, fields: &Fields, parsed: &ParsedRequest) -> Result<Response, S3Error> {
         let redirect = fields

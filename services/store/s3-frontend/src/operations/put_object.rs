@@ -8,7 +8,7 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>
 
 use super::access_control_list::acl_for_new_object;
-use super::expiration::{Expiring, set_expiration};
+use super::expiration::{ExpirationInput, set_expiration};
 use super::object_data::{DEFAULT_ALGORITHM, check_size, new_object, receive, upload_response};
 use super::object_input::ObjectInput;
 use crate::parameters::Parameters;
@@ -86,7 +86,7 @@ pub(super) async fn put_object(request: &mut Request<'_>) -> Result<Response, S3
     let mut response = upload_response(&etag, checksum.as_ref());
     version_id::set_created(&mut response, written.version);
     encryption::set_headers(&mut response, cipher.as_ref().map(|one| &one.headers));
-    let object = Expiring {
+    let object = ExpirationInput {
         key: request.key(),
         size: written.size,
         tags: &tags,

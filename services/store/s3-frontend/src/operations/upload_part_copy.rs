@@ -118,9 +118,9 @@ pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Respon
 /// must be known.
 fn shares_blocks(source: &Source, range: &Range<u64>, algorithm: Algorithm) -> bool {
     let object = &source.object;
-    let in_one_piece = matches!(object.content, Content::Blocks(_)) && !object.etag.contains('-');
+    let is_single_part = matches!(object.content, Content::Blocks(_)) && !object.etag.contains('-');
     let checksum = object.checksum.as_ref();
-    in_one_piece
+    is_single_part
         && *range == (0..object.size)
         && checksum.is_some_and(|stored| stored.algorithm == algorithm.name() && !stored.composite)
 }

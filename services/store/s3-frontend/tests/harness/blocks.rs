@@ -127,7 +127,7 @@ pub async fn serve(channel: Channel, state: Arc<Mutex<BlockState>>, faults: Arc<
             let lost = match call {
                 BlockCall::Commit { .. } => Faults::take(&faults.lose_commit),
                 BlockCall::Create { .. } | BlockCall::Store { .. } => {
-                    Faults::take(&faults.lose_beginning)
+                    Faults::take(&faults.lose_create)
                 }
                 _ => false,
             };
@@ -136,7 +136,7 @@ pub async fn serve(channel: Channel, state: Arc<Mutex<BlockState>>, faults: Arc<
             }
             let full = match call {
                 BlockCall::Create { .. } | BlockCall::Store { .. } => &faults.full,
-                _ => &faults.packed,
+                _ => &faults.relay_full,
             };
             let full = full.load(Ordering::SeqCst);
             let mut descriptors = Vec::new();

@@ -184,13 +184,13 @@ impl Client {
         self.stream().write_all(bytes).unwrap();
     }
 
-    /// Reads one response; `to_head` for the answer to a HEAD request.
-    pub fn receive(&mut self, to_head: bool) -> Response {
-        self.try_receive(to_head).expect("the connection ended")
+    /// Reads one response; `is_head` for the answer to a HEAD request.
+    pub fn receive(&mut self, is_head: bool) -> Response {
+        self.try_receive(is_head).expect("the connection ended")
     }
 
     /// The same, `None` if the connection ends before the response does.
-    pub fn try_receive(&mut self, to_head: bool) -> Option<Response> {
+    pub fn try_receive(&mut self, is_head: bool) -> Option<Response> {
         let (head_end, response) = loop {
             if let Some(at) = find(&self.buffer, b"\r\n\r\n") {
                 break (at + 4, parse_head(&self.buffer[..at]));
@@ -200,7 +200,7 @@ impl Client {
         let mut response = response;
         self.buffer.drain(..head_end);
         let informational = response.status < 200;
-        let bodyless = to_head || informational || matches!(response.status, 204 | 304);
+        let bodyless = is_head || informational || matches!(response.status, 204 | 304);
         let length = match response.header("content-length") {
             Some(length) if !bodyless => length.parse().unwrap(),
             _ => 0,
@@ -216,13 +216,13 @@ impl Client {
     }
 
     fn fill(&mut self) -> Option<()> {
-        let mut piece = vec![0; 256 * 1024];
+        let mut chunk = vec![0; 256 * 1024];
         let read = self
             .stream()
-            .read(&mut piece)
+            .read(&mut chunk)
             .ok()
             .filter(|read| *read > 0)?;
-        self.buffer.extend_from_slice(&piece[..read]);
+        self.buffer.extend_from_slice(&chunk[..read]);
         Some(())
     }
 

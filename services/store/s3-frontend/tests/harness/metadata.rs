@@ -26,7 +26,7 @@ pub struct MetadataState {
     /// Simulates that the maximum of webhooks is in use.
     pub refuse_webhooks: bool,
     /// The event kind of each write, and its key.
-    pub told: Vec<(EventKind, String)>,
+    pub events: Vec<(EventKind, String)>,
     pub now_ms: u64,
     /// The number of calls, by kind.
     pub calls: BTreeMap<&'static str, u64>,
@@ -48,7 +48,7 @@ impl MetadataState {
             parts: BTreeMap::new(),
             notifications: BTreeMap::new(),
             refuse_webhooks: false,
-            told: Vec::new(),
+            events: Vec::new(),
             now_ms: 1_700_000_000_123,
             calls: BTreeMap::new(),
             page_max: PAGE_MAX,
@@ -325,7 +325,7 @@ impl MetadataState {
                 if let (true, Content::Blocks(blocks)) = (copied, &object.content) {
                     self.check_copied(blocks)?;
                 }
-                self.told.push((event, at.1.clone()));
+                self.events.push((event, at.1.clone()));
                 let (etag, size) = (object.etag.clone(), object.size);
                 let modified_ms = self.now_ms;
                 let NewObject {
@@ -573,8 +573,8 @@ impl MetadataState {
                 };
                 let (mut entries, mut more) = (Vec::new(), false);
                 for ((id, key, upload), (found, _)) in &self.uploads {
-                    let is_meant = *id == bucket && key.starts_with(&prefix);
-                    if !is_meant || !is_behind(key, upload) {
+                    let is_match = *id == bucket && key.starts_with(&prefix);
+                    if !is_match || !is_behind(key, upload) {
                         continue;
                     }
                     let common = key[prefix.len()..].find(&delimiter);

@@ -45,11 +45,11 @@ pub struct Faults {
     /// Block-store closes the connection at the next Commit.
     pub lose_commit: AtomicBool,
     /// Block-store closes the connection at the next Create or Store.
-    pub lose_beginning: AtomicBool,
+    pub lose_create: AtomicBool,
     /// Block-store is full.
     pub full: AtomicBool,
     /// Block-store has no room for blocks that pass through from other nodes.
-    pub packed: AtomicBool,
+    pub relay_full: AtomicBool,
     /// Metadata delays answers to PutObject until this is false.
     pub hold_puts: AtomicBool,
     /// The number of delayed answers.
@@ -107,7 +107,7 @@ impl Harness {
         let metadata = Arc::new(Mutex::new(MetadataState::new()));
         let blocks = Arc::new(Mutex::new(BlockState::new()));
         let state = (metadata.clone(), blocks.clone(), faults.clone());
-        std::thread::spawn(move || play_bus(bus, state));
+        std::thread::spawn(move || run_fake_bus(bus, state));
         let frontend = std::thread::Builder::new()
             .name("frontend".into())
             .spawn(move || s3_frontend::run(Given::over(theirs).unwrap(), settings))
@@ -138,7 +138,7 @@ impl Harness {
     }
 
     /// Waits for the next heartbeat.
-    pub fn alive(&self) -> bool {
+    pub fn is_alive(&self) -> bool {
         let said = self.supervisor.receive_message::<Start, ProcessMessage>(
             &mut ReceiveBuffer::new(),
             RecvFlags::empty(),
@@ -155,7 +155,7 @@ impl Harness {
     }
 
     /// Waits until metadata has delayed this many answers to PutObject.
-    pub fn until_held(&self, puts: usize) {
+    pub fn wait_for_held_puts(&self, puts: usize) {
         self.eventually("the command has come to metadata", |harness| {
             harness.faults.puts_held.load(Ordering::SeqCst) == puts
         });
@@ -180,7 +180,7 @@ type State = (
 );
 
 /// Creates connections, as the bus does, and serves them itself.
-fn play_bus(bus: Channel, (metadata, blocks, faults): State) {
+fn run_fake_bus(bus: Channel, (metadata, blocks, faults): State) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build_local(Default::default())

@@ -14,10 +14,10 @@ const SIDE: u16 = 256;
 const QUALITY: u8 = 80;
 
 fn main() -> Result<()> {
-    function_kit::serve(answer)
+    function_kit::serve(handle)
 }
 
-async fn answer(request: Request, bucket: &Bucket) -> Result<Response> {
+async fn handle(request: Request, bucket: &Bucket) -> Result<Response> {
     let key = function_kit::event_key(&request).ok_or("this function handles only events")?;
     // A thumbnail is an upload, too.
     if !key.starts_with(PREFIX)

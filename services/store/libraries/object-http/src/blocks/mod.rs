@@ -8,8 +8,8 @@ mod writer;
 pub(crate) use pins::Pins;
 use pins::{Connection, Placement};
 pub use reader::{Extent, ReadFailure, Reader, copy_into};
-pub(crate) use reader::{each_piece, find_part, overlaps, read_at};
-pub use writer::{BlockWriter, Hold, Placed};
+pub(crate) use reader::{find_part, for_each_chunk, overlaps, read_at};
+pub use writer::{BlockWriter, Hold, StoredData};
 
 use crate::limits::{UNAVAILABLE_TIMEOUT, WRITERS_MAX};
 use bytes::Bytes;
@@ -59,7 +59,7 @@ pub enum Failure {
     Call(#[from] CallError),
     /// Block-store sent a reply of the wrong kind.
     #[error("unexpected reply to {0}")]
-    Answer(&'static str),
+    UnexpectedReply(&'static str),
     /// Writing to the block's file failed.
     #[error("cannot write a block: {0}")]
     Write(rustix::io::Errno),
@@ -78,7 +78,7 @@ impl From<Failure> for S3Error {
                 runtime::warn!("block-store: {failure}");
                 ErrorCode::ServiceUnavailable.into()
             }
-            Failure::Store(_) | Failure::Answer(_) => {
+            Failure::Store(_) | Failure::UnexpectedReply(_) => {
                 runtime::error!("block-store: {failure}");
                 ErrorCode::InternalError.into()
             }
@@ -163,7 +163,7 @@ impl BlockLink {
                 {
                     return Ok(OpenBlock::Bytes(bytes.into()));
                 }
-                (Ok(_), _) => return Err(Failure::Answer("Open")),
+                (Ok(_), _) => return Err(Failure::UnexpectedReply("Open")),
                 (Err(BlockError::Disk(_)), _) if Instant::now() < deadline => {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }

@@ -115,7 +115,7 @@ impl Placement {
         let this = self.clone();
         tokio::task::spawn_local(async move {
             let permit = this.permits.clone().acquire_owned().await;
-            let permit = permit.map_err(|_| Failure::Answer("Create"))?;
+            let permit = permit.map_err(|_| Failure::UnexpectedReply("Create"))?;
             let call = BlockCall::Create { length };
             let (answer, mut descriptors) = this.connection.call(&call, &[]).await?;
             match (answer?, descriptors.pop()) {
@@ -127,7 +127,7 @@ impl Placement {
                         _permit: permit,
                     })
                 }
-                _ => Err(Failure::Answer("Create")),
+                _ => Err(Failure::UnexpectedReply("Create")),
             }
         })
     }
@@ -169,7 +169,7 @@ impl Placement {
                     length,
                     place: BlockLocation::File,
                 })),
-                _ => Err(Failure::Answer("Commit")),
+                _ => Err(Failure::UnexpectedReply("Commit")),
             }
         })
     }
@@ -187,7 +187,7 @@ impl Placement {
             let (answer, _) = this.connection.call(&call, &[]).await?;
             match answer? {
                 BlockAnswer::Stored(block) => Ok(this.pin(block)),
-                _ => Err(Failure::Answer("Store")),
+                _ => Err(Failure::UnexpectedReply("Store")),
             }
         })
     }

@@ -72,15 +72,15 @@ impl From<S3Error> for ReadFailure {
 /// Maps `range` onto consecutive `(piece, length)` pairs. Yields each overlapping piece with its
 /// piece-relative range.
 pub(crate) fn overlaps<T>(
-    pieces: impl Iterator<Item = (T, u64)>,
+    segments: impl Iterator<Item = (T, u64)>,
     range: Range<u64>,
 ) -> impl Iterator<Item = (T, Range<u64>)> {
     let mut end = 0_u64;
-    pieces.filter_map(move |(piece, length)| {
+    segments.filter_map(move |(segment, length)| {
         let start = end;
         end = start.saturating_add(length);
         let (first, last) = (range.start.max(start), range.end.min(end));
-        (first < last).then(|| (piece, first - start..last - start))
+        (first < last).then(|| (segment, first - start..last - start))
     })
 }
 
@@ -150,7 +150,7 @@ impl Reader {
         let (opened, ()) = tokio::join!(opening, self.prefetch_part());
         match opened {
             Ok(open) => Ok(Some((extent, open))),
-            Err(failure) => Err(refusal(&admission, &extent.block, failure)),
+            Err(failure) => Err(open_error(&admission, &extent.block, failure)),
         }
     }
 
@@ -208,11 +208,11 @@ impl Reader {
 
 async fn renew(admission: &Admission, block: BlockRef) -> Result<OpenBlock, ReadFailure> {
     let opened = admission.worker().blocks.open(block, None, true).await;
-    opened.map_err(|failure| refusal(admission, &block, failure))
+    opened.map_err(|failure| open_error(admission, &block, failure))
 }
 
 /// Converts a failure to open a block into the error for the request.
-fn refusal(admission: &Admission, block: &BlockRef, failure: Failure) -> ReadFailure {
+fn open_error(admission: &Admission, block: &BlockRef, failure: Failure) -> ReadFailure {
     match failure {
         Failure::Store(BlockError::NoSuchBlock) => ReadFailure::Gone,
         // A read needs disk space only while the block passes through from another node. The client
@@ -267,11 +267,11 @@ pub async fn copy_into(
         checks.update(data);
         writer.write(data).await
     };
-    each_piece(reader, copy).await
+    for_each_chunk(reader, copy).await
 }
 
 /// Passes all remaining bytes of `reader` to `consume`.
-pub(crate) async fn each_piece(
+pub(crate) async fn for_each_chunk(
     mut reader: Reader,
     mut consume: impl AsyncFnMut(&[u8]) -> Result<(), S3Error>,
 ) -> Result<(), ReadFailure> {

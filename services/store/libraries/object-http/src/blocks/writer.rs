@@ -56,7 +56,7 @@ struct BlockFile {
 }
 
 /// The stored bytes of an upload.
-pub struct Placed {
+pub struct StoredData {
     /// Never [`Content::Parts`].
     pub content: Content,
     /// Protects the blocks from garbage collection.
@@ -148,7 +148,7 @@ impl BlockWriter {
     ///
     /// # Errors
     /// As [`BlockWriter::write`]; `IncompleteBody` for fewer bytes than announced.
-    pub async fn finish(mut self) -> Result<Placed, S3Error> {
+    pub async fn finish(mut self) -> Result<StoredData, S3Error> {
         if self.open_ended {
             self.close().await?;
         }
@@ -157,7 +157,7 @@ impl BlockWriter {
                 Current::Small { bytes, .. } => bytes,
                 Current::None | Current::File(_) => Vec::new(),
             };
-            return Ok(Placed {
+            return Ok(StoredData {
                 content: Content::Inline(bytes),
                 hold: Hold::default(),
             });
@@ -171,7 +171,7 @@ impl BlockWriter {
         let hold = Hold {
             placement: self.placement,
         };
-        Ok(Placed {
+        Ok(StoredData {
             content: Content::Blocks(self.blocks),
             hold,
         })

@@ -89,7 +89,7 @@ fn time_limits_close_connections() {
     let table = table(10, 10);
     let all: [Entry; 5] = std::array::from_fn(|_| table.enter().unwrap());
     let [parked, idle, head, busy, stalled] = &all;
-    let _places = [idle, head, busy, stalled].map(activate);
+    let _slots = [idle, head, busy, stalled].map(activate);
     head.activity.on_read();
     busy.activity.on_request();
     stalled.activity.on_request();
@@ -165,7 +165,7 @@ fn waiting_request_gets_the_slot_of_an_idle_connection() {
 fn waiting_for_a_slot_has_a_time_limit() {
     let table = table(10, 1);
     let (slow, waiting) = (table.enter().unwrap(), table.enter().unwrap());
-    let _place = activate(&slow);
+    let _slot = activate(&slow);
     slow.activity.on_read();
     let mut context = Context::from_waker(Waker::noop());
     let mut waits = Box::pin(waiting.activate());

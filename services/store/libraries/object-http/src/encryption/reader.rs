@@ -18,20 +18,20 @@ pub struct DecryptingReader {
     bucket: BucketId,
     secret: Secret,
     /// Streams that are encrypted separately: the object, or its parts.
-    pieces: VecDeque<Piece>,
+    segments: VecDeque<Segment>,
     /// The upload of a multipart object.
     upload: String,
     current: Option<Chunks>,
 }
 
-struct Piece {
+struct Segment {
     bytes: u64,
     /// The range to read; not empty.
     wanted: Range<u64>,
-    source: PieceSource,
+    source: SegmentSource,
 }
 
-enum PieceSource {
+enum SegmentSource {
     Content(Salt, Content),
     Part(u16),
 }
@@ -39,7 +39,7 @@ enum PieceSource {
 /// The chunks of one piece.
 struct Chunks {
     opener: Opener,
-    sealed: Sealed,
+    sealed: Ciphertext,
     /// The number of the next chunk.
     next: u64,
     /// The remaining range of the piece.
@@ -47,7 +47,7 @@ struct Chunks {
 }
 
 /// The source of encrypted bytes.
-enum Sealed {
+enum Ciphertext {
     /// The whole content of a small object.
     Inline(Bytes),
     Blocks {
@@ -66,23 +66,23 @@ impl DecryptingReader {
         range: Range<u64>,
         stream: &StreamKey,
     ) -> Self {
-        let (mut pieces, mut name) = (VecDeque::new(), String::new());
+        let (mut segments, mut name) = (VecDeque::new(), String::new());
         match content {
             Content::Parts { upload, parts } => {
                 name.clone_from(upload);
                 let parts = parts.iter().map(|part| (*part, part.1));
                 for ((number, bytes), wanted) in overlaps(parts, range) {
-                    pieces.push_back(Piece {
+                    segments.push_back(Segment {
                         bytes,
                         wanted,
-                        source: PieceSource::Part(number),
+                        source: SegmentSource::Part(number),
                     });
                 }
             }
-            content if !range.is_empty() => pieces.push_back(Piece {
+            content if !range.is_empty() => segments.push_back(Segment {
                 bytes,
                 wanted: range,
-                source: PieceSource::Content(stream.salt, content.clone()),
+                source: SegmentSource::Content(stream.salt, content.clone()),
             }),
             _ => {}
         }
@@ -90,7 +90,7 @@ impl DecryptingReader {
             admission: admission.clone(),
             bucket,
             secret: stream.secret.clone(),
-            pieces,
+            segments,
             upload: name,
             current: None,
         }
@@ -99,7 +99,7 @@ impl DecryptingReader {
     /// The memory that the reader and its chunks use, in KiB: a packed block, a chunk that is being
     /// decrypted, one that is being sent and one that is queued.
     pub fn kib(&self) -> u32 {
-        let lists = self.pieces.len() * size_of::<Piece>() / 1024;
+        let lists = self.segments.len() * size_of::<Segment>() / 1024;
         (4 * CHUNK_BYTES as u32 / 1024).saturating_add(u32::try_from(lists).unwrap_or(u32::MAX))
     }
 
@@ -111,33 +111,33 @@ impl DecryptingReader {
             {
                 return chunks.next().await.map(Some);
             }
-            let Some(piece) = self.pieces.pop_front() else {
+            let Some(segment) = self.segments.pop_front() else {
                 return Ok(None);
             };
-            self.current = Some(self.begin(piece).await?);
+            self.current = Some(self.begin(segment).await?);
         }
     }
 
-    async fn begin(&self, piece: Piece) -> Result<Chunks, ReadFailure> {
-        let (salt, content) = match piece.source {
-            PieceSource::Content(salt, content) => (salt, content),
-            PieceSource::Part(number) => {
+    async fn begin(&self, segment: Segment) -> Result<Chunks, ReadFailure> {
+        let (salt, content) = match segment.source {
+            SegmentSource::Content(salt, content) => (salt, content),
+            SegmentSource::Part(number) => {
                 let part = find_part(&self.admission, self.bucket, &self.upload, number).await?;
                 let salt = part.salt.ok_or_else(|| damaged("a part has no salt"))?;
                 (salt, Content::Blocks(part.blocks))
             }
         };
-        let opener = Opener::new(&self.secret, &salt.0, piece.bytes).map_err(internal_error)?;
-        let next = piece.wanted.start / PLAIN_BYTES as u64;
+        let opener = Opener::new(&self.secret, &salt.0, segment.bytes).map_err(internal_error)?;
+        let next = segment.wanted.start / PLAIN_BYTES as u64;
         let from = next.saturating_mul(CHUNK_BYTES as u64);
         let sealed = match content {
-            Content::Inline(bytes) => Sealed::Inline(bytes.into()),
+            Content::Inline(bytes) => Ciphertext::Inline(bytes.into()),
             content => {
-                let last = piece.wanted.end.saturating_sub(1) / PLAIN_BYTES as u64;
+                let last = segment.wanted.end.saturating_sub(1) / PLAIN_BYTES as u64;
                 let to =
                     last.saturating_mul(CHUNK_BYTES as u64) + opener.sealed_length(last) as u64;
                 let reader = Reader::new(&self.admission, self.bucket, &content, from..to);
-                Sealed::Blocks {
+                Ciphertext::Blocks {
                     reader: Box::new(reader),
                     open: None,
                 }
@@ -147,7 +147,7 @@ impl DecryptingReader {
             opener,
             sealed,
             next,
-            wanted: piece.wanted,
+            wanted: segment.wanted,
         })
     }
 }
@@ -176,7 +176,7 @@ impl Chunks {
     }
 }
 
-impl Sealed {
+impl Ciphertext {
     /// Copies the next `length` bytes, because decryption happens in place.
     async fn take(&mut self, length: usize) -> Result<Vec<u8>, ReadFailure> {
         match self {

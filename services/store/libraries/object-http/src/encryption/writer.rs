@@ -1,7 +1,7 @@
 //! Encrypts the bytes of one object or part, if required, and stores them as blocks.
 
 use super::{StreamKey, internal_error};
-use crate::blocks::{BlockWriter, Placed};
+use crate::blocks::{BlockWriter, StoredData};
 use crate::worker::Worker;
 use object_encryption::{Sealer, sealed_bytes};
 use protocol::block::HashKey;
@@ -68,7 +68,7 @@ impl ObjectWriter {
     ///
     /// # Errors
     /// Those of [`BlockWriter::finish`].
-    pub async fn finish(mut self) -> Result<Placed, S3Error> {
+    pub async fn finish(mut self) -> Result<StoredData, S3Error> {
         if let Some(sealer) = self.sealer.take()
             && let Some(chunk) = sealer.finish().map_err(internal_error)?
         {

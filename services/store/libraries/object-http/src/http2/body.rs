@@ -2,7 +2,7 @@
 //! short ones, so files are read in pieces instead of being sent with sendfile(2).
 
 use super::streams::Stream;
-use crate::limits::STREAM_PIECE_BYTES;
+use crate::limits::STREAM_CHUNK_BYTES;
 use crate::response::{Chunk, Response, ResponseBody};
 use bytes::{Buf, Bytes};
 use http::StatusCode;
@@ -20,8 +20,8 @@ pub(super) struct StreamBody {
     stream: Rc<Stream>,
 }
 
-/// At most [`STREAM_PIECE_BYTES`] of a body. It keeps its stream open while h2 queues it.
-pub(super) struct Piece {
+/// At most [`STREAM_CHUNK_BYTES`] of a body. It keeps its stream open while h2 queues it.
+pub(super) struct FrameData {
     bytes: Bytes,
     stream: Rc<Stream>,
 }
@@ -53,13 +53,13 @@ pub(super) fn for_stream(
 }
 
 impl Body for StreamBody {
-    type Data = Piece;
+    type Data = FrameData;
     type Error = io::Error;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Frame<Piece>>>> {
+    ) -> Poll<Option<io::Result<Frame<FrameData>>>> {
         let this = self.get_mut();
         if this.chunk.is_none() {
             let frame = ready!(Pin::new(&mut this.body).poll_frame(context)?);
@@ -67,13 +67,13 @@ impl Body for StreamBody {
         }
         let bytes = match &mut this.chunk {
             None => return Poll::Ready(None),
-            Some(Chunk::Bytes(bytes)) => bytes.split_to(bytes.len().min(STREAM_PIECE_BYTES)),
-            Some(Chunk::File(range)) => ready!(range.poll_read(context, STREAM_PIECE_BYTES))?,
+            Some(Chunk::Bytes(bytes)) => bytes.split_to(bytes.len().min(STREAM_CHUNK_BYTES)),
+            Some(Chunk::File(range)) => ready!(range.poll_read(context, STREAM_CHUNK_BYTES))?,
         };
         this.chunk.take_if(|chunk| !chunk.has_remaining());
         this.stream.on_queued(bytes.len());
         let stream = this.stream.clone();
-        Poll::Ready(Some(Ok(Frame::data(Piece { bytes, stream }))))
+        Poll::Ready(Some(Ok(Frame::data(FrameData { bytes, stream }))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -87,7 +87,7 @@ impl Body for StreamBody {
     }
 }
 
-impl Buf for Piece {
+impl Buf for FrameData {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }

@@ -10,9 +10,9 @@ use std::io::{BufRead, BufReader, Write};
 
 /// Answers with the name of its thread and with the path, which is the size of the request.
 #[derive(Clone, Copy)]
-struct Names;
+struct EchoHandler;
 
-impl Handler for Names {
+impl Handler for EchoHandler {
     async fn respond(
         self,
         _: Rc<Worker>,
@@ -44,7 +44,7 @@ struct Pool {
 impl Pool {
     fn start(count: usize) -> Self {
         let (limits, settings) = (ConnectionLimits::within(1_024), Settings::default());
-        let mut pool = ThreadPool::start_with(count, limits, &settings, Names).unwrap();
+        let mut pool = ThreadPool::start_with(count, limits, &settings, EchoHandler).unwrap();
         let threads = Threads {
             handles: RefCell::new(std::mem::take(&mut pool.handles)),
             shared: pool.shared.clone(),
@@ -150,11 +150,15 @@ fn thread_lends_only_a_few_connections_and_none_of_many() {
     for (are_all_active, lent) in [(false, LENT_MAX), (true, 0)] {
         let pool = Pool::start(2);
         let all = pool.connect::<{ 2 * (LENT_MAX + 1) }>();
-        let mut of_second: Vec<_> = all.into_iter().skip(1).step_by(2).collect();
+        let mut second_thread_clients: Vec<_> = all.into_iter().skip(1).step_by(2).collect();
         if are_all_active {
-            assert!(of_second.iter_mut().all(|one| one.thread_of(0) == 1));
+            assert!(
+                second_thread_clients
+                    .iter_mut()
+                    .all(|one| one.thread_of(0) == 1)
+            );
         }
-        let threads = of_second.iter_mut().map(Client::settle);
+        let threads = second_thread_clients.iter_mut().map(Client::settle);
         assert_eq!(threads.filter(|thread| *thread == 0).count(), lent);
     }
 }

@@ -33,15 +33,15 @@ fn chain() -> ChunkContext {
         .chunks
 }
 
-/// Decodes `body` in pieces of `piece_bytes`.
+/// Decodes `body` in pieces of `read_bytes`.
 fn decode(
     mut decoder: Decoder,
     body: &[u8],
-    piece_bytes: usize,
+    read_bytes: usize,
 ) -> Result<(Vec<u8>, Option<Checksum>), ErrorCode> {
     let mut data = Vec::new();
-    for piece in body.chunks(piece_bytes.max(1)) {
-        let mut input = Bytes::copy_from_slice(piece);
+    for slice in body.chunks(read_bytes.max(1)) {
+        let mut input = Bytes::copy_from_slice(slice);
         while let Some(part) = decoder.decode(&mut input).map_err(|error| error.code)? {
             assert!(!part.is_empty());
             data.extend_from_slice(&part);
@@ -91,8 +91,8 @@ fn bodies_of_botocore_and_minio_go_are_decoded() {
 fn malformed_bodies_get_aws_error_codes() {
     use ErrorCode as C;
     let check = |body: &str, code: ErrorCode| {
-        for piece_bytes in [1, 5, 1000] {
-            let result = decode(unsigned(9), body.as_bytes(), piece_bytes);
+        for read_bytes in [1, 5, 1000] {
+            let result = decode(unsigned(9), body.as_bytes(), read_bytes);
             assert_eq!(result.unwrap_err(), code, "{body:?}");
         }
     };
@@ -205,15 +205,15 @@ fn the_decoded_length_is_required() {
 
 proptest! {
     #[test]
-    fn encoded_data_is_decoded_in_pieces_of_any_size(data in prop::collection::vec(any::<u8>(), 0..2000), chunk_bytes in 1_usize..700,
-            piece_bytes in 1_usize..300, signed in any::<bool>(), with_trailer in any::<bool>()) {
+    fn decoding_is_independent_of_read_size(data in prop::collection::vec(any::<u8>(), 0..2000), chunk_bytes in 1_usize..700,
+            read_bytes in 1_usize..300, signed in any::<bool>(), with_trailer in any::<bool>()) {
         let trailer = (with_trailer || !signed).then(|| of(Algorithm::Sha256, &data));
         let body = encode(&data, chunk_bytes, signed.then(chain), trailer.as_ref());
         let bytes = u64::try_from(data.len()).unwrap();
         let decoder = || Decoder::new(signed.then(chain), trailer.map(|sum| Some(sum.algorithm())), bytes);
-        prop_assert_eq!(decode(decoder(), &body, piece_bytes), Ok((data, trailer)));
+        prop_assert_eq!(decode(decoder(), &body, read_bytes), Ok((data, trailer)));
         // No prefix is a complete body.
-        prop_assert!(decode(decoder(), &body[..body.len() - 1], piece_bytes).is_err());
+        prop_assert!(decode(decoder(), &body[..body.len() - 1], read_bytes).is_err());
     }
 
     #[test]
@@ -232,12 +232,12 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_decoder_panic(body in prop::collection::vec(any::<u8>(), 0..300), piece_bytes in 1_usize..50, signed in any::<bool>(), bytes in 0_u64..100) {
-        let _ = decode(Decoder::new(signed.then(chain), Some(Some(Algorithm::Crc32)), bytes), &body, piece_bytes);
+    fn no_bytes_make_the_decoder_panic(body in prop::collection::vec(any::<u8>(), 0..300), read_bytes in 1_usize..50, signed in any::<bool>(), bytes in 0_u64..100) {
+        let _ = decode(Decoder::new(signed.then(chain), Some(Some(Algorithm::Crc32)), bytes), &body, read_bytes);
     }
 
     #[test]
-    fn nearly_valid_input_never_panics(body in "([0-9a-f]{0,2}(;chunk-signature=[0-9a-f]{64})?\r\n|[a-z]{0,9}\r\n|x-amz-(checksum-crc32|trailer-signature):[a-zA-Z=]{0,9}\r?\n){0,8}", piece_bytes in 1_usize..50, signed in any::<bool>(), bytes in 0_u64..100) {
-        let _ = decode(Decoder::new(signed.then(chain), Some(Some(Algorithm::Crc32)), bytes), body.as_bytes(), piece_bytes);
+    fn nearly_valid_input_never_panics(body in "([0-9a-f]{0,2}(;chunk-signature=[0-9a-f]{64})?\r\n|[a-z]{0,9}\r\n|x-amz-(checksum-crc32|trailer-signature):[a-zA-Z=]{0,9}\r?\n){0,8}", read_bytes in 1_usize..50, signed in any::<bool>(), bytes in 0_u64..100) {
+        let _ = decode(Decoder::new(signed.then(chain), Some(Some(Algorithm::Crc32)), bytes), body.as_bytes(), read_bytes);
     }
 }

@@ -159,22 +159,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_combine_to_the_whole(pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..6)) {
+        fn parts_combine_to_the_whole(contents in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..6)) {
             for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme] {
-                let sums: Vec<Checksum> = pieces.iter().map(|piece| of(algorithm, piece)).collect();
-                let lengths = pieces.iter().map(|piece| u64::try_from(piece.len()).unwrap());
+                let sums: Vec<Checksum> = contents.iter().map(|part| of(algorithm, part)).collect();
+                let lengths = contents.iter().map(|part| u64::try_from(part.len()).unwrap());
                 let whole = full_object(sums.iter().zip(lengths)).unwrap();
-                prop_assert_eq!(whole, of(algorithm, &pieces.concat()));
+                prop_assert_eq!(whole, of(algorithm, &contents.concat()));
                 prop_assert_eq!(Checksum::from_base64(algorithm, &whole.to_base64()), Some(whole));
             }
         }
 
         #[test]
-        fn a_composite_is_a_checksum_of_checksums(pieces in prop::collection::vec(any::<Vec<u8>>(), 1..5)) {
+        fn a_composite_is_a_checksum_of_checksums(contents in prop::collection::vec(any::<Vec<u8>>(), 1..5)) {
             for algorithm in Algorithm::ALL {
-                let sums: Vec<Checksum> = pieces.iter().map(|piece| of(algorithm, piece)).collect();
+                let sums: Vec<Checksum> = contents.iter().map(|part| of(algorithm, part)).collect();
                 let joined: Vec<u8> = sums.iter().flat_map(|sum| sum.bytes().to_vec()).collect();
-                let expected = format!("{}-{}", of(algorithm, &joined).to_base64(), pieces.len());
+                let expected = format!("{}-{}", of(algorithm, &joined).to_base64(), contents.len());
                 prop_assert_eq!(composite(algorithm, &sums), Some(expected));
             }
         }

@@ -290,11 +290,11 @@ mod tests {
         one\r\n--A\r\n-two\r\n--B\r\nContent-Disposition: form-data; name=\"submit\"\r\n\r\nUpload\r\n--B--\r\n";
 
     /// All events of a form that arrives in pieces, with adjacent data joined.
-    fn events(form: &[u8], piece: usize) -> Result<Vec<Event>, S3Error> {
+    fn events(form: &[u8], chunk: usize) -> Result<Vec<Event>, S3Error> {
         let mut reader = FormReader::new("B");
         let (mut events, mut data) = (Vec::new(), Vec::new());
-        for piece in form.chunks(piece) {
-            reader.push(piece);
+        for chunk in form.chunks(chunk) {
+            reader.push(chunk);
             while let Some(event) = reader.next_event()? {
                 match event {
                     Event::Data(bytes) => data.extend_from_slice(&bytes),
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_form_is_parsed_alike_in_pieces_of_any_size() {
+    fn parsing_is_independent_of_chunk_size() {
         let field = |name: &str, value: &str| Event::Field {
             name: name.into(),
             value: value.into(),
@@ -322,8 +322,8 @@ mod tests {
             },
             Event::Data(Bytes::from_static(b"one\r\n--A\r\n-two")),
         ];
-        for piece in 1..FORM.len() + 1 {
-            assert_eq!(events(FORM, piece).unwrap(), expected, "pieces of {piece}");
+        for chunk in 1..FORM.len() + 1 {
+            assert_eq!(events(FORM, chunk).unwrap(), expected, "chunks of {chunk}");
         }
     }
 
@@ -358,19 +358,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_file_content_is_preserved(file in proptest::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), Just(b'-'), any::<u8>()], 0..300), piece in 1usize..80) {
+        fn any_file_content_is_preserved(file in proptest::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), Just(b'-'), any::<u8>()], 0..300), chunk in 1usize..80) {
             prop_assume!(memmem::find(&file, b"\r\n--B").is_none());
             let mut form = b"--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n".to_vec();
             form.extend_from_slice(&file);
             form.extend_from_slice(b"\r\n--B--");
-            let found = events(&form, piece).unwrap();
+            let found = events(&form, chunk).unwrap();
             prop_assert_eq!(found.last().unwrap(), &Event::Data(file.into()));
         }
 
         #[test]
-        fn no_bytes_make_the_reader_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), piece in 1usize..50) {
-            let _ = events(&bytes, piece);
-            let _ = events(&[&b"--B\r\nContent-Disposition: "[..], &bytes].concat(), piece);
+        fn no_bytes_make_the_reader_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), chunk in 1usize..50) {
+            let _ = events(&bytes, chunk);
+            let _ = events(&[&b"--B\r\nContent-Disposition: "[..], &bytes].concat(), chunk);
         }
     }
 }

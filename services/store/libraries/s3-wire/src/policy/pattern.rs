@@ -10,10 +10,10 @@ pub fn matches(pattern: &str, text: &str) -> bool {
 
 /// A pattern with its variables replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pattern(Vec<Piece>);
+pub(super) struct Pattern(Vec<Token>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Piece {
+enum Token {
     Character(char),
     One,
     Any,
@@ -22,7 +22,7 @@ enum Piece {
 impl Pattern {
     /// A pattern without variables.
     pub(super) fn literal(text: &str) -> Self {
-        Self(text.chars().map(Self::piece).collect())
+        Self(text.chars().map(Self::token).collect())
     }
 
     /// Replaces the variables with the results of `value`. Returns `None` if a variable has no
@@ -31,26 +31,26 @@ impl Pattern {
         text: &str,
         mut value: impl FnMut(&str) -> Option<String>,
     ) -> Option<Self> {
-        let mut pieces = Vec::with_capacity(text.len());
+        let mut tokens = Vec::with_capacity(text.len());
         let mut rest = text;
         while let Some((before, name, after)) = next_variable(rest) {
-            pieces.extend(before.chars().map(Self::piece));
+            tokens.extend(before.chars().map(Self::token));
             let text = match name {
                 "*" | "?" | "$" => name.to_owned(),
                 name => value(name)?,
             };
-            pieces.extend(text.chars().map(Piece::Character));
+            tokens.extend(text.chars().map(Token::Character));
             rest = after;
         }
-        pieces.extend(rest.chars().map(Self::piece));
-        Some(Self(pieces))
+        tokens.extend(rest.chars().map(Self::token));
+        Some(Self(tokens))
     }
 
-    fn piece(character: char) -> Piece {
+    fn token(character: char) -> Token {
         match character {
-            '*' => Piece::Any,
-            '?' => Piece::One,
-            other => Piece::Character(other),
+            '*' => Token::Any,
+            '?' => Token::One,
+            other => Token::Character(other),
         }
     }
 
@@ -62,16 +62,16 @@ impl Pattern {
         let mut star: Option<(usize, usize)> = None;
         loop {
             match (self.0.get(at), text.get(in_text)) {
-                (Some(Piece::Any), _) => {
+                (Some(Token::Any), _) => {
                     star = Some((at, in_text));
                     at += 1;
                     continue;
                 }
-                (Some(Piece::One), Some(_)) => {
+                (Some(Token::One), Some(_)) => {
                     (at, in_text) = (at + 1, in_text + 1);
                     continue;
                 }
-                (Some(Piece::Character(expected)), Some(found)) if expected == found => {
+                (Some(Token::Character(expected)), Some(found)) if expected == found => {
                     (at, in_text) = (at + 1, in_text + 1);
                     continue;
                 }

@@ -23,7 +23,7 @@ fn bucket_policy(text: &str) -> Result<Policy, S3Error> {
 }
 
 /// A policy with one statement that has these fields.
-fn one(fields: &str) -> Policy {
+fn single_statement(fields: &str) -> Policy {
     let text = format!("{{\"Version\":\"2012-10-17\",\"Statement\":[{{{fields}}}]}}");
     bucket_policy(&text).unwrap()
 }
@@ -45,7 +45,7 @@ fn evaluate(
 
 #[test]
 fn a_public_read_policy_allows_only_reads() {
-    let policy = one(
+    let policy = single_statement(
         r#""Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::b/pub/*""#,
     );
     let check = |action: &str, key: Option<&str>, expected: Verdict| {
@@ -83,29 +83,35 @@ fn principals_are_keys_and_users() {
         let text = format!(
             r#""Effect":"Allow","Principal":{{"AWS":["{principal}"]}},"Action":"s3:*","Resource":"arn:aws:s3:::b/*""#
         );
-        evaluate(&one(&text), Some(APP), "s3:GetObject", Some("k"), &[])
+        evaluate(
+            &single_statement(&text),
+            Some(APP),
+            "s3:GetObject",
+            Some("k"),
+            &[],
+        )
     };
     assert_eq!(named("TRAPP"), Verdict::Allow);
     assert_eq!(named("arn:aws:iam:::user/app"), Verdict::Allow);
     assert_eq!(named("arn:aws:iam::123456789012:user/app"), Verdict::Allow);
     assert_eq!(named("TROTHER"), Verdict::ImplicitDeny);
     assert_eq!(named("arn:aws:iam:::user/other"), Verdict::ImplicitDeny);
-    let but = one(
+    let all_except = single_statement(
         r#""Effect":"Deny","NotPrincipal":{"AWS":"TRAPP"},"Action":"s3:*","Resource":"arn:aws:s3:::b/*""#,
     );
     assert_eq!(
-        evaluate(&but, Some(APP), "s3:GetObject", Some("k"), &[]),
+        evaluate(&all_except, Some(APP), "s3:GetObject", Some("k"), &[]),
         Verdict::ImplicitDeny
     );
     assert_eq!(
-        evaluate(&but, None, "s3:GetObject", Some("k"), &[]),
+        evaluate(&all_except, None, "s3:GetObject", Some("k"), &[]),
         Verdict::Deny
     );
 }
 
 #[test]
 fn not_action_and_not_resource_match_all_others() {
-    let policy = one(
+    let policy = single_statement(
         r#""Effect":"Allow","Principal":"*","NotAction":"s3:Delete*","NotResource":"arn:aws:s3:::b/secret/*""#,
     );
     let check = |action: &str, key: &str, expected: Verdict| {
@@ -119,7 +125,7 @@ fn not_action_and_not_resource_match_all_others() {
 #[test]
 fn conditions_are_evaluated_like_iam() {
     let check = |condition: &str, context: &[(&str, &str)], holds: bool| {
-        let policy = one(&format!(
+        let policy = single_statement(&format!(
             r#""Effect":"Allow","Principal":"*","Action":"s3:*","Resource":"arn:aws:s3:::b/*","Condition":{condition}"#
         ));
         let verdict = evaluate(&policy, Some(APP), "s3:GetObject", Some("k"), context);
@@ -230,7 +236,7 @@ fn conditions_are_evaluated_like_iam() {
 #[test]
 fn public_policy_detection_matches_aws() {
     let check = |condition: &str, principal: &str, expected: bool| {
-        let policy = one(&format!(
+        let policy = single_statement(&format!(
             r#""Effect":"Allow","Principal":{principal},"Action":"s3:GetObject","Resource":"arn:aws:s3:::b/*","Condition":{condition}"#
         ));
         assert_eq!(policy.is_public(), expected, "{condition}");
@@ -256,7 +262,7 @@ fn public_policy_detection_matches_aws() {
     check(r#"{"StringEquals":{"aws:username":"app"}}"#, "\"*\"", false);
     check(r#"{"StringLike":{"aws:username":"*"}}"#, "\"*\"", true);
     check(r#"{"Bool":{"aws:SecureTransport":"true"}}"#, "\"*\"", true);
-    let deny = one(
+    let deny = single_statement(
         r#""Effect":"Deny","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::b/*""#,
     );
     assert!(!deny.is_public());
@@ -264,10 +270,14 @@ fn public_policy_detection_matches_aws() {
 
 #[test]
 fn unsupported_policies_are_refused_when_put() {
-    let check = |text: &str, word: &str| {
+    let check = |text: &str, expected_text: &str| {
         let error = bucket_policy(text).unwrap_err();
         assert_eq!(error.code, ErrorCode::MalformedPolicy);
-        assert!(error.message.contains(word), "{text}: {}", error.message);
+        assert!(
+            error.message.contains(expected_text),
+            "{text}: {}",
+            error.message
+        );
     };
     check("", "Json");
     check("[]", "JSON");
@@ -276,7 +286,8 @@ fn unsupported_policies_are_refused_when_put() {
     check(r#"{"Version":"2020","Statement":[]}"#, "version");
     check(r#"{"Statement":[],"Wish":1}"#, "Wish");
     let statement = |fields: &str| format!(r#"{{"Statement":[{{{fields}}}]}}"#);
-    let check_statement = |fields: &str, word: &str| check(&statement(fields), word);
+    let check_statement =
+        |fields: &str, expected_text: &str| check(&statement(fields), expected_text);
     check_statement(r#""Effect":"Perhaps""#, "effect");
     check_statement(
         r#""Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::b""#,
@@ -318,11 +329,11 @@ fn unsupported_policies_are_refused_when_put() {
         r#""Effect":"Allow","NotPrincipal":{"AWS":"TRAPP"},"Action":"s3:*","Resource":"arn:aws:s3:::b/*""#,
         "NotPrincipal",
     );
-    let condition = |text: &str, word: &str| {
+    let condition = |text: &str, expected_text: &str| {
         let fields = format!(
             r#""Effect":"Allow","Principal":"*","Action":"s3:*","Resource":"arn:aws:s3:::b/*","Condition":{text}"#
         );
-        check_statement(&fields, word);
+        check_statement(&fields, expected_text);
     };
     condition(r#"{"StringIs":{"s3:prefix":"a"}}"#, "Condition type");
     condition(r#"{"StringEquals":{"s3:colour":"a"}}"#, "condition key");

@@ -269,7 +269,11 @@ mod tests {
         <ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>3000</MaxAgeSeconds></CORSRule>\
         <CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
 
-    fn ask(origin: &str, method: &str, headers: &str) -> Option<Vec<(&'static str, String)>> {
+    fn preflight_headers(
+        origin: &str,
+        method: &str,
+        headers: &str,
+    ) -> Option<Vec<(&'static str, String)>> {
         let preflight = Preflight::new(Some(origin), Some(method), Some(headers)).unwrap();
         CorsConfiguration::parse(DOCUMENT)
             .unwrap()
@@ -278,7 +282,8 @@ mod tests {
 
     #[test]
     fn the_first_matching_rule_applies() {
-        let headers = ask("https://a.example.com", "PUT", "x-amz-date, CONTENT-TYPE").unwrap();
+        let headers =
+            preflight_headers("https://a.example.com", "PUT", "x-amz-date, CONTENT-TYPE").unwrap();
         assert_eq!(
             headers,
             [
@@ -296,7 +301,7 @@ mod tests {
                 ),
             ]
         );
-        let any_origin = ask("http://elsewhere", "GET", "").unwrap();
+        let any_origin = preflight_headers("http://elsewhere", "GET", "").unwrap();
         assert_eq!(any_origin.first().unwrap().1, "*");
         assert!(
             !any_origin
@@ -307,11 +312,20 @@ mod tests {
 
     #[test]
     fn requests_without_a_matching_rule_are_refused() {
-        assert_eq!(ask("http://a.example.com", "PUT", ""), None);
-        assert_eq!(ask("https://example.com", "PUT", ""), None);
-        assert_eq!(ask("https://a.example.com", "DELETE", ""), None);
-        assert_eq!(ask("https://a.example.com", "PUT", "x-other"), None);
-        assert_eq!(ask("http://elsewhere", "GET", "x-amz-date"), None);
+        assert_eq!(preflight_headers("http://a.example.com", "PUT", ""), None);
+        assert_eq!(preflight_headers("https://example.com", "PUT", ""), None);
+        assert_eq!(
+            preflight_headers("https://a.example.com", "DELETE", ""),
+            None
+        );
+        assert_eq!(
+            preflight_headers("https://a.example.com", "PUT", "x-other"),
+            None
+        );
+        assert_eq!(
+            preflight_headers("http://elsewhere", "GET", "x-amz-date"),
+            None
+        );
         assert!(Preflight::new(None, Some("GET"), None).is_err());
         assert!(Preflight::new(Some("a"), Some("PATCH"), None).is_err());
     }

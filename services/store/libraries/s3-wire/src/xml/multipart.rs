@@ -249,13 +249,13 @@ mod tests {
 
     #[test]
     fn upload_documents_match_aws() {
-        let begun = InitiateMultipartUploadResult {
+        let initiated = InitiateMultipartUploadResult {
             bucket: "b",
             key: "k",
             upload_id: "u",
         };
         check(
-            &begun.to_xml(),
+            &initiated.to_xml(),
             "InitiateMultipartUploadResult",
             "<Bucket>b</Bucket><Key>k</Key><UploadId>u</UploadId>",
         );

@@ -87,7 +87,7 @@ impl<'a> PullParser<'a> {
         config.enable_all_checks(true);
         config.expand_empty_elements = true;
         let mut parser = PullParser { reader, depth: 0 };
-        match parser.significant()? {
+        match parser.next_non_blank()? {
             Token::Open(name) if name == root => Ok(parser),
             _ => Err(malformed()),
         }
@@ -100,7 +100,7 @@ impl<'a> PullParser<'a> {
         mut each: impl FnMut(&mut PullParser<'a>, &str) -> Result<(), S3Error>,
     ) -> Result<(), S3Error> {
         loop {
-            match self.significant()? {
+            match self.next_non_blank()? {
                 Token::Open(name) => each(self, &name)?,
                 Token::Close => return Ok(()),
                 Token::Text(_) | Token::End => return Err(malformed()),
@@ -127,14 +127,14 @@ impl<'a> PullParser<'a> {
 
     /// Checks that nothing follows the root element.
     pub(crate) fn finish(mut self) -> Result<(), S3Error> {
-        match self.significant()? {
+        match self.next_non_blank()? {
             Token::End if self.depth == 0 => Ok(()),
             _ => Err(malformed()),
         }
     }
 
     /// The next token that is not only white space.
-    fn significant(&mut self) -> Result<Token, S3Error> {
+    fn next_non_blank(&mut self) -> Result<Token, S3Error> {
         loop {
             match self.token()? {
                 Token::Text(text) if text.trim_ascii().is_empty() => {}
