@@ -40,7 +40,7 @@ pub(crate) struct AccessLog(Mutex<LogBuffer>);
 struct LogBuffer {
     logs: BTreeMap<Destination, Log>,
     bytes: usize,
-    /// Lines that did not fit.
+    /// The number of lines dropped because the buffer was full.
     lost: u64,
 }
 

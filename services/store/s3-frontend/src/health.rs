@@ -1,4 +1,4 @@
-//! The health addresses, for proxies and container runtimes. They need no key.
+//! The health check endpoints, for proxies and container runtimes. They need no key.
 //!
 //! `_health` is not a valid bucket name. `minio` is, so only unsigned requests get MinIO's paths.
 
@@ -7,17 +7,17 @@ use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
 use std::time::Duration;
 
-/// A node whose metadata takes longer to answer is not ready.
+/// A node whose metadata takes longer to reply is not ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The question that a health check asks.
+/// The kind of health check.
 #[derive(Clone, Copy)]
 pub(crate) enum Probe {
-    /// Does the S3 service run?
+    /// Whether the S3 service is running.
     Live,
-    /// Can it authorize requests? In a cluster, this needs a majority of the voters.
+    /// Whether it can authorize requests. In a cluster, this needs a majority of the voters.
     Ready,
-    /// Can this node be stopped safely? `trousseau status` answers that, not this service.
+    /// Whether this node can be stopped safely. Only `trousseau status` reports that.
     Maintenance,
 }
 

@@ -54,7 +54,7 @@ pub struct Settings {
     pub site_addresses: stored_sites::Addresses,
 }
 
-/// Takes the descriptors, starts the threads and serves until the supervisor says stop.
+/// Takes the descriptors, starts the threads and serves until the supervisor stops the process.
 ///
 /// # Errors
 /// See [`Error`]; the supervisor then restarts the process.

@@ -36,7 +36,7 @@ impl<'a> Parameters<'a> {
     /// A header that is `true` or `false`; `false` if absent.
     ///
     /// # Errors
-    /// `InvalidArgument` for another value.
+    /// `InvalidArgument` for any other value.
     pub(crate) fn flag(self, name: &'static str) -> Result<bool, S3Error> {
         match self.header(name)? {
             None => Ok(false),
@@ -90,7 +90,7 @@ impl<'a> Parameters<'a> {
     /// The digests of the body that the client announces.
     ///
     /// # Errors
-    /// Those of [`Expected::from_headers`].
+    /// The errors of [`Expected::from_headers`].
     pub(crate) fn digests(self) -> Result<Expected, S3Error> {
         Expected::from_headers(self.headers)
     }
@@ -98,7 +98,7 @@ impl<'a> Parameters<'a> {
     /// The customer's key for the object (SSE-C).
     ///
     /// # Errors
-    /// Those of [`customer_key`].
+    /// The errors of [`customer_key`].
     pub(crate) fn customer_key(self) -> Result<Option<CustomerKey>, S3Error> {
         customer_key(self.headers, &CUSTOMER)
     }
@@ -106,7 +106,7 @@ impl<'a> Parameters<'a> {
     /// The condition of a write, as metadata evaluates it.
     ///
     /// # Errors
-    /// Those of [`WriteCondition::from_headers`].
+    /// The errors of [`WriteCondition::from_headers`].
     pub(crate) fn precondition(self) -> Result<Precondition, S3Error> {
         Ok(match WriteCondition::from_headers(self.headers)? {
             WriteCondition::Always => Precondition::None,

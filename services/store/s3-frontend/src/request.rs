@@ -70,8 +70,7 @@ impl Request<'_> {
         self.resource.key.as_deref().unwrap_or_default()
     }
 
-    /// Receives the body as data. `digests` are those that the client announced; see
-    /// [`Upload::new`].
+    /// Receives the body as data. `digests` are the client's declared digests; see [`Upload::new`].
     pub(crate) fn upload(
         &mut self,
         digests: Expected,

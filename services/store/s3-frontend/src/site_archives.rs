@@ -1,5 +1,6 @@
 //! The thread that unpacks and compresses the archives of web sites, one at a time. That takes
-//! seconds, which a serving thread cannot spare. The request makes all calls to the store for it.
+//! seconds, which would block a serving thread. The request's task makes all store calls on its
+//! behalf.
 
 use object_http::budget::{Budget, Share};
 use s3_wire::error::S3Error;
@@ -58,7 +59,8 @@ impl Deployer {
                     runtime::heap::trim();
                 }
             })?;
-        // The system calls of a starting thread are allowed only until the service is ready.
+        // Wait for the thread to start: its startup system calls are forbidden once the service is
+        // ready.
         start.recv().map_err(std::io::Error::other)?;
         Ok(Self {
             jobs,
@@ -66,7 +68,7 @@ impl Deployer {
         })
     }
 
-    /// Waits for the memory for an archive.
+    /// Reserves memory for an archive, waiting if necessary.
     ///
     /// # Errors
     /// `SlowDown`.

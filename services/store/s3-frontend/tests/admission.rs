@@ -1,4 +1,4 @@
-//! Access control: a request never uses a right that has been withdrawn.
+//! Access control: a request never uses a right that has been revoked.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -220,7 +220,7 @@ fn presigned_parameters_count_as_headers() {
         let url = presigned("PUT", target, now_s());
         send_plain(&mut client, "PUT", &url, body)
     };
-    // The checksum is that of an empty body, as the SDK for JavaScript signs it.
+    // The SDK for JavaScript signs the checksum of an empty body.
     put(
         "/bucket/new?x-amz-meta-who=me&x-amz-tagging=a%3Db&x-amz-checksum-crc32=AAAAAA%3D%3D\
          &x-amz-sdk-checksum-algorithm=CRC32&x-id=PutObject",
@@ -321,7 +321,7 @@ fn unsupported_features_are_refused_by_name() {
         .get("/bucket/k?versionId=abc")
         .refused(400, "InvalidArgument");
     client.get("/bucket/k?versionId=null").expect(200);
-    // A signature for another region.
+    // A signature for the wrong region.
     let (mut headers, _) = client.sign("GET", "/bucket/k", &[], PayloadHash::Unsigned);
     for (_, value) in &mut headers {
         *value = value.replace("us-east-1", "eu-west-1");

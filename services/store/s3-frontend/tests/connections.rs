@@ -48,12 +48,12 @@ fn slow_request_headers_close_the_connection() {
         }
         assert!(
             started_at.elapsed() < Duration::from_secs(120),
-            "still there"
+            "the connection is still open"
         );
     }
     assert!(
         started_at.elapsed() > Duration::from_secs(10),
-        "cut too early"
+        "closed too early"
     );
     assert!(harness.is_alive());
 }

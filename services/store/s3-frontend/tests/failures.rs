@@ -104,7 +104,7 @@ fn full_disk_allows_reads_deletes_and_small_objects() {
     }
     client.put("/bucket/tiny", b"inline").expect(200);
     assert!(client.get("/bucket/k").expect(200).body == body);
-    // The blocks are on other nodes only, and this node has no room for them to pass through. The
+    // The blocks are on other nodes only, and this node has no disk space to buffer them. The
     // client may try again; deleting objects would not help.
     harness.faults.relay_full.store(true, Ordering::SeqCst);
     client.get("/bucket/k").refused(503, "ServiceUnavailable");

@@ -47,7 +47,7 @@ fn notification_configuration_round_trips() {
     let (_harness, mut client) = start();
     let nobody = "<NotificationConfiguration></NotificationConfiguration>";
     assert_eq!(get(&mut client), nobody);
-    // Another node has the last one.
+    // The last webhook is registered on another node.
     for webhook in ["hook", "other.hook", "far"] {
         put(&mut client, &configuration(webhook)).expect(200);
         assert_eq!(get(&mut client), configuration(webhook));
@@ -81,7 +81,7 @@ fn unregistered_webhook_needs_skip_validation() {
     skipping(&mut client, "false").refused(400, "InvalidArgument");
     skipping(&mut client, "true").expect(200);
     assert_eq!(get(&mut client), unknown);
-    // An invalid destination is refused also without the check of registered webhooks.
+    // An invalid destination is refused even if validation is skipped.
     let elsewhere = unknown.replace("trousseau", "aws");
     client
         .call("PUT", PATH, &[(SKIP, "true")], elsewhere.as_bytes())

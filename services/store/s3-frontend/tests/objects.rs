@@ -297,8 +297,8 @@ fn checksums_are_returned_on_request() {
     let harness = Harness::start();
     let mut client = harness.client();
     client.put("/bucket", b"").expect(200);
-    // Without a choice of the client the algorithm is CRC64NVME, as with AWS. The values are the
-    // check vectors of the algorithms.
+    // If the client chooses none, the algorithm is CRC64NVME, as with AWS. The values are the check
+    // vectors of the algorithms.
     let put = client.put("/bucket/k", b"123456789").expect(200);
     assert_eq!(put.header("x-amz-checksum-crc64nvme"), Some("rosUhgp5mIg="));
     assert_eq!(put.header("x-amz-checksum-type"), Some("FULL_OBJECT"));

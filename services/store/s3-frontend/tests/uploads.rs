@@ -272,12 +272,12 @@ fn client_receives_an_error_while_it_sends() {
     client.put("/bucket/k", b"x").expect(200);
     let body = noise(8 * MIB, 6);
     for _ in 0..10 {
-        // The whole body is sent before the answer is read. Without lingering, a reset would
-        // destroy the answer.
+        // The whole body is sent before the response is read. Without a lingering close, a reset
+        // would discard the response.
         client
             .call("PUT", "/bucket/k", &[("if-none-match", "*")], &body)
             .refused(412, "PreconditionFailed");
-        // The server discards a short rest of the body, and the connection continues.
+        // The server drains a short remainder of the body, and the connection continues.
         let refused = client.call("PUT", "/bucket/k", &[("if-none-match", "*")], &body[..9000]);
         assert_eq!(
             refused

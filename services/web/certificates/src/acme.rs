@@ -183,7 +183,8 @@ impl Authority {
             credentials.map_err(|error| format!("the ACME account is damaged: {error}"))?;
         let account = builder()?.from_credentials(credentials).await;
         let account = account.map_err(describe)?;
-        // The account can be older than the setting. Orders work without a contact.
+        // The account may have been created before `acme_email` was set. Orders work without a
+        // contact.
         if let Some(contact) = contact
             && let Err(error) = account.update_contacts(&[contact]).await
         {
@@ -408,8 +409,8 @@ fn challenge_entry(host: &str) -> String {
     }
 }
 
-/// Describes an error from the ACME library. The text is stored, and `status` of every release
-/// chooses its advice by phrases in it, such as "cannot be asked".
+/// Describes an error from the ACME library. The text is stored, and every release's `status`
+/// command matches phrases in it to choose its advice, such as "cannot be asked".
 fn describe(error: Error) -> String {
     match error {
         Error::Api(problem) => {

@@ -22,7 +22,7 @@ pub(crate) struct Hosts {
 /// The clients for which a host is served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Audience {
-    /// No service answers requests for the host.
+    /// No service serves the host.
     Nobody,
     /// The host is a private bucket. A certificate would publish its name in the Certificate
     /// Transparency logs, so only the operator can order one.

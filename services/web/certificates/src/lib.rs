@@ -6,10 +6,10 @@
 //! private keys of certificates, so it is a separate process, which no client can reach. It has no
 //! access to client sockets or objects.
 //!
-//! Modules: [`service`] answers `https`, [`orders`] decides which node orders which certificate and
-//! when, [`acme`] carries out one order over [`http_client`], [`local_authority`] signs
-//! certificates for names that no public CA certifies, [`vault`] reads and writes the state that
-//! all nodes share.
+//! Modules: [`service`] handles calls from `https`, [`orders`] decides which node orders which
+//! certificate and when, [`acme`] carries out one order over [`http_client`], [`local_authority`]
+//! signs certificates for names that no public CA certifies, [`vault`] reads and writes the state
+//! that all nodes share.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -84,7 +84,7 @@ pub struct AcmeSettings {
     pub dns_propagation_s: Option<u32>,
 }
 
-/// Takes the descriptors, and answers `https` until the supervisor stops the process.
+/// Takes the descriptors, and serves `https` until the supervisor stops the process.
 ///
 /// # Errors
 /// See [`Error`]; the supervisor restarts the process.

@@ -273,7 +273,7 @@ impl Orders {
         ordered.map_err(|why| failed(why, attempts + 1, wait_ms))
     }
 
-    /// Whether this node answers requests for a host.
+    /// Whether this node serves a host.
     async fn is_served_here(&self, host: &str) -> Result<bool, String> {
         match host {
             _ if host.starts_with("*.") => Ok(self.eager_hosts.iter().any(|one| one == host)),

@@ -56,7 +56,7 @@ impl Vault {
         self.change(PutVaultEntry(entry)).await
     }
 
-    /// Removes an entry, as [`Vault::put`].
+    /// Removes an entry, with the same compare-and-swap as [`Vault::put`].
     pub(crate) async fn delete(&self, name: String, revision: u64) -> Result<bool, String> {
         self.change(DeleteVaultEntry { name, revision }).await
     }

@@ -80,8 +80,9 @@ impl Instance {
         self.retired.notify_one();
     }
 
-    /// Returns when its process is no longer needed. Aborts requests that pass their deadline and
-    /// calls `timed_out`. The process may be hung, so the next request goes to a new one.
+    /// Returns when the instance's process is no longer needed. Aborts requests that pass their
+    /// deadline and calls `timed_out`. The process may be hung, so the next request goes to a new
+    /// one.
     pub(crate) async fn wait_until_unused(&self, timed_out: impl Fn()) {
         while self.open_requests() > 0
             || (!self.is_retired.get() && self.last_used.get().elapsed() < IDLE_TIMEOUT)
@@ -114,7 +115,7 @@ impl Instances {
         }
     }
 
-    /// The instance that takes requests for this version.
+    /// The instance that serves requests for this version.
     pub(crate) fn of(&self, function: &Rc<Function>) -> Option<Rc<Instance>> {
         let is_match = |one: &&Rc<Instance>| one.function == *function && !one.is_retired.get();
         self.all.borrow().iter().find(is_match).cloned()

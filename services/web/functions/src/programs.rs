@@ -42,7 +42,7 @@ impl Programs {
         }
     }
 
-    /// The program of this version, or of the one that has just replaced it.
+    /// The program of this version, or of a newer version that has just replaced it.
     pub(crate) async fn get(&self, store: &Store, function: &Function) -> Result<Rc<Program>> {
         let is_match = |(_, one): &mut (Instant, Rc<Program>)| *one.function == *function;
         let cached = self.cache.borrow_mut().extract_if(.., is_match).next();

@@ -1,5 +1,6 @@
-//! Sandboxes from the orchestrator, and for scripts from app-spawner. Creating a sandbox takes
-//! longer than starting a program, so a spare is created in advance. No sandbox is used twice.
+//! Obtains sandboxes from the orchestrator or, for scripts, from app-spawner. Creating a sandbox
+//! takes longer than starting a program, so a spare is created in advance. No sandbox is used
+//! twice.
 
 use crate::Result;
 use protocol::Channel;
@@ -50,7 +51,7 @@ impl Control {
         reason
     }
 
-    /// Kills the process, and waits until its supervisor has room for another.
+    /// Kills the process, and waits until its supervisor can start a new one.
     pub(crate) async fn kill(mut self) {
         let _ = self.socket.shutdown().await;
         self.end().await;

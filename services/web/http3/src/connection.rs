@@ -1,5 +1,5 @@
 //! Serves one client. Its requests go to `web` on one HTTP/2 connection, which is handed over like
-//! that of a TCP client. So `web` knows the client's address, and applies the same limits.
+//! a TCP client's connection. So `web` knows the client's address, and applies the same limits.
 
 use crate::limits::{DRAIN_TIMEOUT, FAILURES_MAX, HEAD_BYTES_MAX, STREAMS_MAX, WEB_WINDOW_BYTES};
 use crate::request;
@@ -84,7 +84,7 @@ async fn connect(
         .enable_push(false)
         .initial_max_send_streams(STREAMS_MAX as usize)
         .initial_connection_window_size(WEB_WINDOW_BYTES)
-        // A stream queues its next piece only after the previous one is written.
+        // A stream queues its next chunk only after the previous one is written.
         .max_send_buffer_size(1);
     builder.handshake(ours).await.ok()
 }

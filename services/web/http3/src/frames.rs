@@ -1,8 +1,8 @@
 //! Filters the frames of a stream (RFC 9114, 7.1) before h3 reads them.
 //!
-//! h3 buffers a frame of any length, reads ahead without limit if DATA frames are short, and takes
-//! an empty or truncated DATA frame for the end of a body. It gets only whole frames of a limited
-//! size instead, none of an unknown type, and no empty DATA frame.
+//! h3 buffers a frame of any length, reads ahead without limit if DATA frames are short, and
+//! mistakes an empty or truncated DATA frame for the end of a body. So this filter passes only
+//! complete frames of a bounded size, and drops unknown frame types and empty DATA frames.
 
 use crate::limits::{CHUNK_BYTES_MAX, HEAD_BYTES_MAX};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub(crate) struct Frames<R> {
     expects_type: bool,
     /// The unread bytes of the current DATA frame.
     data_bytes: u64,
-    /// The payload of the frame whose header was returned last.
+    /// The payload of the frame whose header was just returned.
     payload: Option<Bytes>,
 }
 

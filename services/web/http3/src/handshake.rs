@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tls_configs::{Configs, Purpose};
 
-/// The most datagrams that a ClientHello may need, with repetitions. Two are usual.
+/// The maximum number of datagrams for a ClientHello, including retransmissions. Most need two.
 const HELLO_DATAGRAMS_MAX: usize = 16;
 
 pub(crate) struct Acceptor {
@@ -73,8 +73,8 @@ impl Acceptor {
         }
     }
 
-    /// Returns the connection, and the address that the client has proved by completing the
-    /// handshake. The handshake counts from this call, so that a burst cannot pass the limit.
+    /// Returns the connection, and the client's address, which the handshake has validated. The
+    /// handshake is counted from this call on, so that a burst cannot exceed the limit.
     pub(crate) fn handshake(
         self: Rc<Self>,
         incoming: Incoming,
@@ -90,7 +90,7 @@ impl Acceptor {
 
     /// Dropping `incoming` refuses the client.
     async fn complete(&self, incoming: Incoming) -> Option<Connection> {
-        // A client without a name has connected to an address, where only S3 is served.
+        // A client that sends no SNI has connected by IP address, where only S3 is served.
         let host = self
             .host_of(&incoming)
             .await

@@ -37,7 +37,7 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// How soon a restarted `web` advertises this service again.
 const ADVERTISE_INTERVAL: Duration = Duration::from_secs(1);
-/// The time for telling the clients that the service stops.
+/// The time allowed for notifying clients of a shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Takes the descriptors, and serves clients until the supervisor ends the process.
@@ -66,7 +66,7 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
     })
 }
 
-/// Serves each client in a separate task. A browser that is refused continues with TCP.
+/// Serves each client in a separate task. A refused browser falls back to TCP.
 async fn accept(acceptor: &Rc<Acceptor>, web: &Rc<Link<Clients>>) {
     let (permits, warning) = (
         Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -90,7 +90,7 @@ async fn accept(acceptor: &Rc<Acceptor>, web: &Rc<Link<Clients>>) {
     }
 }
 
-/// Keeps the connection open during which `web` sends `Alt-Svc`.
+/// Keeps a connection to `web` open. While it is open, `web` sends `Alt-Svc`.
 async fn advertise(web: Link<AltSvc>) -> Infallible {
     loop {
         let _ = web.client().await;

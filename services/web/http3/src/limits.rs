@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// The maximum number of connections, including those in their handshake.
 pub(crate) const CONNECTIONS_MAX: usize = 500;
-/// While this many handshakes are in progress, a client must first prove its address (RFC 9000,
-/// 8.1.2). So forged packets cannot take all connections.
+/// While this many handshakes are in progress, a client must first validate its address (RFC 9000,
+/// 8.1.2), so that spoofed packets cannot exhaust the connections.
 pub(crate) const UNVALIDATED_MAX: usize = 50;
 /// The time limit for a handshake, and for the head of a request.
 pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,7 +17,7 @@ pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const STREAMS_MAX: u32 = 100;
 /// HTTP/3 needs three unidirectional streams, and browsers open some of unknown types.
 pub(crate) const UNI_STREAMS_MAX: u32 = 8;
-/// A connection is closed after this many requests have failed. QUIC keeps some state of each.
+/// A connection is closed after this many requests have failed. QUIC keeps some state for each.
 pub(crate) const FAILURES_MAX: usize = 1_000;
 /// The maximum size of a request's headers, as in `web`, and of any other frame except DATA.
 pub(crate) const HEAD_BYTES_MAX: usize = 32 * 1024;
@@ -29,16 +29,16 @@ pub(crate) const RECEIVE_WINDOW_BYTES: u32 = 512 * 1024;
 pub(crate) const SEND_WINDOW_BYTES: u32 = 1024 * 1024;
 /// The bytes of all responses that `web` may send before the client has room for them.
 pub(crate) const WEB_WINDOW_BYTES: u32 = 1024 * 1024;
-/// A request body is read in pieces of at most this size.
+/// A request body is read in chunks of at most this size.
 pub(crate) const CHUNK_BYTES_MAX: usize = 4 * 1024;
 /// The receive buffer that all clients share. The kernel reduces it to `net.core.rmem_max`.
 pub(crate) const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// The number of recent Initial packets that are kept to find the hosts of their clients.
 pub(crate) const INITIALS_MAX: usize = 1_024;
-/// The packets of one client that are buffered until its certificate is found, in bytes.
+/// The bytes of one client's packets that are buffered until its certificate is found.
 pub(crate) const EARLY_BYTES_MAX: u64 = 64 * 1024;
 
-/// Memory of a connection apart from its windows: the states of QUIC, HTTP/2 and all streams.
+/// The memory of a connection, excluding its windows: the state of QUIC, HTTP/2 and all streams.
 const CONNECTION_BYTES: usize = 512 * 1024;
 /// Memory of the process without connections, with its certificates and recorded packets.
 const BASE_BYTES: usize = 48 << 20;

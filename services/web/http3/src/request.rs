@@ -21,7 +21,7 @@ pub(crate) async fn serve(
     let resolved = tokio::select! {
         biased;
         resolved = timeout(HEAD_TIMEOUT, resolver.resolve_request()) => resolved.ok()?,
-        // A failure, because h3 never forgets a stream that had no head.
+        // This counts as a failure, because h3 never frees a stream that ended without headers.
         () = &mut end => return None,
     };
     let served = async {
@@ -74,7 +74,7 @@ async fn exchange(
     }
 }
 
-/// Tells the client that the request was not processed, so that it may repeat it.
+/// Tells the client that the request was not processed, so that it may retry.
 fn reject(to_client: &mut RequestStream<Sender, Bytes>) -> Option<()> {
     to_client.stop_stream(Code::H3_REQUEST_REJECTED);
     None

@@ -84,7 +84,7 @@ mod tests {
     const ADDRESS: SocketAddr =
         SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 443);
 
-    /// The first datagrams of a client whose ClientHello needs two, as that of a browser does.
+    /// The first datagrams of a client whose ClientHello needs two, as a browser's does.
     fn first_datagrams(host: &str) -> Vec<BytesMut> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut tls = rustls::ClientConfig::builder_with_provider(provider)

@@ -19,8 +19,8 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::Notify;
 
-/// The most datagrams that Linux combines in one system call (GSO and GRO). quinn would find this
-/// out with a socket of its own, which this process cannot create.
+/// The maximum number of datagrams that Linux combines in one system call (GSO and GRO). quinn
+/// would detect this with a socket of its own, which this process cannot create.
 const SEGMENTS_MAX: usize = 64;
 /// The sizes of a datagram with an Initial packet (RFC 9000, 14.1).
 const INITIAL_BYTES: std::ops::RangeInclusive<usize> = 1_200..=1_500;

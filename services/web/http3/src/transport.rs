@@ -1,6 +1,6 @@
 //! Implements the QUIC traits of h3 with quinn.
 //!
-//! The crate h3-quinn does the same, but has no place for [`crate::frames`], does not report a
+//! The crate h3-quinn does the same, but cannot filter [`crate::frames`], does not report a
 //! cancelled request, and ends a response that has failed as if it were complete.
 
 use crate::frames::Frames;
@@ -21,7 +21,7 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
 
 type StreamResult<T> = Result<T, StreamErrorIncoming>;
-/// The streams that the client opens, or that this side asks for.
+/// The streams that the client opens, or that this side requests.
 type Streams<T> = LocalBoxStream<'static, Result<T, ConnectionError>>;
 
 /// Resolves when the client has acknowledged the whole response, or has cancelled it.
@@ -60,7 +60,7 @@ pub(crate) struct Duplex(Sender, Receiver);
 /// Asks the client to stop sending when dropped.
 struct Reader(Frames<RecvStream>);
 
-/// An error code of HTTP/3 in the form of quinn.
+/// Converts an HTTP/3 error code to quinn's type.
 pub(crate) fn code(value: u64) -> VarInt {
     VarInt::from_u64(value).unwrap_or(VarInt::MAX)
 }

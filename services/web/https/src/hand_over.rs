@@ -1,4 +1,4 @@
-//! Hands a connection over to the service that answers its host.
+//! Hands a connection over to the service that serves its host.
 
 use crate::handshake::Session;
 use protocol::clients::{Clients, Handover, Http2Client};
@@ -32,7 +32,7 @@ pub(crate) struct HandOver {
     pages: Link<Clients>,
     /// Whether the kernel handles TLS records (kTLS); `None` if not tried yet.
     has_kernel_tls: Cell<Option<bool>>,
-    /// As `web` has last reported it.
+    /// Whether `web` last reported capacity for more HTTP/2 connections.
     has_room_for_http2: Cell<bool>,
 }
 
@@ -58,7 +58,7 @@ impl HandOver {
         port != Port::Console && matches!(self.known.service_of(host), HostService::Site(_))
     }
 
-    /// Gives the connection to the service of its host, which answers from then on.
+    /// Gives the connection to the service for its host, which serves it from then on.
     pub(crate) async fn transfer(
         &self,
         tcp: TcpStream,

@@ -21,14 +21,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_BYTES: usize = 5;
 /// The longest body of a record (RFC 5246, 6.2.3).
 const BODY_BYTES_MAX: usize = (1 << 14) + 2_048;
-/// The maximum number of records in which a client may send its handshake messages. Two to four are
-/// usual.
+/// The maximum number of records in which a client may send its handshake messages. Most use two to
+/// four.
 const RECORDS_MAX: usize = 32;
 /// change_cipher_spec, alert, handshake and application_data.
 const KINDS: std::ops::RangeInclusive<u8> = 20..=23;
 /// The alert `unrecognized_name` (RFC 6066, 3), fatal, in a record of its own.
 const NO_SUCH_HOST: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
-/// For clients that speak HTTP without TLS.
+/// The response for clients that speak HTTP without TLS.
 const PLAIN_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nThis port requires TLS: use https://\r\n";
 
 /// A connection whose handshake is complete.

@@ -7,10 +7,10 @@
 //! this process reads no request and no object. It has no access to S3 keys, the ACME account or
 //! metadata.
 //!
-//! How to read it: [`handshake`] talks with a client, [`tls_configs`] caches the TLS configuration of
-//! each host, [`hand_over`] passes the connection on, [`redirect`] answers port 80. [`routes`]
-//! knows the domains of other nodes, and [`passage`] forwards their clients. [`server_ports`]
-//! performs handshakes on behalf of installed servers.
+//! How to read it: [`handshake`] performs the handshake, [`tls_configs`] caches the TLS
+//! configuration of each host, [`hand_over`] passes the connection on, [`redirect`] serves port 80.
+//! [`routes`] knows the domains of other nodes, and [`passage`] forwards their clients.
+//! [`server_ports`] performs handshakes on behalf of installed servers.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The maximum number of clients that this node forwards at a time. Each can buffer two pieces.
+/// The maximum number of clients that this node forwards at a time. Each can buffer two chunks.
 const FORWARDED_MAX: usize = 500;
 /// A peer that stays unwritable for this long is treated as disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -32,7 +32,7 @@ pub(crate) struct Listeners {
     pub(crate) https: u16,
 }
 
-/// Answers one request.
+/// Serves one request.
 pub(crate) async fn serve(tcp: TcpStream, ports: Listeners, certificates: Rc<Link<Certificates>>) {
     let service = service_fn(|request: Request<Incoming>| {
         let certificates = certificates.clone();

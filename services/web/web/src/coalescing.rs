@@ -1,4 +1,4 @@
-//! Decides whether this service answers for a host that the connection was not routed for.
+//! Decides whether this service serves a host that the connection was not routed for.
 //!
 //! With HTTP/2, a browser reuses a connection for every host of its certificate. Such a host may
 //! belong to S3 or to another node. Status 421 makes the browser open a connection for it.
@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 /// The host names by which `https` routes.
 pub(crate) static KNOWN_HOSTS: OnceLock<KnownHosts> = OnceLock::new();
 
-/// Whether `host` is a site of this node. An outdated `false` only costs a new connection.
+/// Whether `host` is a site of this node. A stale `false` only costs a new connection.
 pub(crate) async fn is_own_site(worker: &Worker, host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let Some(HostService::Site(site)) = KNOWN_HOSTS.get().map(|known| known.service_of(&host))

@@ -1,4 +1,5 @@
-//! The caches for deploys: the rows of their objects, briefly, and their parsed manifests.
+//! The caches for deploys: a short-lived one for their objects' metadata rows, and one for their
+//! parsed manifests.
 
 use object_http::admission::Admission;
 use object_http::find_object::find_object;
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 use stored_sites::{CACHE_TTL, MANIFEST_BYTES_MAX, Manifest, PREFIX, Site};
 use tokio::sync::{OnceCell, Semaphore};
 
-/// The rows that one thread keeps. A row has up to 8 KiB of content.
+/// The maximum number of rows that one thread caches. A row has up to 8 KiB of content.
 const ROWS_MAX: usize = 1_024;
 /// The total size of the cached manifests. Parsed, they take about three times as much.
 const MANIFESTS_BYTES_MAX: u64 = 32 << 20;
@@ -56,8 +57,8 @@ pub(crate) fn tick() {
     manifests().retain(|_, parsed| parsed.used.elapsed() < MANIFEST_IDLE_MAX);
 }
 
-/// An object of a deploy. These never change, so metadata is asked only once in [`CACHE_TTL`]. That
-/// call also detects changed settings.
+/// An object of a deploy. These never change, so metadata is queried only once per [`CACHE_TTL`].
+/// That call also detects changed settings.
 pub(crate) async fn object(admission: &Admission, name: &str) -> Result<Object, S3Error> {
     let (bucket, credentials) = (admission.bucket()?, &admission.worker().credentials);
     let (key, fetched_at) = ((bucket.id, [PREFIX, name].concat()), Instant::now());
@@ -106,7 +107,7 @@ pub(crate) async fn site(
     site.map_err(|why| S3Error::with(ErrorCode::InternalError, format!("Invalid deploy: {why:?}")))
 }
 
-/// Finds or adds the entry of a manifest. Evicts those that were used least recently.
+/// Finds or adds the entry of a manifest. Evicts the least recently used entries.
 fn cell_for(key: Key, bytes: u64) -> Arc<OnceCell<Result<Arc<Site>, String>>> {
     let (mut manifests, used) = (manifests(), Instant::now());
     if let Some(parsed) = manifests.get_mut(&key) {

@@ -31,14 +31,14 @@ pub(crate) async fn find_preview<'a>(worker: &Worker, name: &'a str) -> Option<(
     exists.then_some((id, site))
 }
 
-/// A request, and the deploy that answers it.
+/// A request, and the deploy that serves it.
 pub(crate) struct DeployRequest<'a> {
     request: &'a WebRequest<'a>,
     /// The key that `admission` allows.
     key: &'a str,
     admission: Rc<Admission>,
     site: Arc<Site>,
-    /// The time of the switch. The time of a file's upload would go backwards with a rollback.
+    /// When the deploy went live. A file's upload time would go backwards after a rollback.
     modified_ms: u64,
 }
 
@@ -127,8 +127,8 @@ impl<'a> DeployRequest<'a> {
             .headers
             .get(ACCEPT_ENCODING)
             .and_then(|value| value.to_str().ok());
-        // Clients mean ranges of the uncompressed file, and `_headers` can say that a file is
-        // compressed already.
+        // Ranges refer to the uncompressed file, and `_headers` can say that a file is compressed
+        // already.
         let encoding = accepted
             .filter(|_| !head.headers.contains_key(RANGE) && !custom.contains_key(CONTENT_ENCODING))
             .and_then(|accepted| Encoding::choose(accepted, file.compressed.keys().copied()));
@@ -157,7 +157,7 @@ impl<'a> DeployRequest<'a> {
         Ok(response)
     }
 
-    /// The headers of `_headers` replace our own, except `Vary`.
+    /// The headers of `_headers` replace the defaults, except `Vary`.
     fn add_headers(&self, response: &mut Response, mut custom: HeaderMap) {
         let is_missing = response.status() == StatusCode::NOT_FOUND;
         let headers = response.headers_mut();
@@ -167,8 +167,8 @@ impl<'a> DeployRequest<'a> {
             custom.append(VARY, own);
         }
         headers.extend(custom);
-        // Browsers revalidate by default, so that they see a new deploy at once. A rule for files
-        // that never change must not make them remember that one is missing.
+        // Browsers revalidate by default, so that they see a new deploy at once. A caching rule for
+        // immutable files must not make them cache a 404.
         if is_missing || !headers.contains_key(CACHE_CONTROL) {
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         }

@@ -65,7 +65,7 @@ pub(crate) async fn admit(request: &Rc<ParsedRequest>) -> Result<Rc<Admission>, 
     Ok(Rc::new(admission))
 }
 
-/// The response with an object that has been found.
+/// Builds the response for an existing object.
 pub(crate) async fn send(
     admission: &Rc<Admission>,
     head: &Parts,

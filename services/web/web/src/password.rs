@@ -12,11 +12,12 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use stored_sites::Password;
 
-/// The passwords that one thread hashes per second. This limits guessing, and its cost.
+/// The maximum number of passwords that one thread hashes per second. This limits brute-force
+/// attacks and their CPU cost.
 const ATTEMPTS_MAX: usize = 30;
 /// The share of one client address, so that it cannot lock out other visitors.
 const CLIENT_ATTEMPTS_MAX: usize = 10;
-/// The correct passwords that one thread remembers.
+/// The maximum number of verified passwords that one thread caches.
 const VERIFIED_MAX: usize = 1_024;
 
 thread_local! {
@@ -32,7 +33,7 @@ pub(crate) fn tick() {
 }
 
 /// Checks a request to a site that has a password. The error is the response. Accepts only
-/// passwords that it remembers, unless the cached settings are `fresh`.
+/// previously verified passwords, unless the cached settings are `fresh`.
 pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), Box<Response>> {
     let found = request
         .worker

@@ -1,4 +1,4 @@
-//! Finds the function that answers a request, and connects to it.
+//! Finds the function that handles a request, and connects to it.
 
 use crate::forward::{Connection, Lifetime};
 use object_http::worker::Worker;

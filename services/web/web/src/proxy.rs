@@ -110,8 +110,8 @@ impl Server {
         });
     }
 
-    /// Answers a request. `received` is its head as the visitor has sent it, and `head` as the
-    /// server gets it.
+    /// Proxies a request. `received` is the head that the visitor sent, and `head` is the one that
+    /// the server gets.
     pub(crate) async fn respond(
         &self,
         worker: &Worker,

@@ -3,10 +3,10 @@
 //!
 //! Access is granted either by the caller's key (its policy or, without one, its rights) or by the
 //! bucket (its policy or its ACLs, if enabled: [`crate::access_lists`]). An explicit deny in a
-//! policy overrides both, even for the root key. The exception: a bucket's policy cannot deny the
-//! root key and the owners the right to read, replace and delete that policy, so nobody can lock a
-//! bucket permanently. An anonymous caller gets only what the bucket grants. Modelled on:
-//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/how-s3-evaluates-access-control.html>
+//! policy overrides both, even for the root key. There is one exception: a bucket's policy cannot
+//! deny the root key and the owners the right to read, replace and delete that policy, so nobody
+//! can lock a bucket permanently. An anonymous caller gets only what the bucket grants. Modelled
+//! on: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/how-s3-evaluates-access-control.html>
 
 use crate::credentials::Authorized;
 use crate::parsed_request::{ParsedRequest, PolicyValues};
@@ -148,7 +148,7 @@ pub fn required_right(operation: Operation) -> (RequiredRight, bool) {
     }
 }
 
-/// Checks a request against the reply from metadata. `tags` are those of the object, if a policy
+/// Checks a request against the reply from metadata. `tags` are the object's tags, if a policy
 /// needs them ([`object_needing_tags`]); `allowed_by_acl` is true if ACLs allow the target.
 ///
 /// # Errors
@@ -222,7 +222,7 @@ fn has_right(authorized: &Authorized, required: RequiredRight) -> bool {
         }
 }
 
-/// Whether grants to everybody are void. They would reveal previews and old deploys, and bypass a
+/// Whether public grants are ignored. They would reveal previews and old deploys, and bypass a
 /// site's password.
 pub(crate) fn excludes_public(
     authorized: &Authorized,

@@ -112,8 +112,8 @@ impl Authentication<'_> {
     }
 }
 
-/// The region for which a signature must be valid. If the client's own is not accepted, the error
-/// names the node's region, and SDKs sign again.
+/// The region for which a signature must be valid. If the client's region is not accepted, the
+/// error names the node's region, and SDKs sign again.
 fn expected_region<'a>(worker: &'a Worker, signed_for: &'a str) -> &'a str {
     match worker.accepts_region(signed_for) {
         true => signed_for,
@@ -128,7 +128,7 @@ pub struct Admission {
     /// The key that verified the signature; `None` for an anonymous caller.
     key: Option<Rc<AccessKey>>,
     authorized: Rc<Authorized>,
-    /// A second reply from metadata, fetched during the request.
+    /// A newer reply from metadata, fetched during the request.
     fresh: OnceCell<Rc<Authorized>>,
     revision: Cell<u64>,
     /// The checks that have passed. The first is for the request's own bucket.
@@ -149,7 +149,7 @@ pub struct Admission {
 /// that would detect a stale entry.
 ///
 /// # Errors
-/// In AWS's order: `InvalidAccessKeyId`, those of [`sigv4::verify`], `InvalidBucketName`,
+/// In AWS's order: `InvalidAccessKeyId`, the errors of [`sigv4::verify`], `InvalidBucketName`,
 /// `NoSuchBucket`, `AccessDenied`.
 pub async fn admit(
     parsed: &Rc<ParsedRequest>,
@@ -680,7 +680,7 @@ impl Admission {
         Err(MetadataError::Stale.into())
     }
 
-    /// Records whether the bucket encrypts by default now.
+    /// Updates whether the bucket encrypts by default.
     fn update_default_encryption(&self, encrypts: bool) -> Result<(), Failure> {
         self.encrypts.set(encrypts);
         if !encrypts || !self.stores_plain.get() {
@@ -703,7 +703,7 @@ impl Admission {
             for right in &checked_rights {
                 let name = right.bucket_name.as_deref();
                 let authorized = self.worker.authorize(self.caller(), name).await?;
-                // The key may have been recreated with the same id and another secret, which
+                // The key may have been recreated with the same id and a different secret, which
                 // invalidates the signature.
                 let secret = authorized.key.as_ref().map(|key| &key.secret_key);
                 if secret != self.key.as_ref().map(|key| &key.secret_key) {

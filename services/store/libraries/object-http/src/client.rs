@@ -20,7 +20,7 @@ pub struct Peer {
     pub address: IpAddr,
     /// Whether the connection uses TLS.
     pub uses_tls: bool,
-    /// The version of TLS, if `https` has made the handshake.
+    /// The version of TLS, if `https` performed the handshake.
     pub tls_version: Option<TlsVersion>,
 }
 
@@ -93,7 +93,7 @@ impl Client {
         }
     }
 
-    /// The node itself. Its requests do not cross a network.
+    /// The node as its own client. Its requests do not cross a network.
     pub fn internal() -> Self {
         Self {
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),

@@ -3,12 +3,11 @@
 //!
 //! A *parked* connection is a socket and an entry here, about 1.5 KiB. When bytes arrive it gets an
 //! *active slot* with buffers and everything that a request needs, 20 KiB and more. It keeps the
-//! slot while it is busy, so further requests do not pay for this again. It parks after it has been
-//! idle for a while ([`crate::limits::PARK_DELAY_S`]), or immediately if other connections wait for
-//! a slot. So the number of slots limits the memory of a service, and further connections are
-//! cheap.
+//! slot while it is busy, so further requests reuse these buffers. It parks after it has been idle
+//! for a while ([`crate::limits::PARK_DELAY_S`]), or immediately if other connections wait for a
+//! slot. So the number of slots limits the memory of a service, and further connections are cheap.
 //!
-//! A request to an installed server can last for hours. So it adds an [`ExtraSlot`], and an
+//! A request to an installed server can last for hours. It therefore adds an [`ExtraSlot`], and an
 //! *upgraded* connection has no slot at all. The number of [`Upstream`] sockets limits both.
 
 use crate::activity::{Activity, Instruction, Phase, SharedState};
@@ -115,8 +114,8 @@ impl Connections {
     }
 
     /// Adds a new connection, which is parked until bytes arrive. If the table is full, the
-    /// connection with the longest idle time closes before the next one is
-    /// accepted; `None` if none is idle. A connection that sends a request slowly is not idle.
+    /// longest-idle connection is closed before the next one is accepted; `None` if none is idle. A
+    /// connection that sends a request slowly is not idle.
     pub fn enter(self: &Rc<Self>) -> Option<Entry> {
         if self.is_full() && !self.make_room() {
             TABLE_FULL.log(format_args!(
@@ -288,7 +287,7 @@ impl Entry {
         self.activity.enter(phase);
     }
 
-    /// Releases the slot for good, because the connection carries no more requests.
+    /// Releases the slot permanently, because the connection carries no more requests.
     pub(crate) fn upgrade(&self, slot: ActiveSlot) {
         drop(slot);
         self.table.parked_count.update(|count| count + 1); // its buffers are free, too

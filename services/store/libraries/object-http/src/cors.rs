@@ -16,8 +16,8 @@ use s3_wire::headers::single;
 use s3_wire::names::check_bucket_name;
 use s3_wire::settings::{Preflight, VARY};
 
-/// Answers OPTIONS by the current rules of the bucket. Needs no signature, because browsers send
-/// none.
+/// Handles an OPTIONS request with the bucket's current rules. Needs no signature, because browsers
+/// send none.
 ///
 /// # Errors
 /// `BadRequest`, and `AccessForbidden` with AWS's reasons.
@@ -52,8 +52,8 @@ pub async fn preflight(parsed: &ParsedRequest) -> Result<Response, S3Error> {
     Ok(response)
 }
 
-/// Adds the CORS headers to a response. Adds none if there are no rules or metadata does not
-/// answer; the browser then withholds the response from the page.
+/// Adds the CORS headers to a response. Adds none if there are no rules or metadata is unavailable;
+/// the browser then withholds the response from the page.
 ///
 /// `Vary` is set even for requests without an `Origin`. Otherwise a cache could serve such a
 /// response to a cross-origin request, and the browser would reject it for lack of CORS headers.

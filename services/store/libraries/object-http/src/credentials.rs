@@ -1,7 +1,7 @@
 //! Caches authorization data from the metadata service. An entry is valid until the registry
 //! changes.
 //!
-//! Each entry carries the revision of keys, rights and buckets at which metadata gave the reply. A
+//! Each entry carries the revision of keys, rights and buckets at the time of metadata's reply. A
 //! request that relies on it sends this revision with its call, and metadata refuses the call if
 //! there is a newer one ([`MetadataError::Stale`]). So entries need no time to live, and a revoked
 //! right is never used. A request is never *denied* based on a cached reply (see
@@ -63,9 +63,9 @@ pub struct Authorized {
 }
 
 impl Authorized {
-    /// The ID of the bucket's owner in responses: the access key that created it. A bucket from the
-    /// command line has no such key, and appears to belong to the caller. Anonymous callers learn
-    /// no access key, unless the bucket has ACLs.
+    /// The ID of the bucket's owner in responses: the access key that created it. A bucket created
+    /// on the command line has no such key, and appears to belong to the caller. Anonymous callers
+    /// learn no access key, unless the bucket has ACLs.
     pub fn owner_id(&self) -> &str {
         let caller = self.key.as_ref().map(|key| key.access_key.as_str());
         let is_shown = caller.is_some() || self.kinds.has(SettingKind::AccessLists);

@@ -11,7 +11,7 @@ use s3_wire::error::{ErrorCode, S3Error};
 /// Finds the object with this key; `version` is `None` for the current one.
 ///
 /// # Errors
-/// Those of [`object_error`].
+/// The errors of [`object_error`].
 pub async fn find_object(
     admission: &Admission,
     bucket: &Bucket,

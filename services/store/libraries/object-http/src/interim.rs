@@ -1,7 +1,7 @@
-//! Interim responses, which keep a client waiting while blocks cross a slow line.
+//! Interim responses, which keep a client waiting while blocks are replicated over a slow link.
 //!
-//! aws-cli and boto3 send ten parts at a time, and give up if a response does not begin within
-//! 60 s. On a home uplink the copies of these parts take longer. Not reading the body does not help,
+//! aws-cli and boto3 send ten parts at a time, and give up if a response does not begin within 60
+//! s. On a home uplink replicating these parts takes longer. Not reading the body does not help,
 //! because a whole part fits into the sockets' buffers. Each `100 Continue` restarts the timeout.
 
 use crate::activity::Activity;
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// One interim response.
 pub(crate) const RESPONSE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
-/// The time between two of them.
+/// The interval between interim responses.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// The limit for one request, so that a client eventually gives up on a node that hangs.
+/// The maximum number per request, so that a client eventually gives up on a node that hangs.
 const RESPONSES_MAX: u32 = 60;
 
 /// Whether the client is known to skip any number of interim responses. RFC 9110, section 15.2,
@@ -38,7 +38,8 @@ pub(crate) async fn send_until<T>(
     for _ in 0..RESPONSES_MAX {
         match tokio::time::timeout(INTERVAL, &mut response).await {
             Ok(response) => {
-                // A response that is still due must not land inside the final one.
+                // A pending interim response must not be written in the middle of the final
+                // response.
                 activity.is_interim_due.set(false);
                 return response;
             }

@@ -35,11 +35,11 @@ pub(crate) struct Lending {
 }
 
 enum State {
-    /// On the owning thread; counts consecutive small requests.
+    /// The connection is on its owning thread. Counts consecutive small requests.
     Own(u8),
     /// Migrates to the partner thread when it next parks.
     Leaving(Loan),
-    /// On the other thread.
+    /// The connection is on the partner thread.
     Lent(Loan),
 }
 

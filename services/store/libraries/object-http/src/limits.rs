@@ -26,7 +26,7 @@ impl ConnectionLimits {
     };
 
     /// The limits that `files` descriptors allow. An ordinary user on a host may have fewer than
-    /// the manifest says; then half of them are reserved for block files.
+    /// the manifest requests; then half of them are reserved for block files.
     pub fn within(files: u64) -> Self {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
         let client_files = files.saturating_sub(FILES_SPARE.min(files / 4));
@@ -120,16 +120,16 @@ pub const BUFFER_BYTES_MAX: usize = 32 * 1024;
 pub const LARGE_BUFFER_BYTES: usize = 128 * 1024;
 /// The number of connections that get large buffers. Each holds up to three.
 pub const LARGE_BUFFERS_MAX: usize = 32;
-/// A block's file is hashed and written in multiples of this. Aligned pieces fill the vector lanes
+/// A block's file is hashed and written in multiples of this. Aligned writes fill the vector lanes
 /// of BLAKE3, and get large pages in the page cache.
 pub const WRITE_BYTES: usize = 128 * 1024;
 
-/// Memory of one upload: hyper's buffer, the current piece, a chunk that is being encrypted, and a
+/// Memory of one upload: hyper's buffer, the received data, a chunk that is being encrypted, and a
 /// block that is too small for a file, or [`WRITE_BYTES`].
 pub const UPLOAD_KIB: u32 = 256;
-/// Memory of an upload piece queued for MD5 hashing, which may retain a whole hyper buffer.
+/// Memory of an upload chunk queued for MD5 hashing, which may retain a whole hyper buffer.
 pub const BACKLOG_CHUNK_KIB: u32 = (LARGE_BUFFER_BYTES / 1024) as u32;
-/// The maximum number of pieces per upload queued for MD5 hashing.
+/// The maximum number of chunks per upload queued for MD5 hashing.
 pub const BACKLOG_CHUNKS_MAX: usize = 16;
 /// Memory of one response with packed blocks: one that is being sent and one that is queued,
 /// [`protocol::block::PACKED_BYTES_MAX`] each.
@@ -172,8 +172,8 @@ const _: () = assert!(
 const UPSTREAM_KIB: usize = 48;
 /// While this many HTTP/2 connections are open, `https` offers new clients only HTTP/1.1.
 pub const HTTP2_OFFERED_MAX: usize = 2_000;
-/// The maximum number of HTTP/2 connections. It adds the handshakes in progress, and the clients of
-/// `http3`.
+/// The maximum number of HTTP/2 connections. The margin covers the handshakes in progress and the
+/// clients of `http3`.
 pub const HTTP2_CONNECTIONS_MAX: usize = HTTP2_OFFERED_MAX + 2_000;
 /// Memory of an HTTP/2 connection in KiB, without its window: the buffers for frames and TLS, a
 /// batch before and after encryption, the tables of HPACK, and an incomplete head.
@@ -189,7 +189,8 @@ pub const LARGE_WINDOW_BYTES: u32 = 1024 * 1024;
 pub const LARGE_WINDOWS_MAX: usize = 256;
 /// The maximum number of open streams on a connection; RFC 9113, 6.5.2, recommends at least this.
 pub const STREAMS_MAX: u32 = 100;
-/// The streams of a connection that are served at a time, not counting those that last long.
+/// The maximum number of streams that a connection serves concurrently, excluding long-running
+/// ones.
 pub const TURNS_MAX: usize = 16;
 /// A stream whose response has not begun after this time no longer counts towards [`TURNS_MAX`].
 pub const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -197,10 +198,10 @@ pub const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 pub const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 /// Memory for the waiting streams of all connections, in bytes.
 pub const QUEUED_TOTAL_BYTES_MAX: usize = 128 * QUEUED_BYTES_MAX;
-/// A stream reads a file in pieces of this size. It holds two, in place of the buffers of HTTP/1.1.
+/// A stream reads a file in chunks of this size. It holds two, in place of the buffers of HTTP/1.1.
 pub const STREAM_CHUNK_BYTES: usize = 32 * 1024;
-/// A connection is closed once this many more of its streams were cancelled than answered (rapid
-/// reset, CVE-2023-44487).
+/// A connection is closed when its cancelled streams outnumber its completed ones by this many
+/// (rapid reset, CVE-2023-44487).
 pub const CANCELLED_MAX: usize = 5 * STREAMS_MAX as usize;
 /// `memory_mb` in the manifest of `web`.
 const PROXY_MEMORY_KIB: usize = 3840 * 1024;
@@ -222,10 +223,10 @@ pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(10);
 pub const PUT_BYTES_MAX: u64 = 5 << 30;
 /// Blocks of one upload that may be written to disk while the next one arrives.
 pub const COMMITS_MAX: usize = 2;
-/// An upload that has waited this long for a block receives one more, so that the client's write
-/// does not time out while the blocks cross a slow line.
+/// An upload that has waited this long for a block accepts one more block, so that the client's
+/// write does not time out during replication over a slow link.
 pub const COMMIT_WAIT_MAX: Duration = Duration::from_secs(20);
-/// The limit that then replaces [`COMMITS_MAX`].
+/// Replaces [`COMMITS_MAX`] for such a slow upload.
 pub const SLOW_COMMITS_MAX: usize = 16;
 /// Block files that one thread writes at a time; below block-store's own limit of
 /// [`protocol::block::WRITERS_MAX`] per connection.
@@ -256,7 +257,7 @@ pub const WRITE_TIMEOUT_S: u64 = 60;
 /// time of an upgraded connection after one direction has ended. The kernel reports progress only
 /// when a third of the send buffer is free, which takes minutes for a slow client.
 pub const PROXIED_TIMEOUT_S: u64 = 3_600;
-/// Maximum wait for the next piece of a body.
+/// Maximum wait for the next chunk of a body.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum body transfer rate, after a grace period of [`BODY_TIMEOUT`].
 pub const BODY_BYTES_PER_S_MIN: u64 = 1_024;

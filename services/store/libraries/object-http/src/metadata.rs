@@ -84,7 +84,7 @@ fn unpack<D>(answer: Result<(Answer, D), CallError>) -> Result<(Reply, u64), Met
 /// converts the others.
 #[derive(Debug)]
 pub enum Failure {
-    /// Metadata refused the call or did not answer.
+    /// Metadata refused the call or did not reply.
     Metadata(MetadataError),
     /// The caller has lost its rights in the meantime.
     Denied(S3Error),

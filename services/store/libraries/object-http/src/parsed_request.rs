@@ -46,7 +46,7 @@ pub struct ParsedRequest {
     pub client: Client,
     /// Whether the request is a POST form whose policy is signed with Signature Version 2.
     pub is_v2_form: bool,
-    /// Whether it is a visit to a web site, for which `web` checks the site's password.
+    /// Whether the request is for a web site, for which `web` checks the site's password.
     pub is_visit: bool,
     /// The settings configured on the bucket, once metadata has replied.
     pub settings: Rc<Cell<SettingKinds>>,
@@ -365,7 +365,7 @@ impl PolicyValues<'_> {
     }
 }
 
-/// Finds the operation of a request. If the headers that count differ from those that were sent,
+/// Finds the operation of a request. If the effective headers differ from the received ones,
 /// `merged` receives them.
 fn find_operation(
     head: &Parts,

@@ -1,5 +1,5 @@
-//! Buckets that read through to the store that they are being imported from. A key that no client
-//! has changed here has the state of the old store, which the service `importer` reads.
+//! Buckets that read through to the store that they are being imported from. Unless a client has
+//! changed a key here, the `importer` service reads it from the old store.
 
 use crate::admission::Admission;
 use crate::credentials::{Authorized, READ_THROUGH};
@@ -24,11 +24,13 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How long a request waits for the old store. A copy continues after that, so a retry succeeds.
+/// How long a request waits for the old store. The object is still copied after the timeout, so a
+/// retry succeeds.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a read waits if it can fall back to an imported copy.
 const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// The memory of one response: a piece that is sent, one that waits, and one that is received.
+/// The memory of one response: a chunk that is being sent, one that is queued, and one that is
+/// being received.
 const BODY_KIB: u32 = 3 * 128;
 
 /// One thread's connection to `importer`, and the name of its node.
@@ -69,7 +71,7 @@ impl Source {
             request,
         };
         let answer = tokio::time::timeout(limit, self.link.repeat(&call)).await;
-        let answer = answer.map_err(|_| "no answer in time")?;
+        let answer = answer.map_err(|_| "timed out")?;
         answer.map_err(|error| error.to_string())?.0
     }
 
@@ -87,7 +89,7 @@ impl Source {
                 range.start += bytes.len() as u64;
                 Ok(Chunk::Bytes(bytes.into()))
             }
-            _ => Err("unexpected answer".into()),
+            _ => Err("unexpected reply".into()),
         }
     }
 }
@@ -121,7 +123,7 @@ impl Dependency<'_> {
     }
 }
 
-/// `None` if the result does not depend on what the old store has.
+/// `None` if the result does not depend on the old store.
 fn dependency<'a>(
     admission: &Admission,
     operation: &'a Operation,
@@ -208,7 +210,8 @@ fn is_from_import(request: &ParsedRequest) -> bool {
     agent.is_some_and(|agent| agent == USER_AGENT)
 }
 
-/// The comparison of `trousseau import` must get the copy. Only a root key can ask for that.
+/// When `trousseau import` compares objects, it must get the local copy. Only a root key may
+/// request that.
 pub(crate) fn is_comparison(request: &ParsedRequest, authorized: &Authorized) -> bool {
     is_from_import(request) && authorized.key.as_ref().is_some_and(|key| key.root)
 }
@@ -255,7 +258,8 @@ pub(crate) async fn find(
     )
 }
 
-/// Asks the old store for what clients have not changed here. `origins` are those of `dependency`.
+/// Queries the old store for the keys that no client has changed here. `origins` has the origin of
+/// each key in `dependency`.
 async fn query_source(
     request: &ParsedRequest,
     bucket: &Bucket,
@@ -333,10 +337,10 @@ pub(crate) async fn body(
     ))
 }
 
-/// The reason names the old store's address, so only the log gets it.
+/// The reason contains the old store's address, so it is only logged.
 fn unavailable(why: &str) -> S3Error {
     runtime::warn!("{SERVICE}: {why}");
     let message =
-        "The store that this bucket is being imported from does not respond. Please try again.";
+        "The store that this bucket is being imported from is not responding. Please try again.";
     S3Error::with(ErrorCode::ServiceUnavailable, message)
 }

@@ -79,7 +79,7 @@ pub fn begin(
     Ok(Ok(selection))
 }
 
-/// Selects one part. An object that was uploaded in one piece is its own first part.
+/// Selects one part. An object from a single PUT counts as part 1.
 fn part(object: &Object, number: u16) -> Result<Selection, S3Error> {
     let whole = [(1, object.size)];
     let (parts, parts_count) = match &object.content {
@@ -192,7 +192,7 @@ pub async fn body(
 /// The whole content of an object in memory.
 ///
 /// # Errors
-/// `EntityTooLarge` if it has more than `bytes_max` bytes, and those of reading its blocks.
+/// `EntityTooLarge` if it has more than `bytes_max` bytes, and any error from reading its blocks.
 pub async fn content(
     admission: &Rc<Admission>,
     object: &Object,
@@ -223,9 +223,9 @@ pub async fn content(
     Ok(bytes)
 }
 
-/// The source of a body's pieces.
+/// The source of a body's chunks.
 enum Chunks {
-    /// Blocks as they are stored. The kernel sends those that are files.
+    /// Blocks as they are stored. The kernel sends block files directly.
     Stored(Reader, Rc<Placeholders>),
     /// Bytes that are decrypted in this process.
     Decrypted(Box<DecryptingReader>),

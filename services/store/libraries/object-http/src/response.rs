@@ -24,7 +24,7 @@ const USUAL_HEADERS: usize = 12;
 /// A response to a request.
 pub type Response = http::Response<ResponseBody>;
 
-/// A piece of a body: bytes in memory, or a range of a file that the kernel will send.
+/// A chunk of a body: bytes in memory, or a range of a file that the kernel will send.
 pub enum Chunk {
     /// Bytes in memory.
     Bytes(Bytes),
@@ -58,7 +58,7 @@ impl Buf for Chunk {
 /// The body of a response.
 pub struct ResponseBody {
     next: Option<Chunk>,
-    /// The pieces after `next`.
+    /// The chunks after `next`.
     rest: Option<mpsc::Receiver<io::Result<Chunk>>>,
     remaining: u64,
     /// If `false`, `remaining` counts down from `u64::MAX`.
@@ -91,14 +91,14 @@ impl ResponseBody {
         }
     }
 
-    /// A body of one piece.
+    /// A body of one chunk.
     pub fn of(chunk: Chunk) -> Self {
         let mut body = Self::empty();
         (body.remaining, body.next) = (chunk.remaining() as u64, Some(chunk));
         body
     }
 
-    /// A body of `length` bytes: `first` and the pieces from `rest`. An error, or an end before
+    /// A body of `length` bytes: `first` and the chunks from `rest`. An error, or an end before
     /// `length`, closes the connection, so the client detects that bytes are missing.
     pub fn stream(first: Chunk, rest: mpsc::Receiver<io::Result<Chunk>>, length: u64) -> Self {
         let mut body = Self::empty();
@@ -126,8 +126,8 @@ impl ResponseBody {
     }
 
     /// Holds `reservation`, which contains an [`ExtraSlot`](crate::connections::ExtraSlot), until
-    /// the last byte is written to the socket. The client blocks no other request, so it may stall
-    /// for [longer](crate::limits::PROXIED_TIMEOUT_S).
+    /// the last byte is written to the socket. Such a client delays no other request, so it may
+    /// stall for [longer](crate::limits::PROXIED_TIMEOUT_S).
     pub fn set_reservation(&mut self, reservation: impl Any) {
         self.reservation = Some(Box::new(reservation));
     }
@@ -165,7 +165,7 @@ impl ResponseBody {
         self.is_small
     }
 
-    /// Notifies `activity` when hyper has received the last piece.
+    /// Notifies `activity` when hyper has received the last chunk.
     pub fn attach(&mut self, activity: Rc<Activity>) {
         activity.set_reservation(self.reservation.take());
         self.activity = Some(activity);

@@ -36,8 +36,8 @@ static LARGE_BUFFERS: Semaphore = Semaphore::const_new(LARGE_BUFFERS_MAX);
 
 /// Handles the requests of a service.
 pub trait Handler: Copy + Send + 'static {
-    /// Answers one request of `peer`. Never fails: an error becomes a response, or a response whose
-    /// body ends early.
+    /// Handles one request from `peer`. Never fails: an error becomes a response, or a response
+    /// whose body ends early.
     fn respond(
         self,
         worker: Rc<Worker>,
@@ -46,8 +46,7 @@ pub trait Handler: Copy + Send + 'static {
         request_id: &str,
     ) -> impl Future<Output = Response>;
 
-    /// Whether the service answers for `host` on an HTTP/2 connection that was routed for another
-    /// host.
+    /// Whether the service serves `host` on an HTTP/2 connection that was routed for another host.
     fn serves_host(self, _worker: &Worker, _host: &str) -> impl Future<Output = bool> {
         std::future::ready(false)
     }
@@ -271,7 +270,7 @@ async fn requests<H: Handler>(
             tokio::select! {
                 biased;
                 // The connection has finished, the client has disconnected or sent invalid HTTP
-                // (hyper has answered it), or a body ended early. There is nothing to send.
+                // (hyper has responded), or a body ended early. There is nothing to send.
                 result = &mut served => break result,
                 instruction = activity.next_instruction() => instruction,
             }

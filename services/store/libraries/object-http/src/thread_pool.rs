@@ -52,7 +52,7 @@ struct ThreadHandle {
 struct ThreadStatus {
     /// When its event loop last ran, in seconds since the start of the pool.
     tick_s: AtomicU64,
-    /// Connections that it owns: it serves them, has lent them, or is about to take them over.
+    /// The number of connections that it owns, including lent and queued ones.
     load: Arc<AtomicUsize>,
 }
 

@@ -17,7 +17,7 @@ use std::time::Instant;
 /// The operation name for a request without a valid operation.
 pub const INVALID: &str = "Invalid";
 
-/// A handler's record of a request that it has answered.
+/// A handler's record of a request that it has served.
 pub struct RequestRecord {
     /// The name of its operation, or [`INVALID`].
     pub operation: &'static str,

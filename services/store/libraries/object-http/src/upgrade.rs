@@ -35,7 +35,7 @@ impl Upgraded {
         self.socket.into_inner().into_stream()
     }
 
-    /// The next bytes, beginning with those that followed the request. Empty when the client has
+    /// The next bytes, beginning with any that arrived with the request. Empty when the client has
     /// closed its write side.
     pub async fn read(&self) -> io::Result<Vec<u8>> {
         let read = poll_fn(|context| {

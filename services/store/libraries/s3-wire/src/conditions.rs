@@ -114,7 +114,7 @@ impl<'a> ReadConditions<'a> {
     }
 
     /// Whether a `Range` header applies to the object with this ETag (without quotes). It does not
-    /// if `If-Range` names another version: the client then gets the whole object instead of a
+    /// if `If-Range` names a different version: the client then gets the whole object instead of a
     /// range that does not match its partial copy (RFC 9110, 13.1.5).
     ///
     /// A date never matches: an object can change twice within a second, which makes

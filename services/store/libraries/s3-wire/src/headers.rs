@@ -20,7 +20,7 @@ use std::borrow::Cow;
 pub const ACCOUNT_ID: &str = "trousseau";
 /// The header with the owner that the client expects the bucket to have.
 pub const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
-/// The same for the source of a copy.
+/// The header with the expected owner of a copy's source bucket.
 pub const EXPECTED_SOURCE_OWNER: &str = "x-amz-source-expected-bucket-owner";
 /// The header that determines which small objects a lifecycle moves to another storage class.
 pub const TRANSITION_MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
@@ -149,8 +149,8 @@ pub fn is_unset(name: &str, value: &[u8]) -> bool {
         && !KEPT_PARTS.iter().any(|part| name.contains(part))
 }
 
-/// The headers without those that are [unset](is_unset). `None` if there are no such headers; then
-/// nothing is allocated.
+/// The headers minus the [unset](is_unset) ones. `None` if there are no such headers; then nothing
+/// is allocated.
 pub fn without_unset(headers: &HeaderMap) -> Option<HeaderMap> {
     let is_set =
         |(name, value): &(&HeaderName, &HeaderValue)| !is_unset(name.as_str(), value.as_bytes());

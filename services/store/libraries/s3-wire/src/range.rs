@@ -56,7 +56,8 @@ impl ByteRange {
 
 impl RangeSpec {
     /// Parses a `Range` header. `None` means that the header is ignored and the whole object is
-    /// sent: for another unit, malformed syntax, or several ranges (which S3 does not support).
+    /// sent: for a unit other than bytes, malformed syntax, or several ranges (which S3 does not
+    /// support).
     pub fn parse(header: &str) -> Option<RangeSpec> {
         let (unit, spec) = header.split_once('=')?;
         if !unit.trim().eq_ignore_ascii_case("bytes") {

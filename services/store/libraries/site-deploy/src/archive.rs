@@ -13,7 +13,7 @@ use tar::EntryType;
 
 /// The size limit of an archive's content.
 const UNPACKED_BYTES_MAX: u64 = 128 << 20;
-/// Includes folders and hidden files.
+/// The maximum number of entries, including folders and hidden files.
 const ENTRIES_MAX: usize = 4 * FILES_MAX;
 const TAR_BLOCK_BYTES: u64 = 512;
 /// The size limit of the headers of one entry, which `tar` keeps in memory.
@@ -31,7 +31,7 @@ struct Unpacker {
 }
 
 impl Source {
-    /// Reads an archive. Its first bytes tell its format.
+    /// Reads an archive. Detects the format from the first bytes.
     pub fn of_archive(bytes: &[u8]) -> Result<Self> {
         if bytes.len() as u64 > ARCHIVE_BYTES_MAX {
             return Err(format!(
@@ -165,7 +165,7 @@ impl Unpacker {
         Ok(())
     }
 
-    /// The path of an entry in the site; `None` if it is left out.
+    /// The path of an entry in the site; `None` if it is skipped.
     fn path(&mut self, name: &[u8]) -> Result<Option<String>> {
         self.entries += 1;
         if self.entries > ENTRIES_MAX {
@@ -211,7 +211,8 @@ impl Unpacker {
             folder.unwrap_or_default().0,
             &String::from_utf8_lossy(target),
         );
-        let target = target.ok_or_else(|| format!("{path}: this link leads out of the archive"))?;
+        let target =
+            target.ok_or_else(|| format!("{path}: this link points outside the archive"))?;
         self.links.push((path, target));
         Ok(())
     }
@@ -235,14 +236,14 @@ impl Unpacker {
             source.files = files
                 .map(|(mut path, file)| (path.split_off(folder.len()), file))
                 .collect();
-            source
-                .notes
-                .push(format!("The site is the archive's only folder, {folder}"));
+            source.notes.push(format!(
+                "Using the archive's only folder as the site root: {folder}"
+            ));
         }
         source.finish()
     }
 
-    /// Adds the file or the folder `target` again as `path`.
+    /// Adds a copy of the file or folder `target` at `path`.
     fn copy_target(&mut self, path: &str, target: &str) -> Result<()> {
         let (files, folder) = (&self.source.files, format!("{target}/"));
         let below = files
@@ -254,10 +255,11 @@ impl Unpacker {
             .map(|(name, file)| (copy(name), file.clone()))
             .collect();
         if copies.is_empty() {
-            return Err(format!("{path}: the link's target is no file of the site"));
+            return Err(format!("{path}: the site has no file at the link's target"));
         }
         for (name, content) in copies {
-            // Each copy is hashed, so many links to one file are a bomb, too.
+            // Each copy is hashed, so many links to one file could also act as a decompression
+            // bomb.
             self.charge(content.read()?.len() as u64 + NAME_COPIES * name.len() as u64)?;
             self.source.add(name, content)?;
         }
@@ -265,7 +267,7 @@ impl Unpacker {
     }
 }
 
-/// `path` relative to the root, if it is relative to `folder` and stays below the root.
+/// Resolves `path` against `folder`. `None` if it is absolute or escapes the root.
 fn resolve(folder: &str, path: &str) -> Option<String> {
     let mut names = Vec::new();
     for name in folder.split('/').chain(path.split('/')) {

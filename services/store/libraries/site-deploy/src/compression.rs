@@ -1,4 +1,4 @@
-//! The compressed forms of a file.
+//! Creates the compressed variants of a file.
 
 use brotli::enc::BrotliEncoderParams;
 use flate2::Compression;
@@ -7,7 +7,8 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 use stored_sites::Encoding;
 
-/// Smaller files fit into one packet anyway, and larger ones would delay the deploy.
+/// The sizes of files that are compressed. Smaller files fit into one packet anyway, and larger
+/// ones would delay the deploy.
 const COMPRESSED_SIZES: RangeInclusive<usize> = 256..=32 << 20;
 /// Brotli's best quality compresses only about 1 MB/s, so it is for small scripts and style sheets,
 /// which all pages share and which rarely change.
@@ -15,7 +16,7 @@ const BEST_QUALITY_BYTES_MAX: usize = 1 << 20;
 /// The first byte of a Brotli stream with a window of up to 1 GiB, which no browser decodes.
 const LARGE_WINDOW: u8 = 0x11;
 
-/// The compressed form of a file; `None` if it saves less than a tenth.
+/// The compressed variant of a file; `None` if it saves less than a tenth.
 pub(crate) fn compress(encoding: Encoding, content_type: &str, bytes: &[u8]) -> Option<Vec<u8>> {
     let kinds = [
         "text/",

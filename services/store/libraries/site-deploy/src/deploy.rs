@@ -13,12 +13,12 @@ use stored_sites::{
     Addresses, Deploy, Encoding, File, ID_DIGITS, MANIFEST_BYTES_MAX, Manifest, State,
 };
 
-/// How often a deploy starts again because others have removed objects that it needs.
+/// How many times a deploy is attempted if concurrent commands remove objects that it needs.
 const ATTEMPTS_MAX: usize = 5;
 /// The number of hexadecimal digits of a content hash in an object's name.
 const HASH_DIGITS: usize = 32;
 
-/// What to deploy.
+/// The parameters of a deploy.
 pub struct Request<'a> {
     /// The files.
     pub source: &'a Source,
@@ -37,11 +37,11 @@ pub struct Progress {
     pub total: usize,
     /// The number of files that are done.
     pub files: usize,
-    /// Their size.
+    /// The total size of the finished files.
     pub bytes: u64,
     /// The number of files that were new.
     pub uploaded_files: usize,
-    /// The bytes sent, including compressed forms.
+    /// The bytes sent, including compressed variants.
     pub uploaded_bytes: u64,
 }
 
@@ -54,12 +54,12 @@ pub struct Outcome {
     pub is_new: bool,
     /// The totals.
     pub progress: Progress,
-    /// What the author should know.
+    /// Notices for the site's author.
     pub notes: Vec<String>,
 }
 
 impl Outcome {
-    /// The result for programs.
+    /// The result as JSON.
     pub fn to_json(&self, site: &str, addresses: &Addresses) -> Value {
         let Self {
             deploy, progress, ..
@@ -95,7 +95,7 @@ struct Attempt<'a> {
     shared: Mutex<Shared>,
 }
 
-/// What the uploading threads share.
+/// The state shared by the upload threads.
 #[derive(Default)]
 struct Shared {
     /// The names of reusable objects, by their content's hash and extension.
@@ -216,7 +216,8 @@ impl<'a> Attempt<'a> {
         let (hash, content_type) = (hash_of(&bytes), content_type(path, &bytes));
         let known = self.stored(&hash);
         let mut compressed = BTreeMap::new();
-        // The compressed forms go first. So a stored file without them does not compress well.
+        // Compressed variants are uploaded first, so a stored file without them is known to
+        // compress poorly.
         for encoding in Encoding::ALL {
             let form = format!("{hash}{}", encoding.extension());
             let object =
@@ -259,7 +260,7 @@ impl<'a> Attempt<'a> {
         let compressed_file = content.read()?;
         if !decompresses_to(encoding, &compressed_file, bytes) {
             self.shared().notes.push(format!(
-                "{name} does not match {path}, and is not served in its place."
+                "{name} does not match {path}, so it is not served as its compressed variant."
             ));
             return Ok(None);
         }

@@ -30,7 +30,7 @@ impl Source {
             match target.strip_prefix(root).map(Path::to_string_lossy) {
                 Ok(inside) if hidden_part(&inside).is_none() => {}
                 Ok(_) => return refuse("the link's target is hidden"),
-                Err(_) => return refuse("this link leads out of the directory"),
+                Err(_) => return refuse("this link points outside the directory"),
             }
             let metadata = target.metadata().map_err(at(&path))?;
             if ancestors.contains(&target.as_path()) {

@@ -5,12 +5,12 @@ use crate::{Result, Store, parallel};
 use std::collections::HashSet;
 use stored_sites::{DEPLOYS_MAX, Deploy, Manifest, State};
 
-/// How often a change is repeated because another one came first.
+/// How many times a change is attempted if it conflicts with concurrent ones.
 const CONFLICTS_MAX: usize = 50;
 /// Unused uploads are kept for this many changes, because a running deploy may need them.
 const GRACE_VERSIONS: u64 = DEPLOYS_MAX as u64;
 
-/// What [`prune`] keeps.
+/// The deploys that [`prune`] keeps.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
     /// The number of deploys, including the live one. With 0, the site serves the bucket's ordinary
@@ -83,8 +83,8 @@ pub fn rollback(store: &dyn Store, id: Option<&str>) -> Result<Deploy> {
     Ok(deploy.clone())
 }
 
-/// Removes deploys from the list, and gives up the uploads of unfinished ones. Pass the result to
-/// [`collect_garbage`].
+/// Removes deploys from the list, and abandons the uploads of unfinished deploys. Pass the result
+/// to [`collect_garbage`].
 pub fn prune(store: &dyn Store, kept: Retention) -> Result<State> {
     change(store, |state| {
         if kept.deploys == 0 {
@@ -112,7 +112,7 @@ pub fn collect_garbage(store: &dyn Store, state: &State) -> Result<usize> {
         if garbage.is_empty() {
             break;
         }
-        // A newer deploy may have taken over the objects of one that was removed meanwhile.
+        // A newer deploy may have reused the objects of one that was removed meanwhile.
         let unreadable = || format!("the manifest of deploy {} is missing", deploy.id);
         let manifest = manifest_of(store, deploy)?.ok_or_else(unreadable)?;
         for name in manifest.objects().chain([&deploy.manifest]) {

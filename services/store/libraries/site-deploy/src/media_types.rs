@@ -1,7 +1,7 @@
 //! The media type of a file.
 
-/// Each line has a type and its file name extensions. It is one string, because a table of
-/// pointers, as in mime_guess, is relocated, and so costs memory in every process of a node.
+/// Each line has a type and its file name extensions. It is one string because a table of pointers,
+/// as in mime_guess, needs relocations, which cost memory in every process of a node.
 const TYPES: &str = "\
 application/atom+xml atom
 application/epub+zip epub

@@ -22,9 +22,9 @@ pub struct Source {
     pub(crate) files: BTreeMap<String, Content>,
     pub(crate) redirects: String,
     pub(crate) headers: String,
-    /// The hidden files and folders that were left out.
+    /// The hidden files and folders that were skipped.
     pub(crate) hidden: BTreeSet<String>,
-    /// What the author should know.
+    /// Notices for the site's author.
     pub(crate) notes: Vec<String>,
 }
 
@@ -99,7 +99,7 @@ impl Source {
         }
     }
 
-    /// Takes the rule files out, and checks them.
+    /// Extracts and validates the rule files.
     pub(crate) fn finish(mut self) -> Result<Self> {
         self.redirects = self.take_text(REDIRECTS_FILE)?;
         self.headers = self.take_text(HEADERS_FILE)?;
@@ -111,7 +111,7 @@ impl Source {
         if !self.hidden.is_empty() {
             let examples: Vec<_> = self.hidden.iter().take(5).map(String::as_str).collect();
             let (number, examples) = (count(self.hidden.len(), "hidden name"), examples.join(", "));
-            self.notes.push(format!("Left out {number}: {examples}"));
+            self.notes.push(format!("Skipped {number}: {examples}"));
         }
         if !self.files.contains_key("index.html") {
             self.notes

@@ -1,4 +1,4 @@
-//! Deploys into a store in memory, and archives with bad content.
+//! Tests of deploys to an in-memory store, and of malformed archives.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 use super::*;
@@ -13,7 +13,7 @@ type Hook = Box<dyn FnOnce(&Memory) + Send>;
 struct Memory {
     state: Mutex<State>,
     objects: Mutex<BTreeMap<String, Vec<u8>>>,
-    /// Another command, which runs just before the next switch.
+    /// A concurrent command that runs just before the next switch.
     before_switch: Mutex<Option<Hook>>,
 }
 
@@ -148,8 +148,8 @@ fn archive_cannot_refer_to_anything_outside() {
     for (entry, expected) in [
         (("../a", EntryType::Regular, ""), "must not begin with /"),
         (("/a", EntryType::Regular, ""), "must not begin with /"),
-        (("a", EntryType::Symlink, "../b"), "out of the archive"),
-        (("a", EntryType::Link, "/b"), "out of the archive"),
+        (("a", EntryType::Symlink, "../b"), "outside the archive"),
+        (("a", EntryType::Link, "/b"), "outside the archive"),
         (("a", EntryType::Symlink, "a"), "no file"),
         (("a", EntryType::Fifo, ""), "not a regular file"),
     ] {

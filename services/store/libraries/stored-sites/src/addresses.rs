@@ -4,16 +4,16 @@ use crate::{Deploy, ID_DIGITS};
 use s3_wire::hosts::is_public;
 use serde::{Deserialize, Serialize};
 
-/// Separates the id from the site's name in the host name of a preview. Both are one label, so that
-/// a wildcard certificate covers it.
+/// Separates the id from the site's name in the host name of a preview. Together they form one DNS
+/// label, so that a wildcard certificate covers it.
 const PREVIEW_SEPARATOR: &str = "--";
 
 /// Where a node serves web sites: URLs in which `*` stands for the site's name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Addresses {
-    /// Below one of the node's domains.
+    /// The URL pattern for a subdomain of one of the node's domains.
     pub subdomain: Option<String>,
-    /// For a site whose name is a public host name.
+    /// The URL pattern for a site whose name is a public host name.
     pub own_domain: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Content negotiation: which compressed form of a file a client prefers (RFC 9110, 12.5.3).
+//! Content negotiation: which compressed variant of a file a client prefers (RFC 9110, 12.5.3).
 
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use s3_wire::query::encode_into;
 
 const RULES_MAX: usize = 2_000;
-/// The limits of the custom headers in one response. Further ones are left out.
+/// The limits of the custom headers in one response. Further headers are omitted.
 const RESPONSE_HEADERS_MAX: usize = 64;
 const RESPONSE_BYTES_MAX: usize = 32 << 10;
 /// The headers that describe the connection or the transfer, which only the server can set.

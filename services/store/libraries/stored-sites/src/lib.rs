@@ -1,4 +1,4 @@
-//! Deployed web sites as their buckets store them, and the rules by which they answer. No I/O.
+//! The storage format of deployed web sites, and their routing rules. No I/O.
 //!
 //! A [`State`] is a bucket setting that lists the deploys and names the live one. A deploy is a
 //! [`Manifest`] and its files, all of them objects below [`PREFIX`]. A [`Site`] is a manifest with

@@ -28,7 +28,7 @@ pub struct File {
     /// The value of `Content-Type`.
     #[serde(rename = "type")]
     pub content_type: String,
-    /// The objects with its compressed forms.
+    /// The objects with its compressed variants.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub compressed: BTreeMap<Encoding, String>,
 }

@@ -58,7 +58,7 @@ pub(crate) enum Fragment {
 }
 
 /// Calls `parse` with each line that is neither empty nor a comment, without surrounding spaces.
-/// The error has one line for each mistake.
+/// The error message has one line per invalid line.
 pub(crate) fn each_line(
     file: &str,
     text: &str,
@@ -96,7 +96,7 @@ fn split_name(text: &str) -> Option<(&str, &str)> {
     is_name.then(|| text.split_at(end.unwrap_or(text.len())))
 }
 
-/// The position of the first placeholder. The colon in `Special:Search` begins none.
+/// The position of the first placeholder. The colon in `Special:Search` does not start one.
 fn find_placeholder(text: &str) -> Option<usize> {
     text.match_indices(':').map(|(at, _)| at).find(|at| {
         let (before, rest) = text.split_at(*at);
@@ -215,7 +215,7 @@ fn match_tokens<'a>(
 }
 
 impl Template {
-    /// The limit keeps a short rule from multiplying a long path.
+    /// Limits how many times a rule can repeat a long path in its output.
     const PLACEHOLDERS_MAX: usize = 16;
 
     /// Only the defined `names` are placeholders; other colons are text.
@@ -245,7 +245,7 @@ impl Template {
         })
     }
 
-    /// The pieces with their placeholders replaced; `true` marks text from the request.
+    /// The fragments with their placeholders replaced; `true` marks text from the request.
     pub(crate) fn expand<'a>(
         &'a self,
         captures: &'a [(&'a str, &'a str)],

@@ -41,7 +41,7 @@ pub(crate) enum Action {
 }
 
 impl Redirects {
-    /// `exists` tells whether the site has a file for a path.
+    /// `exists` returns whether the site has a file for a path.
     pub(crate) fn parse(text: &str, exists: impl Fn(&str) -> bool) -> Result<Self, String> {
         let mut all = Self::default();
         each_line(REDIRECTS_FILE, text, |line| {
@@ -102,7 +102,7 @@ impl Rule {
             Ok(status @ (200 | 301..=303 | 307 | 308 | 400..=499)) => status,
             _ => {
                 return Err(format!(
-                    "the status {status:?} is none of 200, 301, 302, 303, 307, 308 and 4xx"
+                    "the status {status:?} must be 200, 301, 302, 303, 307, 308 or 4xx"
                 ));
             }
         };
@@ -141,7 +141,7 @@ impl Rule {
         let Some((host, _)) = split_url(target) else {
             return Ok(());
         };
-        // The first piece must contain the whole host, or a visitor could choose it.
+        // The first fragment must contain the whole host, or a visitor could choose it.
         let is_fixed = match self.to.0.as_slice() {
             [Fragment::Text(start), _, ..] => {
                 split_url(start).is_some_and(|(_, rest)| !rest.is_empty())
@@ -199,7 +199,7 @@ impl Rule {
         (!is_loop).then_some(Action::Redirect { status, location })
     }
 
-    /// The decoded path of the target. A file has no use for a query or a fragment.
+    /// The decoded path of the target. Any query or URL fragment is dropped.
     fn rewritten_path(&self, captures: &[(&str, &str)]) -> String {
         let mut path = String::new();
         for (text, is_from_request) in self.to.expand(captures) {

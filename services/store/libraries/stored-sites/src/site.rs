@@ -1,4 +1,4 @@
-//! Chooses the response of a deploy to a request: a file, a redirect, or the page for 404.
+//! Chooses the response of a deploy to a request: a file, a redirect, or the 404 page.
 
 use crate::headers::Headers;
 use crate::manifest::{File, Manifest};
@@ -37,12 +37,12 @@ pub enum Route<'a> {
     File(u16, Entry<'a>),
     /// A status and a `Location`.
     Redirect(u16, String),
-    /// Nothing has this path. Contains the site's page for this case.
+    /// No file has this path. Contains the site's 404 page, if any.
     Missing(Option<Entry<'a>>),
 }
 
 impl Site {
-    /// Parses the rule files. The error names the file and the line of each mistake.
+    /// Parses the rule files. The error names the file and the line of each invalid rule.
     pub fn new(manifest: Manifest) -> Result<Self, String> {
         let Manifest {
             files,

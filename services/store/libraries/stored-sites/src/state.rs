@@ -22,13 +22,13 @@ pub const ID_DIGITS: usize = 12;
 pub struct State {
     /// Increases by one with each change. Of two changes to the same version, one is refused.
     pub version: u64,
-    /// Never decreases.
+    /// The oldest version whose uploads are protected from garbage collection. Never decreases.
     pub floor: u64,
     /// The id of the live deploy; `None`: the site serves the bucket's ordinary objects.
     pub live: Option<String>,
     /// When `live` last changed, in milliseconds since 1970.
     pub switched_ms: u64,
-    /// A rollback goes from the end towards the start.
+    /// The deploys and previews. A rollback moves from the end towards the start.
     pub deploys: Vec<Deploy>,
 }
 
@@ -45,7 +45,7 @@ pub struct Deploy {
     pub expires_ms: Option<u64>,
     /// The number of files.
     pub files: usize,
-    /// Their total size.
+    /// The total size of the files.
     pub bytes: u64,
 }
 
@@ -130,8 +130,8 @@ impl State {
         self.switched_ms = now_ms.max(self.switched_ms);
     }
 
-    /// Moves the live deploy and `id` to the end, so that a rollback returns to what visitors last
-    /// had, and not to a deploy that was rolled back before.
+    /// Moves the live deploy and `id` to the end, so that a rollback returns to the previously live
+    /// deploy, and not to a deploy that was rolled back before.
     fn append_after_live(&mut self, id: &str) {
         let live = self.live.as_ref();
         self.deploys

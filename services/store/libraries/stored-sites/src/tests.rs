@@ -1,4 +1,4 @@
-//! What a site answers, given its files and rules.
+//! Tests of a site's responses for given files and rules.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 use super::*;

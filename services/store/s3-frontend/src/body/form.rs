@@ -32,7 +32,7 @@ impl<'a> FormUpload<'a> {
     /// Reads the form's length and boundary from the headers.
     ///
     /// # Errors
-    /// `MissingContentLength`, and those of [`boundary`].
+    /// `MissingContentLength`, and the errors of [`boundary`].
     pub(crate) fn new(body: &'a mut Frames, headers: &dyn Headers) -> Result<Self, S3Error> {
         let left = content_length(headers)?.ok_or(ErrorCode::MissingContentLength)?;
         let content_type = single(headers, "content-type")?.unwrap_or_default();
@@ -61,7 +61,7 @@ impl<'a> FormUpload<'a> {
     /// Reads the form up to the start of the file.
     ///
     /// # Errors
-    /// Those of [`FormReader::next`] and [`Fields::add`].
+    /// The errors of [`FormReader::next`] and [`Fields::add`].
     pub(crate) async fn head(&mut self) -> Result<FormHead, S3Error> {
         let mut fields = Fields::default();
         loop {
@@ -131,7 +131,7 @@ impl FileChecks {
     /// Checks the size and all announced digests.
     ///
     /// # Errors
-    /// `EntityTooSmall`, and those of [`BodyChecks::finish`].
+    /// `EntityTooSmall`, and the errors of [`BodyChecks::finish`].
     pub(crate) fn finish(self, bytes_min: u64) -> Result<BodySummary, S3Error> {
         if self.0.bytes() < bytes_min {
             return Err(S3Error::new(ErrorCode::EntityTooSmall)

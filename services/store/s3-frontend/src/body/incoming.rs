@@ -24,14 +24,14 @@ pub(crate) struct Upload<'a> {
     lane: Lane<'a>,
     /// The announced number of decoded bytes.
     length: u64,
-    /// Received and not yet decoded.
+    /// Bytes that are not decoded yet.
     undecoded: Bytes,
 }
 
 impl<'a> Upload<'a> {
-    /// Reads the length of the body from the headers. `digests` are those that the client
-    /// announced, `default` is the checksum to compute if the client chose none; `None` if the body
-    /// is a document and not object data.
+    /// Reads the length of the body from the headers. `digests` are the client's declared digests,
+    /// `default` is the checksum to compute if the client chose none; `None` if the body is a
+    /// document and not object data.
     ///
     /// # Errors
     /// `MissingContentLength`, `MalformedTrailerError`, and `InvalidRequest` or `InvalidArgument`
@@ -78,7 +78,7 @@ impl<'a> Upload<'a> {
     /// The next decoded bytes; `None` at the end. [`Upload::finish`] compares the digests.
     ///
     /// # Errors
-    /// `RequestTimeout`, `IncompleteBody`, and those of the [`Decoder`].
+    /// `RequestTimeout`, `IncompleteBody`, and the errors of the [`Decoder`].
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
         loop {
             let chunk = match &mut self.decoder {
@@ -114,7 +114,7 @@ impl<'a> Upload<'a> {
     /// Compares the digests, after [`Upload::next`] has reported the end.
     ///
     /// # Errors
-    /// Those of [`BodyChecks::finish`].
+    /// The errors of [`BodyChecks::finish`].
     pub(crate) async fn finish(mut self) -> Result<BodySummary, S3Error> {
         self.checks.set_md5(self.lane.finish().await);
         self.checks.finish(self.trailer)

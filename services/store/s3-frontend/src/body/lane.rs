@@ -1,7 +1,7 @@
 //! Lets the uploads of one thread compute their MD5 together ([`md5_lanes`]).
 //!
-//! Most uploads wait for the disk most of the time, so few have a new piece at the same moment.
-//! Therefore an upload keeps its pieces as a *backlog*, and continues. The pieces are hashed when
+//! Most uploads wait for the disk most of the time, so few have a new chunk at the same moment.
+//! Therefore an upload keeps its chunks as a *backlog*, and continues. The chunks are hashed when
 //! all lanes have work, when the backlog is full, or when an upload needs its digest. So an upload
 //! never waits for another upload's client.
 
@@ -13,13 +13,13 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
-/// Shorter pieces are hashed at once, which is cheaper than queueing them.
+/// Shorter chunks are hashed at once, which is cheaper than queueing them.
 const CHUNK_BYTES_MIN: usize = 2 * 1024;
 
 #[derive(Default)]
 struct Stream {
     md5: Md5,
-    /// The pieces not yet hashed. A piece without a budget share is hashed before its upload
+    /// The chunks not yet hashed. A chunk without a budget share is hashed before its upload
     /// continues.
     backlog: VecDeque<(Bytes, Option<Share>)>,
 }
@@ -41,7 +41,7 @@ impl<'a> Lane<'a> {
         Self { stream, budget }
     }
 
-    /// Adds a piece.
+    /// Adds a chunk.
     pub(super) async fn update(&self, chunk: &Bytes) {
         let before = self.chunks();
         if before == 0 {
@@ -61,7 +61,7 @@ impl<'a> Lane<'a> {
         self.catch_up(chunks_max).await;
     }
 
-    /// The digest of all pieces.
+    /// The digest of all chunks.
     pub(super) async fn finish(&self) -> Md5 {
         self.catch_up(0).await;
         self.stream.borrow().md5
@@ -71,7 +71,7 @@ impl<'a> Lane<'a> {
         self.stream.borrow().backlog.len()
     }
 
-    /// Hashes until the backlog has at most `chunks_max` pieces. Other tasks run before each piece.
+    /// Hashes until the backlog has at most `chunks_max` chunks. Other tasks run before each chunk.
     async fn catch_up(&self, chunks_max: usize) {
         while self.chunks() > chunks_max {
             tokio::task::yield_now().await;
@@ -82,7 +82,8 @@ impl<'a> Lane<'a> {
         }
     }
 
-    /// Hashes the first pieces of this stream and of others, up to the length of the shortest.
+    /// Hashes the first chunk of this stream and of other streams, up to the length of the
+    /// shortest.
     fn hash_with(&self, backlogged: &mut Vec<Weak<RefCell<Stream>>>) {
         let others = backlogged.iter().filter_map(Weak::upgrade);
         let others = others.filter(|other| !Rc::ptr_eq(other, &self.stream));

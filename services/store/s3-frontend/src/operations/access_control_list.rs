@@ -31,7 +31,7 @@ pub(super) enum Level {
 /// `None`: the owner of the bucket has full control.
 ///
 /// # Errors
-/// Those of [`acl::requested`] and [`check`]; `AccessControlListNotSupported`.
+/// The errors of [`acl::requested`] and [`check`]; `AccessControlListNotSupported`.
 pub(super) async fn acl_for_new_object(
     admission: &Admission,
     headers: &HeaderMap,
@@ -173,7 +173,7 @@ pub(super) async fn check_redundant(
 /// For a new bucket with ACLs disabled, rejects an ACL that grants access to anyone but the owner.
 ///
 /// # Errors
-/// Those of [`acl::requested`]; `AccessControlListNotSupported`, or
+/// The errors of [`acl::requested`]; `AccessControlListNotSupported`, or
 /// `InvalidBucketAclWithObjectOwnership` if the request itself disables ACLs.
 pub(super) fn check_new_bucket(admission: &Admission, headers: &HeaderMap) -> Result<(), S3Error> {
     let grants = acl::requested(headers, single_owner(admission))?;

@@ -1,9 +1,9 @@
 //! CopyObject: copies an object, without copying bytes if possible.
 //!
 //! A copy within a bucket refers to the same blocks. The bytes are copied if the destination is
-//! another bucket (each bucket hashes block names with its own key), if the client asks for another
-//! checksum, or if source or copy is encrypted. The copy does not inherit the encryption of the
-//! source.
+//! another bucket (each bucket hashes block names with its own key), if the client requests a
+//! different checksum algorithm, or if source or copy is encrypted. The copy does not inherit the
+//! encryption of the source.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CopyObject.html>
 
@@ -44,7 +44,8 @@ pub(super) struct Input<'a> {
     source: SourceInput<'a>,
     metadata: Directive,
     tagging: Directive,
-    /// Headers and tags apply only with [`Directive::Replace`]; redirect and storage class always.
+    /// Headers and tags apply only with [`Directive::Replace`]; redirect and storage class always
+    /// apply.
     object: ObjectInput,
     checksum: Option<Algorithm>,
     precondition: Precondition,

@@ -75,7 +75,7 @@ impl<'a> SourceInput<'a> {
     /// Finds the current source in `bucket`, which is the result of [`SourceInput::admit`].
     ///
     /// # Errors
-    /// `NoSuchKey`, `NoSuchVersion`, `PreconditionFailed`, those of [`encryption::unlock`];
+    /// `NoSuchKey`, `NoSuchVersion`, `PreconditionFailed`, the errors of [`encryption::unlock`];
     /// `InvalidRequest` if the named version is a delete marker.
     pub(super) async fn find(
         &self,

@@ -103,9 +103,9 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Response,
     }
 }
 
-/// Whether the existing bucket grants exactly the access that the request asks for, so that success
-/// is a true answer. AWS resets the ACL instead, which would close a web site whenever an
-/// application checks for its bucket.
+/// Whether the existing bucket grants exactly the access that the request asks for, so that
+/// reporting success is correct. AWS resets the ACL instead, which would make a web site private
+/// whenever an application ensures that its bucket exists.
 async fn has_requested_access(
     request: &Request<'_>,
     wanted: Option<&BucketAcl>,

@@ -58,7 +58,7 @@ pub(super) async fn set_abort_date(
     }
 }
 
-/// The rules of the bucket. `None` if it has none, or if metadata does not answer: the operation
+/// The rules of the bucket. `None` if it has none, or if metadata is unavailable: the operation
 /// itself has succeeded.
 async fn lifecycle(admission: &Admission) -> Option<Rc<Lifecycle>> {
     if !admission.has_setting(SettingKind::Lifecycle) {

@@ -72,7 +72,7 @@ pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Response, S3
                 *response.body_mut() = body;
                 return Ok(response);
             }
-            // The object was replaced after metadata answered: ask for the new one.
+            // The object was replaced after the metadata lookup, so look it up again.
             Err(ReadFailure::Gone) => {
                 request.admission.note_retry();
                 continue;
@@ -145,7 +145,7 @@ async fn add_extra_headers(
     Ok(())
 }
 
-/// The checksum of one part. An object that was uploaded in one piece is its own first part.
+/// The checksum of one part. An object from a single PUT counts as part 1.
 async fn part_checksum(
     request: &Request<'_>,
     object: &Object,

@@ -1,4 +1,4 @@
-//! HeadBucket and GetBucketLocation: answered from the authorization result alone.
+//! HeadBucket and GetBucketLocation: served from the authorization result alone.
 //!
 //! For these operations the admission uses a fresh reply from metadata, so the result is current.
 //!

@@ -143,7 +143,7 @@ fn split(pages: &[Page]) -> Result<(Vec<ListedObject<'_>>, Vec<&str>), S3Error> 
     Ok((objects, prefixes))
 }
 
-/// Sets the owner of each object. `ids` receives the text that they borrow.
+/// Sets the owner of each object. `ids` stores the strings that the owners borrow.
 async fn add_owners<'a>(
     request: &'a Request<'_>,
     objects: &mut [ListedObject<'a>],

@@ -1,5 +1,5 @@
 //! The S3 operations, one file for each operation or small group. Each reads from top to bottom:
-//! parse the parameters, check the conditions, call other services, answer. The caller is already
+//! parse the parameters, check the conditions, call other services, respond. The caller is already
 //! authenticated and authorized (see [`crate::request`]).
 
 mod abort_multipart_upload;

@@ -51,7 +51,7 @@ pub(super) fn upload_response(etag: &str, checksum: Option<&StoredChecksum>) -> 
 /// A new object with this content. Headers and attributes are still empty.
 ///
 /// # Errors
-/// Those of [`encryption::etag`].
+/// The errors of [`encryption::etag`].
 pub(super) fn new_object(
     summary: &BodySummary,
     content: Content,
@@ -85,7 +85,7 @@ pub(super) fn check_size(bytes: u64) -> Result<(), S3Error> {
 /// digests are verified, but nothing is visible yet. If the future is dropped, nothing remains.
 ///
 /// # Errors
-/// Those of [`Upload`] and [`ObjectWriter`].
+/// The errors of [`Upload`] and [`ObjectWriter`].
 pub(super) async fn receive(
     worker: &Rc<Worker>,
     bucket: &Bucket,

@@ -44,7 +44,7 @@ impl ObjectInput {
     /// # Errors
     /// `MetadataTooLarge`; `InvalidRequest` for repeated headers or values that are not UTF-8;
     /// `InvalidRedirectLocation`; `InvalidArgument` for invalid values, or if only one of retention
-    /// mode and date is present; those of [`tags::from_header`] and [`requested`].
+    /// mode and date is present; the errors of [`tags::from_header`] and [`requested`].
     pub(super) fn parse(parameters: Parameters<'_>, now_s: u64) -> Result<Self, S3Error> {
         Ok(Self {
             headers: stored_headers(parameters)?,

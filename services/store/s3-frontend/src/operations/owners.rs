@@ -21,7 +21,8 @@ pub(super) fn owner(id: &str) -> Owner<'_> {
     }
 }
 
-/// The ID to show for one in a stored ACL, where a bucket from the command line has the empty ID.
+/// Converts an ID in a stored ACL for display. A bucket created on the command line has an empty
+/// owner ID.
 pub(super) fn shown_id<'a>(admission: &'a Admission, stored: &'a str) -> &'a str {
     match stored {
         "" => admission.owner_id(),
@@ -54,12 +55,12 @@ pub(super) async fn of_objects(
         .await
 }
 
-/// The ID for a new multipart upload. It is random, or anyone with write access could tamper with
-/// other users' uploads. Unless the bucket's owner is the caller, it ends with the caller's access
-/// key in hexadecimal, so that the rows of uploads keep the format of earlier releases.
+/// The ID for a new multipart upload. It is random; otherwise anyone with write access could tamper
+/// with other users' uploads. Unless the bucket's owner is the caller, it ends with the caller's
+/// access key in hexadecimal, so that the rows of uploads keep the format of earlier releases.
 ///
 /// # Errors
-/// Those of [`random`].
+/// The errors of [`random`].
 pub(super) fn new_upload_id(admission: &Admission) -> Result<String, S3Error> {
     let id = hex::encode(random::<16>()?);
     let caller = admission.access_key();

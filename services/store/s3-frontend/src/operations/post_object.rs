@@ -3,7 +3,7 @@
 //! bucket's policy can allow it.
 //!
 //! The size of the file is not known in advance, so its last blocks are small. The other steps are
-//! those of PutObject.
+//! the same as for PutObject.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/RESTObjectPOST.html>
 

@@ -1,4 +1,4 @@
-//! Stores an object whose content this service has made.
+//! Stores an object that this service generates.
 
 use super::access_control_list::acl_for_new_object;
 use super::object_data::{DEFAULT_ALGORITHM, new_object};

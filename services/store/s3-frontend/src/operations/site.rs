@@ -1,4 +1,4 @@
-//! Our own operations for the deploys and the password of a web site. See
+//! Trousseau-specific operations for the deploys and the password of a web site. See
 //! `docs/operations/sites.md`.
 
 use super::bucket_settings::body_within;
@@ -36,7 +36,7 @@ pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error>
     })
 }
 
-/// PutBucketSiteState: the atomic switch. `PreconditionFailed` if another one came first.
+/// PutBucketSiteState: the atomic switch. `PreconditionFailed` if the state changed concurrently.
 pub(super) async fn put_state(request: &mut Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     let document = body_within(request, STATE_BYTES_MAX).await?;
@@ -81,7 +81,7 @@ pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Response
     json(&outcome.to_json(request.bucket_name(), request.site_addresses))
 }
 
-/// PutBucketSitePassword: the body is the hash, so the password stays with its owner.
+/// PutBucketSitePassword: the body is the hash, so the password itself is never sent.
 pub(super) async fn put_password(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let hash = body_within(request, HASH_BYTES_MAX).await?;
     Password::parse(&hash).ok_or(invalid("The body is not the hash of a password."))?;

@@ -19,11 +19,11 @@ use std::rc::Rc;
 use stored_sites::{CACHE_TTL, MANIFEST_BYTES_MAX, PREFIX, State};
 use tokio::sync::mpsc;
 
-/// The writes of one deploy that run at a time.
+/// The maximum number of concurrent writes per deploy.
 const WRITES_MAX: usize = 16;
-/// The most objects that the deploys of a site may have, for a deploy by this service.
+/// A server-side deploy fails if the site's deploys have more objects than this.
 const OBJECTS_MAX: usize = 10 * stored_sites::FILES_MAX;
-/// Deploys give their objects shorter names than this.
+/// An upper bound on the length of a deploy's object names.
 const NAME_BYTES_MAX: usize = 64;
 
 /// Checks that the caller may deploy: it needs the right to put objects below [`PREFIX`].
@@ -46,7 +46,7 @@ pub(super) async fn state(request: &Request<'_>) -> Result<State, S3Error> {
     }
 }
 
-/// Changes a setting of the site, and waits until visitors get the new one.
+/// Changes a setting of the site, and waits until it is in effect for visitors.
 pub(super) async fn switch(
     request: &Request<'_>,
     kind: SettingKind,
@@ -57,7 +57,7 @@ pub(super) async fn switch(
     Ok(())
 }
 
-/// Answers the calls of a deploy until it has finished.
+/// Handles the store calls of a deploy until it has finished.
 pub(super) async fn serve(
     request: &Request<'_>,
     mut calls: mpsc::Receiver<Call>,

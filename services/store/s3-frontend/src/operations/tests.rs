@@ -51,8 +51,8 @@ const SOURCE: [(&str, &str); 5] = [
 ];
 const CHECKSUM: [(&str, &str); 1] = [("x-amz-checksum-crc32", "y/Q5Jg==")];
 
-/// Parses `pairs` as headers and as parameters of a URL that has the query `plain` anyway. Each of
-/// them must make a difference.
+/// Parses `pairs` as headers and as parameters of a URL whose base query is `plain`. Each pair must
+/// affect the result.
 fn check(plain: &str, groups: &[&Pairs], parse: impl Fn(Parameters<'_>) -> String) {
     let pairs: Vec<_> = groups.iter().copied().flatten().copied().collect();
     let headers_of = |pairs: &Pairs| -> HeaderMap {

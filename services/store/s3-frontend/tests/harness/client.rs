@@ -184,12 +184,12 @@ impl Client {
         self.stream().write_all(bytes).unwrap();
     }
 
-    /// Reads one response; `is_head` for the answer to a HEAD request.
+    /// Reads one response; `is_head` for the response to a HEAD request.
     pub fn receive(&mut self, is_head: bool) -> Response {
         self.try_receive(is_head).expect("the connection ended")
     }
 
-    /// The same, `None` if the connection ends before the response does.
+    /// Like [`Self::receive`], but `None` if the connection ends before the response does.
     pub fn try_receive(&mut self, is_head: bool) -> Option<Response> {
         let (head_end, response) = loop {
             if let Some(at) = find(&self.buffer, b"\r\n\r\n") {

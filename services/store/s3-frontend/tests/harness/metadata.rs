@@ -23,14 +23,14 @@ pub struct MetadataState {
     /// Parts of completed uploads.
     pub parts: BTreeMap<(BucketId, String, u16), Part>,
     pub notifications: BTreeMap<BucketId, Notification>,
-    /// Simulates that the maximum of webhooks is in use.
+    /// Simulates reaching the webhook limit.
     pub refuse_webhooks: bool,
     /// The event kind of each write, and its key.
     pub events: Vec<(EventKind, String)>,
     pub now_ms: u64,
     /// The number of calls, by kind.
     pub calls: BTreeMap<&'static str, u64>,
-    /// The maximum of entries in one page, to test paging.
+    /// The maximum number of entries in one page, to test paging.
     pub page_max: u32,
     /// All buckets encrypt by default.
     encrypts: bool,

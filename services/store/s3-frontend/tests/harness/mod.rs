@@ -1,4 +1,5 @@
-//! A front end in the test's process. The test plays supervisor, bus, metadata and block-store.
+//! A front end in the test's process. The test simulates the supervisor, bus, metadata and
+//! block-store.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -38,9 +39,9 @@ pub const WEBHOOKS: [&str; 2] = ["hook", "other.hook"];
 /// Faults that tests inject into the fake services.
 #[derive(Default)]
 pub struct Faults {
-    /// Metadata applies the next write and closes the connection without an answer.
+    /// Metadata applies the next write and closes the connection without a reply.
     pub lose_metadata_write: AtomicBool,
-    /// Metadata closes the connection instead of answering the next read.
+    /// Metadata closes the connection instead of replying to the next read.
     pub lose_metadata_read: AtomicBool,
     /// Block-store closes the connection at the next Commit.
     pub lose_commit: AtomicBool,
@@ -50,9 +51,9 @@ pub struct Faults {
     pub full: AtomicBool,
     /// Block-store has no room for blocks that pass through from other nodes.
     pub relay_full: AtomicBool,
-    /// Metadata delays answers to PutObject until this is false.
+    /// Metadata delays replies to PutObject until this is false.
     pub hold_puts: AtomicBool,
-    /// The number of delayed answers.
+    /// The number of delayed replies.
     pub puts_held: AtomicUsize,
 }
 
@@ -154,14 +155,14 @@ impl Harness {
         self.frontend.take().unwrap().join().unwrap()
     }
 
-    /// Waits until metadata has delayed this many answers to PutObject.
+    /// Waits until metadata has delayed this many replies to PutObject.
     pub fn wait_for_held_puts(&self, puts: usize) {
         self.eventually("the command has come to metadata", |harness| {
             harness.faults.puts_held.load(Ordering::SeqCst) == puts
         });
     }
 
-    /// Waits until `holds`, for at most a minute.
+    /// Waits until `holds` returns true, for at most a minute.
     pub fn eventually(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         for _ in 0..6000 {
             if holds(self) {
@@ -218,7 +219,7 @@ fn run_fake_bus(bus: Channel, (metadata, blocks, faults): State) {
     });
 }
 
-/// Answers the calls of one connection concurrently, until it ends or `answer` returns `None` to
+/// Handles the calls of one connection concurrently, until it ends or `answer` returns `None` to
 /// close it.
 pub async fn serve_channel<C: Conversation, F>(
     channel: Channel,

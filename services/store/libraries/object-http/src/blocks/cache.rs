@@ -5,8 +5,8 @@
 //!
 //! The cache never returns stale data. Blocks are content-addressed, so they never change. A
 //! request asks for a block only because metadata has just said that the block belongs to the
-//! object. If the file was modified after it was opened, the cache opens it again. The cost: a
-//! deleted block occupies disk space for up to [`CACHE_TTL_S`] more.
+//! object. If the file was modified after it was opened, the cache opens it again. As a result, a
+//! deleted block can occupy disk space for up to [`CACHE_TTL_S`] longer.
 
 use super::OpenBlock;
 use crate::limits::{CACHE_TTL_S, CACHED_FILES_MAX, TRACKED_BLOCKS_MAX};

@@ -69,8 +69,8 @@ impl From<S3Error> for ReadFailure {
     }
 }
 
-/// Maps `range` onto consecutive `(piece, length)` pairs. Yields each overlapping piece with its
-/// piece-relative range.
+/// Maps `range` onto consecutive `(segment, length)` pairs. Yields each overlapping segment with
+/// the range relative to its start.
 pub(crate) fn overlaps<T>(
     segments: impl Iterator<Item = (T, u64)>,
     range: Range<u64>,
@@ -97,8 +97,8 @@ fn extents_of(blocks: &[BlockRef], range: Range<u64>) -> VecDeque<Extent> {
 }
 
 impl Reader {
-    /// Reads the bytes `range` of an object in `bucket`. Inlined content has no blocks: the caller
-    /// has it already.
+    /// Reads the bytes `range` of an object in `bucket`. Inlined content has no blocks; the caller
+    /// already has it.
     pub fn new(
         admission: &Rc<Admission>,
         bucket: BucketId,
@@ -171,7 +171,7 @@ impl Reader {
     }
 
     /// Finds the blocks of the next part before the last block of this part is opened, so that
-    /// block-store learns which block comes next.
+    /// block-store can be told the next block.
     async fn prefetch_part(&mut self) {
         if self.extents.len() <= 1 {
             // Any error recurs, and is reported, when the next part is read.
@@ -196,7 +196,7 @@ impl Reader {
         Ok(self.extents.pop_front())
     }
 
-    /// All remaining blocks, whole, for a copy that references them instead of copying data.
+    /// All remaining blocks in full, for a copy that references them instead of copying data.
     pub async fn all_blocks(mut self) -> Result<Vec<BlockRef>, ReadFailure> {
         let mut blocks = Vec::new();
         while let Some(extent) = self.next_extent().await? {

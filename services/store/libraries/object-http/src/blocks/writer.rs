@@ -24,7 +24,7 @@ pub struct BlockWriter {
     key: HashKey,
     /// Bytes that belong to later blocks.
     unassigned_bytes: u64,
-    /// There may be fewer bytes than announced.
+    /// Whether the body may be shorter than announced.
     open_ended: bool,
     /// Whether a small object may be stored in its metadata row.
     may_inline: bool,
@@ -255,8 +255,8 @@ impl BlockWriter {
         }
     }
 
-    /// Slows the client down to the pace of the disks and lines. This also limits the dirty pages
-    /// of this upload in the page cache.
+    /// Applies backpressure to the client when disks or network links are slow. This also limits
+    /// the dirty pages of this upload in the page cache.
     async fn limit_commits(&mut self) -> Result<(), S3Error> {
         while self.placing.len() > SLOW_COMMITS_MAX {
             self.wait_for_oldest().await?;

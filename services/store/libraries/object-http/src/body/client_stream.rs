@@ -37,11 +37,11 @@ pub struct ClientStream<S = TcpStream> {
 pub(super) struct Tls {
     sealer: Sealer,
     opener: Opener,
-    /// Received and not decrypted: at most one record, and the start of the next.
+    /// Bytes that are not decrypted yet: at most one record, and the start of the next.
     received: Vec<u8>,
     /// The client has closed its write side.
     has_ended: bool,
-    /// Encrypted and not sent: the records of one write, and a close_notify.
+    /// Encrypted bytes that are not sent yet: the records of one write, and a close_notify.
     sealed: Vec<u8>,
     /// How many bytes of `sealed` have been sent.
     sent: usize,

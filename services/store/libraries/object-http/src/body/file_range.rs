@@ -1,13 +1,14 @@
 //! Sends ranges of block files through hyper without reading their bytes into this process.
 //!
 //! hyper takes bodies as byte buffers and owns the socket. So a file range enters hyper as a
-//! *placeholder*: a slice of address space that nobody can read. Each file that is being sent has a
-//! slot of [`BLOCK_BYTES_MAX`] addresses, and the address identifies the file and the offset. hyper
-//! splits and advances the slice like any other and passes it to [`super::socket::Socket`], which
+//! *placeholder*: a slice of unreadable address space. Each file that is being sent has a slot of
+//! [`BLOCK_BYTES_MAX`] addresses, and the address identifies the file and the offset. hyper splits
+//! and advances the slice like any other and passes it to [`super::socket::Socket`], which
 //! recognises the address and calls sendfile(2) instead of write(2).
 //!
 //! Misuse cannot go unnoticed: copying a placeholder or writing it elsewhere would fault. If a file
-//! is too short or the disk cannot read it, the range continues in a replacement file, once.
+//! is too short or the disk cannot read it, the rest of the range is read from a replacement file.
+//! This happens at most once.
 
 use crate::sys::Reservation;
 use bytes::{Buf, Bytes};
@@ -95,7 +96,7 @@ impl Placeholders {
     }
 
     /// Appends bytes of the file range behind `slice` to `out`, for a connection that this process
-    /// encrypts; `None` for an ordinary slice. Errors are those of [`Placeholders::send`].
+    /// encrypts; `None` for an ordinary slice. Fails like [`Placeholders::send`].
     pub fn read(&self, slice: &[u8], out: &mut Vec<u8>) -> Option<io::Result<()>> {
         let at = self.reservation.locate(slice)?;
         let slots = self.slots.borrow();

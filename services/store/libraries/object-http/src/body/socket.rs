@@ -62,7 +62,7 @@ impl Socket {
         let (front, rest) = slices.split_at(ordinary);
         let front_bytes: usize = front.iter().map(|slice| slice.len()).sum();
         if front_bytes > 0 {
-            // The headers of a response and the start of the file travel in one segment.
+            // Send the response headers and the start of the file in one TCP segment.
             let mut flags = SendFlags::NOSIGNAL;
             flags.set(SendFlags::MORE, !rest.is_empty());
             let sent = rustix::net::sendmsg(stream, front, &mut Default::default(), flags)?;

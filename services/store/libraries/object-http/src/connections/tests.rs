@@ -1,4 +1,4 @@
-//! Tests of the table's limits and time limits.
+//! Tests of the table's limits and timeouts.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 use super::*;
 use crate::limits::{
@@ -96,7 +96,7 @@ fn time_limits_close_connections() {
     stalled.activity.on_write_blocked();
     let is_closed = |entry| instruction(entry) == Some(Instruction::CloseNow);
     table.tick(HEAD_TIMEOUT_S);
-    // More header bytes do not extend the time.
+    // More header bytes do not extend the timeout.
     head.activity.on_read();
     assert!(!is_closed(head));
     table.tick(HEAD_TIMEOUT_S + 1);
@@ -205,7 +205,7 @@ fn stop_reaches_parked_and_parking_connections() {
     let slot = activate(&idle);
     table.finish();
     assert_eq!(instruction(&parked), Some(Instruction::CloseAfterRequest));
-    // It has received the instruction, and parks all the same because of an earlier one.
+    // It has received this instruction, but still parks because of an earlier one.
     let mut context = Context::from_waker(Waker::noop());
     assert!(
         pin!(idle.activity.next_instruction())

@@ -114,7 +114,7 @@ fn internal_error(error: object_encryption::Damaged) -> S3Error {
 ///
 /// # Errors
 /// `InternalError` if the kernel returns no random bytes; `InvalidArgument` for an unknown KMS key;
-/// those of metadata.
+/// any metadata error.
 pub async fn for_new_object(
     requested: &Requested,
     admission: &Admission,
@@ -211,7 +211,7 @@ fn headers_of(source: &KeySource) -> Option<EncryptionHeaders> {
 /// is sent twice is encrypted differently.
 ///
 /// # Errors
-/// `InvalidRequest` for parameters that differ from those of the upload.
+/// `InvalidRequest` for parameters that differ from the upload's.
 pub fn for_part(sent: Option<&CustomerKey>, upload: &Upload) -> Result<Option<Cipher>, S3Error> {
     let encryption = upload.encryption.as_ref();
     let found = find_key(sent, encryption, &UPLOAD_ERRORS)?;

@@ -36,13 +36,13 @@ enum SegmentSource {
     Part(u16),
 }
 
-/// The chunks of one piece.
+/// The chunks of one segment.
 struct Chunks {
     opener: Opener,
     sealed: Ciphertext,
     /// The number of the next chunk.
     next: u64,
-    /// The remaining range of the piece.
+    /// The remaining range of the segment.
     wanted: Range<u64>,
 }
 

@@ -53,7 +53,7 @@ impl ObjectWriter {
     /// Writes the next bytes.
     ///
     /// # Errors
-    /// Those of [`BlockWriter::write`].
+    /// The errors of [`BlockWriter::write`].
     pub async fn write(&mut self, mut data: &[u8]) -> Result<(), S3Error> {
         let Some(sealer) = &mut self.sealer else {
             return self.blocks.write(data).await;
@@ -67,7 +67,7 @@ impl ObjectWriter {
     /// Waits until every block is on disk.
     ///
     /// # Errors
-    /// Those of [`BlockWriter::finish`].
+    /// The errors of [`BlockWriter::finish`].
     pub async fn finish(mut self) -> Result<StoredData, S3Error> {
         if let Some(sealer) = self.sealer.take()
             && let Some(chunk) = sealer.finish().map_err(internal_error)?

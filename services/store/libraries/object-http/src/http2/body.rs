@@ -1,5 +1,5 @@
-//! The body of an HTTP/2 response. Frames interleave with those of other streams, and h2 copies
-//! short ones, so files are read in pieces instead of being sent with sendfile(2).
+//! The body of an HTTP/2 response. The frames of different streams interleave, and h2 copies short
+//! ones, so files are read in chunks instead of being sent with sendfile(2).
 
 use super::streams::Stream;
 use crate::limits::STREAM_CHUNK_BYTES;
@@ -26,7 +26,7 @@ pub(super) struct FrameData {
     stream: Rc<Stream>,
 }
 
-/// Converts the handler's answer into the response on `stream`.
+/// Adapts the handler's response for `stream`.
 pub(super) fn for_stream(
     mut response: Response,
     stream: Rc<Stream>,

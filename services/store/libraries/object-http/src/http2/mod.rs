@@ -2,8 +2,8 @@
 //!
 //! The connection cannot park, because its header compression has state. It has no active slot;
 //! each of its requests takes one instead. [`streams`] admits the requests and watches their
-//! progress, [`request`] gives them the form of HTTP/1.1, [`body`] reads their files, and [`socket`]
-//! collects frames into few writes.
+//! progress, [`request`] converts them to their HTTP/1.1 form, [`body`] reads their files, and
+//! [`socket`] collects frames into few writes.
 
 mod body;
 mod request;
@@ -43,7 +43,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The interval at which a connection looks for stalled streams.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval during shutdown. An idle client has this time to acknowledge GOAWAY.
+/// The check interval during shutdown. An idle client has this long to acknowledge GOAWAY.
 const CLOSING_INTERVAL: Duration = Duration::from_millis(250);
 const HTTPS_PORT: u16 = 443;
 
@@ -96,9 +96,9 @@ impl<H: Handler> Connection<H> {
             .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .initial_connection_window_size(window_bytes)
-            // An upload that its application does not read leaves room for others.
+            // An upload that the application does not read must not fill the connection's window.
             .initial_stream_window_size(window_bytes / 2)
-            // A stream queues its next piece only after the previous one is written.
+            // A stream queues its next chunk only after the previous one is written.
             .max_send_buf_size(1)
             .serve_connection(socket.clone(), service);
         let (mut check, mut interval) = (pin!(sleep(CHECK_INTERVAL)), CHECK_INTERVAL);
@@ -128,7 +128,7 @@ impl<H: Handler> Connection<H> {
         }
     }
 
-    /// Answers one stream. An error resets it, and tells the client that it may repeat the request.
+    /// Serves one stream. An error resets it, and tells the client that it may retry the request.
     async fn serve_stream(
         self: Rc<Self>,
         stream: Rc<Stream>,
@@ -163,8 +163,8 @@ impl<H: Handler> Connection<H> {
         response.await
     }
 
-    /// Whether the client has reused the connection for a host that needs another one (RFC 9113,
-    /// 9.1.1).
+    /// Whether the client has reused the connection for a host that needs a separate connection
+    /// (RFC 9113, 9.1.1).
     async fn is_misdirected(&self, authority: &Authority) -> bool {
         let host = authority.host();
         let routed = self.client.host.as_ref();
@@ -172,7 +172,8 @@ impl<H: Handler> Connection<H> {
             && !self.handler.serves_host(&self.worker, host).await
     }
 
-    /// The UDP port has the number of the TCP port, both on this host and on a router before it.
+    /// The UDP port number equals the TCP port number, both on this host and on any router in front
+    /// of it.
     fn advertise_http3(&self, response: &mut Response, authority: &Authority) {
         if self.client.is_direct && self.worker.http3_services.load(Ordering::Relaxed) > 0 {
             let port = authority.port_u16().unwrap_or(HTTPS_PORT);

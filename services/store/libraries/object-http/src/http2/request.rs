@@ -1,14 +1,14 @@
-//! Gives an HTTP/2 request the form of HTTP/1.1, which handlers and proxied programs expect.
+//! Converts an HTTP/2 request to its HTTP/1.1 form, which handlers and proxied programs expect.
 
 use crate::limits::HEADERS_MAX;
 use http::header::{COOKIE, HOST, HeaderValue};
 use http::uri::Authority;
 use http::{Request, StatusCode, Uri};
 
-/// The memory of a header apart from its text.
+/// The memory overhead of a header, excluding its text.
 const HEADER_OVERHEAD_BYTES: usize = 96;
 
-/// The approximate memory of the request's head.
+/// The approximate memory use of the request's head.
 pub(super) fn head_bytes<B>(request: &Request<B>) -> usize {
     let headers = request.headers().iter();
     let headers =

@@ -1,5 +1,6 @@
 //! The socket of an HTTP/2 connection. h2 writes and flushes each DATA frame separately, which
-//! would cost a TLS record and a system call each. So its frames are collected until it has no more.
+//! would cost a TLS record and a system call each. So frames are buffered until h2 has nothing left
+//! to write.
 
 use crate::body::client_stream::ClientStream;
 use crate::body::socket::Socket;

@@ -1,7 +1,7 @@
 //! The streams of one connection: admits them, and cancels those that stall.
 //!
-//! A stream first waits for a *turn* of its connection, and then for an active slot. So a page with
-//! a hundred images does not take a hundred slots from other visitors.
+//! A stream first waits for a *turn* (one of its connection's concurrency permits), and then for an
+//! active slot. So a page with a hundred images does not take a hundred slots from other visitors.
 
 use crate::activity::{Activity, Instruction, Phase};
 use crate::connections::{ActiveSlot, Connections};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 
-/// The memory of a waiting stream apart from its head.
+/// The memory use of a waiting stream, excluding its headers.
 const STREAM_BYTES: usize = 4 * 1024;
 
 /// The memory for the waiting streams of all connections, in bytes.
@@ -32,11 +32,12 @@ pub(super) struct Streams {
     queued: Semaphore,
     /// The open streams, oldest first.
     open: RefCell<Vec<Weak<Stream>>>,
-    /// Rises with each stream that ends without a response, and falls with each other one.
+    /// Incremented when a stream ends without a response, and decremented when one ends with a
+    /// response.
     cancelled: Cell<usize>,
 }
 
-/// One request. It holds its resources until the last piece of its response is written.
+/// One request. It holds its resources until the last chunk of its response is written.
 pub(super) struct Stream {
     streams: Rc<Streams>,
     task: OnceCell<AbortHandle>,
@@ -44,9 +45,9 @@ pub(super) struct Stream {
     slot: OnceCell<ActiveSlot>,
     /// See [`crate::response::ResponseBody::set_reservation`]. Set when the response begins.
     reservation: OnceCell<Option<Box<dyn Any>>>,
-    /// Bytes of the response that wait for the client.
+    /// Response bytes that are queued for the client.
     unsent_bytes: Cell<usize>,
-    /// Since when they wait.
+    /// When the queued bytes last made progress.
     progress_s: Cell<u64>,
     is_aborted: Cell<bool>,
 }
@@ -100,7 +101,7 @@ impl Streams {
     }
 
     /// Cancels the streams whose responses the client does not read. Returns `false` if the
-    /// connection must close, because only that frees the last piece of a response.
+    /// connection must close, because only that frees the last chunk of a response.
     pub(super) fn cancel_stalled(&self) -> bool {
         let open = Vec::from_iter(self.open.borrow().iter().filter_map(Weak::upgrade));
         // A proxied response also extends the write timeout of the socket.
@@ -145,19 +146,19 @@ impl Stream {
         self.turn.take();
     }
 
-    /// The response begins.
+    /// Records the start of the response.
     pub(super) fn on_response(&self, reservation: Option<Box<dyn Any>>) {
         self.reservation.get_or_init(|| reservation);
     }
 
-    /// `bytes` more of the response wait for the client.
+    /// Records that `bytes` more response bytes are queued.
     pub(super) fn on_queued(&self, bytes: usize) {
         if self.unsent_bytes.replace(self.unsent_bytes.get() + bytes) == 0 {
             self.progress_s.set(self.streams.activity.now_s());
         }
     }
 
-    /// `bytes` of the response were written.
+    /// Records that `bytes` response bytes were written.
     pub(super) fn on_written(&self, bytes: usize) {
         self.unsent_bytes.update(|all| all.saturating_sub(bytes));
         self.progress_s.set(self.streams.activity.now_s());

@@ -8,7 +8,7 @@ use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use std::io::{BufRead, BufReader, Write};
 
-/// Answers with the name of its thread and with the path, which is the size of the request.
+/// Responds with the name of its thread and with the path, which is the size of the request.
 #[derive(Clone, Copy)]
 struct EchoHandler;
 
@@ -56,7 +56,7 @@ impl Pool {
         }
     }
 
-    /// Opens connections, which the threads get in turns.
+    /// Opens connections, which are assigned to the threads round-robin.
     fn connect<const N: usize>(&self) -> [Client; N] {
         std::array::from_fn(|_| {
             let ours = StdTcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
@@ -84,7 +84,7 @@ impl Client {
         self.0.get_mut().write_all(text.as_bytes()).unwrap();
     }
 
-    /// The number of the thread that has answered, and the size of the request.
+    /// The number of the thread that responded, and the size of the request.
     fn receive(&mut self) -> (u64, u64) {
         let lines = (&mut self.0).lines().map(Result::unwrap);
         let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
@@ -120,7 +120,7 @@ fn small_requests_use_the_first_thread_of_each_pair() {
     let pool = Pool::start(5);
     let mut clients = pool.connect::<5>();
     assert_eq!(clients.each_mut().map(Client::settle), [0, 0, 2, 2, 4]);
-    // The threads that have lent their connection get no more new ones than the others.
+    // Lending a connection does not make a thread receive more new connections.
     let first_threads = pool.connect::<5>().each_mut().map(|one| one.thread_of(0));
     assert_eq!(first_threads, [0, 1, 2, 3, 4]);
 }
@@ -135,7 +135,7 @@ fn connection_returns_after_a_large_request_or_a_pause() {
         }
         assert_eq!(client.thread_of(LARGE), 1);
     }
-    // More often than there are loans.
+    // Repeat more times than there are loans.
     for _ in 0..=LENT_MAX {
         assert_eq!(client.settle(), 0);
         assert_eq!([LARGE, LARGE].map(|bytes| client.thread_of(bytes)), [0, 1]);
@@ -169,7 +169,7 @@ fn no_request_is_lost_when_a_connection_moves() {
     let [_first, mut client] = pool.connect();
     let size = |number: u64| number + if number % 23 == 22 { LARGE } else { 0 };
     let requests: Vec<String> = (0..400).map(size).map(request).collect();
-    // Each piece ends this many bytes behind a request: within the next one, or a later one.
+    // Each write extends this many bytes past the end of a request, into a later request.
     for ahead in [1, 7, 19, 30, 1_000] {
         let all = requests.concat();
         let (mut sent, mut needed, mut threads) = (0, 0, Vec::new());

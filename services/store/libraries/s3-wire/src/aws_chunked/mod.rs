@@ -121,7 +121,7 @@ impl Decoder {
         )))
     }
 
-    /// Decodes the next piece of data at the start of `input`. Returns `None` when `input` is
+    /// Decodes the next slice of data at the start of `input`. Returns `None` when `input` is
     /// exhausted.
     ///
     /// # Errors

@@ -33,7 +33,7 @@ fn chain() -> ChunkContext {
         .chunks
 }
 
-/// Decodes `body` in pieces of `read_bytes`.
+/// Decodes `body` in slices of `read_bytes`.
 fn decode(
     mut decoder: Decoder,
     body: &[u8],

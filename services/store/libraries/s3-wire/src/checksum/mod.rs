@@ -46,7 +46,7 @@ pub enum Algorithm {
 const VALUE_BYTES_MAX: usize = 64;
 
 impl Algorithm {
-    /// All of them, in the order in which AWS lists their elements.
+    /// All algorithms, in the order in which AWS lists their elements.
     pub const ALL: [Algorithm; 10] = [
         Algorithm::Crc32,
         Algorithm::Crc32c,
@@ -195,7 +195,7 @@ impl Checksum {
         BASE64.encode(self.bytes())
     }
 
-    /// Combines the CRCs of two adjacent pieces; `following_bytes` is the length of the second.
+    /// Combines the CRCs of two adjacent chunks; `following_bytes` is the length of the second.
     /// `None` unless both use the same CRC algorithm.
     pub fn combine(&self, following: &Checksum, following_bytes: u64) -> Option<Checksum> {
         let crc = self
@@ -257,7 +257,7 @@ fn decode_base64<const N: usize>(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 
-/// Computes one checksum over pieces of data.
+/// Computes one checksum incrementally.
 #[derive(Clone)]
 pub struct Hasher {
     algorithm: Algorithm,

@@ -9,7 +9,7 @@ use memchr::memmem;
 /// The maximum size in bytes of one part's headers.
 const PART_HEAD_BYTES_MAX: usize = 4 * 1024;
 
-/// A parsed piece of the form.
+/// A parsed element of the form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A complete field.
@@ -289,7 +289,7 @@ mod tests {
         Content-Disposition: form-data; name=\"file\"; filename=\"x \\\"%22.txt\"\r\nContent-Type: text/x\r\n\r\n\
         one\r\n--A\r\n-two\r\n--B\r\nContent-Disposition: form-data; name=\"submit\"\r\n\r\nUpload\r\n--B--\r\n";
 
-    /// All events of a form that arrives in pieces, with adjacent data joined.
+    /// All events of a form that arrives in chunks, with adjacent data joined.
     fn events(form: &[u8], chunk: usize) -> Result<Vec<Event>, S3Error> {
         let mut reader = FormReader::new("B");
         let (mut events, mut data) = (Vec::new(), Vec::new());

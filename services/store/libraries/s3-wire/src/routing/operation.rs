@@ -4,8 +4,8 @@ use crate::error::S3Error;
 
 macro_rules! operations {
     ($($name:ident)*) => {
-        /// All operations in S3's API reference that have their own route, two that browsers use,
-        /// and our own for deploys of web sites.
+        /// All operations in S3's API reference that have their own route, two browser operations,
+        /// and Trousseau's operations for site deploys.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[allow(missing_docs, reason = "the names are those of the API reference, which documents them")]
         pub enum Operation {

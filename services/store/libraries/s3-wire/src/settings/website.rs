@@ -292,8 +292,7 @@ impl RoutingRule {
 }
 
 impl WebsiteRequest<'_> {
-    /// The URL whose path is a rule's text `start`, followed by the part `rest` of the request's
-    /// key.
+    /// The URL whose path is `start` (from a rule) followed by `rest` (from the request's key).
     fn redirect_url(
         self,
         protocol: Option<Protocol>,
@@ -303,7 +302,7 @@ impl WebsiteRequest<'_> {
     ) -> String {
         let protocol = protocol.unwrap_or(self.protocol);
         let host = host.unwrap_or(match self.host.rsplit_once(':') {
-            // The request's port does not serve the other protocol.
+            // Drop the port, because it belongs to the request's protocol.
             Some((name, port)) if protocol != self.protocol && !port.ends_with(']') => name,
             _ => self.host,
         });

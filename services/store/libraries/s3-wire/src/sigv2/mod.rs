@@ -2,9 +2,9 @@
 //! generate it for URLs and forms by default, and NAS devices send it in the header.
 //!
 //! Version 2 does not sign unknown parameters, unlike Version 4. So a request with a parameter that
-//! is not signed is refused, except for those of a listing in a request with the header. SDKs move
-//! the signed headers into a presigned URL ([`crate::headers::with_parameters`]); there they count
-//! as signed headers.
+//! is not signed is refused, except for listing parameters in a header-authenticated request. SDKs
+//! move the signed headers into a presigned URL ([`crate::headers::with_parameters`]); there they
+//! count as signed headers.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/RESTAuthentication.html>
 
@@ -164,7 +164,7 @@ impl SignatureV2 {
     /// Parses the `KEY:SIGNATURE` of the header `Authorization: AWS …`.
     ///
     /// # Errors
-    /// `InvalidArgument` for another form; `AccessDenied` without a date and for an unsigned
+    /// `InvalidArgument` for a malformed value; `AccessDenied` without a date and for an unsigned
     /// parameter; `InvalidToken` for a session token.
     pub(crate) fn from_header(credentials: &str, view: &RequestView<'_>) -> Result<Self, S3Error> {
         let parts = credentials.trim().rsplit_once(':');

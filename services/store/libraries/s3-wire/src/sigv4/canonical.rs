@@ -68,7 +68,7 @@ pub(super) fn write(
     Ok(out)
 }
 
-/// The part of the URL, which determines the treatment of `/` and `+`.
+/// A URL component. It determines how `/` and `+` are treated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Component {
     Path,

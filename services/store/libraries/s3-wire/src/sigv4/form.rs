@@ -87,7 +87,7 @@ impl<'a> FormSignature<'a> {
     /// `region`. The policy contains the expiration, which is checked separately.
     ///
     /// # Errors
-    /// `InvalidArgument` for another region; `SignatureDoesNotMatch`.
+    /// `InvalidArgument` for the wrong region; `SignatureDoesNotMatch`.
     pub fn verify(&self, key: &SigningKey, region: &str) -> Result<(), S3Error> {
         if self.scope.region != region {
             let message = format!(

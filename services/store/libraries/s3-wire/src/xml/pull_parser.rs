@@ -133,7 +133,7 @@ impl<'a> PullParser<'a> {
         }
     }
 
-    /// The next token that is not only white space.
+    /// The next token, skipping white space.
     fn next_non_blank(&mut self) -> Result<Token, S3Error> {
         loop {
             match self.token()? {

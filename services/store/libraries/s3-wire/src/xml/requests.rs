@@ -36,8 +36,8 @@ impl CreateBucketConfiguration {
     /// Parses a body; an empty one means no configuration.
     ///
     /// # Errors
-    /// `MalformedXML`, `MaxMessageLengthExceeded`; `NotImplemented` for directory buckets; those of
-    /// [`tags::check`].
+    /// `MalformedXML`, `MaxMessageLengthExceeded`; `NotImplemented` for directory buckets; the
+    /// errors of [`tags::check`].
     pub fn parse(body: &[u8]) -> Result<CreateBucketConfiguration, S3Error> {
         check_size(body, CREATE_BUCKET_BYTES_MAX)?;
         let mut configuration = CreateBucketConfiguration::default();

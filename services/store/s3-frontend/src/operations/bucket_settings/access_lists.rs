@@ -132,7 +132,7 @@ pub(crate) async fn delete_ownership(request: &mut Request<'_>) -> Result<Respon
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// The setting from metadata, because the cache can miss a change through another node.
+/// The setting from metadata, because the cache can miss a change made on another node.
 async fn stored(request: &Request<'_>) -> Result<Option<String>, S3Error> {
     read(request, SettingKind::AccessLists)
         .await?
@@ -163,7 +163,7 @@ fn list_response(request: &Request<'_>, list: Option<AccessList>) -> Response {
 /// The ACL of the request's object.
 ///
 /// # Errors
-/// Those of [`find_object`].
+/// The errors of [`find_object`].
 async fn object_acl(request: &Request<'_>) -> Result<AccessList, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;

@@ -60,7 +60,7 @@ pub(super) async fn read(
 /// Sets or deletes a setting of the request's bucket.
 ///
 /// # Errors
-/// Those of [`write_to`].
+/// The errors of [`write_to`].
 pub(super) async fn write(
     request: &Request<'_>,
     kind: SettingKind,
