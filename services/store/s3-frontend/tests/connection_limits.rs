@@ -72,7 +72,7 @@ fn new_connections_replace_idle_ones_only() {
     };
     let mut early: Vec<Client> = (0..limits.connections - 11).map(|_| visit()).collect();
     let mut late: Vec<Client> = (0..60).map(|_| visit()).collect();
-    harness.eventually("as many are closed as came too many", |_| {
+    harness.eventually("only the excess connections are closed", |_| {
         let closed = |one: &mut Client| usize::from(is_closed(one.stream()));
         early.iter_mut().map(closed).sum::<usize>() >= 60
     });

@@ -124,7 +124,7 @@ fn damaged_block_is_an_error_or_closes_the_connection() {
     client.send(&request);
     assert!(
         client.try_receive(false).is_none(),
-        "the body must break off"
+        "the body must be truncated"
     );
     client.hang_up();
     // Undamaged objects remain readable.
@@ -155,7 +155,7 @@ fn truncated_block_file_closes_the_connection() {
     client.send(&request);
     assert!(
         client.try_receive(false).is_none(),
-        "the body must break off"
+        "the body must be truncated"
     );
     client.hang_up();
     client.put("/bucket/other", b"fine").expect(200);

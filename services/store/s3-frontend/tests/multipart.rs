@@ -336,7 +336,7 @@ fn copy_has_the_same_bytes_in_every_bucket() {
             .call("DELETE", &format!("/bucket/{key}"), &[], b"")
             .expect(204);
     }
-    harness.eventually("pins are given up", |harness| {
+    harness.eventually("pins are released", |harness| {
         harness.blocks.lock().unwrap().pinned.is_empty()
     });
     let referenced = harness.metadata.lock().unwrap().referenced();

@@ -45,7 +45,7 @@ fn objects_of_every_size_round_trip() {
         );
         assert_eq!(got.header("content-type"), Some("binary/octet-stream"));
         assert_eq!(got.header("accept-ranges"), Some("bytes"));
-        assert!(got.body == body, "{size} bytes came back different");
+        assert!(got.body == body, "{size} bytes do not round-trip");
         let head = client.call("HEAD", "/bucket/key", &[], b"").expect(200);
         assert_eq!(
             head.header("content-length"),
@@ -59,7 +59,7 @@ fn objects_of_every_size_round_trip() {
             assert_eq!(response.header("server"), Some("Trousseau"));
         }
     }
-    harness.eventually("all pins are given up", |harness| {
+    harness.eventually("all pins are released", |harness| {
         let blocks = harness.blocks.lock().unwrap();
         blocks.pinned.is_empty() && blocks.writers.is_empty()
     });

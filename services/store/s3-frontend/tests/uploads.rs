@@ -29,7 +29,7 @@ fn start() -> (Harness, Client) {
 /// released.
 fn nothing_remains(harness: &Harness, client: &mut Client) {
     client.get("/bucket/k").refused(404, "NoSuchKey");
-    harness.eventually("pins and writers are given up", |harness| {
+    harness.eventually("pins and writers are released", |harness| {
         let blocks = harness.blocks.lock().unwrap();
         blocks.pinned.is_empty() && blocks.writers.is_empty()
     });
@@ -172,7 +172,7 @@ fn disconnect_after_last_byte_leaves_a_whole_object() {
     // The command is in flight: its blocks must stay pinned although the client has disconnected.
     assert_eq!(harness.blocks.lock().unwrap().pinned.len(), 2);
     harness.faults.hold_puts.store(false, Ordering::SeqCst);
-    harness.eventually("pins are given up", |harness| {
+    harness.eventually("pins are released", |harness| {
         harness.blocks.lock().unwrap().pinned.is_empty()
     });
     assert!(client.get("/bucket/k").expect(200).body == body);

@@ -6,7 +6,7 @@
     clippy::print_stdout,
     reason = "a program that prints its measurements"
 )]
-#![allow(clippy::unwrap_used, reason = "its input is its own")]
+#![allow(clippy::unwrap_used, reason = "it generates its own input")]
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};

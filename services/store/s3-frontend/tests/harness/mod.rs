@@ -157,7 +157,7 @@ impl Harness {
 
     /// Waits until metadata has delayed this many replies to PutObject.
     pub fn wait_for_held_puts(&self, puts: usize) {
-        self.eventually("the command has come to metadata", |harness| {
+        self.eventually("metadata has received the command", |harness| {
             harness.faults.puts_held.load(Ordering::SeqCst) == puts
         });
     }
