@@ -284,7 +284,7 @@ def test_responses_with_control_characters_in_keys_are_valid_xml(home, key, s3, 
 def test_tools_create_the_bucket_before_each_upload(home, s3, name):
     for _ in range(2):
         s3.create_bucket(Bucket=name)  # In us-east-1, repeating this succeeds.
-    worker = home.ask("key", "create", f"worker-{name}")
+    worker = home.run_json("key", "create", f"worker-{name}")
     assert home.trousseau("key", "allow", worker["access_key"], "--bucket", name, "--write").returncode == 0
     with refused("BucketAlreadyOwnedByYou", 409):
         home.client(worker).create_bucket(Bucket=name)

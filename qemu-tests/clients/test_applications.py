@@ -18,7 +18,7 @@ APPLICATIONS = TARGET / "qemu-tests/applications"
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.stem.partition("_")[2])
 def test_application_uses_the_store(home, bucket, program, tmp_path):
     if program.stem in ("as_mastodon", "as_peertube"):
-        home.ask("bucket", "website", bucket, "--public")
+        home.run_json("bucket", "website", bucket, "--public")
     environment = {
         "PATH": os.environ["PATH"],
         "HOME": str(tmp_path),

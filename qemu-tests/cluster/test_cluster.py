@@ -81,7 +81,7 @@ def test_any_one_node_can_fail_and_return(cluster):
 
 def test_revoked_permission_takes_effect_on_all_nodes(cluster):
     cluster[0].put("secret", b"x")
-    key = cluster[0].ask("key", "create", f"guest-{time.time_ns()}")
+    key = cluster[0].run_json("key", "create", f"guest-{time.time_ns()}")
     cluster[0].trousseau("key", "allow", key["access_key"], "--bucket", "home", "--read")
     guests = [home.client(key) for home in cluster]
     for guest in guests:
@@ -108,15 +108,15 @@ def test_joining_node_gets_its_share_during_writes(pause):
         with Writers(1, write, pause):
             newcomer = cluster.add(zone="z3")
             cluster.assign(newcomer, 30)
-            preview = first.ask("layout", "preview")
+            preview = first.run_json("layout", "preview")
             assert [item["node"] for item in preview["moves"]] == [newcomer.name]
             assert preview["moves"][0]["partitions"] == 192
-            version = first.ask("layout")["version"]
+            version = first.run_json("layout")["version"]
             assert first.trousseau("layout", "apply", "--version", str(version)).returncode == 0
             late = first.trousseau("layout", "apply", "--version", str(version))
             assert late.returncode == 1 and "has changed" in late.stderr
             first.wait_until_moved()
-        shares = {item["node"]: item["partitions"] for item in first.ask("layout")["present"]["nodes"]}
+        shares = {item["node"]: item["partitions"] for item in first.run_json("layout")["present"]["nodes"]}
         assert shares == {home.name: 192 for home in cluster}
         assert expected
         for home in cluster:
@@ -134,9 +134,9 @@ def test_gateway_serves_and_stores_nothing():
 def test_follower_can_issue_invitations():
     with Cluster.of(1) as cluster:
         follower = cluster.add(zone="z1")
-        invitation = follower.ask("invite")
+        invitation = follower.run_json("invite")
         assert invitation["addresses"] == [follower.arguments[follower.arguments.index("--mesh") + 1]]
-        assert len(cluster.add(zone="z2", join=invitation["token"]).ask("members")) == 3
+        assert len(cluster.add(zone="z2", join=invitation["token"]).run_json("members")) == 3
 
 
 def test_node_without_a_valid_token_cannot_join():
@@ -156,7 +156,7 @@ def test_node_without_a_valid_token_cannot_join():
                 last = outsider.log().splitlines()[-1] if status == 1 else outsider.log()
                 assert reason in last
         assert any("not admitted" in home.log() for home in cluster)
-        assert other_cluster[0].ask("members") and len(cluster[0].ask("members")) == 2
+        assert other_cluster[0].run_json("members") and len(cluster[0].run_json("members")) == 2
 
 
 def test_one_command_runs_a_cluster_on_one_machine(tmp_path):

@@ -23,7 +23,7 @@ def cluster_status(home):
     """The node's view of its cluster, which it must return within seconds even if other nodes are
     down."""
     start = time.monotonic()
-    status = home.ask("status")
+    status = home.run_json("status")
     assert time.monotonic() - start < 10, "status does not wait for nodes that are down"
     return status["cluster"]
 
@@ -180,7 +180,7 @@ def test_with_two_copies_a_second_loss_loses_data():
         first = cluster[0]
         for home in cluster:
             cluster.assign(home, 60)
-        preview = first.ask("layout", "preview")
+        preview = first.run_json("layout", "preview")
         assert preview["to"]["copies"] == 2, "the first layout has the value of --copies"
         assert {zone["zone"] for zone in preview["zones"]} == {"z0", "z1", "z2"}
         assert preview["usable_bytes_before"] > 0
@@ -257,14 +257,14 @@ def test_layout_shows_the_progress_of_a_move():
         assert first.trousseau("layout", "apply").returncode == 0
         reports, deadline = [], time.monotonic() + RECOVERY_TIMEOUT
         while time.monotonic() < deadline:
-            layout = first.ask("layout")
+            layout = first.run_json("layout")
             if "moving" not in layout:
                 break
             progress = {item["node"]: item for item in layout["moving"].get("progress", [])}
             if newcomer.name in progress and progress[newcomer.name]["blocks"] is not None:
                 reports.append(progress[newcomer.name])
                 time.sleep(0.2)  # Only the first report must not be missed.
-        assert "moving" not in first.ask("layout"), "the move has finished"
+        assert "moving" not in first.run_json("layout"), "the move has finished"
         assert reports and reports[0]["blocks"] > 0, "the remaining work is shown from the start"
         assert reports[0]["blocks"] >= reports[-1]["blocks"], "the remaining work decreases"
         moving = [item for item in reports if item["bytes_per_second"] > 0 and item["blocks"] > 0]

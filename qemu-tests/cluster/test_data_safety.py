@@ -16,7 +16,7 @@ TIMEOUT = 120
 
 
 def cluster_status(home):
-    return home.ask("status")["cluster"]
+    return home.run_json("status")["cluster"]
 
 
 def wait_for_cluster(home, condition):
@@ -170,15 +170,17 @@ def test_single_node_reports_damaged_and_missing_objects():
         # The other two are never read: the scrub and the reference check find them.
         expected = ["home/large\n", "home/missing", "home/packed"]
         wait_until(
-            lambda: damaged_objects(home.ask("status")) == expected, TIMEOUT, lambda: home.trousseau("status").stdout
+            lambda: damaged_objects(home.run_json("status")) == expected,
+            TIMEOUT,
+            lambda: home.trousseau("status").stdout,
         )
         for text in (home.trousseau("status").stdout, home.log()):
             assert all(name in text for name in (r'"home/large\n"', '"home/missing"', '"home/packed"')), text
         home.put("packed", bytes_of(20_000, 5))
         home.s3.delete_object(Bucket="home", Key="missing")
-        assert damaged_objects(home.ask("status")) == ["home/large\n"]
+        assert damaged_objects(home.run_json("status")) == ["home/large\n"]
         home.s3.delete_object(Bucket="home", Key="large\n")
-        assert "findings" not in home.ask("status")
+        assert "findings" not in home.run_json("status")
 
 
 def test_node_refuses_an_unmounted_or_foreign_disk():

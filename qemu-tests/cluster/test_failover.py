@@ -52,7 +52,7 @@ def volume_crash(homes, bank, number):
 
 def move(homes, bank, number):
     start = time.monotonic()
-    homes[number].ask("move", "db", f"n{min(others(number))}")
+    homes[number].run_json("move", "db", f"n{min(others(number))}")
     bank.wait_for_commits(others(number))
     return time.monotonic() - start
 

@@ -20,7 +20,7 @@ def homes():
 
 def members_of(home):
     """Name → the entry in `members` of this node."""
-    return {item["name"]: item for item in home.ask("members")}
+    return {item["name"]: item for item in home.run_json("members")}
 
 
 def all_alive(homes):
@@ -46,7 +46,7 @@ def test_traffic_between_nodes_is_encrypted(homes, tmp_path, report):
     homes[0].s3.create_bucket(Bucket="diary-of-a-homeowner")
     homes[0].put("where-the-key-lies", secret, bucket="diary-of-a-homeowner")
     homes[1].put("large-secret", secret * 60_000, bucket="diary-of-a-homeowner", Metadata={"said-to": "the-neighbour"})
-    key = homes[2].ask("key", "create", "guest-of-the-house")
+    key = homes[2].run_json("key", "create", "guest-of-the-house")
     assert homes[2].get("large-secret", bucket="diary-of-a-homeowner") == secret * 60_000
     assert homes[1].get("where-the-key-lies", bucket="diary-of-a-homeowner") == secret
     token = homes[0].invitation()

@@ -69,7 +69,7 @@ def postgres_image():
 
 
 def install_matrix(home):
-    home.ask("bucket", "create", BUCKET)
+    home.run_json("bucket", "create", BUCKET)
     options = ["--site", "matrix", "--bucket", BUCKET, "--env", f"SERVER_NAME={SERVER_NAME}"]
     install(home, "matrix", COMPOSE, synapse_image(), postgres_image(), *options, "--internet", "--connect", "*:8448")
 
@@ -104,7 +104,7 @@ class Client:
             raise Unavailable(response.status, content)
         return response.status, content
 
-    def ask(self, node, method, path, body=None):
+    def request_json(self, node, method, path, body=None):
         status, content = self.request(node, method, path, body)
         assert status == 200, content
         return json.loads(content)
@@ -114,7 +114,7 @@ class Client:
         text = self.unconfirmed.setdefault(node, f"message-{next(self.numbers)}")
         path, start = f"{CLIENT}/rooms/{self.room}/send/m.room.message/{text}", time.monotonic()
         with suppress(Unavailable):
-            event = self.ask(node, "PUT", path, {"msgtype": "m.text", "body": text})["event_id"]
+            event = self.request_json(node, "PUT", path, {"msgtype": "m.text", "body": text})["event_id"]
             self.acknowledged.append((event, text, node, time.monotonic(), start))
             del self.unconfirmed[node]
 
@@ -132,7 +132,7 @@ class Client:
         """The event ID and the text of every message in the room."""
         messages, position = [], ""
         while True:
-            page = self.ask(node, "GET", f"{CLIENT}/rooms/{self.room}/messages?dir=b&limit=100{position}")
+            page = self.request_json(node, "GET", f"{CLIENT}/rooms/{self.room}/messages?dir=b&limit=100{position}")
             events = [event for event in page["chunk"] if event["type"] == "m.room.message"]
             messages += [(event["event_id"], event["content"]["body"]) for event in events]
             if "end" not in page:
@@ -141,7 +141,7 @@ class Client:
 
     def upload(self, node, content):
         """Returns the media ID."""
-        return self.ask(node, "POST", "/_matrix/media/v3/upload", content)["content_uri"].rpartition("/")[2]
+        return self.request_json(node, "POST", "/_matrix/media/v3/upload", content)["content_uri"].rpartition("/")[2]
 
     def download(self, node, media):
         return self.request(node, "GET", f"/_matrix/client/v1/media/download/{SERVER_NAME}/{media}")
@@ -163,12 +163,12 @@ def log_in(client, home):
     assert status == 403 and b"Registration has been disabled" in refusal
     exec_in_synapse(home, "register_new_matrix_user", "-c", "/config/homeserver.yaml", "-u", USER, "-p", PASSWORD, "-a")
     login = {"type": "m.login.password", "identifier": {"type": "m.id.user", "user": USER}, "password": PASSWORD}
-    session = client.ask(0, "POST", f"{CLIENT}/login", login)
+    session = client.request_json(0, "POST", f"{CLIENT}/login", login)
     assert session["well_known"]["m.homeserver"]["base_url"] == f"https://{SITE}/"
     client.token = session["access_token"]
     unlimited = {"messages_per_second": 0, "burst_count": 0}
-    client.ask(0, "POST", f"/_synapse/admin/v1/users/{session['user_id']}/override_ratelimit", unlimited)
-    client.room = client.ask(0, "POST", f"{CLIENT}/createRoom", {"name": "kitchen"})["room_id"]
+    client.request_json(0, "POST", f"/_synapse/admin/v1/users/{session['user_id']}/override_ratelimit", unlimited)
+    client.room = client.request_json(0, "POST", f"{CLIENT}/createRoom", {"name": "kitchen"})["room_id"]
 
 
 @pytest.mark.long
@@ -183,7 +183,7 @@ def test_no_acknowledged_message_or_upload_is_lost():
         survivors = sorted({0, 1, 2} - {lost})
         client = Client(homes)
         log_in(client, homes[lost])
-        keys = client.ask(lost, "GET", "/_matrix/key/v2/server")["verify_keys"]
+        keys = client.request_json(lost, "GET", "/_matrix/key/v2/server")["verify_keys"]
 
         homes.fault_everywhere(delay=DELAY)
         content = os.urandom(3 << 20)
@@ -202,7 +202,7 @@ def test_no_acknowledged_message_or_upload_is_lost():
         history = client.history(other)
         assert {(event, text) for event, text, *_ in client.acknowledged} - set(history) == set()
         assert len({text for _, text in history}) == len(history), "a repeated transaction is stored once"
-        assert client.ask(other, "GET", "/_matrix/key/v2/server")["verify_keys"] == keys
+        assert client.request_json(other, "GET", "/_matrix/key/v2/server")["verify_keys"] == keys
 
         assert homes[other].get(object_key(media), BUCKET) == content
         assert client.download(other, media) == (200, content)
@@ -232,7 +232,7 @@ def test_synapse_connects_to_another_homeserver():
             install_matrix(home)
             client = Client([home])
             log_in(client, home)
-            assert client.ask(0, "GET", "/.well-known/matrix/server") == {"m.server": f"{SERVER_NAME}:443"}
+            assert client.request_json(0, "GET", "/.well-known/matrix/server") == {"m.server": f"{SERVER_NAME}:443"}
             # The request fails, because the peer reads only the TLS ClientHello.
             pool.submit(client.request, 0, "GET", f"{CLIENT}/profile/@guest:{peer}")
             listener.settimeout(60)

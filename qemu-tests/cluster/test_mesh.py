@@ -33,9 +33,9 @@ def test_mesh_address_rejects_connections_without_a_key(user):
             assert len(response) < 20, "at most a TLS alert"
         home.put("k", b"it serves on")
         assert home.get("k") == b"it serves on"
-        alarms = [row for row in home.ask("caps") if row["alarm"]]
+        alarms = [row for row in home.run_json("caps") if row["alarm"]]
         assert not alarms
-        missing = [what for what in home.ask("status")["limits_missing"] if "kernel TLS" in what]
+        missing = [what for what in home.run_json("status")["limits_missing"] if "kernel TLS" in what]
         in_kernel = "with TLS in the kernel" in home.log()
         assert in_kernel or len(missing) == 1, "the node reports which side encrypts the records"
 
@@ -43,5 +43,5 @@ def test_mesh_address_rejects_connections_without_a_key(user):
 def test_single_node_has_no_mesh_listener_and_no_relay():
     with Home.start() as home:
         assert "relay" not in services(home)
-        assert not [what for what in home.ask("status")["limits_missing"] if "kernel TLS" in what]
+        assert not [what for what in home.run_json("status")["limits_missing"] if "kernel TLS" in what]
         assert "mesh" not in home.log()

@@ -30,11 +30,13 @@ def internet():
 
 
 def wait_for_paths(home, **expected):
-    wait_until(lambda: paths(home) == expected, TIMEOUT, lambda: f"{expected} on {home.name}: {home.ask('members')}")
+    wait_until(
+        lambda: paths(home) == expected, TIMEOUT, lambda: f"{expected} on {home.name}: {home.run_json('members')}"
+    )
 
 
 def only_relay(home):
-    findings = home.ask("findings")["findings"]
+    findings = home.run_json("findings")["findings"]
     return next((item["what"] for item in findings if item["subject"] == "only relay"), None)
 
 
@@ -72,7 +74,7 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
         wait_for_paths(lille, nantes="reverse", brest="reverse")
         wait_for_paths(nantes, lille="direct", brest="relayed by lille")
         wait_for_paths(brest, lille="direct", nantes="relayed by lille")
-        [_, first, second] = brest.ask("members")
+        [_, first, second] = brest.run_json("members")
         assert first["address"] == "9.9.0.7:3901" and first["round_trip_ms"] > 0 and second["round_trip_ms"] > 0
         cluster.apply_layout(3)
         exchange_objects(*cluster)
@@ -81,8 +83,8 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
             wait_until(lambda: only_relay(home), TIMEOUT, "the only relay is reported")
             output = home.trousseau("status").stdout
             assert "Zone lille is the only way between" in output and "Any one zone may be lost" not in output
-            assert "lille" in home.ask("status")["cluster"]["losses"]["service"]
-            assert not [row for row in home.ask("caps") if row["alarm"]]
+            assert "lille" in home.run_json("status")["cluster"]["losses"]["service"]
+            assert not [row for row in home.run_json("caps") if row["alarm"]]
 
         # After a restart without options, a node still knows the router's address.
         assert brest.stop() == 0
@@ -112,7 +114,9 @@ def test_relay_is_replaced_and_new_addresses_are_found(internet):
         wait_until(lambda: paths(nantes).get("paris") == "direct", TIMEOUT, "the forwarded port is found")
 
         sites[1].change_address("9.9.0.108")
-        wait_until(lambda: nantes.ask("members")[2]["address"] == "9.9.0.108:3901", TIMEOUT, "the new address is used")
+        wait_until(
+            lambda: nantes.run_json("members")[2]["address"] == "9.9.0.108:3901", TIMEOUT, "the new address is used"
+        )
 
         relay = paths(brest)["nantes"].removeprefix("relayed by ")
         lost, other = (lille, paris) if relay == "lille" else (paris, lille)
@@ -126,11 +130,11 @@ def test_mapped_port_and_lan_addresses_are_used(internet):
     with Router(internet, 7) as router, NatCluster() as cluster:
         internet.ip("route del 192.168.7.0/24")
         lille = cluster.join(SimpleNamespace(add_computer=lambda: router.lan), "lille", options=["--open-ports"])
-        wait_until(lambda: "9.9.0.7:3901" in lille.ask("invite")["addresses"], TIMEOUT, "the port is mapped")
+        wait_until(lambda: "9.9.0.7:3901" in lille.run_json("invite")["addresses"], TIMEOUT, "the port is mapped")
         cluster.join(closed_home, "nantes", "attic")
         cellar = cluster.join(closed_home, "nantes", "cellar")
         wait_for_paths(cellar, lille="direct", attic="direct")
-        assert [item["address"] for item in cellar.ask("members")] == [
+        assert [item["address"] for item in cellar.run_json("members")] == [
             "192.168.1.21:3901", "9.9.0.7:3901", "192.168.1.20:3901",
         ]
 
@@ -143,7 +147,7 @@ def test_reconnect_finds_the_only_reachable_home_at_its_new_address(internet):
         nantes = cluster.join(NatHome(internet, 8), "nantes", invite=["--address", f"{open_home.public}:{MESH_PORT}"])
         wait_for_paths(lille, nantes="reverse")
         open_home.change_address("9.9.0.107")
-        wait_until(lambda: not nantes.ask("members")[1]["path"], TIMEOUT, "the link has timed out")
+        wait_until(lambda: not nantes.run_json("members")[1]["path"], TIMEOUT, "the link has timed out")
         result = nantes.trousseau("cluster", "reconnect", f"lille=9.9.0.107:{MESH_PORT}")
         assert result.returncode == 0, result.stderr
         wait_for_paths(lille, nantes="reverse")

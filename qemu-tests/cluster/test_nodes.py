@@ -20,7 +20,7 @@ def new_node(**options):
 
 def own_entry(home):
     """The node's entry for itself."""
-    return wait_until(lambda: home.ask("members"), 30, "membership responds")[0]
+    return wait_until(lambda: home.run_json("members"), 30, "membership responds")[0]
 
 
 def test_node_keeps_its_key_when_its_options_change():
@@ -62,7 +62,7 @@ def test_startup_output_shows_the_secret_key_only_once():
                 while not lines or "Ctrl-C" not in lines[-1]:
                     lines.append(launcher.stdout.readline())
                     assert lines[-1], lines
-                key = home.ask("first-key")
+                key = home.run_json("first-key")
                 launcher.terminate()
             return "".join(lines), key
 
@@ -91,7 +91,7 @@ def test_invitation_shows_the_command_for_the_new_node():
         result = home.trousseau("invite", "--for", "2h")
         [second] = result.stdout.splitlines()
         assert f"trousseau up --join {second} --zone" in result.stderr and "expires in 2 hours" in result.stderr
-        assert home.ask("invite")["token"] not in (token, second)
+        assert home.run_json("invite")["token"] not in (token, second)
         for args, status in [(("--for", "31d"), 2), (("--for",), 2), (("now",), 2), (("--address", "home"), 2)]:
             assert home.trousseau("invite", *args).returncode == status
 
@@ -160,7 +160,9 @@ def test_membership_survives_a_kill_and_a_damaged_roster():
         assert "the roster in the data directory is damaged" in home.log()
         # Metadata has the right roster, and sends it again.
         wait_until(
-            lambda: key in str(home.ask("members")) and b"trroster" in roster.read_bytes(), 30, "the roster is restored"
+            lambda: key in str(home.run_json("members")) and b"trroster" in roster.read_bytes(),
+            30,
+            "the roster is restored",
         )
         assert home.invitation()
 
@@ -197,14 +199,14 @@ def test_help_for_one_command():
 
 def test_hints_can_be_pasted_and_editor_encodings_are_accepted(tmp_path):
     with Home.start(data=tmp_path / "the owner's data") as home:
-        home.ask("key", "create", "laptop")
+        home.run_json("key", "create", "laptop")
         hint = home.trousseau("key", "delete", "labtop").stderr.split("`")[1]
         pasted = subprocess.run(f"{home.program.parent}/{hint}", shell=True, capture_output=True, text=True)
         assert "laptop" in pasted.stdout, pasted
         policy = '{\n\t"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}\n}'
         for encoding in ("utf-8-sig", "utf-16"):
             (tmp_path / "policy").write_text(policy, encoding=encoding, newline="\r\n")
-            home.ask("key", "policy", "laptop", "--file", tmp_path / "policy")
+            home.run_json("key", "policy", "laptop", "--file", tmp_path / "policy")
             assert home.trousseau("key", "policy", "laptop").stdout == policy.expandtabs(4) + "\n"
         for command in ("status", "members", "services", "caps", "layout", "shards", "key list", "bucket list"):
             lines = home.trousseau(*command.split()).stdout.splitlines()

@@ -87,7 +87,7 @@ def wait_for_placement(cluster, nodes=None, within=MOVE_TIMEOUT):
 
 
 def led_shards(home):
-    return sum(shard["leader"] for shard in home.ask("shards"))
+    return sum(shard["leader"] for shard in home.run_json("shards"))
 
 
 def test_service_with_a_count_of_one_runs_on_one_node(cluster):
@@ -96,7 +96,7 @@ def test_service_with_a_count_of_one_runs_on_one_node(cluster):
     for home in cluster:
         assert home.services()[NAME]["runs_on"] == [f"n{index}"]
         assert home.services()["metadata"]["runs_on"] == []
-        assert home.ask("status")["ready"], "a service on another node is not missing"
+        assert home.run_json("status")["ready"], "a service on another node is not missing"
 
 
 def test_service_of_a_dead_node_moves_and_never_runs_twice(cluster):
@@ -139,7 +139,7 @@ def test_drained_node_leads_no_shard_and_still_serves(cluster):
             lambda: {hosting_node(cluster)} - {None, index}, MOVE_TIMEOUT, "the service runs on another node"
         ).pop()
     assert counter.peak == 1
-    shown = {item["name"]: item["draining"] for item in cluster[new_host].ask("members")}
+    shown = {item["name"]: item["draining"] for item in cluster[new_host].run_json("members")}
     assert shown == {home.name: home is drained for home in cluster}
     wait_until(lambda: led_shards(drained) == 0, 90, "other nodes lead its shards")
     drained.put("while drained", b"x")
@@ -147,7 +147,9 @@ def test_drained_node_leads_no_shard_and_still_serves(cluster):
     # From now on the node may lead shards again, if requests come through it; nothing moves until
     # there is a reason.
     assert drained.trousseau("node", "undrain", drained.name).returncode == 0
-    wait_until(lambda: not any(item["draining"] for item in cluster[new_host].ask("members")), 60, "no node is drained")
+    wait_until(
+        lambda: not any(item["draining"] for item in cluster[new_host].run_json("members")), 60, "no node is drained"
+    )
     assert hosting_node(cluster) == new_host
     refused = drained.trousseau("node", "drain", "nobody")
     assert refused.returncode == 1 and "unknown node" in refused.stderr

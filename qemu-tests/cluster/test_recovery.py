@@ -43,11 +43,11 @@ def wait_for_plan(home, *lost):
 
 
 def states(home):
-    return {member["name"]: member["state"] for member in home.ask("members")}
+    return {member["name"]: member["state"] for member in home.run_json("members")}
 
 
 def wait_until_done(home):
-    wait_until(lambda: home.ask("status")["cluster"]["done"], TIMEOUT, lambda: home.trousseau("status").stdout)
+    wait_until(lambda: home.run_json("status")["cluster"]["done"], TIMEOUT, lambda: home.trousseau("status").stdout)
 
 
 def test_survivor_recovers_from_two_successive_majority_losses():
@@ -74,14 +74,14 @@ def test_survivor_recovers_from_two_successive_majority_losses():
         advice = "cluster recover n0 n1`"
         wait_until(lambda: advice in survivor.trousseau("status").stdout, TIMEOUT, "status names the command")
 
-        result = survivor.ask("cluster", "recover", "n0", "n1", "--confirm")
+        result = survivor.run_json("cluster", "recover", "n0", "n1", "--confirm")
         assert [(shard["source"], shard["node"]) for shard in result["shards"]] == [("replica", "n2")] * SHARDS
         assert (result["partitions_lost"], result["copies_after"]) == (0, 1)
         check_objects(survivor, buckets)
         fill(survivor, ["afterwards"])
         buckets.append("afterwards")
         assert "cluster recover n0 n1 --confirm" in survivor.trousseau("logs", "--audit").stdout
-        assert survivor.ask("cluster", "recover", "n0", "n1", "--confirm")["recovered"]
+        assert survivor.run_json("cluster", "recover", "n0", "n1", "--confirm")["recovered"]
 
         # The lost nodes return with a quorum of their own, but do not affect the survivors.
         survivor.kill_tree()
@@ -90,7 +90,7 @@ def test_survivor_recovers_from_two_successive_majority_losses():
         cluster.restart(2)
         first.s3.delete_object(Bucket=buckets[0], Key="object-100")
         assert states(survivor) == {"n0": "left", "n1": "left", "n2": "alive"}
-        swept = survivor.ask("sweep")
+        swept = survivor.run_json("sweep")
         assert swept["seen"] > 0 and (swept["removed"], swept["waiting"]) == (0, 0)
         check_objects(survivor, buckets)
         for home in (first, second):
@@ -104,7 +104,7 @@ def test_survivor_recovers_from_two_successive_majority_losses():
             home.kill_tree()
         new.run(await_ready=False)
         wait_for_plan(new, "n2")
-        new.ask("cluster", "recover", "n2", "--confirm")
+        new.run_json("cluster", "recover", "n2", "--confirm")
         check_objects(new, buckets)
         new.wait_until_serving()
 
@@ -121,7 +121,7 @@ def test_survivors_recover_from_lost_shards_and_partitions():
         lost.kill_tree()
         # The survivors have shard 0 only.
         plan = wait_for_plan(survivors[0], "n0")
-        result = survivors[1].ask("cluster", "recover", "n0", "--confirm")
+        result = survivors[1].run_json("cluster", "recover", "n0", "--confirm")
         assert [shard["source"] for shard in result["shards"]] == ["replica"] + ["empty"] * (SHARDS - 1)
         assert f"in {result['partitions_lost']} of 256 partitions" in plan
         assert 80 <= result["partitions_lost"] <= 90
@@ -132,7 +132,9 @@ def test_survivors_recover_from_lost_shards_and_partitions():
             assert keys_of(survivors[0].s3.list_objects_v2(Bucket=bucket)) == []
 
         def damaged():
-            return {(item["bucket"], item["key"]) for item in survivors[0].ask("status")["cluster"]["damaged_objects"]}
+            return {
+                (item["bucket"], item["key"]) for item in survivors[0].run_json("status")["cluster"]["damaged_objects"]
+            }
 
         wait_until(lambda: damaged() & {(kept, key) for key in scattered}, TIMEOUT, "lost objects are reported")
         survivors[0].s3.delete_objects(Bucket=kept, Delete={"Objects": [{"Key": key} for key in scattered]})
@@ -157,7 +159,7 @@ def test_one_command_reconnects_nodes_that_have_all_moved():
         assert "usage" in refusal(cluster[0], "reconnect", addresses[1])
         assert "unknown node" in refusal(cluster[0], "reconnect", f"n9={addresses[1]}")
 
-        result = cluster[0].ask("cluster", "reconnect", f"n1={addresses[1]}", f"n2={addresses[2]}")
+        result = cluster[0].run_json("cluster", "reconnect", f"n1={addresses[1]}", f"n2={addresses[2]}")
         assert result == {"connected": ["n1", "n2"], "silent": []}
         for home in cluster:
             wait_until(lambda: set(states(home).values()) == {"alive"}, TIMEOUT, f"{home.name} reaches all")

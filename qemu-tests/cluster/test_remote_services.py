@@ -110,7 +110,7 @@ def responder_pid(cluster, index):
 
 
 def alarms(home):
-    return [row for row in home.ask("caps") if row["alarm"]]
+    return [row for row in home.run_json("caps") if row["alarm"]]
 
 
 def test_one_service_answers_clients_on_every_node(cluster):
@@ -123,7 +123,7 @@ def test_one_service_answers_clients_on_every_node(cluster):
 
 def test_manifests_show_who_can_reach_the_service(cluster):
     def can(one, other):
-        return cluster[0].ask(*cluster.service_args, "caps", "--can", one, other)["can"]
+        return cluster[0].run_json(*cluster.service_args, "caps", "--can", one, other)["can"]
 
     assert can("caller", "elsewhere:greeter") and can("caller", "greeter")
     assert (

@@ -76,7 +76,7 @@ def test_move_sends_each_block_once_at_the_configured_rate(tmp_path):
             assert first.trousseau(*args).returncode == 0
 
         def shows_time_left():
-            findings = first.ask("status")["cluster"]["findings"]
+            findings = first.run_json("status")["cluster"]["findings"]
             return any(
                 item["what"].startswith("n2 is missing") and item["what"].endswith(" left.") for item in findings
             )

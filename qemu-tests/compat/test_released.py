@@ -64,7 +64,7 @@ def test_function_server_and_backup_from_release_0_2_work():
         assert (status, body) == (200, b"hello\n")
         wait_until(lambda: home.services()["count"]["state"] == "ready", 60, "the server is ready")
         assert [int(get(COUNTER_ADDRESS)), int(get(COUNTER_ADDRESS))] == [4, 5]
-        home.ask("restore", "count", "--at", "now", "--yes")
+        home.run_json("restore", "count", "--at", "now", "--yes")
         assert int(get(COUNTER_ADDRESS)) == 4
 
 
@@ -73,11 +73,11 @@ def test_backups_of_release_0_2_restore_completely(tmp_path):
     unpack("ad8588a-backups", backups)
     expected["objects"] = [item for item in expected["objects"] if item["key"] != "multi"]
     with Home.start() as home:
-        home.ask("backup", "check", backups / "plain")
-        home.ask("restore", backups / "plain")
+        home.run_json("backup", "check", backups / "plain")
+        home.run_json("restore", backups / "plain")
         check(home.client(expected), expected)
     with Home.start() as home:
-        home.ask("restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
+        home.run_json("restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
         (page,) = (item for item in expected["objects"] if item["bucket"] == "site")
         assert sha256(home.get(page["key"], bucket="site")) == page["sha256"]
 

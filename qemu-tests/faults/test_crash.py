@@ -122,6 +122,6 @@ def test_node_recovers_from_the_kill_of_each_process(name):
             seconds = kill(home, name)
             assert home.get("k") == b"x" * 100_000
             assert seconds < RECOVERY_TIMEOUT
-        assert home.ask("status")["ready"] is True or wait_until(
-            lambda: home.ask("status")["ready"], 30, "the node is ready again"
+        assert home.run_json("status")["ready"] is True or wait_until(
+            lambda: home.run_json("status")["ready"], 30, "the node is ready again"
         )

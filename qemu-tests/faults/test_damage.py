@@ -38,7 +38,7 @@ def new_blocks(home, before):
 
 
 def no_damage_is_reported(home):
-    status = home.ask("status")["cluster"]
+    status = home.run_json("status")["cluster"]
     return status["done"] and {node["damaged"] for node in status["nodes"]} == {0}
 
 
@@ -106,7 +106,7 @@ def test_damaged_packed_blocks_are_repaired(cluster):
     home.wait_until_serving()
     assert all(home.get(key) == body for key, body in objects.items())
     # Blocks that were not read may still be in transfer; those that were read are local.
-    assert {node["damaged"] for node in home.ask("status")["cluster"]["nodes"]} == {0}
+    assert {node["damaged"] for node in home.run_json("status")["cluster"]["nodes"]} == {0}
     other.kill_tree()
     assert all(home.get(key) == body for key, body in objects.items())
     cluster.restart(2).wait_until_serving()
@@ -169,7 +169,7 @@ def test_single_node_reports_a_lost_block_and_heals_on_upload(damage):
         assert "home/lost" in home.log(), "the log names the object"
 
         def damaged():
-            return [row["value"] for row in home.ask("metrics") if row["metric"] == "blocks_damaged"]
+            return [row["value"] for row in home.run_json("metrics") if row["metric"] == "blocks_damaged"]
 
         assert damaged() == [1]
         assert home.get("kept") == bytes_of(200_000)

@@ -81,6 +81,6 @@ def test_damaged_log_is_repaired_from_other_nodes():
             zero_page(path)
         restarted = cluster.restart(1)
         assert "copies its metadata from the other nodes" in restarted.log()
-        wait_until(lambda: restarted.ask("status")["cluster"]["done"], START_TIMEOUT * 2, "it has caught up")
+        wait_until(lambda: restarted.run_json("status")["cluster"]["done"], START_TIMEOUT * 2, "it has caught up")
         cluster[2].kill_tree()
         assert stored_numbers(restarted) == set(range(OBJECTS))

@@ -56,7 +56,7 @@ def test_disk_without_free_inodes_is_a_full_disk():
     """The file system has few inodes: they run out before a fifth of its space is used."""
     with small_disk(inodes=1_024) as disk, Home.start(data=disk / "data") as home:
         home.put("before", b"was here first")
-        status = home.ask("status")["disk"]
+        status = home.run_json("status")["disk"]
         assert status["inodes"] >= 1_024 and 0 < status["free_inodes"] < status["inodes"]
         restarts = home.restarts()
 
@@ -67,9 +67,9 @@ def test_disk_without_free_inodes_is_a_full_disk():
                 "InsufficientStorage",
                 507,
             ), response
-        status = home.ask("status")
+        status = home.run_json("status")
         assert status["ready"] and status["disk"]["free_inodes"] == status["disk"]["free_bytes"] == 0
-        metrics = {row["metric"]: row["value"] for row in home.ask("metrics") if row["of"] == "block-store"}
+        metrics = {row["metric"]: row["value"] for row in home.run_json("metrics") if row["of"] == "block-store"}
         assert metrics["disk_free_inodes"] == 0 and metrics["disk_inodes"] == status["disk"]["inodes"]
         for key, number in stored[::10]:
             assert home.get(key) == bytes_of(70_000, number), key
@@ -100,7 +100,7 @@ def test_small_objects_of_a_cluster_need_few_inodes():
         home, restarts = cluster[0], [home.restarts() for home in cluster]
 
         def free_inodes():
-            return home.ask("status")["disk"]["free_inodes"]
+            return home.run_json("status")["disk"]["free_inodes"]
 
         home.put("before", b"makes the bucket")
         before = free_inodes()
@@ -150,7 +150,7 @@ def test_full_disk_refuses_writes_and_recovers(home_on_a_small_disk):
         key for page in home.s3.get_paginator("list_objects_v2").paginate(Bucket="home") for key in keys_of(page)
     ]
     assert len(listed) == len(large) + len(medium) + len(small) + 1, "nothing that was refused is visible"
-    assert home.ask("status")["ready"] is True
+    assert home.run_json("status")["ready"] is True
 
     # A full node can be stopped and started, too.
     assert home.stop() == 0

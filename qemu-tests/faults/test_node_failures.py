@@ -177,7 +177,7 @@ def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
     this node and one other have acknowledged remain, whichever node fails next."""
 
     def is_healthy():
-        status = cluster[0].ask("status")["cluster"]
+        status = cluster[0].run_json("status")["cluster"]
         return status["safe"] and status["done"]
 
     with Cluster.of(3) as cluster:

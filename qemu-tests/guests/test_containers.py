@@ -80,7 +80,7 @@ def test_entry_point_runs_as_root_in_its_own_user_namespace(node, box):
     assert shell(node, "box", limit).stdout == f"{64 << 20}\n"
     node.kill("box")
     assert get(box, "roots") == "fresh\nfresh\n", "the root file system is discarded, and the volume is not"
-    assert not any(item["alarm"] for item in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.run_json("caps"))
 
 
 def test_container_root_has_no_privileges_on_the_host(node, box):
@@ -142,18 +142,18 @@ def test_compose_file_is_one_application(node, tmp_path):
         image(tmp_path / "tools.tar", "", ACCOUNTS, name="tools:1", as_docker=True, ExposedPorts={}),
         image(tmp_path / "web.tar", web, ACCOUNTS, name="docker.io/library/web:2"),
     ]
-    assert node.ask("install", compose, "--dry-run")["rights"] == [
+    assert node.run_json("install", compose, "--dry-run")["rights"] == [
         "run its containers (db, migrate, web) and use 1536 MiB of memory",
         "store 10 GiB of data",
         f"listen on {address}:8080",
         "read these files beside its Compose file: .env, config, config/greeting",
     ]
-    assert node.ask("install", compose, *images, "--yes") == {"name": "shop", "addresses": [address]}
+    assert node.run_json("install", compose, *images, "--yes") == {"name": "shop", "addresses": [address]}
     password = get(address, "shared/password")
     assert re.fullmatch(r"\w{32}\n", password) and get(address, "greeting") == "hello"
 
     def app():
-        [found] = [item for item in node.ask("apps") if item["name"] == "shop"]
+        [found] = [item for item in node.run_json("apps") if item["name"] == "shop"]
         return found
 
     assert app()["containers"] == {"db": "healthy", "migrate": "completed", "web": "running"}
@@ -170,7 +170,7 @@ def test_compose_file_is_one_application(node, tmp_path):
     assert node.pid("shop") == pid
 
     (tmp_path / "config/greeting").write_text("changed")
-    node.ask("update", "shop")
+    node.run_json("update", "shop")
     assert re.search(r"(?s).*web \| web stops.*db \| stops after web", node.log())
     assert get(address, "greeting") == get(address, "config/greeting") == "changed"
     assert shell(node, "shop", "echo $PASSWORD", "--service", "db").stdout == password
@@ -180,9 +180,9 @@ def test_compose_file_is_one_application(node, tmp_path):
     assert "migrate exited with status 3" in failed.stderr and "Nothing has changed" in failed.stderr
     assert get(address, "shared/password") == password and app()["version"] == 2
 
-    node.ask("backup", "--server", "shop")
+    node.run_json("backup", "--server", "shop")
     shell(node, "shop", "rm /db/password", "--service", "db")
-    node.ask("restore", "shop", "--at", "now", "--yes")
+    node.run_json("restore", "shop", "--at", "now", "--yes")
     assert get(address, "shared/password") == password
     assert "was installed from a Compose file" in install(node, "shop", images[1], fails=True)
 
@@ -226,7 +226,7 @@ def test_containers_share_a_directory_but_cannot_redirect_a_mount(node, tmp_path
     services["reader"]["mem_limit"] = "1g"
     write()
     assert "use 2 GiB of memory" in node.trousseau("update", "pair").stderr and node.services()["pair"]["restarts"] == 1
-    node.ask("uninstall", "pair")
+    node.run_json("uninstall", "pair")
 
 
 def test_unprivileged_node_explains_what_is_unsupported(tmp_path):
@@ -241,12 +241,12 @@ def test_cluster_pulls_each_layer_once(tmp_path):
     with Registry(tmp_path / "registry") as registry, Cluster.of(2) as homes:
         reference = registry.push(image(tmp_path / "1.tar", HTTPD, {"srv/page": b"1"}), "team/wiki:stable")
         for home, address in zip(homes, addresses, strict=True):
-            assert home.ask("install", reference, "--listen", address, "--yes")["name"] == "wiki"
+            assert home.run_json("install", reference, "--listen", address, "--yes")["name"] == "wiki"
             assert get(address, "page") == "1"
         assert len(registry.blob_requests()) == 3, "the configuration and two layers"
         script = f"cp /page /srv; {HTTPD}"
         registry.push(image(tmp_path / "2.tar", script, {"page": b"2"}), "team/wiki:stable")
-        homes[0].ask("update", "wiki")
+        homes[0].run_json("update", "wiki")
         assert get(addresses[0], "page") == "2" and len(registry.blob_requests()) == 5
         other = reference.replace("stable", "none")
         assert "pass --name wiki" in homes[0].trousseau("install", other, "--yes").stderr

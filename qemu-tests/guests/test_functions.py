@@ -31,7 +31,7 @@ def home():
 
 
 def deploy(home, name, file, *options):
-    return home.ask("function", "deploy", name, file, *options)
+    return home.run_json("function", "deploy", name, file, *options)
 
 
 def call(home, name, query="", body=None, bucket=None, **headers):
@@ -41,7 +41,7 @@ def call(home, name, query="", body=None, bucket=None, **headers):
 
 
 def logs(home, name):
-    return "\n".join(home.ask("function", "logs", name))
+    return "\n".join(home.run_json("function", "logs", name))
 
 
 def wait_for_line(home, name, text, within=30):
@@ -54,7 +54,7 @@ def wait_for_line(home, name, text, within=30):
 
 
 def processes(home):
-    return [item for item in home.ask("caps") if item["name"] == "function"]
+    return [item for item in home.run_json("caps") if item["name"] == "function"]
 
 
 def test_example_responds_at_the_printed_address(own_home):
@@ -70,7 +70,7 @@ def test_example_responds_at_the_printed_address(own_home):
 
 def test_function_coexists_with_pages_and_exits_when_idle(home, probe, tmp_path):
     home.put("about", b"a page", bucket="site")
-    home.ask("bucket", "website", "site", "--public")
+    home.run_json("bucket", "website", "site", "--public")
     assert call(home, "site") == 404
     deploy(home, "site", probe, "--env", "WORD=é &=+")
     assert (call(home, "site"), call(home, "about", bucket="site")) == ("é &=+", "a page")
@@ -79,14 +79,14 @@ def test_function_coexists_with_pages_and_exits_when_idle(home, probe, tmp_path)
     assert "trigger: web" in seen and "for: 127.0.0.1" in seen and "event" not in seen and "1.2.3.4" not in seen
     assert len(call(home, "site", "large")) == 64 * MIB
     call(home, "site", "log", b"red \x1b[31m")
-    assert processes(home) and not [item["unexplained"] for item in home.ask("caps") if item["alarm"]]
+    assert processes(home) and not [item["unexplained"] for item in home.run_json("caps") if item["alarm"]]
     wait_for_line(home, "site", "site: red \ufffd[31m")
     wait_until(lambda: len(processes(home)) == 1, 30, "only the empty sandbox for the next start is left")
-    home.ask("bucket", "website", "site", "--none")
+    home.run_json("bucket", "website", "site", "--none")
     (tmp_path / "root").write_text(home.trousseau("certificate", "authority").stdout)
     assert b"proto: https" in browse(home.https, "site.web.localhost", tmp_path / "root", "/site/a?echo")[1]
-    assert home.ask("function", "list", "site") == ["site"]
-    home.ask("function", "remove", "site")
+    assert home.run_json("function", "list", "site") == ["site"]
+    home.run_json("function", "remove", "site")
     assert call(home, "site") == 404 and home.s3.list_objects_v2(Bucket="functions-site")["KeyCount"] == 0
 
 
@@ -114,8 +114,8 @@ def test_limits_kill_a_function_and_the_next_request_is_served(own_home):
         call(home, "greedy", "stall")
     wait_for_line(home, "greedy", "timed out after 2 s")
     assert re.search("process ended: (memory limit|crash SIGSEGV)", logs(home, "greedy"))
-    assert home.ask("caps", "--can", "function", "metadata")["reachable"] == ["functions:own-bucket"]
-    assert not home.ask("caps", "--can", "functions", "spawn")["can"]
+    assert home.run_json("caps", "--can", "function", "metadata")["reachable"] == ["functions:own-bucket"]
+    assert not home.run_json("caps", "--can", "functions", "spawn")["can"]
 
 
 def test_function_reaches_only_what_it_was_deployed_with(home, probe):
@@ -141,14 +141,14 @@ def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
         result = subprocess.run(command, env=os.environ | keys, cwd=tmp_path, capture_output=True, text=True)
         return result.stdout + result.stderr
 
-    key = home.ask("key", "create", "club", "--create-buckets")
+    key = home.run_json("key", "create", "club", "--create-buckets")
     s3 = home.client(key)
     for bucket in ("club", "functions-club"):
         s3.create_bucket(Bucket=bucket)
     assert "in use for something else" in home.trousseau("function", "allow", "club").stderr
     s3.delete_bucket(Bucket="functions-club")
     assert "`trousseau function allow club`" in owner("deploy", "api", probe)
-    home.ask("function", "allow", "club", "--seconds", 2)
+    home.run_json("function", "allow", "club", "--seconds", 2)
     assert "--seconds 2 are allowed" in owner("deploy", "api", probe, "--seconds", "3")
     assert f":{home.web_port}/api" in owner("deploy", "api", probe)
     call(home, "api", "log", b"for the owner", bucket="club")
@@ -160,9 +160,11 @@ def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
         s3.put_object(Bucket="functions-club", Key=f"programs/f{number}", Body=content, Metadata=metadata)
         assert call(home, f"f{number}", bucket="club") == ("hello" if number else 502)
     assert call(home, "f1", "loop", bucket="club") == 504
-    home.ask("function", "deny", "club")
+    home.run_json("function", "deny", "club")
     wait_until(lambda: call(home, "api", bucket="club") == 404, 10, "no function starts")
-    assert not [item for item in home.ask("key", "list") if item["name"].startswith(("command-", "functions-club"))]
+    assert not [
+        item for item in home.run_json("key", "list") if item["name"].startswith(("command-", "functions-club"))
+    ]
 
 
 def test_uploads_trigger_thumbnails(home):

@@ -40,8 +40,8 @@ def serve(node, tmp_path):
 def restart(node):
     """Restarts the server, and waits until its new process is ready."""
     old_pid = node.pid("app")
-    node.ask("restart", "app")
-    wait_until(lambda: node.pid("app") != old_pid and not node.ask("status").get("not_ready"), 120, node.log)
+    node.run_json("restart", "app")
+    wait_until(lambda: node.pid("app") != old_pid and not node.run_json("status").get("not_ready"), 120, node.log)
 
 
 def send(address, path, body, method="POST", **headers):
@@ -193,7 +193,7 @@ exec python3 -m reader --db /data/db web --port 8000"""
         token = re.search(r'name="csrf_token"[^>]* value="(.*?)"', response.read().decode())[1]
     mark = {"csrf_token": token, "feed": url, "entry": "urn:Friday", "important": "important", "next": "/"}
     browser.open(f"http://{address}/entry-actions", urlencode(mark).encode(), timeout=120).close()
-    node.ask("withdraw", "app", "--use", "news")
+    node.run_json("withdraw", "app", "--use", "news")
     restart(node)
     assert "market-Monday" in get(address)
     assert set(re.findall(r"market-(\w+)", get(address, "?important=yes"))) == {"Friday"}

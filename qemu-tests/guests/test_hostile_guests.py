@@ -53,7 +53,7 @@ def test_container_root_affects_only_its_own_files_and_processes(node, files, tm
 
 def test_script_affects_only_its_own_files_and_processes(node, files, tmp_path):
     (extra := tmp_path / "hostile.tar").write_bytes(archive(files))
-    node.ask("install", python(), extra, "--runtime", "python", "--yes")
+    node.run_json("install", python(), extra, "--runtime", "python", "--yes")
     (script := tmp_path / "attempts.py").write_text(SCRIPT)
-    node.ask("function", "deploy", "attempts", script, "--seconds", 120)
+    node.run_json("function", "deploy", "attempts", script, "--seconds", 120)
     check(node.visit("attempts.localhost", "/attempts")[2].decode(), ALLOWED_IN_SCRIPT)

@@ -26,7 +26,7 @@ def node():
 
 
 def state(node, name="nap"):
-    return next(item for item in node.ask("services") if item["name"] == name)
+    return next(item for item in node.run_json("services") if item["name"] == name)
 
 
 def wait_until_idle(node):
@@ -48,12 +48,12 @@ def test_idle_server_has_no_process_and_any_client_starts_it(node, tmp_path):
     ]:
         wait_until_idle(node)
         before = starts(node)
-        assert "nap" not in {item["name"] for item in node.ask("caps")}
+        assert "nap" not in {item["name"] for item in node.run_json("caps")}
         assert client() == before + "x"
     wait_until_idle(node)
-    status = node.ask("status")
-    assert status["ready"] and state(node)["restarts"] == 0 and not any(item["alarm"] for item in node.ask("caps"))
-    node.ask("uninstall", "caller")
+    status = node.run_json("status")
+    assert status["ready"] and state(node)["restarts"] == 0 and not any(item["alarm"] for item in node.run_json("caps"))
+    node.run_json("uninstall", "caller")
 
 
 def test_open_connections_keep_the_server_running(node):
@@ -82,8 +82,8 @@ def test_clients_arriving_during_a_stop_get_the_next_process(node):
 
 def test_idle_server_is_backed_up_restricted_and_updated(node, tmp_path):
     wait_until_idle(node)
-    node.ask("backup", "--server", "nap")
-    node.ask("withdraw", "nap", "--listen")
+    node.run_json("backup", "--server", "nap")
+    node.run_json("withdraw", "nap", "--listen")
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", node.echo))
     assert node.visit("nap.localhost", "/starts")[0] == 200

@@ -44,19 +44,19 @@ def test_new_project_builds_runs_and_connects_to_s3(tmp_path):
     with Home.start() as home:
         build()
         port = at_free_port(manifest)
-        assert home.ask("run", manifest) == {"running": [{"name": "hello", "addresses": [f"127.0.0.1:{port}"]}]}
+        assert home.run_json("run", manifest) == {"running": [{"name": "hello", "addresses": [f"127.0.0.1:{port}"]}]}
         assert visit(port) == "Hello from hello!\n"
         wait_until(lambda: "GET /path" in home.trousseau("logs", "hello").stdout, 10, "its line is in the log")
-        assert not home.ask("caps", "--can", "hello", "metadata:keys")["can"]
+        assert not home.run_json("caps", "--can", "hello", "metadata:keys")["can"]
 
         home.put("greeting", b"from the store")
-        home.ask("bucket", "website", "home", "--public")
+        home.run_json("bucket", "website", "home", "--public")
         shutil.copy(EXAMPLES / "fetch.rs", project / "src/main.rs")
         manifest.write_text(manifest.read_text().partition("[settings]")[0] + FETCH_MANIFEST_TAIL)
         build()
-        home.ask("run", manifest)
+        home.run_json("run", manifest)
         wait_until(lambda: "from the store" in home.log(), 10, "the next version reads the object")
-        assert home.ask("caps", "--can", "hello", "outside:s3")["can"]
+        assert home.run_json("caps", "--can", "hello", "outside:s3")["can"]
 
         # A function that refers to the library by its repository URL.
         new = [program(), "new", "greet", "--function", "--library", REPOSITORY.as_uri()]
@@ -65,7 +65,7 @@ def test_new_project_builds_runs_and_connects_to_s3(tmp_path):
         shutil.copy(REPOSITORY / "Cargo.lock", project)
         (project / "target").symlink_to(target)
         build()
-        url = home.ask("function", "deploy", "greet", tmp_path / printed.split()[-1])["url"]
+        url = home.run_json("function", "deploy", "greet", tmp_path / printed.split()[-1])["url"]
         assert subprocess.check_output(["curl", "-sS", "--noproxy", "*", url]) == b"Hello!\n"
 
 
@@ -73,15 +73,15 @@ def test_service_in_c_keeps_its_data_and_runs_until_it_is_stopped(own_home):
     home = own_home
     manifest, port = counter_in(home.own)
     manifest.write_text(manifest.read_text(), encoding="utf-8-sig", newline="\r\n")
-    home.ask("run", manifest)
+    home.run_json("run", manifest)
     assert [visit(port), visit(port)] == ["1\n", "2\n"]
-    assert [process["alarm"] for process in home.ask("caps") if process["name"] == "counter"] == [False]
+    assert [process["alarm"] for process in home.run_json("caps") if process["name"] == "counter"] == [False]
     assert home.stop() == 0
     assert "counter has stopped" in home.log()
     (home.own / "counter").unlink()
     home.run()
     assert visit(port) == "3\n"
-    home.ask("stop", "counter")
+    home.run_json("stop", "counter")
     assert "note stop counter" in home.trousseau("logs", "--audit").stdout
     assert "counter" not in home.services() and (home.data / "counter/count").exists()
     with pytest.raises(OSError, match="refused"):
@@ -109,7 +109,7 @@ def test_failing_service_gives_a_reason_and_the_store_serves(tmp_path):
         assert result.returncode == 1 and f"{port} is in use by another program" in result.stderr, result.stderr
         assert home.stop() == 0
         home.run().wait_until_serving()
-        assert home.ask("status")["not_ready"] == ["counter"]
+        assert home.run_json("status")["not_ready"] == ["counter"]
 
 
 def test_service_in_python_speaks_the_start_protocol(tmp_path):
@@ -122,9 +122,9 @@ def test_service_in_python_speaks_the_start_protocol(tmp_path):
         manifest.write_text(text.replace("title =", "heading ="))
         assert "lacks the setting `title`" in home.trousseau("run", manifest).stderr
         manifest.write_text(text.replace("Our guests", title))
-        home.ask("run", manifest)
+        home.run_json("run", manifest)
         assert get(f"127.0.0.1:{port}", "Ada", b"") == f"{title}\nAda\n"
-        assert [process["alarm"] for process in home.ask("caps") if process["name"] == "guestbook"] == [False]
+        assert [process["alarm"] for process in home.run_json("caps") if process["name"] == "guestbook"] == [False]
         with home.without_restarts(), socket.create_connection(("127.0.0.1", port)):
             time.sleep(17)  # without heartbeats, the supervisor restarts it after 15 s
         assert home.stop() == 0

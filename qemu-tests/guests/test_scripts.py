@@ -51,15 +51,15 @@ while True:
 @pytest.fixture(scope="module")
 def node():
     with Home.start(web_domains=[]) as home:
-        home.ask("install", python(), "--runtime", "python", "--yes")
-        home.ask("install", chat(), "--runtime", "javascript", "--yes")
+        home.run_json("install", python(), "--runtime", "python", "--yes")
+        home.run_json("install", chat(), "--runtime", "javascript", "--yes")
         with home.without_restarts():
             yield home
 
 
 def deploy(node, file, source, *options):
     (path := node.own / file).write_text(source)
-    node.ask("function", "deploy", path.stem, path, "--seconds", 60, *options)
+    node.run_json("function", "deploy", path.stem, path, "--seconds", 60, *options)
     return path.stem
 
 
@@ -72,7 +72,7 @@ def run(node, name, expression):
 
 
 def wait_for_line(node, name, text):
-    wait_until(lambda: text in "\n".join(node.ask("function", "logs", name)), 60, node.log)
+    wait_until(lambda: text in "\n".join(node.run_json("function", "logs", name)), 60, node.log)
 
 
 @pytest.mark.parametrize("fence, file", [("python", "hello.py"), ("js", "hallo.js")])
@@ -99,7 +99,7 @@ def test_script_gets_bodies_and_its_bucket_and_survives_an_error(node, file, sou
         status, _, response = call(node, name, query, body)
         assert (status, response == data) == (201, True)
     assert node.get("copy", bucket=name) == data and run(node, name, variable) == "héllo"
-    assert not any(item["alarm"] for item in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.run_json("caps"))
     wait_for_line(node, name, "/tmp/function.")
 
 
@@ -118,7 +118,7 @@ def test_script_is_isolated_and_limited(node):
         ("subprocess.check_output(['/bin/sh', '-c', 'echo child'], text=True)", "child"),
     ]:
         assert expected in run(node, name, expression), expression
-    assert node.ask("caps", "--can", "python", "metadata")["reachable"] == ["functions:own-bucket"]
+    assert node.run_json("caps", "--can", "python", "metadata")["reachable"] == ["functions:own-bucket"]
     assert call(node, name, "run", "len(b'x' * 2**28)")[0] == 502
     wait_for_line(node, name, "memory limit")
     assert run(node, name, "os.listdir('/tmp')") == ["function.py"]
@@ -131,14 +131,17 @@ def test_runtime_is_updated_and_removed(node, tmp_path):
     name = deploy(node, "uses.py", PYTHON)
     assert "No such file" in run(node, name, "open('/library/version').read()")
     (library := tmp_path / "library.tar").write_bytes(archive({"library/version": b"2"}))
-    node.ask("install", python(), library, "--runtime", "python", "--yes")
+    node.run_json("install", python(), library, "--runtime", "python", "--yes")
     wait_until(lambda: call(node, name, "run", "open('/library/version').read()")[2] == b'"2"', 30, node.log)
-    assert {item["name"]: item["state"] for item in node.ask("apps")} == {"python": "runtime", "javascript": "runtime"}
+    assert {item["name"]: item["state"] for item in node.run_json("apps")} == {
+        "python": "runtime",
+        "javascript": "runtime",
+    }
     assert "no program python3" in install(node, "python", image(tmp_path / "other.tar", ""), fails=True)
     assert "a runtime takes only" in install(node, "python", python(), "--internet", fails=True)
     assert "must be python" in install(node, "snake", python(), "--runtime", "python", fails=True)
-    assert node.ask("status")["ready"] and run(node, name, "1") == 1
-    node.ask("uninstall", "python")
+    assert node.run_json("status")["ready"] and run(node, name, "1") == 1
+    node.run_json("uninstall", "python")
     wait_until(lambda: b"no runtime for python" in call(node, name)[2], 30, node.log)
     assert "--runtime python" in node.trousseau("function", "deploy", name, node.own / "uses.py").stderr
 
@@ -146,5 +149,5 @@ def test_runtime_is_updated_and_removed(node, tmp_path):
 def test_static_build_of_a_python_script_needs_no_runtime(node, tmp_path):
     (tmp_path / "static.py").write_text(STATIC)
     subprocess.run([DEBIANS_PYTHON, EXAMPLES / "python/build.py", "static.py"], cwd=tmp_path, check=True)
-    node.ask("function", "deploy", "static", tmp_path / "static")
-    assert call(node, "static")[2] == b"static", node.ask("function", "logs", "static")
+    node.run_json("function", "deploy", "static", tmp_path / "static")
+    assert call(node, "static")[2] == b"static", node.run_json("function", "logs", "static")

@@ -20,7 +20,7 @@ def wait_for_finding(node, text):
     """The state of the cluster and the finding with this text, as soon as there is one."""
 
     def found():
-        cluster = node.ask("status")["cluster"]
+        cluster = node.run_json("status")["cluster"]
         return next(((cluster, item) for item in cluster.get("findings", []) if text in item["what"]), None)
 
     return wait_until(found, 60, lambda: node.trousseau("status").stdout)
@@ -32,21 +32,21 @@ def test_status_on_every_node_reports_the_local_server(nodes):
         assert not cluster["safe"] and "z0" in cluster["losses"]["data"]
         assert cluster["summary"].startswith("The server db has its data on one node only.")
         assert "on n0: `trousseau backup --server db`" in finding["do"]
-    nodes[0].ask("backup", "--server", "db")
+    nodes[0].run_json("backup", "--server", "db")
     cluster, finding = wait_for_finding(nodes[1], "server db is on n0 only. Its last backup was made")
     assert finding["level"] == "note" and "one node only" in cluster["summary"]
 
 
 def test_returning_node_keeps_the_backups_of_its_replacement(nodes):
     (returning, replacement), address = nodes, f"127.0.0.1:{free_port()}"
-    old = returning.ask("backup", "--server", "db", "--keep", 1)["backup"]
-    replacement.ask("restore", "db", "--at", "now", "--listen", address, "--yes")
+    old = returning.run_json("backup", "--server", "db", "--keep", 1)["backup"]
+    replacement.run_json("restore", "db", "--at", "now", "--listen", address, "--yes")
     starts = get(address, "starts")
-    new = replacement.ask("backup", "--server", "db")["backup"]
-    returning.ask("backup", "--server", "db", "--keep", 1)
-    assert new not in returning.ask("backup", "--server", "db", "--keep", 1, "--former-nodes")["removed"]
+    new = replacement.run_json("backup", "--server", "db")["backup"]
+    returning.run_json("backup", "--server", "db", "--keep", 1)
+    assert new not in returning.run_json("backup", "--server", "db", "--keep", 1, "--former-nodes")["removed"]
     assert "no backup at or before" in replacement.trousseau("restore", "db", "--at", old).stderr
-    replacement.ask("restore", "db", "--at", new, "--yes")
+    replacement.run_json("restore", "db", "--at", new, "--yes")
     assert get(address, "starts") == starts + "x"
-    returning.ask("uninstall", "db")
+    returning.run_json("uninstall", "db")
     wait_until(lambda: "on n0 only" not in replacement.trousseau("status").stdout, 60, "n0 has no server")

@@ -99,5 +99,5 @@ def test_wildcard_host_allows_one_port_outside_the_lan(node):
         assert (greeting(node, name, host, port) == "220 ready") == is_allowed, (name, host, port)
     for address in ("192.168.7.1", "2a01:9:7::1"):
         socket.create_connection((address, 25), 30).close()
-    node.ask("withdraw", "mail", "--connect", "*:25")
+    node.run_json("withdraw", "mail", "--connect", "*:25")
     assert greeting(node, "mail", f"mx.{DOMAIN}", 25) == ""

@@ -44,7 +44,7 @@ def source_seen_by_server(source, port):
 
 
 def findings(node):
-    return json.dumps(node.ask("status").get("findings"))
+    return json.dumps(node.run_json("status").get("findings"))
 
 
 def test_image_sees_real_addresses_and_never_loopback(node, tmp_path):
@@ -59,7 +59,7 @@ def test_image_sees_real_addresses_and_never_loopback(node, tmp_path):
     file = image(tmp_path / "app.tar", "wget -O /srv/seen http://peer:8080/; exec httpd -f -p 80 -h /srv")
     install(node, "app", file, "--port", 80, "--use", "peer", "--listen", "127.0.0.1:8002")
     assert get("127.0.0.1:8002", "seen") == "240.0.0.3"
-    assert not any(item["alarm"] for item in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.run_json("caps"))
 
 
 def test_protected_mode_of_redis_admits_only_this_host(node):
@@ -82,7 +82,7 @@ def test_server_from_release_0_2_keeps_loopback_but_not_secrets(node, tmp_path):
     assert "folder has only" in node.trousseau("logs", "old").stdout
     for right in ("--loopback-clients", "--folder"):
         assert f"`trousseau withdraw old {right}`" in findings(node)
-        node.ask("withdraw", "old", right)
+        node.run_json("withdraw", "old", right)
         assert f"withdraw old {right}" not in findings(node)
     assert (source_seen_by_server(REMOTE, 8003), source_seen_by_server("127.0.0.1", 8003)) == (REMOTE, "240.0.0.1")
     assert source_seen_by_server(REMOTE_V6, 8003).startswith("241.")
@@ -138,9 +138,9 @@ def test_link_that_appears_in_a_folder_is_not_followed(node, tmp_path):
     install(node, "music", image(tmp_path / "box.tar", HTTPD), "--folder", music)
     music.parent.rename(tmp_path / "moved")
     music.parent.symlink_to(node.own)
-    node.ask("restart", "music")
+    node.run_json("restart", "music")
     wait_until(lambda: "symbolic links" in node.services()["music"]["last_reason"], 30, node.log)
-    node.ask("uninstall", "music")
+    node.run_json("uninstall", "music")
 
 
 def docker_archive(layer, *, unpacked=None, **config):

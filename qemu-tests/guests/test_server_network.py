@@ -65,7 +65,7 @@ def test_each_listener_forwards_to_its_port(node):
             client.connect((REMOTE, 53))
             client.send(b"x" * size)
             assert client.recv(65536) == b"x" * size + repr(client.getsockname()).encode()
-    assert not any(item["alarm"] for item in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.run_json("caps"))
 
 
 @pytest.mark.parametrize("count", [600, long(9_500)])
@@ -94,8 +94,8 @@ def test_server_connects_only_to_its_named_destinations(node, tmp_path):
         rights = install(node, "sender", image(tmp_path / "image.tar", HTTPD), "--connect", f"{REMOTE}:587")
         assert f"connect to these hosts: {REMOTE}:587" in rights
         assert (send(587), send(588)) == ("220 ready", "")
-        assert f"{REMOTE}:587" in node.ask("caps", "--can", "sender", "outside:host")["path"][0]
-        node.ask("withdraw", "sender", "--connect", f"{REMOTE}:587")
+        assert f"{REMOTE}:587" in node.run_json("caps", "--can", "sender", "outside:host")["path"][0]
+        node.run_json("withdraw", "sender", "--connect", f"{REMOTE}:587")
         assert send(587) == ""
         for listener in (named, other):
             socket.create_connection(listener.getsockname()).sendall(b"\n")
@@ -138,7 +138,7 @@ def test_changes_affect_only_the_guest_concerned(node, tmp_path):
             assert before.items() <= processes().items(), command
     for freed in (port, int(address.rpartition(":")[2])):
         socket.create_server(("127.0.0.1", freed)).close()
-    assert not any(item["alarm"] for item in node.ask("caps"))
+    assert not any(item["alarm"] for item in node.run_json("caps"))
 
 
 def test_server_outlives_the_orchestrator_and_a_damaged_record(node):

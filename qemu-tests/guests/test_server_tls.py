@@ -35,7 +35,7 @@ def test_program_speaks_first_and_gets_all_bytes(node, version):
         for start in range(0, MIB, 50_000):
             connection.sendall(chunk := data[start : start + 50_000])
             assert reader.read(len(chunk)) == chunk
-        assert not any(item["alarm"] for item in node.ask("caps"))
+        assert not any(item["alarm"] for item in node.run_json("caps"))
 
 
 def test_client_without_sni_gets_the_servers_certificate(node):
@@ -50,16 +50,16 @@ def test_client_without_sni_gets_the_servers_certificate(node):
 
 
 def test_other_host_names_and_plaintext_clients_are_refused(node):
-    node.ask("bucket", "create", "other")
-    node.ask("bucket", "website", "other", "--public")
+    node.run_json("bucket", "create", "other")
+    node.run_json("bucket", "website", "other", "--public")
     for host in ("other.web.localhost", "localhost"):
         with pytest.raises(ssl.SSLError, match="UNRECOGNIZED_NAME"):
             connect(node.imaps, host, ssl.create_default_context(cadata=node.root))
     with socket.create_connection(("127.0.0.1", node.imaps), 30) as plain:
         plain.sendall(b"a1 NO")
         assert plain.recv(100) == b""
-    assert node.ask("caps", "--can", "mail", "https:handshakes")["can"]
-    assert not node.ask("caps", "--can", "mail", "certificates")["can"]
+    assert node.run_json("caps", "--can", "mail", "https:handshakes")["can"]
+    assert not node.run_json("caps", "--can", "mail", "certificates")["can"]
 
 
 def test_tls_listener_needs_https_on_the_node(home, tmp_path):

@@ -41,8 +41,8 @@ def test_nginx_serves_many_clients(tmp_path):
         root = tmp_path / "root.pem"
         root.write_text(home.certificate_authority())
         assert browse(https, "wiki.web.localhost", root, "/large")[1] == large.encode()
-        assert home.ask("caps", "--can", "web", "site")["can"]
-        assert {item["name"]: item["alarm"] for item in home.ask("caps")} == dict.fromkeys(home.services(), False)
+        assert home.run_json("caps", "--can", "web", "site")["can"]
+        assert {item["name"]: item["alarm"] for item in home.run_json("caps")} == dict.fromkeys(home.services(), False)
 
 
 def test_image_update_succeeds_or_changes_nothing(own_home):
@@ -60,7 +60,7 @@ def test_image_update_succeeds_or_changes_nothing(own_home):
     image(file, f"echo $WORD >/srv/word; {HTTPD}", as_docker=True)
     install(home, "box", file, "--env", "WORD=a=b")
     assert (get(address, "kept"), get(address, "word")) == ("1", "a=b\n")
-    kept = Path(home.ask("uninstall", "box")["data"])
+    kept = Path(home.run_json("uninstall", "box")["data"])
     assert kept.is_relative_to(home.data / "server:box:2") and (kept / "srv/word").read_text() == "a=b\n"
     assert "box" not in home.services()
     install(home, "box", file, "--listen", address)
@@ -82,7 +82,7 @@ def test_interrupted_update_keeps_the_previous_version(tmp_path, recovery):
             home.stop()
             home.run()
         elif recovery == "reload":
-            home.ask("reload")
+            home.run_json("reload")
         else:
             install(home, "box", image(file, HTTPD))
         assert get(address, "kept") == "1"
@@ -117,11 +117,11 @@ def test_folder_is_read_only_and_rights_are_revoked_at_runtime(own_home):
     file = image(home.own / "image.tar", f"(cat /folder/song; touch /folder/new) >/srv/seen 2>&1; {HTTPD}")
     install(home, "box", file, "--folder", music, "--listen", f"127.0.0.1:{port}")
     assert get(f"127.0.0.1:{port}", "seen") == "latouch: /folder/new: Read-only file system\n"
-    home.ask("withdraw", "box", "--folder")
+    home.run_json("withdraw", "box", "--folder")
     assert "No such file" in get(f"127.0.0.1:{port}", "seen")
     pid = home.pid("box")
     with socket.create_connection(("127.0.0.1", port), timeout=30) as idle:
-        home.ask("withdraw", "box", "--listen")
+        home.run_json("withdraw", "box", "--listen")
         assert idle.recv(1) == b"" and home.pid("box") == pid
     with pytest.raises(OSError, match="refused"):
         get(f"127.0.0.1:{port}")
@@ -131,16 +131,16 @@ def test_point_in_time_backup_is_restored_on_another_node(tmp_path):
     first, second = (f"127.0.0.1:{free_port()}" for _ in range(2))
     file = image(tmp_path / "image.tar", f"echo -n x >>/srv/starts; echo -n $AWS_ACCESS_KEY_ID >/srv/key; {HTTPD}")
     with Cluster.of(2) as (origin, target):
-        origin.ask("bucket", "create", "notes")
+        origin.run_json("bucket", "create", "notes")
         install(origin, "box", file, "--listen", first, "--bucket", "notes")
-        backups = [get(first, "starts") and origin.ask("backup", "--server", "box", "--keep", 2) for _ in range(3)]
+        backups = [get(first, "starts") and origin.run_json("backup", "--server", "box", "--keep", 2) for _ in range(3)]
         assert backups[2]["written_bytes"] < 1000 < backups[0]["written_bytes"] and get(first, "starts") == "xxxx"
         for time_, error in [(backups[0]["backup"], "no backup at or before"), ("yesterday", "expected now")]:
             assert error in target.trousseau("restore", "box", "--at", time_).stderr
-        target.ask("restore", "box", "--at", backups[1]["backup"], "--listen", second, "--yes")
+        target.run_json("restore", "box", "--at", backups[1]["backup"], "--listen", second, "--yes")
         assert get(second, "starts") == "xxx" and get(second, "key") not in ("", get(first, "key"))
         wait_until(lambda: target.trousseau("bucket", "info", "notes").returncode == 0, 60, target.log)
-        old_data = target.ask("restore", "box", "--at", "now", "--yes")["former_data"]
+        old_data = target.run_json("restore", "box", "--at", "now", "--yes")["former_data"]
         assert get(second, "starts") == "xxxx" and Path(old_data, "srv/starts").read_text() == "xxx"
 
 
@@ -238,9 +238,12 @@ def test_postgresql_keeps_its_rows_when_it_is_killed(app):
         kill()
         wait_until(lambda: sql("select count(*) from notes") == expected, 60, app.log)
     assert expected == [[1002]] and "database system is ready" in app.trousseau("logs", "db").stdout
-    assert app.ask("caps", "--can", "app", "db")["can"] and not app.ask("caps", "--can", "db", "outside:s3")["can"]
+    assert (
+        app.run_json("caps", "--can", "app", "db")["can"]
+        and not app.run_json("caps", "--can", "db", "outside:s3")["can"]
+    )
     assert "run `trousseau withdraw app --use db` first" in app.trousseau("uninstall", "db").stderr
-    app.ask("withdraw", "app", "--use", "db")
+    app.run_json("withdraw", "app", "--use", "db")
     assert "could not translate host name" in sql("select 1")
 
 
@@ -273,7 +276,7 @@ def test_internet_access_excludes_the_lan_and_this_host(app):
         wait_until(lambda: lan.run("curl", "-s", "--noproxy", "*", address, check=False), 30, "the host reaches it")
         internet.set_records("near", address)
         assert visit(f"near.{DOMAIN}").startswith("failed") and visit(address).startswith("failed"), address
-    app.ask("withdraw", "app", "--internet")
+    app.run_json("withdraw", "app", "--internet")
     assert "not known" in visit(f"far.{DOMAIN}")
 
 

@@ -58,17 +58,17 @@ def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_
         run_on_site(home, "notes", f"echo secret-of-{home.name} >> /srv/notes")
     expected = "secret-of-n0\nsecret-of-n1\nsecret-of-n2"
 
-    assert second.ask("move", "notes", "n0") == {"name": "notes", "node": "n0"}
+    assert second.run_json("move", "notes", "n0") == {"name": "notes", "node": "n0"}
     assert [run_on_site(home, "notes", "cat /srv/notes") for home in cluster] == [expected] * 3
-    assert [(row["node"], row["replicated"]) for row in third.ask("apps")] == [("n0", True)]
+    assert [(row["node"], row["replicated"]) for row in third.run_json("apps")] == [("n0", True)]
     assert first.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
     assert "notes runs on n0" in refusal(third, "exec", "notes", "--", "true")
     assert subprocess.run(["grep", "-rq", "secret-of-n", *(home.data for home in cluster)]).returncode == 1
 
-    first.ask("node", "drain", "n0")
+    first.run_json("node", "drain", "n0")
     wait_until(lambda: owner(cluster, "notes", 1) != 0, 60, "a drained node hands its applications over")
     assert run_on_site(first, "notes", "cat /srv/notes") == expected
-    first.ask("node", "undrain", "n0")
+    first.run_json("node", "undrain", "n0")
 
 
 def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
@@ -76,13 +76,13 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     install(first, "wiki", shell_image(tmp_path / "1.tar"), "--site", "wiki", "--disk", 128)
     owner(cluster, "wiki")
     run_on_site(first, "wiki", "echo one > /srv/page")
-    backup = first.ask("backup", "--server", "wiki")["backup"]
+    backup = first.run_json("backup", "--server", "wiki")["backup"]
     run_on_site(first, "wiki", "echo two > /srv/page")
 
     broken = shell_image(tmp_path / "2.tar", "echo damaged > /srv/page; sync; exit 1")
     assert "Nothing has changed" in install(second, "wiki", broken, fails=True)
     assert run_on_site(third, "wiki", "cat /srv/page") == "two"
-    assert [item["name"].split("-")[0] for item in first.ask("snapshot", "list", BUCKET)] == ["manual"]
+    assert [item["name"].split("-")[0] for item in first.run_json("snapshot", "list", BUCKET)] == ["manual"]
 
     full = shell(f"127.0.0.1:{first.web_port}", "dd if=/dev/zero of=/srv/1 bs=1M count=128", "wiki.localhost")
     assert "No space left on device" in full[1]
@@ -92,31 +92,31 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     run_on_site(first, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=60 conv=fsync")
     assert "cannot shrink" in refusal(first, "volume", "grow", "wiki", "--disk", 128)
     for _ in range(2):  # An operator repeats an interrupted command.
-        assert first.ask("volume", "grow", "wiki", "--disk", 512) == {"name": "wiki", "disk_mb": 512}
+        assert first.run_json("volume", "grow", "wiki", "--disk", 512) == {"name": "wiki", "disk_mb": 512}
     run_on_site(second, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=300 conv=fsync")
     assert owner(cluster, "wiki") == 2
     assert run_on_site(first, "wiki", "ls /srv").split() == ["1", "2", "page", "updated"]
 
     assert "no snapshot at or before" in refusal(first, "restore", "wiki", "--at", "2020-01-01", "--yes")
-    snapshot = first.ask("snapshot", "list", BUCKET)[-1]["name"]
+    snapshot = first.run_json("snapshot", "list", BUCKET)[-1]["name"]
     assert "would damage the volume" in refusal(first, "snapshot", "restore", BUCKET, snapshot)
-    assert first.ask("restore", "wiki", "--at", "now", "--yes")["backup"] == backup
+    assert first.run_json("restore", "wiki", "--at", "now", "--yes")["backup"] == backup
     assert run_on_site(second, "wiki", "cat /srv/page; ls /srv").split() == ["one", "page", "updated"]
-    assert second.ask("backup", "--server", "wiki", "--keep", 1)["removed"] == [backup]
+    assert second.run_json("backup", "--server", "wiki", "--keep", 1)["removed"] == [backup]
 
     assert "uninstall wiki` first" in refusal(first, "volume", "delete", "wiki", "--yes")
-    second.ask("uninstall", "wiki")
+    second.run_json("uninstall", "wiki")
     wait_until(lambda: all("wiki" not in home.services() for home in cluster), 60, "all nodes remove it")
     install(third, "wiki", tmp_path / "1.tar", "--site", "wiki")
     assert run_on_site(first, "wiki", "cat /srv/page") == "one"
-    third.ask("uninstall", "wiki")
+    third.run_json("uninstall", "wiki")
     wait_until(lambda: all("wiki" not in home.services() for home in cluster), 60, "all nodes remove it")
     assert "nothing was deleted" in refusal(first, "volume", "delete", "wiki")
-    first.ask("volume", "delete", "wiki", "--yes")
+    first.run_json("volume", "delete", "wiki", "--yes")
     assert BUCKET not in first.trousseau("bucket", "list").stdout
     install(second, "wiki", tmp_path / "1.tar", "--site", "wiki")
     assert run_on_site(second, "wiki", "ls /srv") == ""
-    second.ask("uninstall", "wiki")
+    second.run_json("uninstall", "wiki")
 
 
 def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_path):
@@ -126,27 +126,27 @@ def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_
     assert state_of(first, "files") == {}
     assert "no replicated volume" in refusal(first, "volume", "grow", "files", "--disk", 20480)
     assert "volume replicate files" in install(first, "files", tmp_path / "files.tar", "--replicated", fails=True)
-    first.ask("volume", "replicate", "files", "--yes")
+    first.run_json("volume", "replicate", "files", "--yes")
     owner(cluster, "files")
-    first.ask("move", "files", "n1")
+    first.run_json("move", "files", "n1")
     assert run_on_site(first, "files", "cat /srv/file; stat -c %u /srv/file").split() == ["local", "999"]
 
     exported = tmp_path / "exported"
-    first.ask("volume", "export", "files", exported, "--path", "/srv")
+    first.run_json("volume", "export", "files", exported, "--path", "/srv")
     assert ((exported / "file").read_text(), (exported / "file").stat().st_uid) == ("local\n", 999)
     assert "already exists" in refusal(first, "volume", "export", "files", exported)
     (exported / "file").write_text("imported")
     through_link = refusal(first, "volume", "import", "files", exported, "--path", "srv/link/new", "--yes")
     assert "not a directory of its volume" in through_link
-    second.ask("volume", "import", "files", exported, "--path", "srv", "--yes")
+    second.run_json("volume", "import", "files", exported, "--path", "srv", "--yes")
     assert run_on_site(first, "files", "cat /srv/file; stat -c :%u /srv/file") == "imported:999"
-    second.ask("uninstall", "files")
+    second.run_json("uninstall", "files")
 
     wait_until(lambda: "files" not in first.services(), 60, "the node removes it")
     install(first, "files", tmp_path / "files.tar", "--local")
     assert "another volume named files" in refusal(first, "volume", "replicate", "files", "--yes")
     assert (first.data / "server:files:1/volumes/srv/file").read_text() == "local\n"
-    first.ask("uninstall", "files")
+    first.run_json("uninstall", "files")
 
 
 def test_rights_follow_the_application(cluster, tmp_path):
@@ -160,10 +160,10 @@ def test_rights_follow_the_application(cluster, tmp_path):
     fetch = "wget -qO- http://back:9000/"
     assert output(address, fetch) == "index.html"
     assert "can lose 1000 ms of acknowledged writes" in third.trousseau("status").stdout
-    third.ask("withdraw", "front", "--use", "back")
+    third.run_json("withdraw", "front", "--use", "back")
     wait_until(lambda: shell(address, fetch)[0], 60, "the node that runs it applies the change")
     for name in ("front", "back"):
-        first.ask("uninstall", name)
+        first.run_json("uninstall", name)
 
 
 def test_udp_is_forwarded_from_another_node_and_follows_a_move(cluster, tmp_path):
@@ -184,10 +184,10 @@ def test_udp_is_forwarded_from_another_node_and_follows_a_move(cluster, tmp_path
         # The nodes share one host address, which stays bound by the first node.
         for node in ("n1", "n2", "n0"):
             owner(cluster, "echo")
-            first.ask("move", "echo", node)
+            first.run_json("move", "echo", node)
             for packet in (node.encode(), b"", b"x" * 60_000):
                 wait_until(partial(is_echoed, packet), 30, f"{len(packet)} bytes return from {node}")
-    first.ask("uninstall", "echo")
+    first.run_json("uninstall", "echo")
 
 
 @pytest.mark.long
@@ -204,14 +204,14 @@ def test_volume_larger_than_memory_is_written_and_then_idle(cluster, tmp_path):
     install(first, "small", shell_image(tmp_path / "small.tar"), "--site", "small", "--disk", 128, "--memory", 24)
     written = run_on_site(first, "small", "head -c 60000000 /dev/urandom | tee /srv/large | md5sum; sync /srv/large")
     assert first.services()["small"]["restarts"] == 0
-    first.ask("move", "small", "n1")
+    first.run_json("move", "small", "n1")
     assert run_on_site(first, "small", "md5sum < /srv/large") == written
     run_on_site(first, "small", "head -c 20000000 /dev/urandom >/srv/large; sync /srv/large")
     wait_until(is_unchanged, 90, "an idle volume writes nothing")
     [name] = [name for name in cluster[1].services() if name.startswith("volume-")]
     memory = Path(f"/proc/{cluster[1].pid(name)}/smaps_rollup")
     wait_until(lambda: int(re.search(r"Pss: +(\d+)", memory.read_text())[1]) < 5 << 10, 30, memory.read_text)
-    first.ask("uninstall", "small")
+    first.run_json("uninstall", "small")
 
 
 def test_idle_compose_application_survives_restarts_of_its_nodes(cluster, tmp_path):
@@ -224,26 +224,26 @@ def test_idle_compose_application_survives_restarts_of_its_nodes(cluster, tmp_pa
     wait_until(lambda: first.services()["blog"]["state"] == "idle", 60, "it stops, and unmounts its volume")
     assert run_on_site(cluster[1], "blog", "cat /srv/post") == "not flushed"
 
-    first.ask("restart", "--rolling")
+    first.run_json("restart", "--rolling")
     wait_until(lambda: any("rolling restart: complete" in home.log() for home in cluster), 300, first.log)
     number = owner(cluster, "blog")
     run_on_site(first, "blog", "echo twice >> /srv/post")
     assert cluster[number].stop() == 0
     assert run_on_site(cluster[number - 1], "blog", "cat /srv/post") == "not flushed\ntwice"
     cluster.restart(number)
-    first.ask("uninstall", "blog")
+    first.run_json("uninstall", "blog")
 
 
 def test_restored_application_starts_only_on_command(cluster, tmp_path):
     first = cluster[0]
     install(first, "diary", shell_image(tmp_path / "diary.tar"), "--site", "diary", "--disk", 128)
     run_on_site(first, "diary", durably("kept", "entries"))
-    first.ask("backup", tmp_path / "backup")
+    first.run_json("backup", tmp_path / "backup")
     with Home.start(web_domains=[]) as new:
-        new.ask("restore", tmp_path / "backup")
+        new.run_json("restore", tmp_path / "backup")
         wait_until(lambda: "restore diary --at latest" in new.trousseau("status").stdout, 60, new.log)
         assert "diary" not in new.services()
-        new.ask("restore", "diary", "--at", "latest", "--yes")
+        new.run_json("restore", "diary", "--at", "latest", "--yes")
         assert run_on_site(new, "diary", "cat /srv/entries") == "kept"
         warning = install(new, "plain", image(tmp_path / "plain.tar", SERVE.replace("/www", "/srv")))
         assert "stays on this node only, because this node is not part of a cluster" in warning
@@ -252,10 +252,10 @@ def test_restored_application_starts_only_on_command(cluster, tmp_path):
 def test_new_nodes_applications_run_only_after_it_is_trusted(cluster, tmp_path):
     first = cluster[0]
     new = cluster.add(zone="z3")
-    wait_until(lambda: len(new.ask("members")) == 4, 60, "the node knows the cluster")
+    wait_until(lambda: len(new.run_json("members")) == 4, 60, "the node knows the cluster")
     install(new, "late", shell_image(tmp_path / "late.tar"), "--replicated", "--disk", 128)
     wait_until(lambda: "trust n3" in first.trousseau("status").stdout, 60, first.log)
     assert "late" not in first.services()
     assert "has an application named late" in install(first, "late", tmp_path / "late.tar", "--local", fails=True)
-    first.ask("trust", "n3")
+    first.run_json("trust", "n3")
     assert owner(cluster, "late", standbys=3) == 3

@@ -198,7 +198,7 @@ def test_installing_other_sites_does_not_close_a_tunnel(node, tmp_path):
     with tunnel(node) as opened:
         install(node, "other", file, "--site", "other")
         wait_until(lambda: node.visit("other.web.localhost", "/page")[2] == b"text", 10, node.log)
-        node.ask("uninstall", "other")
+        node.run_json("uninstall", "other")
         wait_until(lambda: node.visit("other.web.localhost", "/page")[0] == 404, 10, node.log)
         assert echoes(*opened) and node.pid("web") == web
 

@@ -96,7 +96,7 @@ class Cluster:
         first = self.homes[0]
         for home in self.homes:
             wait_until(
-                lambda: home.name in [item["name"] for item in first.ask("members")],
+                lambda: home.name in [item["name"] for item in first.run_json("members")],
                 MEMBERSHIP_TIMEOUT,
                 f"{home.name} is known",
             )
@@ -106,7 +106,9 @@ class Cluster:
             assert result.returncode == 0, result.stderr
         # Until then, each block also needs a replica on the first node, which is the only voter of
         # each shard.
-        wait_until(lambda: first.ask("status")["cluster"]["done"], MEMBERSHIP_TIMEOUT, "blocks and voters are in place")
+        wait_until(
+            lambda: first.run_json("status")["cluster"]["done"], MEMBERSHIP_TIMEOUT, "blocks and voters are in place"
+        )
 
     def wait_until_replicated(self, within=REPLICATION_TIMEOUT):
         wait_until(lambda: not any(home.pending_copies() for home in self.homes), within, "no replica is missing")

@@ -369,7 +369,7 @@ class Home(Store):
         command = self._as_user(["--data", self.data, *args])
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within)
 
-    def ask(self, *args):
+    def run_json(self, *args):
         """Runs a command with --json; returns the parsed output, and fails if the command does."""
         result = self.trousseau(*args, "--json")
         assert result.returncode == 0, f"trousseau {' '.join(map(str, args))}: {result.stderr}"
@@ -420,7 +420,7 @@ class Home(Store):
 
     def wait_until_moved(self, within=MOVE_TIMEOUT):
         """Waits until all blocks are where the changed layout puts them."""
-        wait_until(lambda: "moving" not in self.ask("layout"), within, "the move has finished")
+        wait_until(lambda: "moving" not in self.run_json("layout"), within, "the move has finished")
 
     def blocks(self):
         """Name → file of each block on this node's disk."""

@@ -31,7 +31,7 @@ class MixedCluster(Cluster):
     def wait_until_each_reports(self, **expected):
         """Waits until the `status` of every node shows the values `expected` for all nodes."""
         def reported(home):
-            return [{name: node[name] for name in expected} for node in home.ask("status")["cluster"]["nodes"]]
+            return [{name: node[name] for name in expected} for node in home.run_json("status")["cluster"]["nodes"]]
 
         for home in self:
             wait_until(

@@ -116,7 +116,7 @@ class NatCluster(Cluster):
         home = Home(inside=computer.inside, options=["--name", name or zone, "--zone", zone, *options])
         home.name, home.computer = name or zone, computer
         if self.homes:
-            home.arguments += ["--join", self[inviter].ask("invite", *invite)["token"]]
+            home.arguments += ["--join", self[inviter].run_json("invite", *invite)["token"]]
         else:
             home.arguments += ["--mesh", f"[::]:{MESH_PORT}"]
         self.homes.append(home)
@@ -129,4 +129,4 @@ class NatCluster(Cluster):
 
 def paths(home):
     """How a node reaches each other node that is alive."""
-    return {item["name"]: item["path"] for item in home.ask("members")[1:] if item["state"] == "alive"}
+    return {item["name"]: item["path"] for item in home.run_json("members")[1:] if item["state"] == "alive"}

@@ -54,7 +54,7 @@ class PublicHomes(Cluster):
         """Publishes one page. Returns the command's output and its duration in seconds."""
         home.put("index.html", PAGE, bucket="photos", ContentType="text/html")
         start = time.monotonic()
-        return home.ask("publish", "photos") | {"seconds": time.monotonic() - start}
+        return home.run_json("publish", "photos") | {"seconds": time.monotonic() - start}
 
     def fetch(self, *args):
         return self.internet.fetch("--cacert", self.authority.root, *args)

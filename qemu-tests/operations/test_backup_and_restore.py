@@ -45,8 +45,8 @@ def fill(home):
     s3.put_bucket_tagging(Bucket="plain", Tagging={"TagSet": [{"Key": "who", "Value": "me"}]})
     rule = {"ID": "r", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 3}}
     s3.put_bucket_lifecycle_configuration(Bucket="plain", LifecycleConfiguration={"Rules": [rule]})
-    home.ask("bucket", "alias", "add", "plain", "simple")
-    home.ask("bucket", "quota", "plain", "--max-objects", "1000")
+    home.run_json("bucket", "alias", "add", "plain", "simple")
+    home.run_json("bucket", "quota", "plain", "--max-objects", "1000")
 
 
 def contents(s3):
@@ -78,25 +78,25 @@ def test_restored_node_looks_the_same_to_clients(user, tmp_path):
     tmp_path.chmod(0o777)
     with Home.start(user=user) as home, Home.start(user=user) as other:
         fill(home)
-        key = home.ask("key", "create", "reader")
-        home.ask("key", "allow", "reader", "--bucket", "plain", "--read")
+        key = home.run_json("key", "create", "reader")
+        home.run_json("key", "allow", "reader", "--bucket", "plain", "--read")
         chain, private = home.own / "chain.pem", home.own / "key.pem"
         with Outside() as outside:
             outside.write_certificate("own.example.test", chain, private)
         private.chmod(0o644)
-        home.ask("certificate", "add", "--file", chain, "--file", private)
+        home.run_json("certificate", "add", "--file", chain, "--file", private)
         before = contents(home.s3)
         # The directory belongs to the user who runs the command.
         backup = home.own / "backup"
-        first = home.ask("backup", backup)
+        first = home.run_json("backup", backup)
         assert first["versions"] == VERSIONS and first["written_bytes"] > PART
-        again = home.ask("backup", backup)
+        again = home.run_json("backup", backup)
         assert again["written_bytes"] == 0, "nothing has changed"
-        assert home.ask("snapshot", "list", "plain") == [], "its snapshots are removed"
-        assert time.time() - home.ask("status")["last_backup_ms"] / 1000 < 60
+        assert home.run_json("snapshot", "list", "plain") == [], "its snapshots are removed"
+        assert time.time() - home.run_json("status")["last_backup_ms"] / 1000 < 60
 
         home.put("100", b"changed after the backup", bucket="plain")
-        restored = other.ask("restore", backup)
+        restored = other.run_json("restore", backup)
         assert (restored["versions"], restored["kept"]) == (VERSIONS, 0)
         # The keys work there as well.
         s3 = other.client(home.ready)
@@ -104,14 +104,14 @@ def test_restored_node_looks_the_same_to_clients(user, tmp_path):
         assert other.client(key).get_object(Bucket="plain", Key="tagged")["Body"].read() == b"x"
         with pytest.raises(ClientError):
             other.client(key).put_object(Bucket="plain", Key="tagged", Body=b"")
-        assert other.ask("certificate", "list") == home.ask("certificate", "list") != []
-        info = other.ask("bucket", "info", "simple")
+        assert other.run_json("certificate", "list") == home.run_json("certificate", "list") != []
+        info = other.run_json("bucket", "info", "simple")
         assert (info["name"], info["max_objects"]) == ("plain", 1000)
-        assert other.ask("restore", backup)["kept"] == VERSIONS, "it can be repeated"
+        assert other.run_json("restore", backup)["kept"] == VERSIONS, "it can be repeated"
         assert contents(s3) == before
 
         # Restores one bucket under a new name, next to the current one.
-        home.ask("restore", backup, "--bucket", "plain", "--as", "plain-before")
+        home.run_json("restore", backup, "--bucket", "plain", "--as", "plain-before")
         assert home.get("100", bucket="plain-before") == bytes_of(100)
         assert home.get("100", bucket="plain") == b"changed after the backup"
 
@@ -174,9 +174,9 @@ def test_cluster_backup_is_consistent_while_clients_write(tmp_path):
         with Writers(2, write):
             wait_until(lambda: min(acknowledged) > 20, 60, "the clients write")
             known = list(acknowledged)
-            gateway.ask("backup", tmp_path / "backup")
+            gateway.run_json("backup", tmp_path / "backup")
     with Home.start() as new:
-        new.ask("restore", tmp_path / "backup")
+        new.run_json("restore", tmp_path / "backup")
         pages = new.s3.get_paginator("list_objects_v2").paginate(Bucket="pairs")
         keys = {entry["Key"] for page in pages for entry in page.get("Contents", [])}
         for number, iteration in enumerate(known):
@@ -194,30 +194,30 @@ def test_cluster_backup_is_consistent_while_clients_write(tmp_path):
 def test_bucket_is_restored_from_a_snapshot(home, s3, bucket):
     for key in ("changed", "deleted", "same", "dir/changed"):
         home.put(key, bytes_of(10_000), bucket=bucket)
-    home.ask("snapshot", "create", bucket, "--name", "monday", "--for", "7d")
+    home.run_json("snapshot", "create", bucket, "--name", "monday", "--for", "7d")
     assert home.trousseau("snapshot", "create", bucket, "--name", "monday").returncode == 1
     for key in ("changed", "added", "dir/changed"):
         home.put(key, b"new", bucket=bucket)
     s3.delete_object(Bucket=bucket, Key="deleted")
-    home.ask("sweep")  # The blocks of the snapshot stay.
+    home.run_json("sweep")  # The blocks of the snapshot stay.
 
     def keys():
         return [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]]
 
-    assert home.ask("snapshot", "restore", bucket, "monday", "--prefix", "dir/")["changed"] == 1
+    assert home.run_json("snapshot", "restore", bucket, "monday", "--prefix", "dir/")["changed"] == 1
     assert home.get("dir/changed", bucket=bucket) == bytes_of(10_000)
     assert home.get("changed", bucket=bucket) == b"new"
-    restored = home.ask("snapshot", "restore", bucket, "monday")
+    restored = home.run_json("snapshot", "restore", bucket, "monday")
     assert restored["changed"] == 3
     assert keys() == ["changed", "deleted", "dir/changed", "same"]
     assert all(home.get(key, bucket=bucket) == bytes_of(10_000) for key in keys())
 
-    home.ask("snapshot", "restore", bucket, restored["before"])
+    home.run_json("snapshot", "restore", bucket, restored["before"])
     assert keys() == ["added", "changed", "dir/changed", "same"]
     for key in keys():
         s3.delete_object(Bucket=bucket, Key=key)
     with pytest.raises(ClientError, match="has snapshots"):
         s3.delete_bucket(Bucket=bucket)
-    for snapshot in home.ask("snapshot", "list", bucket):
-        home.ask("snapshot", "delete", bucket, snapshot["name"])
+    for snapshot in home.run_json("snapshot", "list", bucket):
+        home.run_json("snapshot", "delete", bucket, snapshot["name"])
     s3.delete_bucket(Bucket=bucket)

@@ -52,7 +52,7 @@ def flip(file, offset):
 
 
 def backups(node, target):
-    return [backup["backup"] for backup in node.ask("backup", "list", target)]
+    return [backup["backup"] for backup in node.run_json("backup", "list", target)]
 
 
 def test_damage_to_any_file_loses_only_reported_objects(node, tmp_path):
@@ -61,7 +61,7 @@ def test_damage_to_any_file_loses_only_reported_objects(node, tmp_path):
     rng, original, target = random.Random(seed), tmp_path / "original", tmp_path / "target"
     expected = fill(node, "faults", 4) | {"inline": b"small"}
     node.put("inline", b"small", bucket="faults")
-    node.ask("backup", original, "--bucket", "faults")
+    node.run_json("backup", original, "--bucket", "faults")
     files = [file.relative_to(original) for file in original.rglob("*") if file.is_file() and file.stat().st_size]
     faults = {
         "flip": flip, "truncate": os.truncate, "delete": lambda file, _: file.unlink(),
@@ -91,15 +91,15 @@ def test_damage_to_any_file_loses_only_reported_objects(node, tmp_path):
 @pytest.mark.parametrize("fault", ["flipped", "deleted"])
 def test_next_backup_replaces_a_lost_pack(node, tmp_path, fault):
     expected = fill(node, fault, 3)
-    node.ask("backup", tmp_path, "--bucket", fault)
+    node.run_json("backup", tmp_path, "--bucket", fault)
     pack = max(tmp_path.glob("packs/*/*"), key=lambda file: file.stat().st_size)
     flip(pack, 100) if fault == "flipped" else pack.unlink()
     for foreign in ("index/.DS_Store", "backups/Thumbs.db"):
         (tmp_path / foreign).write_text("x" * 100)
-    assert pack.name in str(node.ask("backup", tmp_path, "--bucket", fault).get("warnings"))
-    node.ask("restore", tmp_path, "--bucket", fault, "--as", f"{fault}-again")
+    assert pack.name in str(node.run_json("backup", tmp_path, "--bucket", fault).get("warnings"))
+    node.run_json("restore", tmp_path, "--bucket", fault, "--as", f"{fault}-again")
     assert objects(node, f"{fault}-again") == expected
-    assert node.ask("backup", "check", tmp_path)["wrong"] == []
+    assert node.run_json("backup", "check", tmp_path)["wrong"] == []
 
 
 def test_restore_skips_only_objects_that_exceed_the_quota(node, tmp_path):
@@ -108,9 +108,9 @@ def test_restore_skips_only_objects_that_exceed_the_quota(node, tmp_path):
     upload["UploadId"] = node.s3.create_multipart_upload(**upload)["UploadId"]
     part = {"PartNumber": 1, "ETag": node.s3.upload_part(**upload, PartNumber=1, Body=bytes_of(200_000))["ETag"]}
     node.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
-    node.ask("backup", tmp_path, "--bucket", "roomy")
-    node.ask("bucket", "create", "tight")
-    node.ask("bucket", "quota", "tight", "--max-size", "100KB")
+    node.run_json("backup", tmp_path, "--bucket", "roomy")
+    node.run_json("bucket", "create", "tight")
+    node.run_json("bucket", "quota", "tight", "--max-size", "100KB")
     status, response = run(node, "restore", tmp_path, "--bucket", "roomy", "--as", "tight")
     assert (status, [loss["key"] for loss in response["lost"]]) == (1, ["a-large"])
     assert objects(node, "tight") == expected
@@ -123,35 +123,35 @@ def test_delete_markers_are_restored_to_a_standby_only(node, tmp_path):
     for is_deleted in (False, True):
         if is_deleted:
             marker = node.s3.delete_object(Bucket="source", Key="k0")["VersionId"]
-        node.ask("backup", tmp_path, "--bucket", "source")
-        node.ask("restore", tmp_path, "--bucket", "source", "--as", "standby")
+        node.run_json("backup", tmp_path, "--bucket", "source")
+        node.run_json("restore", tmp_path, "--bucket", "source", "--as", "standby")
         assert objects(node, "standby") == ({} if is_deleted else expected)
     node.s3.delete_object(Bucket="source", Key="k0", VersionId=marker)
-    assert "delete markers" in node.ask("restore", tmp_path, "--bucket", "source")["notes"][0]
+    assert "delete markers" in node.run_json("restore", tmp_path, "--bucket", "source")["notes"][0]
     assert objects(node, "source") == expected
 
 
 def test_backup_is_compressed(node, tmp_path):
     node.put("log", b"GET /index.html 200\n" * 100_000, bucket="text")
-    assert node.ask("backup", tmp_path, "--bucket", "text")["written_bytes"] < 20_000
+    assert node.run_json("backup", tmp_path, "--bucket", "text")["written_bytes"] < 20_000
 
 
 def test_unreadable_object_is_reported_and_the_rest_is_saved(tmp_path):
     with Home.start() as node:
         expected = fill(node, "data", 2)
-        complete = node.ask("backup", tmp_path)["backup"]
+        complete = node.run_json("backup", tmp_path)["backup"]
         node.put("rotten\n", bytes_of(200_000), bucket="data")
         [block] = node.data.glob("blocks/files/*/*")
         flip(block, 1_000)
         node.put("later", b"later", bucket="data")
-        last_backup_ms = node.ask("status")["last_backup_ms"]
+        last_backup_ms = node.run_json("status")["last_backup_ms"]
         status, first = run(node, "backup", tmp_path, "--keep", 1)
         assert status == 1 and [(loss["bucket"], loss["key"]) for loss in first["unsaved"]] == [("data", "rotten\n")]
         second = node.trousseau("backup", tmp_path, "--keep", 1)
         assert second.returncode == 1 and 'bucket data, key "rotten\\n"' in second.stderr
         kept = backups(node, tmp_path)
         assert len(kept) == 2 and kept[0] == complete and first["backup"] not in kept
-        assert node.ask("status")["last_backup_ms"] == last_backup_ms
+        assert node.run_json("status")["last_backup_ms"] == last_backup_ms
         status, restored = run(node, "restore", tmp_path, "--bucket", "data", "--as", "again")
         assert status == 1 and [loss["key"] for loss in restored["lost"]] == ["rotten\n"]
         assert objects(node, "again") == expected | {"later": b"later"}
@@ -161,23 +161,23 @@ def test_retention_counts_per_cluster_and_bucket_selection(tmp_path):
     with Home.start() as old, Home.start() as new:
         photos = fill(old, "photos", 2)
         fill(old, "database", 2)
-        key = old.ask("key", "create", "viewer")
-        old.ask("key", "allow", "viewer", "--bucket", "photos", "--read")
-        full = old.ask("backup", tmp_path, "--keep", 1)["backup"]
-        partial = [old.ask("backup", tmp_path, "--bucket", "database", "--keep", 1)["backup"] for _ in range(2)]
-        empty = new.ask("backup", tmp_path, "--keep", 1)["backup"]
+        key = old.run_json("key", "create", "viewer")
+        old.run_json("key", "allow", "viewer", "--bucket", "photos", "--read")
+        full = old.run_json("backup", tmp_path, "--keep", 1)["backup"]
+        partial = [old.run_json("backup", tmp_path, "--bucket", "database", "--keep", 1)["backup"] for _ in range(2)]
+        empty = new.run_json("backup", tmp_path, "--keep", 1)["backup"]
         assert backups(new, tmp_path) == [full, partial[1], empty]
 
-        restored = new.ask("restore", tmp_path)
+        restored = new.run_json("restore", tmp_path)
         assert (restored["backup"], restored["absent_buckets"]) == (partial[1], {"photos": full})
         advice = f"--backup {full} --bucket photos --with-keys"
         assert advice in new.trousseau("restore", tmp_path).stdout
-        new.ask("restore", tmp_path, *advice.split())
+        new.run_json("restore", tmp_path, *advice.split())
         assert new.client(key).get_object(Bucket="photos", Key="k0")["Body"].read() == photos["k0"]
 
-        new.ask("backup", "delete", tmp_path, "--backup", full)
+        new.run_json("backup", "delete", tmp_path, "--backup", full)
         assert backups(new, tmp_path) == [partial[1], empty]
-        assert new.ask("backup", "check", tmp_path)["wrong"] == []
+        assert new.run_json("backup", "check", tmp_path)["wrong"] == []
 
 
 def test_restore_keeps_the_settings_of_a_node_in_use(tmp_path):
@@ -205,15 +205,15 @@ def test_restore_keeps_the_settings_of_a_node_in_use(tmp_path):
         node.put("undeleted", b"x", bucket="versions")
         marker = s3.delete_object(Bucket="versions", Key="undeleted")["VersionId"]
         versioning("Suspended")
-        stolen, app = node.ask("key", "create", "stolen", "--root"), node.ask("key", "create", "app")
-        node.ask("key", "allow", "app", "--bucket", "data", "--read", "--write")
-        node.ask("bucket", "public", "data", "on")
+        stolen, app = node.run_json("key", "create", "stolen", "--root"), node.run_json("key", "create", "app")
+        node.run_json("key", "allow", "app", "--bucket", "data", "--read", "--write")
+        node.run_json("bucket", "public", "data", "on")
         rule = {"ID": "r", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 1}}
         s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
-        node.ask("backup", tmp_path)
+        node.run_json("backup", tmp_path)
 
-        node.ask("key", "delete", "stolen")
-        node.ask("key", "deny", "app", "--bucket", "data", "--write")
+        node.run_json("key", "delete", "stolen")
+        node.run_json("key", "deny", "app", "--bucket", "data", "--write")
         lock(365)
         versioning("Enabled")
         s3.delete_object(Bucket="versions", Key="undeleted", VersionId=marker)
@@ -221,17 +221,17 @@ def test_restore_keeps_the_settings_of_a_node_in_use(tmp_path):
         s3.delete_bucket_lifecycle(Bucket="data")
         s3.delete_object(Bucket="data", Key="k1")
 
-        restored = node.ask("restore", tmp_path)
+        restored = node.run_json("restore", tmp_path)
         assert objects(node, "data") == expected and objects(node, "versions") == {"undeleted": b"x"}
         assert not may_write(stolen) and not may_write(app)
         assert restored["changes"] == [] and len(restored["withheld"]) == 2
-        node.ask("restore", tmp_path, "--bucket", "data", "--as", "beside")
+        node.run_json("restore", tmp_path, "--bucket", "data", "--as", "beside")
 
         s3.delete_object(Bucket="data", Key="k1")
-        planned = node.ask("restore", tmp_path, "--with-keys", "--dry-run")["changes"]
+        planned = node.run_json("restore", tmp_path, "--with-keys", "--dry-run")["changes"]
         assert planned == [*restored["withheld"], 'add the key "k1", version null, to the bucket data']
         assert list(objects(node, "data")) == ["k0"] and not may_write(stolen)
-        assert node.ask("restore", tmp_path, "--with-keys")["changes"] == restored["withheld"]
+        assert node.run_json("restore", tmp_path, "--with-keys")["changes"] == restored["withheld"]
         assert may_write(stolen) and may_write(app)
 
         assert s3.get_bucket_versioning(Bucket="versions")["Status"] == "Enabled"
@@ -266,7 +266,7 @@ def test_unmounted_target_is_refused(node, tmp_path):
 def test_stray_backup_below_a_mount_point_is_refused(node, tmp_path):
     fill(node, "stray", 1)
     args = ["backup", tmp_path, "--bucket", "stray"]
-    node.ask(*args)
+    node.run_json(*args)
     script = 'mount -t tmpfs disk "$0" && exec "$@"'
     mounted = ["unshare", "--mount", "sh", "-c", script, tmp_path, node.program, "--data", node.data]
     result = subprocess.run([*mounted, *args, "--new"], capture_output=True, text=True, timeout=60)
@@ -358,20 +358,20 @@ def test_interrupted_backup_leaves_no_snapshot_and_no_lock(node, store, bucket):
     args = ["backup", f"s3://{bucket}", "--bucket", "large"]
     for signal_number, snapshots_left in ((signal.SIGTERM, 0), (signal.SIGKILL, 1)):
         with store.stalled("PUT", node, *args) as command:
-            assert len(node.ask("snapshot", "list", "large")) == 1
+            assert len(node.run_json("snapshot", "list", "large")) == 1
             assert "another command is modifying" in store.run(node, *args, status=1)
             command.send_signal(signal_number)
             assert command.wait(30) == -signal_number
-        assert len(node.ask("snapshot", "list", "large")) == snapshots_left
+        assert len(node.run_json("snapshot", "list", "large")) == snapshots_left
     store.run(node, *args)
-    assert node.ask("snapshot", "list", "large") == []
+    assert node.run_json("snapshot", "list", "large") == []
     assert "Contents" not in store.node.s3.list_objects_v2(Bucket=bucket, Prefix="lock")
 
 
 def test_interrupted_restore_resumes_and_blocks_pruning(node, store, bucket):
     target, chosen = f"s3://{bucket}", ["--bucket", "limited"]
     fill(node, "limited", 3)
-    node.ask("bucket", "quota", "limited", "--max-objects", "100")
+    node.run_json("bucket", "quota", "limited", "--max-objects", "100")
     first = store.run(node, "backup", target, *chosen)["backup"]
     args = ["restore", target, *chosen, "--as", "resumed"]
     with store.stalled("GET", node, *args):
@@ -379,5 +379,5 @@ def test_interrupted_restore_resumes_and_blocks_pruning(node, store, bucket):
         assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 0
     resumed = store.run(node, *args)
     assert (resumed["backup"], resumed["versions"]) == (first, 3), "it must not switch to the newer backup"
-    assert node.ask("bucket", "info", "resumed")["max_objects"] == 100
+    assert node.run_json("bucket", "info", "resumed")["max_objects"] == 100
     assert store.run(node, "backup", target, *chosen, "--keep", "1")["removed_backups"] == 2

@@ -436,7 +436,7 @@ def test_idle_connections_do_not_prevent_logins(home):
 
 def test_debug_ssh_holds_only_its_listener_and_channels(home):
     def idle_descriptors():
-        descriptors = {fd["descriptor"]: fd["what"] for fd in home.ask("fds", "debug-ssh")}
+        descriptors = {fd["descriptor"]: fd["what"] for fd in home.run_json("fds", "debug-ssh")}
         kinds = sorted(
             what.split(":")[0].split("[")[0] if not what.startswith("anon") else what for what in descriptors.values()
         )
@@ -449,7 +449,7 @@ def test_debug_ssh_holds_only_its_listener_and_channels(home):
         "/dev/null", "/dev/null", "anon_inode:[eventfd]", "anon_inode:[eventpoll]",
         "anon_inode:[eventpoll]", "pipe", "socket", "socket", "socket",
     ]
-    (reported,) = [process for process in home.ask("caps") if process["name"] == "debug-ssh"]
+    (reported,) = [process for process in home.run_json("caps") if process["name"] == "debug-ssh"]
     assert (
         reported["alarm"] is False
         and reported["seccomp"] == 2
@@ -473,7 +473,7 @@ def test_debug_ssh_holds_only_its_listener_and_channels(home):
     ],
 )
 def test_caps_shows_who_can_reach_debug_ssh(home, one, other, possible):
-    assert home.ask("caps", "--can", one, other)["can"] is possible
+    assert home.run_json("caps", "--can", one, other)["can"] is possible
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="injecting a system call needs root")

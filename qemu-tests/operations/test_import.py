@@ -260,7 +260,7 @@ def test_garage_site_moves_while_a_client_and_visitors_continue(node, garage):
     rule = {"Condition": {"KeyPrefixEquals": "old/"}, "Redirect": {"ReplaceKeyPrefixWith": "half/"}}
     old.put_bucket_website(**bucket, WebsiteConfiguration=WEBSITE | {"RoutingRules": [rule]})
     # `key import` creates such a bucket.
-    node.ask("bucket", "create", "blog")
+    node.run_json("bucket", "create", "blog")
     node.s3.put_bucket_website(**bucket, WebsiteConfiguration=WEBSITE)
     old.put_bucket_cors(**bucket, CORSConfiguration=CORS)
     for key in ["index.html", "404.html", "gone/1", "gone/2", "half/1", "half/2", *ODD_KEYS]:
@@ -325,7 +325,7 @@ def test_garage_site_moves_while_a_client_and_visitors_continue(node, garage):
     assert status_of(s3.head_object, **bucket, Key="gone/1") == 404
     assert (node.get("half/2", "blog"), node.get("video", "blog")) == (b"new", video)
     assert s3.get_bucket_cors(**bucket)["CORSRules"] == CORS["CORSRules"]
-    assert node.ask("bucket", "info", "blog")["aliases"] == ["www.blog.test"]
+    assert node.run_json("bucket", "info", "blog")["aliases"] == ["www.blog.test"]
 
 
 def test_every_node_reads_through_and_an_outage_is_never_a_404():
@@ -365,5 +365,5 @@ def test_every_node_reads_through_and_an_outage_is_never_a_404():
         assert status_of(s3.put_object, **bucket, Key="new") == 200
         assert "through node n2" in other.trousseau("status").stdout
 
-        assert cluster[2].ask("import", "--all", "--abort")["finished"] == 1
+        assert cluster[2].run_json("import", "--all", "--abort")["finished"] == 1
         assert [one[0] for one in listing(s3, "shared")] == ["copied", "new"]

@@ -50,8 +50,8 @@ def test_prometheus_scrapes_a_cluster_and_answers_every_query(tmp_path):
         for number, target in enumerate(targets):
             cluster.add(f"z{number}", console=target)
         cluster.apply_layout(3)
-        key = cluster[0].ask("key", "create", "prometheus")
-        cluster[0].ask("key", "role", "prometheus", "inspect")
+        key = cluster[0].run_json("key", "create", "prometheus")
+        cluster[0].run_json("key", "role", "prometheus", "inspect")
         for home in cluster:
             home.put(home.name, bytes_of(100_000))
         with refused("NotImplemented", 501):
@@ -85,12 +85,12 @@ def test_requests_are_logged_unless_the_bucket_disables_it(home, bucket):
     request = home.put(name, b"12345", bucket)["ResponseMetadata"]["RequestId"]
     with refused("SignatureDoesNotMatch"):
         home.client(home.ready | {"secret_key": "wrong"}).get_object(Bucket=bucket, Key="k")
-    home.ask("bucket", "website", bucket, "--public")
+    home.run_json("bucket", "website", bucket, "--public")
     for state in ("off", "on"):
-        home.ask("bucket", "log", bucket, state)
+        home.run_json("bucket", "log", bucket, state)
         home.put(state, b"", bucket)
         home.visit(f"{bucket}.localhost", f"/{state}")
-    rows = home.ask("logs", "--requests", "--bucket", bucket)
+    rows = home.run_json("logs", "--requests", "--bucket", bucket)
     assert [(row["caller"], row["operation"], row["object"], row["status"]) for row in rows] == [
         ("root", "CreateBucket", None, 200), ("root", "PutObject", name, 200), (None, "GetObject", "k", 403),
         ("root", "PutObject", "on", 200), (None, "Visit", "on", 200),
@@ -119,7 +119,7 @@ def test_request_id_finds_log_lines_of_other_processes(home):
     request = failure.value.response["ResponseMetadata"]["RequestId"]
 
     def writers():
-        return {line.split()[1] for line in home.ask("logs", "--request", request)["lines"]}
+        return {line.split()[1] for line in home.run_json("logs", "--request", request)["lines"]}
 
     wait_until(lambda: writers() >= {"s3-frontend:", "block-store:"}, 10, writers)
 
@@ -127,23 +127,23 @@ def test_request_id_finds_log_lines_of_other_processes(home):
 def test_download_raises_no_caps_alarm(home):
     home.put("large", bytes_of(30 * MIB))
     with home.s3.get_object(Bucket="home", Key="large")["Body"]:
-        assert any("files/" in item["what"] for item in home.ask("fds", "s3-frontend"))
-        assert [item["unexplained"] for item in home.ask("caps") if item["alarm"]] == []
+        assert any("files/" in item["what"] for item in home.run_json("fds", "s3-frontend"))
+        assert [item["unexplained"] for item in home.run_json("caps") if item["alarm"]] == []
 
 
 def test_audit_log_and_history_survive_a_node_crash(home):
     def requests():
-        return sum(step["requests"] for step in home.ask("metrics", "--history", "day"))
+        return sum(step["requests"] for step in home.run_json("metrics", "--history", "day"))
 
     home.put("counted")
     counted = wait_until(requests, 60, "the history has a request")
-    home.ask("bucket", "create", "first")
-    home.ask("key", "list")
+    home.run_json("bucket", "create", "first")
+    home.run_json("key", "list")
     assert home.ssh("bucket", "create", "first").returncode == 1
     assert home.ssh("", "--by", "somebody", "bucket", "create", "second").returncode == 2
     command(home, home.ready, "bucket", "delete", "first")
     home.kill_tree()
-    local, remote, signed = home.run().ask("logs", "--audit", "--lines", 3)
+    local, remote, signed = home.run().run_json("logs", "--audit", "--lines", 3)
     assert (local["by"], local["command"], local["result"]) == ("command line", "bucket create first", "done")
     assert home.keys.fingerprint("admin") in remote["by"] and remote["result"] == "failed"
     assert signed["by"] == f"key root ({home.ready['access_key']}) from 127.0.0.1"

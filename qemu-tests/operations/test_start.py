@@ -185,7 +185,7 @@ def test_data_directory_can_have_a_long_path():
         deep = home.own / ("d" * 100) / ("e" * 100)
         with Home.start(data=deep) as other:
             other.put("k", b"x")
-            assert other.ask("status")["ready"] is True
+            assert other.run_json("status")["ready"] is True
 
 
 @pytest.mark.parametrize(
@@ -240,14 +240,14 @@ def test_program_without_arguments_starts_a_node():
 # The operator's view.
 
 def test_status_commands_describe_the_node(own_home):
-    status = own_home.ask("status")
+    status = own_home.run_json("status")
     assert status["ready"] is True
     assert status["node"] and status["zone"]
     assert str(own_home.port) in status["s3"]
     assert isinstance(status["limits_missing"], list)
     names = {service["name"] for service in status["services"]}
     assert {"block-store", "metadata", "s3-frontend"} <= names
-    members = own_home.ask("members")
+    members = own_home.run_json("members")
     assert len(members) == 1 and status["node"] in json.dumps(members)
     for args in (
         ["status"],
@@ -262,13 +262,13 @@ def test_status_commands_describe_the_node(own_home):
         result = own_home.trousseau(*args)
         assert result.returncode == 0, (args, result.stderr)
         assert result.stdout.strip() or args == ["bucket", "list"], args
-        own_home.ask(*args)
+        own_home.run_json(*args)
 
 
 def test_missing_limits_of_the_host_are_reported(own_home):
     """A cgroup limit that is declared but not set must be reported, at the start and in
     `status`."""
-    missing = own_home.ask("status")["limits_missing"]
+    missing = own_home.run_json("status")["limits_missing"]
     for message in missing:
         assert message in own_home.log(), "the startup log also reports it"
     for name, service in own_home.services().items():
@@ -294,7 +294,7 @@ def test_two_nodes_with_one_name_share_no_cgroup():
             home.arguments += ["--name", "twin"]
             home.run()
         assert groups(one).isdisjoint(groups(other))
-        assert groups(one) or one.ask("status")["limits_missing"]
+        assert groups(one) or one.run_json("status")["limits_missing"]
 
 
 def test_services_show_state_and_pid(own_home):

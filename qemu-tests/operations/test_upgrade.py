@@ -57,10 +57,10 @@ def test_upgrade_starts_the_new_program_or_rolls_back(user):
 
         for _ in range(2):  # In the first upgrade, the original process becomes the supervisor of the new one.
             install(home, program())
-            assert "`trousseau upgrade` starts it" in home.ask("status")["upgrade"]
+            assert "`trousseau upgrade` starts it" in home.run_json("status")["upgrade"]
             with Writers(1, write):  # No client request may fail.
                 upgrade(home)
-            assert "upgrade" not in home.ask("status")
+            assert "upgrade" not in home.run_json("status")
             assert home.get("kept") == b"bytes"
         install(home, shutil.which("false"))
         # The commands need a program that works.
@@ -68,13 +68,13 @@ def test_upgrade_starts_the_new_program_or_rolls_back(user):
         if user == "nobody":
             home.program = shutil.copy(program(), home.own / "working")
         upgrade(home)
-        message = home.ask("status")["upgrade"]
+        message = home.run_json("status")["upgrade"]
         assert "rolled back, because" in message and "exit status: 1" in message, message
         assert home.get("kept") == b"bytes"
         home.program = working
         install(home, program())
         upgrade(home)
-        assert "upgrade" not in home.ask("status")
+        assert "upgrade" not in home.run_json("status")
         assert home.launcher.poll() is None, "the original process has exited"
         assert home.stop() == 0
         assert home.log().count("the node has stopped") == 5

@@ -112,7 +112,7 @@ def test_operators_year(pause, tmp_path, report):
         first, second, third = year.add("z0"), year.add("z1"), year.add("z2", data=disk / "data")
         year.apply_layout(3)
         first.s3.create_bucket(Bucket="home")
-        unused_invitation = first.ask("invite", "--for", "1m")
+        unused_invitation = first.run_json("invite", "--for", "1m")
         with year.event("upgrade", year.homes, report):
             year.upgrade(year.homes)
         with year.event("full disk", [first, second], report):
@@ -126,11 +126,11 @@ def test_operators_year(pause, tmp_path, report):
         check_expired(unused_invitation)
         saved = dict(year.expected)
         with year.event("backup", homes, report):
-            second.ask("backup", *backup)
+            second.run_json("backup", *backup)
 
     start = time.monotonic()
     with Cluster.of(3) as rebuilt:
-        rebuilt[0].ask("restore", *backup)
+        rebuilt[0].run_json("restore", *backup)
         report(f"new cluster and restore of {len(saved)} objects: {time.monotonic() - start:.0f} s")
         client = rebuilt[1].client(first.ready, retries={"mode": "standard"})
         for key, body in saved.items():
@@ -153,8 +153,8 @@ def check_stolen_node(stolen):
 def replace_root_key(homes):
     """The stolen disk holds the secret of the old root key."""
     thief = default_client(homes[1])
-    key = homes[0].ask("key", "create", "next-root", "--root")
-    homes[0].ask("key", "delete", "root")
+    key = homes[0].run_json("key", "create", "next-root", "--root")
+    homes[0].run_json("key", "delete", "root")
     with refused("InvalidAccessKeyId"):
         thief.list_buckets()
     for home in homes:

@@ -29,7 +29,7 @@ def anonymous(home):
 @pytest.fixture(scope="module")
 def app(home):
     """A key without rights."""
-    return home.ask("key", "create", f"app-{uuid.uuid4().hex[:8]}")
+    return home.run_json("key", "create", f"app-{uuid.uuid4().hex[:8]}")
 
 
 @pytest.fixture(scope="module")
@@ -82,8 +82,8 @@ def test_object_acl_can_be_replaced(s3, bucket, anonymous, app, other):
 
 
 def test_write_permission_does_not_allow_changing_acls(home, s3, bucket):
-    created = home.ask("key", "create", f"writer-{bucket}")
-    home.ask("key", "allow", created["access_key"], "--bucket", bucket, "--write")
+    created = home.run_json("key", "create", f"writer-{bucket}")
+    home.run_json("key", "allow", created["access_key"], "--bucket", bucket, "--write")
     writer = home.client(created)
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     with refused("AccessDenied", 403):
@@ -95,7 +95,7 @@ def test_write_permission_does_not_allow_changing_acls(home, s3, bucket):
 
 
 def test_denied_acls_cannot_be_set_by_an_upload(home, s3, bucket, app, other):
-    home.ask("key", "allow", app["access_key"], "--bucket", bucket, "--write")
+    home.run_json("key", "allow", app["access_key"], "--bucket", bucket, "--write")
     deny = {
         "Effect": "Deny", "Principal": "*", "Action": "s3:PutObjectAcl", "Resource": f"arn:aws:s3:::{bucket}/*",
     }
@@ -119,11 +119,11 @@ def test_writers_of_a_public_bucket_cannot_delete_versions(s3, bucket, anonymous
 
 def test_ownerless_bucket_accepts_bucket_owner_full_control(home, s3, app, other):
     name = f"b-{uuid.uuid4().hex[:12]}"
-    home.ask("bucket", "create", name)
+    home.run_json("bucket", "create", name)
     s3.put_bucket_ownership_controls(
         Bucket=name, OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
     )
-    home.ask("key", "allow", app["access_key"], "--bucket", name, "--write")
+    home.run_json("key", "allow", app["access_key"], "--bucket", name, "--write")
     other.put_object(Bucket=name, Key="k", Body=b"x", ACL="bucket-owner-full-control")
     assert s3.get_object(Bucket=name, Key="k")["Body"].read() == b"x"
 
@@ -217,7 +217,7 @@ def test_owner_has_one_id_everywhere(home, s3, creator, mode):
     if creator == "client":
         s3.create_bucket(**target)
     else:
-        home.ask("bucket", "create", target["Bucket"])
+        home.run_json("bucket", "create", target["Bucket"])
     s3.put_bucket_ownership_controls(**target, OwnershipControls=ownership(mode))
     identity = s3.list_buckets()["Owner"]
     own = [{"Grantee": identity | {"Type": "CanonicalUser"}, "Permission": "FULL_CONTROL"}]
@@ -285,7 +285,7 @@ def test_creating_again_succeeds_only_with_the_same_access(home, s3, bucket):
         with refused("BucketAlreadyOwnedByYou", 409):
             s3.create_bucket(Bucket=bucket, **other_access)
     s3.put_bucket_acl(Bucket=bucket, ACL="private")
-    home.ask("bucket", "public", bucket, "on")
+    home.run_json("bucket", "public", bucket, "on")
     s3.create_bucket(Bucket=bucket)
     with refused("BucketAlreadyOwnedByYou", 409):
         s3.create_bucket(Bucket=bucket, ACL="private")

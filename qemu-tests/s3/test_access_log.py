@@ -46,7 +46,7 @@ def parse_line(line):
 
 def read_log(home, s3, logs):
     """The keys and the lines of the log, after a restart of the service that buffers them."""
-    home.ask("restart", "s3-frontend")
+    home.run_json("restart", "s3-frontend")
 
     def found():
         return s3.list_objects_v2(Bucket=logs).get("Contents")
@@ -103,12 +103,12 @@ def test_log_has_a_folder_for_each_day(home, s3, bucket, logs):
 def test_log_needs_a_bucket_that_the_caller_may_write(home, s3, bucket, logs):
     with refused("InvalidTargetBucketForLogging", 400):
         enable_logging(s3, bucket, f"{logs}-none")
-    created = home.ask("key", "create", f"logger-{bucket}")
-    home.ask("key", "allow", created["access_key"], "--bucket", bucket, "--owner")
+    created = home.run_json("key", "create", f"logger-{bucket}")
+    home.run_json("key", "allow", created["access_key"], "--bucket", bucket, "--owner")
     other = home.client(created)
     with refused("InvalidTargetBucketForLogging", 400):
         enable_logging(other, bucket, logs)
-    home.ask("key", "allow", created["access_key"], "--bucket", logs, "--write")
+    home.run_json("key", "allow", created["access_key"], "--bucket", logs, "--write")
     enable_logging(other, bucket, logs)
 
 

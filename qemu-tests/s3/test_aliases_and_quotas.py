@@ -10,14 +10,14 @@ from samples import KIB, PART_MIN, refused
 
 
 def bucket_row(home, name):
-    return next(row for row in home.ask("bucket", "list") if row["name"] == name)
+    return next(row for row in home.run_json("bucket", "list") if row["name"] == name)
 
 
 def test_bucket_is_reachable_by_its_alias(home, s3, bucket):
     alias = f"{bucket}-alias"
     with refused("NoSuchBucket", 404):
         s3.list_objects_v2(Bucket=alias)
-    home.ask("bucket", "alias", "add", bucket, alias)
+    home.run_json("bucket", "alias", "add", bucket, alias)
     s3.put_object(Bucket=alias, Key="k", Body=b"by alias")
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"by alias"
     assert s3.list_objects_v2(Bucket=alias)["Name"] == alias
@@ -26,19 +26,19 @@ def test_bucket_is_reachable_by_its_alias(home, s3, bucket):
     assert s3.get_bucket_versioning(Bucket=bucket)["Status"] == "Enabled"
     assert bucket_row(home, bucket)["aliases"] == [alias]
     assert alias not in {item["Name"] for item in s3.list_buckets()["Buckets"]}
-    home.ask("bucket", "alias", "remove", bucket, alias)
+    home.run_json("bucket", "alias", "remove", bucket, alias)
     with refused("NoSuchBucket", 404):
         s3.get_object(Bucket=alias, Key="k")
 
 
 def test_rights_and_policies_apply_to_every_alias(home, s3, bucket):
     alias = f"{bucket}-alias"
-    home.ask("bucket", "alias", "add", bucket, alias)
-    key = home.ask("key", "create", f"of {bucket}")
+    home.run_json("bucket", "alias", "add", bucket, alias)
+    key = home.run_json("key", "create", f"of {bucket}")
     app = home.client(key)
     with refused("AccessDenied", 403):
         app.list_objects_v2(Bucket=alias)
-    home.ask("key", "allow", key["access_key"], "--bucket", alias, "--read")
+    home.run_json("key", "allow", key["access_key"], "--bucket", alias, "--read")
     for name in (bucket, alias):
         app.list_objects_v2(Bucket=name)
         with refused("AccessDenied", 403):
@@ -53,7 +53,7 @@ def test_rights_and_policies_apply_to_every_alias(home, s3, bucket):
 def test_alias_is_unique_and_free_after_bucket_deletion(home, s3, bucket):
     alias, other = f"{bucket}-alias", f"{bucket}-other"
     s3.create_bucket(Bucket=other)
-    home.ask("bucket", "alias", "add", bucket, alias)
+    home.run_json("bucket", "alias", "add", bucket, alias)
     for name, new_alias in (
         (other, alias),
         (other, bucket),
@@ -71,8 +71,8 @@ def test_alias_is_unique_and_free_after_bucket_deletion(home, s3, bucket):
 
 
 def test_byte_quota_applies_to_every_kind_of_write(home, s3, bucket):
-    home.ask("bucket", "quota", bucket, "--max-size", "6MiB")
-    assert home.ask("bucket", "info", bucket)["max_bytes"] == 6 << 20
+    home.run_json("bucket", "quota", bucket, "--max-size", "6MiB")
+    assert home.run_json("bucket", "info", bucket)["max_bytes"] == 6 << 20
 
     def exceeded():
         return refused("QuotaExceeded", 403)
@@ -85,9 +85,9 @@ def test_byte_quota_applies_to_every_kind_of_write(home, s3, bucket):
             Bucket=bucket, Key="c", CopySource={"Bucket": bucket, "Key": "a"})
     s3.delete_object(Bucket=bucket, Key="b")
     upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
-    home.ask("bucket", "quota", bucket, "--none")
+    home.run_json("bucket", "quota", bucket, "--none")
     part = s3.upload_part(Bucket=bucket, Key="parts", UploadId=upload, PartNumber=1, Body=bytes(PART_MIN))
-    home.ask("bucket", "quota", bucket, "--max-size", "6MiB")
+    home.run_json("bucket", "quota", bucket, "--max-size", "6MiB")
     parts = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
     with exceeded():
         s3.complete_multipart_upload(Bucket=bucket, Key="parts", UploadId=upload, MultipartUpload=parts)
@@ -96,13 +96,13 @@ def test_byte_quota_applies_to_every_kind_of_write(home, s3, bucket):
     s3.complete_multipart_upload(Bucket=bucket, Key="parts", UploadId=upload, MultipartUpload=parts)
     s3.rename_object(Bucket=bucket, Key="renamed", RenameSource="parts")
     s3.put_object(Bucket=bucket, Key="renamed", Body=bytes(6 << 20))
-    home.ask("bucket", "quota", bucket, "--none")
+    home.run_json("bucket", "quota", bucket, "--none")
     s3.put_object(Bucket=bucket, Key="more", Body=bytes(1 << 20))
 
 
 def test_noncurrent_versions_count_towards_the_quota(home, s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-    home.ask("bucket", "quota", bucket, "--max-objects", "2")
+    home.run_json("bucket", "quota", bucket, "--max-objects", "2")
     versions = [s3.put_object(Bucket=bucket, Key="k", Body=b"x")["VersionId"] for _ in range(2)]
     with refused("QuotaExceeded", 403):
         s3.put_object(Bucket=bucket, Key="k", Body=b"x")
@@ -111,7 +111,7 @@ def test_noncurrent_versions_count_towards_the_quota(home, s3, bucket):
 
 
 def test_quota_is_exact_under_concurrent_writes(home, s3, bucket):
-    home.ask("bucket", "quota", bucket, "--max-objects", "20", "--max-size", "100KiB")
+    home.run_json("bucket", "quota", bucket, "--max-objects", "20", "--max-size", "100KiB")
 
     def put(number):
         try:

@@ -108,8 +108,8 @@ def test_settings_are_deleted_with_their_bucket(s3, bucket):
 
 
 def test_only_owners_can_change_settings(home, s3, bucket):
-    reader = home.ask("key", "create", f"reader-{bucket}")
-    home.ask("key", "allow", reader["access_key"], "--bucket", bucket, "--read", "--write")
+    reader = home.run_json("key", "create", f"reader-{bucket}")
+    home.run_json("key", "allow", reader["access_key"], "--bucket", bucket, "--read", "--write")
     client = home.client(reader)
     for call in (
         lambda: client.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": []}),
@@ -121,7 +121,7 @@ def test_only_owners_can_change_settings(home, s3, bucket):
             call()
     with refused("NoSuchTagSet"):
         client.get_bucket_tagging(Bucket=bucket)
-    home.ask("key", "allow", reader["access_key"], "--bucket", bucket, "--owner")
+    home.run_json("key", "allow", reader["access_key"], "--bucket", bucket, "--owner")
     client.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": []})
 
 

@@ -18,7 +18,7 @@ def name():
 @pytest.fixture
 def new_key(home):
     """A key without permissions."""
-    return home.ask("key", "create", f"stranger-{uuid.uuid4().hex[:8]}")
+    return home.run_json("key", "create", f"stranger-{uuid.uuid4().hex[:8]}")
 
 
 def names(s3):
@@ -69,7 +69,7 @@ def test_existing_bucket_is_not_created_again(home, s3, name, new_key):
     except ClientError as error:
         assert error.response["Error"]["Code"] == "BucketAlreadyOwnedByYou"
     assert s3.get_object(Bucket=name, Key="k")["Body"].read() == b"x"
-    creator = home.ask("key", "create", f"maker-{name}", "--create-buckets")
+    creator = home.run_json("key", "create", f"maker-{name}", "--create-buckets")
     with refused("BucketAlreadyExists", 409):
         home.client(creator).create_bucket(Bucket=name)
 
@@ -148,7 +148,7 @@ def outcome(call):
 def test_key_has_exactly_its_granted_rights(home, s3, bucket, new_key, rights):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     if rights:
-        home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, *[f"--{right}" for right in rights])
+        home.run_json("key", "allow", new_key["access_key"], "--bucket", bucket, *[f"--{right}" for right in rights])
     client = home.client(new_key)
     for name, (needed, call) in operations(client, bucket).items():
         result = outcome(call)
@@ -173,7 +173,7 @@ def test_key_without_the_right_creates_no_bucket(home, s3, name, new_key):
     with refused("AccessDenied", 403):
         home.client(new_key).create_bucket(Bucket=name)
     assert name not in names(s3)
-    creator = home.ask("key", "create", f"maker-{name}", "--create-buckets")
+    creator = home.run_json("key", "create", f"maker-{name}", "--create-buckets")
     client = home.client(creator)
     client.create_bucket(Bucket=name)
     client.put_object(Bucket=name, Key="k", Body=b"mine")
@@ -185,8 +185,8 @@ def test_key_without_the_right_creates_no_bucket(home, s3, name, new_key):
 def test_copy_needs_read_at_source_and_write_at_target(home, s3, bucket, new_key):
     s3.put_object(Bucket=bucket, Key="secret", Body=b"x")
     own = f"{bucket}-own"
-    home.ask("bucket", "create", own)
-    home.ask("key", "allow", new_key["access_key"], "--bucket", own, "--read", "--write")
+    home.run_json("bucket", "create", own)
+    home.run_json("key", "allow", new_key["access_key"], "--bucket", own, "--read", "--write")
     client = home.client(new_key)
     with refused("AccessDenied", 403):
         client.copy_object(Bucket=own, Key="stolen", CopySource={"Bucket": bucket, "Key": "secret"})
@@ -195,7 +195,7 @@ def test_copy_needs_read_at_source_and_write_at_target(home, s3, bucket, new_key
         client.upload_part_copy(
             Bucket=own, Key="stolen", UploadId=upload, PartNumber=1, CopySource={"Bucket": bucket, "Key": "secret"}
         )
-    home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, "--read")
+    home.run_json("key", "allow", new_key["access_key"], "--bucket", bucket, "--read")
     client.copy_object(Bucket=own, Key="copied", CopySource={"Bucket": bucket, "Key": "secret"})
     with refused("AccessDenied", 403):
         client.copy_object(Bucket=bucket, Key="planted", CopySource={"Bucket": own, "Key": "copied"})
@@ -204,29 +204,29 @@ def test_copy_needs_read_at_source_and_write_at_target(home, s3, bucket, new_key
 def test_revoked_permission_takes_effect_immediately(home, bucket, new_key):
     client = home.client(new_key)
     for _ in range(5):
-        home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, "--read", "--write")
+        home.run_json("key", "allow", new_key["access_key"], "--bucket", bucket, "--read", "--write")
         client.put_object(Bucket=bucket, Key="k", Body=b"x")
-        home.ask("key", "deny", new_key["access_key"], "--bucket", bucket, "--write")
+        home.run_json("key", "deny", new_key["access_key"], "--bucket", bucket, "--write")
         with refused("AccessDenied", 403):
             client.put_object(Bucket=bucket, Key="k", Body=b"x")
         client.get_object(Bucket=bucket, Key="k")
-        home.ask("key", "deny", new_key["access_key"], "--bucket", bucket, "--read")
+        home.run_json("key", "deny", new_key["access_key"], "--bucket", bucket, "--read")
         with refused("AccessDenied", 403):
             client.get_object(Bucket=bucket, Key="k")
 
 
 def test_deleted_key_is_refused_immediately(home, bucket, new_key):
-    home.ask("key", "allow", new_key["access_key"], "--bucket", bucket, "--read")
+    home.run_json("key", "allow", new_key["access_key"], "--bucket", bucket, "--read")
     client = home.client(new_key)
     client.list_objects_v2(Bucket=bucket)
-    home.ask("key", "delete", new_key["access_key"])
+    home.run_json("key", "delete", new_key["access_key"])
     with refused("InvalidAccessKeyId", 403):
         client.list_objects_v2(Bucket=bucket)
-    assert new_key["access_key"] not in {key["access_key"] for key in home.ask("key", "list")}
+    assert new_key["access_key"] not in {key["access_key"] for key in home.run_json("key", "list")}
 
 
 def test_keys_are_listed_without_their_secrets(home, new_key):
-    listed = {key["access_key"]: key for key in home.ask("key", "list")}
+    listed = {key["access_key"]: key for key in home.run_json("key", "list")}
     assert {new_key["access_key"], home.ready["access_key"]} <= set(listed)
     assert new_key["secret_key"] not in home.trousseau("key", "list").stdout
     assert new_key["secret_key"] not in home.log()
@@ -236,14 +236,14 @@ def test_keys_are_listed_without_their_secrets(home, new_key):
 # The command line.
 
 def test_command_line_manages_buckets(home, s3, name):
-    home.ask("bucket", "create", name)
-    assert name in {bucket["name"] for bucket in home.ask("bucket", "list")}
+    home.run_json("bucket", "create", name)
+    assert name in {bucket["name"] for bucket in home.run_json("bucket", "list")}
     assert name in names(s3), "the first key may use every bucket"
     s3.put_object(Bucket=name, Key="k", Body=b"x")
     refusal = home.trousseau("bucket", "delete", name)
     assert refusal.returncode == 1 and refusal.stderr.strip()
     s3.delete_object(Bucket=name, Key="k")
-    home.ask("bucket", "delete", name)
+    home.run_json("bucket", "delete", name)
     assert name not in names(s3)
 
 

@@ -290,7 +290,7 @@ def test_unsupported_encryption_is_refused(s3, bucket):
 
 def test_kms_keys_are_created_and_rotated(home, s3, bucket):
     name = f"media-{bucket}"
-    created = home.ask("kms", "create", name)
+    created = home.run_json("kms", "create", name)
     assert created["version"] == 1
     context = base64.b64encode(b'{"project": "a"}').decode()
     for key_id in (created["arn"], created["id"], f"alias/{name}"):
@@ -299,19 +299,19 @@ def test_kms_keys_are_created_and_rotated(home, s3, bucket):
         assert (put["SSEKMSKeyId"], put["SSEKMSEncryptionContext"]) == (created["arn"], context)
         head = s3.head_object(Bucket=bucket, Key=key_id)
         assert (head["SSEKMSKeyId"], head["BucketKeyEnabled"]) == (created["arn"], True)
-    assert home.ask("kms", "rotate", name)["version"] == 2
+    assert home.run_json("kms", "rotate", name)["version"] == 2
     s3.put_object(Bucket=bucket, Key="new", Body=b"x", SSEKMSKeyId=name, **KMS)
     for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]:
         assert s3.get_object(Bucket=bucket, Key=entry["Key"])["Body"].read() == b"x"
-    versions = {key["name"]: key["version"] for key in home.ask("kms", "list")}
+    versions = {key["name"]: key["version"] for key in home.run_json("kms", "list")}
     assert versions == {"aws/s3": 1, name: 2}
     assert home.trousseau("kms", "create", name).returncode != 0
     assert home.trousseau("kms", "rotate", "nobody").returncode != 0
 
 
 def test_bucket_default_can_be_a_kms_key(home, s3, bucket):
-    created = home.ask("kms", "create", f"default-{bucket}")
-    for key, arn in ((created["arn"], created["arn"]), (None, home.ask("kms", "list")[0]["arn"])):
+    created = home.run_json("kms", "create", f"default-{bucket}")
+    for key, arn in ((created["arn"], created["arn"]), (None, home.run_json("kms", "list")[0]["arn"])):
         settings = {"SSEAlgorithm": "aws:kms"} | ({"KMSMasterKeyID": key} if key else {})
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": settings, "BucketKeyEnabled": True}]}
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)

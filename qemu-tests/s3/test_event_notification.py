@@ -163,7 +163,7 @@ def test_request_follows_the_url_and_password_stays_secret(home, hooks, s3, buck
     assert event.headers["host"] == f"127.0.0.1:{hooks['two'].port}"
     assert event.headers["content-type"] == "application/json"
     assert event.headers["user-agent"].startswith("trousseau/")
-    shown = [json.dumps(home.ask(command)) for command in ("status", "caps", "services", "fds", "logs", "metrics")]
+    shown = [json.dumps(home.run_json(command)) for command in ("status", "caps", "services", "fds", "logs", "metrics")]
     for text in (*shown, home.log()):
         assert not any(part in text for part in (secret, "aladdin", "same", "/x/y"))
 
@@ -234,7 +234,7 @@ def test_notifier_connects_only_to_configured_webhooks(home, hooks, s3, bucket, 
     notify(bucket, "one", CREATED)
     s3.put_object(Bucket=bucket, Key="k", Body=b"")
     wait_until(lambda: hooks["one"].events(bucket), DELIVERY_TIMEOUT, "the event is delivered")
-    caps = {process["name"]: process for process in home.ask("caps")}
+    caps = {process["name"]: process for process in home.run_json("caps")}
     assert {name for name, process in caps.items() if process["alarm"]} == set()
     assert caps["notifier"]["declared"] == ["bus:bus", "webhook:outside"]
     assert set(caps["notifier"]["outside"]) == {f"{name}=127.0.0.1:{hook.port}" for name, hook in hooks.items()}
@@ -287,7 +287,7 @@ def test_kills_lose_no_event():
         assert list(first) == sorted(first), "repeated events are older, and new ones come in order"
         assert list(first.values()) == sorted(first.values())
         assert home.log().count("notifier ended: crash SIGKILL") == 2
-        home.ask("restart", "notifier")
+        home.run_json("restart", "notifier")
         home.put("last", bucket="events")
         wait_until(
             lambda: hook.events("events")[-1].key == "last", DELIVERY_TIMEOUT, "an event after a restart is delivered"
@@ -297,7 +297,7 @@ def test_kills_lose_no_event():
 
 def test_notifier_does_not_run_without_webhooks(own_home):
     assert "notifier" not in own_home.services()
-    assert own_home.ask("status")["ready"]
+    assert own_home.run_json("status")["ready"]
 
 
 @pytest.mark.parametrize(

@@ -29,24 +29,24 @@ def statement(rng, **principal):
 
 
 def test_explanation_agrees_with_requests_under_random_rules(home, s3, rng, tmp_path):
-    clients = {name: home.client(home.ask("key", "create", name)) for name in NAMES}
+    clients = {name: home.client(home.run_json("key", "create", name)) for name in NAMES}
     clients |= {"root": s3, "everybody": home.client(signature_version=UNSIGNED)}
     s3.create_bucket(Bucket="home", ObjectOwnership="ObjectWriter")
     objects = {"stranger": {}, "tagged": {"Tagging": "kind=open"}, "listed": {"ACL": "public-read"}}
     for key, more in objects.items():
         home.put(key, b"x", **more)
     for name in ("reader", "bound"):
-        home.ask("key", "allow", name, "--bucket", "home", "--read")
+        home.run_json("key", "allow", name, "--bucket", "home", "--read")
     principals, seen = ["*", "*", *({"AWS": f"arn:aws:iam:::user/{name}"} for name in NAMES)], set()
     for _ in range(50):
         rules = [statement(rng, Principal=rng.choice(principals)) for _ in range(3)]
         s3.put_bucket_policy(Bucket="home", Policy=json.dumps({"Version": "2012-10-17", "Statement": rules}))
         (tmp_path / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": statement(rng)}))
-        home.ask("key", "policy", "bound", "--file", tmp_path / "policy")
+        home.run_json("key", "policy", "bound", "--file", tmp_path / "policy")
         block = {name: rng.random() < 0.3 for name in ("IgnorePublicAcls", "RestrictPublicBuckets")}
         s3.put_public_access_block(Bucket="home", PublicAccessBlockConfiguration=block)
         for key in objects:
-            rows = {row["who"]: row for row in home.ask("explain", f"home/{key}")}
+            rows = {row["who"]: row for row in home.run_json("explain", f"home/{key}")}
             for name, client in clients.items():
                 row = rows.get(name, rows["everybody"])
                 seen.add(row["can_read"])

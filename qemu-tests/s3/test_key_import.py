@@ -78,7 +78,7 @@ def test_garage_keys_are_imported_with_buckets_and_rights(home, garage, tmp_path
 
     command = export()
     planned = json.loads(home.trousseau(*command, "--dry-run", "--json").stdout)
-    assert len(home.ask("key", "list")) == len(home.ask("bucket", "list")) == 1
+    assert len(home.run_json("key", "list")) == len(home.run_json("bucket", "list")) == 1
     done = home.trousseau(*command, "--json")
     result = json.loads(done.stdout)
     assert result == planned | {"dry_run": False} and len(result["changes"]) == 3
@@ -106,7 +106,7 @@ def test_garage_keys_are_imported_with_buckets_and_rights(home, garage, tmp_path
 
     # A later export also revokes rights.
     set_rights("DenyBucketKey", blog, writer, "write")
-    assert len(home.ask(*export(), "--merge")["changes"]) == 2
+    assert len(home.run_json(*export(), "--merge")["changes"]) == 2
     assert writer_client.get_object(Bucket="taken", Key="start.html")["Body"].read() == b"private"
     with refused("AccessDenied"):
         writer_client.delete_object(Bucket="blog", Key="start.html")
@@ -184,7 +184,7 @@ def test_imported_minio_keys_have_the_same_permissions(home, tmp_path):
         admin("cluster iam export old --output", archive)
 
         command = ["key", "import", "--from", archive, "--minio-root", "admin"]
-        result = home.ask(*command)
+        result = home.run_json(*command)
         assert [note.split(" is left out")[0] for note in result["notes"]] == [
             "key banned",
             "key objects/disabled (disabled)",
@@ -199,10 +199,10 @@ def test_imported_minio_keys_have_the_same_permissions(home, tmp_path):
                 allowed_requests(s3_client(url, name, secret, "us-east-1"), admins[url]) for url in admins
             )
             assert on_node == on_minio and bool(on_node) == (name not in ("network", "banned", "disabled")), name
-    assert home.ask(*command)["changes"] == []
+    assert home.run_json(*command)["changes"] == []
 
     # A policy for all buckets would now open buckets that are in use.
-    home.ask("key", "delete", "denials")
+    home.run_json("key", "delete", "denials")
     done = home.trousseau(*command)
     assert done.returncode == 1 and "its policy covers bucket other" in done.stdout
-    assert len(home.ask(*command, "--merge")["changes"]) == 1
+    assert len(home.run_json(*command, "--merge")["changes"]) == 1

@@ -14,8 +14,8 @@ from wire import Key, Request, send
 @pytest.fixture
 def app(home, bucket):
     """An access key that may read and write `bucket` and nothing else."""
-    created = home.ask("key", "create", f"app-{uuid.uuid4().hex[:8]}")
-    home.ask("key", "allow", created["access_key"], "--bucket", bucket, "--read", "--write")
+    created = home.run_json("key", "create", f"app-{uuid.uuid4().hex[:8]}")
+    home.run_json("key", "allow", created["access_key"], "--bucket", bucket, "--read", "--write")
     return created
 
 
@@ -73,7 +73,7 @@ def test_dots_in_a_batch_deletion_stay_below_the_prefix(home, s3, bucket, app, t
     allow = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket}/mine/*"}
     policy = tmp_path / "policy.json"
     policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
-    home.ask("key", "policy", app["access_key"], "--file", policy)
+    home.run_json("key", "policy", app["access_key"], "--file", policy)
     client = home.client(app)
     names = ["mine/a", "mine/../private", "private", "./private"]
     result = client.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": name} for name in names]})
@@ -99,13 +99,13 @@ def test_signature_for_another_service_is_refused(home, bucket, app):
 
 def test_application_key_cannot_create_keys(home, app):
     """CVE-2026-72920: no request to the S3 port reaches an admin API."""
-    before = home.ask("key", "list")
+    before = home.run_json("key", "list")
     for path in ("/", "/minio/admin/v3/add-user", "/rustfs/admin/v3/add-user", "/v1/key", "/iam/"):
         query = [("Action", "CreateUser"), ("UserName", "x"), ("accessKey", "x")]
         for method in ("POST", "PUT"):
             signed = Request(method, path, query, {"Host": "h"}, b"{}").sign(key_of(home, app))
             assert send(home.address, signed.bytes()).status >= 400, path
-    assert home.ask("key", "list") == before
+    assert home.run_json("key", "list") == before
 
 
 def test_bucket_policy_applies_to_listings_and_copies(home, s3, bucket, app):

@@ -74,17 +74,17 @@ def test_pass_removes_only_due_objects(home, s3, bucket):
         s3.put_object(Bucket=bucket, Key=key, Body=b"x" * 70_000)
     s3.put_object(Bucket=bucket, Key="log/kept", Body=b"small")
     put(s3, bucket, expired(And={"Prefix": "log/", "ObjectSizeGreaterThan": 100}))
-    removed = home.ask("lifecycle")["removed"]
+    removed = home.run_json("lifecycle")["removed"]
     assert removed == 2
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["data/1", "log/kept"]
-    assert home.ask("lifecycle")["removed"] == 0
+    assert home.run_json("lifecycle")["removed"] == 0
 
 
 def test_tags_select_due_objects(home, s3, bucket):
     s3.put_object(Bucket=bucket, Key="red", Body=b"x", Tagging="team=red")
     s3.put_object(Bucket=bucket, Key="blue", Body=b"x", Tagging="team=blue")
     put(s3, bucket, expired(Tag={"Key": "team", "Value": "red"}))
-    home.ask("lifecycle")
+    home.run_json("lifecycle")
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["blue"]
 
 
@@ -92,7 +92,7 @@ def test_expired_object_with_versions_can_be_restored(home, s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     version = s3.put_object(Bucket=bucket, Key="k", Body=b"x")["VersionId"]
     put(s3, bucket, expired())
-    home.ask("lifecycle")
+    home.run_json("lifecycle")
     with refused("NoSuchKey"):
         s3.get_object(Bucket=bucket, Key="k")
     assert s3.get_object(Bucket=bucket, Key="k", VersionId=version)["Body"].read() == b"x"
@@ -108,7 +108,7 @@ def test_expired_object_with_versions_can_be_restored(home, s3, bucket):
             "Expiration": {"ExpiredObjectDeleteMarker": True},
         },
     )
-    home.ask("lifecycle")
+    home.run_json("lifecycle")
     assert "DeleteMarkers" not in s3.list_object_versions(Bucket=bucket)
 
 
@@ -117,5 +117,5 @@ def test_pass_removes_many_objects(home, s3, bucket):
         s3.put_object(Bucket=bucket, Key=f"old/{number}", Body=b"x")
     put(s3, bucket, expired(Prefix="old/"))
     s3.put_object(Bucket=bucket, Key="new", Body=b"x")
-    assert home.ask("lifecycle")["removed"] == 300
+    assert home.run_json("lifecycle")["removed"] == 300
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["new"]

@@ -29,7 +29,7 @@ def test_1000_lifecycle_rules_are_stored_and_applied(home, s3, bucket):
     s3.put_object(Bucket=bucket, Key="customers/0999/bills/1", Body=b"x")
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=lifecycle(1_000))
     assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == lifecycle(1_000)["Rules"]
-    home.ask("lifecycle")
+    home.run_json("lifecycle")
     assert keys_of(s3.list_objects_v2(Bucket=bucket)) == ["customers/0999/bills/1"]
     with refused("MalformedXML") as error:
         s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=lifecycle(1_001))

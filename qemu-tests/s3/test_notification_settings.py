@@ -113,11 +113,11 @@ def test_configuration_is_deleted_with_its_bucket(s3, bucket):
 
 
 def test_configuration_needs_ownership_or_a_policy(home, s3, bucket):
-    key = home.ask("key", "create", f"guest-{bucket}")
+    key = home.run_json("key", "create", f"guest-{bucket}")
     guest = home.client(key)
     with refused("AccessDenied", 403):
         get_configuration(guest, bucket)
-    home.ask("key", "allow", key["access_key"], "--bucket", bucket, "--read", "--write")
+    home.run_json("key", "allow", key["access_key"], "--bucket", bucket, "--read", "--write")
     assert get_configuration(guest, bucket) == {}
     with refused("AccessDenied", 403):
         put(guest, bucket)

@@ -106,8 +106,8 @@ def test_governance_retention_can_be_bypassed(s3, locked):
 
 
 def test_only_bucket_owners_can_bypass_governance(home, s3, locked):
-    writer = home.ask("key", "create", f"writer-{locked}")
-    home.ask("key", "allow", writer["access_key"], "--bucket", locked, "--read", "--write")
+    writer = home.run_json("key", "create", f"writer-{locked}")
+    home.run_json("key", "allow", writer["access_key"], "--bucket", locked, "--read", "--write")
     writer_client = home.client(writer)
     version = put(writer_client, locked, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=from_now(days=1))
     with refused("AccessDenied", 403):

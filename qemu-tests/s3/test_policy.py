@@ -33,7 +33,7 @@ def put(s3, bucket):
 @pytest.fixture
 def app(home, bucket):
     """A key without permissions."""
-    return home.ask("key", "create", f"app-{bucket}")
+    return home.run_json("key", "create", f"app-{bucket}")
 
 
 @pytest.fixture
@@ -180,7 +180,7 @@ def test_bucket_policy_can_name_a_key_or_its_id(home, s3, bucket, put, app):
 
 
 def test_deny_overrides_rights_and_the_root_key(home, s3, bucket, put, app):
-    home.ask("key", "allow", app["access_key"], "--bucket", bucket, "--read", "--write")
+    home.run_json("key", "allow", app["access_key"], "--bucket", bucket, "--read", "--write")
     client = home.client(app)
     client.put_object(Bucket=bucket, Key="keep/k", Body=b"x")
     put(statement(bucket, "s3:DeleteObject", effect="Deny", resources=["/keep/*"]))
@@ -295,13 +295,13 @@ def set_key_policy(home, tmp_path):
             document(*[{name: value for name, value in item.items() if name != "Principal"} for item in statements])
         )
         tmp_path.chmod(0o755)
-        return home.ask("key", "policy", key["access_key"], "--file", file)
+        return home.run_json("key", "policy", key["access_key"], "--file", file)
 
     return set_policy
 
 
 def test_key_is_limited_by_its_policy(home, s3, bucket, app, set_key_policy):
-    home.ask("key", "allow", app["access_key"], "--bucket", bucket, "--read", "--write", "--owner")
+    home.run_json("key", "allow", app["access_key"], "--bucket", bucket, "--read", "--write", "--owner")
     client = home.client(app)
     client.put_object(Bucket=bucket, Key="other", Body=b"x")
     set_key_policy(
@@ -322,8 +322,8 @@ def test_key_is_limited_by_its_policy(home, s3, bucket, app, set_key_policy):
     ):
         with refused("AccessDenied", 403):
             call()
-    assert home.ask("key", "policy", app["access_key"])["Statement"][0]["Effect"] == "Allow"
-    home.ask("key", "policy", app["access_key"], "--none")
+    assert home.run_json("key", "policy", app["access_key"])["Statement"][0]["Effect"] == "Allow"
+    home.run_json("key", "policy", app["access_key"], "--none")
     client.get_object(Bucket=bucket, Key="other")
 
 
@@ -348,7 +348,7 @@ def test_key_policy_applies_immediately(home, s3, bucket, app, set_key_policy):
     for _ in range(5):
         set_key_policy(app, statement(bucket, "s3:GetObject", resources=["/*"]))
         client.get_object(Bucket=bucket, Key="k")
-        home.ask("key", "policy", app["access_key"], "--none")
+        home.run_json("key", "policy", app["access_key"], "--none")
         with refused("AccessDenied", 403):
             client.get_object(Bucket=bucket, Key="k")
 

@@ -127,10 +127,10 @@ def test_form_for_another_bucket_is_refused(home, s3, bucket):
 
 
 def test_form_signed_by_an_unauthorized_key_is_refused(home, s3, bucket):
-    key = home.ask("key", "create", f"poster-{bucket}")
+    key = home.run_json("key", "create", f"poster-{bucket}")
     fields = home.client(key).generate_presigned_post(bucket, "k")["fields"]
     assert post(home, bucket, fields, b"x")[0] == 403
-    home.ask("key", "allow", key["access_key"], "--bucket", bucket, "--write")
+    home.run_json("key", "allow", key["access_key"], "--bucket", bucket, "--write")
     assert post(home, bucket, fields, b"x")[0] == 204
 
 

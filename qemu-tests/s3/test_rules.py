@@ -28,12 +28,12 @@ def upload_of(s3, bucket, key="parts"):
 
 
 def unfinished(home, bucket):
-    info = home.ask("bucket", "info", bucket)
+    info = home.run_json("bucket", "info", bucket)
     return info["unfinished_uploads"], info["unfinished_upload_bytes"]
 
 
 def findings(home, text):
-    return [item for item in home.ask("status").get("findings", []) if text in item["what"]]
+    return [item for item in home.run_json("status").get("findings", []) if text in item["what"]]
 
 
 def key_policy(path, resource):
@@ -54,7 +54,7 @@ def upgrade(home):
 
 
 def test_unfinished_uploads_count_towards_the_quota(home, s3, bucket):
-    home.ask("bucket", "quota", bucket, "--max-size", "3MiB")
+    home.run_json("bucket", "quota", bucket, "--max-size", "3MiB")
     s3.put_object(Bucket=bucket, Key="source", Body=bytes(MIB))
     upload, source = upload_of(s3, bucket), {"Bucket": bucket, "Key": "source"}
     for _ in range(3):
@@ -77,7 +77,7 @@ def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
         new, old = cluster.add("z0"), cluster.add("z1")
         cluster.apply_layout(2)
         new.s3.create_bucket(Bucket="home")
-        new.ask("bucket", "quota", "home", "--max-size", "1KiB")
+        new.run_json("bucket", "quota", "home", "--max-size", "1KiB")
         upload = upload_of(new.s3, "home")
         for number, home in enumerate(cluster, 1):
             home.s3.upload_part(**upload, PartNumber=number, Body=bytes(1024))
@@ -109,7 +109,7 @@ def test_release_0_2_opens_the_data_until_uploads_are_counted(release_0_2):
         switch(home, release_0_2)
         assert home.get("large") == bytes(MIB)
         switch(home, program())
-        home.ask("bucket", "quota", "home", "--max-size", "5MiB")
+        home.run_json("bucket", "quota", "home", "--max-size", "5MiB")
         home.s3.upload_part(**upload_of(home.s3, "home"), PartNumber=1, Body=b"part")
         switch(home, release_0_2, await_ready=False)
         wait_until(lambda: "is of form 8" in home.log(), 30, home.log)
@@ -121,8 +121,8 @@ def test_release_0_2_opens_the_data_until_uploads_are_counted(release_0_2):
 def test_new_policy_with_a_mistake_is_refused(home, s3, bucket, tmp_path):
     with pytest.raises(ClientError, match=r'MalformedPolicy.*Duplicate member "Statement" at line 2'):
         s3.put_bucket_policy(Bucket=bucket, Policy=with_two_statements(bucket))
-    home.ask("bucket", "alias", "add", bucket, "nickname")
-    key = home.ask("key", "create", "limited")["access_key"]
+    home.run_json("bucket", "alias", "add", bucket, "nickname")
+    key = home.run_json("key", "create", "limited")["access_key"]
     for resource in ("arn:aws:s3::x/*", "arn:aws:s3:::My_Photos/*", "arn:aws:s3:::nickname/*"):
         result = home.trousseau("key", "policy", key, "--file", key_policy(tmp_path / "policy", resource))
         assert result.returncode == 1 and "Statement 2" in result.stderr, resource
@@ -131,14 +131,14 @@ def test_new_policy_with_a_mistake_is_refused(home, s3, bucket, tmp_path):
 def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_path):
     with Home.start(built=release_0_2) as home:
         home.put("k", b"data")
-        key = home.ask("key", "create", "limited")
+        key = home.run_json("key", "create", "limited")
         file = key_policy(tmp_path / "policy", "arn:aws:s3::home/*")
-        home.ask("key", "policy", key["access_key"], "--file", file)
+        home.run_json("key", "policy", key["access_key"], "--file", file)
         home.s3.put_bucket_policy(Bucket="home", Policy=with_two_statements("home"))
         upgrade(home)
-        home.ask("backup", tmp_path / "backup")
+        home.run_json("backup", tmp_path / "backup")
         with Home.start() as restored:
-            restored.ask("restore", tmp_path / "backup")
+            restored.run_json("restore", tmp_path / "backup")
             for node in (home, restored):
                 assert node.client(key).get_object(Bucket="home", Key="k")["Body"].read() == b"data"
                 bucket_finding, key_finding = wait_until(
@@ -152,7 +152,7 @@ def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_pat
                     "arn:aws:s3::home/*" in key_finding["what"]
                     and f"key policy {key['access_key']}" in key_finding["do"]
                 )
-        home.ask("key", "policy", key["access_key"], "--file", key_policy(file, "arn:aws:s3:::home/*"))
+        home.run_json("key", "policy", key["access_key"], "--file", key_policy(file, "arn:aws:s3:::home/*"))
         home.s3.delete_bucket_policy(Bucket="home")
         wait_until(lambda: not findings(home, "policy"), 30, "the findings are cleared")
 
@@ -184,9 +184,9 @@ def test_clock_jump_is_reported_and_deletes_nothing():
         wait_until(file.exists, 30, "the time is stored")
         finding = restart_after(30)
         assert "30 d ahead" in finding["what"] and "`trousseau clock accept --downtime`" in finding["do"]
-        assert home.ask("lifecycle")["removed"] == 0 and keys_of(home.s3.list_objects_v2(Bucket="home")) == ["k"]
-        assert home.ask("clock", "accept", "--downtime")["changed"] and not findings(home, "clock")
-        assert home.ask("lifecycle")["removed"] == 1
+        assert home.run_json("lifecycle")["removed"] == 0 and keys_of(home.s3.list_objects_v2(Bucket="home")) == ["k"]
+        assert home.run_json("clock", "accept", "--downtime")["changed"] and not findings(home, "clock")
+        assert home.run_json("lifecycle")["removed"] == 1
 
         assert "behind" in restart_after(-30)["what"]
         wait_until(lambda: "behind the expected time" in home.log(), 30, "the log reports it")

@@ -142,7 +142,7 @@ def test_memory_flood_ends_at_its_limit(home):
     """This needs a memory limit from the host; otherwise the node must report that there is
     none."""
     start_with(home, [manifest(home, 0, "memory-flood", "s3-frontend", amount=str(1 << 30))])
-    reported = " ".join(home.ask("status")["limits_missing"] + home.services()["hostile-0"].get("missing", []))
+    reported = " ".join(home.run_json("status")["limits_missing"] + home.services()["hostile-0"].get("missing", []))
 
     def ended():
         reason = home.services()["hostile-0"]["last_reason"]

@@ -89,7 +89,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         exercise_https(ports["https"], authority)
         exercise_commands(home)
         exercise_import(home)
-        home.ask("function", "deploy", "probe", probe_in(tmp_path), "--read", "--seconds", 60)
+        home.run_json("function", "deploy", "probe", probe_in(tmp_path), "--read", "--seconds", 60)
         assert b" 404 " in home.visit("probe.localhost", "/probe?s3", "POST", "GET /none HTTP/1.1\r\n\r\n")[2]
         load = Load(home, rng.randrange(2**32), threads=3, pause=pause).start()
         for name in SERVICES:
@@ -140,11 +140,11 @@ def exercise_orchestrator(home):
         (home.data / "counter/large").write_bytes(bytes_of(64 * MIB))
         wait_until(lambda: "more than 1 MiB" in home.log(), 60, "the orchestrator counts the data of a service")
         (home.data / "counter/large").unlink()
-        home.ask("restart", "s3-frontend")
+        home.run_json("restart", "s3-frontend")
         home.wait_until_serving(120)
         hanging = home.pid("notifier")
         os.kill(hanging, signal.SIGSTOP)
-        home.ask("restart", "notifier")
+        home.run_json("restart", "notifier")
         wait_until(lambda: home.pid("notifier") != hanging, 60, "the orchestrator kills what does not end")
         # The block-store makes so many calls at startup that it may time out under strace.
         killed = home.kill("block-store")
@@ -167,7 +167,7 @@ def exercise_second_node(home, learner):
             home.invitation(),
         ]
         other.run()
-        first = home.ask("status")["node"]
+        first = home.run_json("status")["node"]
         for words in (("assign", first), ("assign", "other"), ("copies", "2"), ("apply",)):
             wait_until(lambda: home.trousseau("layout", *words).returncode == 0, 120, f"layout {words}")
         wait_until(lambda: has_moved(home), 240, "the move is over")
@@ -181,10 +181,10 @@ def exercise_second_node(home, learner):
                     lambda: can_read(other, key, body) and can_read(home, f"{key}/there", body), 120, f"{key} is read"
                 )
             other.kill(name)
-        assert home.ask("status")["cluster"]
+        assert home.run_json("status")["cluster"]
         home.trousseau("layout", "preview")
         home.s3.delete_objects(Bucket="home", Delete={"Objects": [{"Key": "other/relay/3"}, {"Key": "other/relay/2"}]})
-        home.ask("sweep")
+        home.run_json("sweep")
         assert other.stop(60) == 0
         return other.log()
 
@@ -217,7 +217,7 @@ def exercise_public_homes(learner):
         home.router.port_control = False
         home.router.restart()
         homes.internet.set_records("long", *(f"10.0.0.{last}" for last in range(60)))
-        home.ask("reach", f"long.{DOMAIN}")
+        home.run_json("reach", f"long.{DOMAIN}")
         assert [one.stop(60) for one in homes] == [0, 0]
         return "".join(one.log() for one in homes)
 
@@ -229,7 +229,7 @@ def exercise_volume(learner, directory):
         options = [shell_image(directory / "shell.tar"), "--listen", address, "--replicated", "--disk"]
         install(home, "shell", *options, 128)
         written = output(address, "head -c 3m /dev/urandom | tee /srv/file | md5sum")
-        home.ask("volume", "grow", "shell", "--disk", 256)
+        home.run_json("volume", "grow", "shell", "--disk", 256)
         install(home, "shell", *options, 384)
         assert output(address, "md5sum < /srv/file") == written
         assert home.stop(60) == 0
@@ -315,7 +315,7 @@ def exercise_objects(home):
 def exercise_pages(home):
     """Requests pages of every size class, from several browsers at once: whole, in ranges, missing,
     and for a page of another site."""
-    home.ask("bucket", "website", "home", "--public", "--error", "o/100/0")
+    home.run_json("bucket", "website", "home", "--public", "--error", "o/100/0")
     sizes = [0, 100, 8 * KIB + 1, 40_000, 300_000, MIB, 9 * MIB]
     with ThreadPoolExecutor(8) as threads:
         seen = threads.map(lambda size: home.visit("home.localhost", f"/o/{size}/0")[2] == bytes_of(size), sizes * 3)
@@ -376,20 +376,20 @@ def exercise_import(home):
 
 def exercise_commands(home):
     """Runs the operator's commands."""
-    key = home.ask("key", "create", "learner")
-    home.ask("bucket", "create", "second")
-    home.ask("key", "allow", key["access_key"], "--bucket", "second", "--read")
+    key = home.run_json("key", "create", "learner")
+    home.run_json("bucket", "create", "second")
+    home.run_json("key", "allow", key["access_key"], "--bucket", "second", "--read")
     for words in (
         "status", "members", "services", "caps", "fds", "layout", "shards", "logs", "key list",
         "bucket list",
     ):
-        home.ask(*words.split())
+        home.run_json(*words.split())
         assert home.ssh(*words.split()).returncode == 0
     assert home.ssh("status", key="unknown").returncode == 255, "a stranger is refused"
     assert fetch(home, "/")[0] == scrape(home, home.ready)[0] == 200
-    home.ask("bucket", "delete", "second")
-    home.ask("key", "delete", key["access_key"])
-    home.ask("backup", home.own / "backup")
+    home.run_json("bucket", "delete", "second")
+    home.run_json("key", "delete", key["access_key"])
+    home.run_json("backup", home.own / "backup")
 
 
 def delete_everything(home):
@@ -401,6 +401,6 @@ def delete_everything(home):
             if keys:
                 home.s3.delete_objects(Bucket=bucket, Delete={"Objects": keys})
     for _ in range(3):
-        home.ask("sweep")
+        home.run_json("sweep")
         time.sleep(2)
     home.put("afterwards", bytes_of(40_000))

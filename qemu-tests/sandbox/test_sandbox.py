@@ -40,7 +40,7 @@ PIDS = {}
 
 @pytest.fixture(scope="module", params=USERS)
 def home(request, tmp_path_factory):
-    """Runs all services. The webhook's host name enables the resolver, and an import the importer."""
+    """Runs all services. The webhook enables the resolver, and an import enables the importer."""
     webhooks = ["hook=http://hook.example.test/"]
     options = ["--nameserver", f"127.0.0.1:{free_port()}"]
     options += [word for flag in ("--https", "--http") for word in (flag, f"127.0.0.1:{free_port()}")]
@@ -100,7 +100,7 @@ def test_processes_have_no_capability(home, name):
 @pytest.mark.parametrize("name", SERVICES)
 def test_service_has_its_own_namespaces(home, name):
     def missing():
-        return " ".join(home.services()[name].get("missing", []) + home.ask("status")["limits_missing"])
+        return " ".join(home.services()[name].get("missing", []) + home.run_json("status")["limits_missing"])
 
     others = [os.getpid(), home.launcher.pid, pid_of(home, "orchestrator")] + [
         pid_of(home, other) for other in SERVICES if other != name
@@ -239,7 +239,7 @@ def test_caps_show_declared_and_actual_descriptors(home):
         Only the `console` service has one extra descriptor while it responds: the connection of the
         request.
         """
-        caps = {process["name"]: process for process in home.ask("caps")}
+        caps = {process["name"]: process for process in home.run_json("caps")}
         more = {name: set(caps[name]["actual"]) ^ descriptors_of(pid_of(home, name)) for name in SERVICES}
         return caps if all(len(more[name]) <= (name == "console") for name in SERVICES) else None
 
@@ -327,7 +327,7 @@ REACH = [
 @pytest.mark.parametrize("one, other, possible", REACH)
 def test_manifests_alone_show_who_can_reach_whom(one, other, possible):
     with Home() as home:  # No node runs.
-        answer = home.ask("caps", "--can", one, other)
+        answer = home.run_json("caps", "--can", one, other)
         assert answer["can"] is possible, answer
         if possible:
             assert answer["path"]

@@ -48,7 +48,7 @@ def log_in(chromium):
 
 
 def test_owner_creates_shares_undeletes_and_publishes(home, log_in):
-    owner = log_in(home, home.ask("key", "create", "choir", "--create-buckets"))
+    owner = log_in(home, home.run_json("key", "create", "choir", "--create-buckets"))
     owner.do("New bucket", Name="scores")
     assert owner.command == "aws s3 mb s3://scores"
     expect(owner.page.get_by_role("navigation").get_by_role("link")).to_have_text(["Buckets"])
@@ -130,7 +130,7 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     operator.check_view("buckets")
     operator.go("videos", "films/", "Settings")
     operator.do("Set quota", Size="1GB")
-    assert home.ask("bucket", "info", "videos")["max_bytes"] == 10**9
+    assert home.run_json("bucket", "info", "videos")["max_bytes"] == 10**9
     operator.do("Set lifecycle", **{"until files": "30"})
     kept, added = home.s3.get_bucket_lifecycle_configuration(Bucket="videos")["Rules"]
     assert kept == other and added["Expiration"] == {"Days": 30}
@@ -180,7 +180,7 @@ def test_operator_sees_risks_and_replaces_a_failed_node(log_in):
         (start,) = operator.do("Invite a node", read=["Run this"])
         cluster.invitation = lambda: re.search(r"--join (\S+)", start)[1]
         new = cluster.add("z2")
-        wait_until(lambda: "n3" in str(cluster[0].ask("members")), 60, "the new node is known")
+        wait_until(lambda: "n3" in str(cluster[0].run_json("members")), 60, "the new node is known")
         operator.main.get_by_role("button", name="Refresh").click()
         operator.do("Assign", row="n3")
         operator.do("Remove", row="n2")

@@ -30,11 +30,11 @@ def test_unsigned_requests_get_only_static_files(home):
     assert fetch(home, "/metrics")[0] == 401
     for body in (b"\xff", b" " * 40_000):
         assert fetch(home, "/command", body, x_signature="00")[0] == 400
-    assert not any(home.ask("caps", "--can", "pages", to)["can"] for to in ("metadata", "block-store", "network"))
+    assert not any(home.run_json("caps", "--can", "pages", to)["can"] for to in ("metadata", "block-store", "network"))
 
 
 def test_invalid_and_unprivileged_keys_can_run_no_command(home):
-    wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.ask("key", "create", "stranger")]
+    wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.run_json("key", "create", "stranger")]
     assert len(COMMANDS) > 50
     for key in (home.ready | fields for fields in wrong):
         assert scrape(home, key)[0] == 401
@@ -51,14 +51,14 @@ def test_signature_is_valid_once_and_for_one_command(home):
 
 
 def test_role_change_applies_to_the_next_command(home):
-    key = home.ask("key", "create", "watch")
+    key = home.run_json("key", "create", "watch")
     for role, reads, changes in (("inspect", True, False), ("admin", True, True), ("none", False, False)):
-        home.ask("key", "role", "watch", role)
+        home.run_json("key", "role", "watch", role)
         assert (scrape(home, key)[0] == 200, "done" in command(home, key, "first-key")) == (reads, changes)
 
 
 def test_owner_manages_only_their_own_bucket(home, tmp_path):
-    owner = home.ask("key", "create", "owner", "--create-buckets")
+    owner = home.run_json("key", "create", "owner", "--create-buckets")
     home.client(owner).create_bucket(Bucket="own")
     friend = command(home, owner, "bucket", "key", "add", "own", "root", "--write")["done"]
     assert re.fullmatch("@own:root:[0-9a-f]{8}", friend["name"])
@@ -69,9 +69,9 @@ def test_owner_manages_only_their_own_bucket(home, tmp_path):
         (owner, "bucket quota own --none"), (owner, "bucket key add home own"), (owner, "explain s3://home/secret"),
     ):
         assert "denied" in command(home, key, *args.split()), args
-    home.ask("key", "allow", friend["name"], "--bucket", "home", "--read")
+    home.run_json("key", "allow", friend["name"], "--bucket", "home", "--read")
     assert "has other rights" in command(home, owner, "bucket", "key", "remove", "own", "root")["failed"]
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}')
-    home.ask("key", "policy", "owner", "--file", policy)
+    home.run_json("key", "policy", "owner", "--file", policy)
     assert "denied" in command(home, owner, "bucket", "public", "own", "on"), "a policy replaces its rights"

@@ -56,7 +56,7 @@ def home(outside, authority, provider):
         home.arguments += [*outside.options, *authority.options, "--config", config, "--domain", HOME]
         home.arguments += ["--https", f"127.0.0.1:{free_port()}", "--public-address", V4]
         yield home
-        assert SECRET not in home.log() and not [one["name"] for one in home.ask("caps") if one["alarm"]]
+        assert SECRET not in home.log() and not [one["name"] for one in home.run_json("caps") if one["alarm"]]
 
 
 def has_records(provider, *expected):
@@ -75,7 +75,7 @@ def test_provider_gets_addresses_and_challenges(home, provider):
 @pytest.mark.parametrize("provider", [Cloudflare, DuckDns, Gandi, Ovh], indirect=True)
 def test_wrong_credentials_are_named_and_stale_records_are_deleted(home, provider):
     def status():
-        home.ask("reach")
+        home.run_json("reach")
         return home.trousseau("status").stdout
 
     provider.secret = "another"

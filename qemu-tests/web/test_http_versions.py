@@ -86,17 +86,17 @@ def node(tmp_path_factory):
     with HttpsHome.start(web_domains=["example.org"], options=options) as home:
         home.root = directory / "root.pem"
         authority.cert_pem.write_to_path(home.root)
-        home.ask("certificate", "add", "--file", directory / "all.pem")
+        home.run_json("certificate", "add", "--file", directory / "all.pem")
         home.publish("home")
-        home.ask("bucket", "alias", "add", "home", "site")
+        home.run_json("bucket", "alias", "add", "home", "site")
         for size in [*SIZES, LARGE]:
             home.put(str(size), bytes_of(size))
-        home.ask("function", "deploy", "probe", probe_in(directory))
+        home.run_json("function", "deploy", "probe", probe_in(directory))
         command = ["--port", 8000, "--site", "app", "--", "python3", "/app.py"]
         install(home, "app", python(), directory / "app.tar", *command)
         wait_until(lambda: home.visit(APP)[0] == 200, 30, home.log)
         yield home
-        assert not [one["name"] for one in home.ask("caps") if one["alarm"]]
+        assert not [one["name"] for one in home.run_json("caps") if one["alarm"]]
         assert "denied" not in home.log()
 
 
@@ -229,7 +229,7 @@ def test_many_connections_fall_back_to_http1(node):
 def test_restart_ends_idle_connections_with_goaway(node):
     with client(node, Http2) as browser:
         assert browser.fetch().body == PAGE
-        node.ask("restart", "web")
+        node.run_json("restart", "web")
         browser.wait(lambda: browser.is_closed)
         assert browser.http.state_machine.state.name == "CLOSED"
     assert node.browse(SITE, node.root)[1] == PAGE
@@ -253,7 +253,7 @@ def test_http3_is_advertised_again_after_restarts(node):
     for service in ("http3", "web"):
         with client(node, Http3) as browser:
             assert browser.fetch().body == PAGE
-            node.ask("restart", service)
+            node.run_json("restart", service)
             browser.wait(lambda one=browser: one.is_closed)
             assert browser.error_code == H3_NO_ERROR
         wait_until(lambda: alt_svc(node) == f'h3=":{node.https_port}"', 30, "web advertises HTTP/3")
@@ -349,4 +349,4 @@ def test_chromium_loads_a_site_s3_and_a_websocket(node, tmp_path, protocol):
         wait_until(lambda: visit(SITE), 30, f"Chromium uses {protocol}")
         visited = page.evaluate(VISIT, [IMAGES, f"wss://{APP}:{port}/", f"https://{S3}:{port}/index.html"])
         assert visited == [[PAGE.decode()], PAGE.decode(), "hello"]
-    assert "GetObject" in json.dumps(node.ask("logs", "--requests"))
+    assert "GetObject" in json.dumps(node.run_json("logs", "--requests"))

@@ -72,7 +72,7 @@ def home():
     with HttpsHome.start() as home:
         with home.without_restarts():
             yield home
-        alarms = [one["name"] for one in home.ask("caps") if one["alarm"]]
+        alarms = [one["name"] for one in home.run_json("caps") if one["alarm"]]
         assert not alarms
 
 
@@ -161,8 +161,8 @@ def test_store_knows_that_the_client_uses_tls(home, s3, root):
     s3.put_bucket_policy(Bucket="secure", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     s3.put_object(Bucket="secure", Key="a", Body=b"a")
     assert s3.get_object(Bucket="secure", Key="a")["Body"].read() == b"a"
-    guest = home.ask("key", "create", "guest")
-    home.ask("key", "allow", guest["access_key"], "--bucket", "secure", "--read")
+    guest = home.run_json("key", "create", "guest")
+    home.run_json("key", "allow", guest["access_key"], "--bucket", "secure", "--read")
     plain = home.client(guest)
     with pytest.raises(plain.exceptions.ClientError, match="AccessDenied"):
         plain.get_object(Bucket="secure", Key="a")
@@ -223,12 +223,12 @@ def test_own_certificate_is_read_again_when_its_file_changes(tmp_path):
                 return answers(home, host, outside.authorities)
 
             wait_until(lambda: accepts(first), 30, home.log)
-            assert [one["host"] for one in home.ask("certificate", "list")] == [host]
+            assert [one["host"] for one in home.run_json("certificate", "list")] == [host]
             second.write_certificate(host, chain, key)
             # The launcher polls every 10 s. https fetches the certificate again after a minute, or
             # when it starts.
             wait_until(lambda: home.log().count("valid until") == 2, 60, home.log)
-            home.ask("restart", "https")
+            home.run_json("restart", "https")
             wait_until(lambda: accepts(second), 30, home.log)
             chain.write_text("nonsense")
             wait_until(lambda: "no certificate found" in home.log(), 60, home.log)
@@ -263,7 +263,7 @@ def test_ca_issues_certificates_for_hosts_of_this_node():
             assert pages == [(200, PAGE)] * 8
             assert authority.orders() == 2
             home.put("index.html", PAGE, bucket="club", ContentType="text/html")
-            published = home.ask("publish", "club")
+            published = home.run_json("publish", "club")
             assert published["reached_from_outside"]
             assert published["url"] == f"https://club.{DOMAIN}:{home.https_port}"
             assert home.serial(f"club.{DOMAIN}", authority.root)
@@ -274,15 +274,15 @@ def test_ca_issues_certificates_for_hosts_of_this_node():
             assert set(listed(home)) == {s3_host, host, f"club.{DOMAIN}"}
             # A renewal that the operator requests.
             serial = home.serial(host, authority.root)
-            home.ask("certificate", "renew", host)
+            home.run_json("certificate", "renew", host)
             wait_until(lambda: home.log().count(f"{host} is valid until") == 2, 60, home.log)
             assert authority.orders() == 4
-            home.ask("restart", "https")
+            home.run_json("restart", "https")
             wait_until(lambda: home.serial(host, authority.root) not in (None, serial), 30, home.log)
 
 
 def listed(home):
-    return {one["host"]: one for one in home.ask("certificate", "list")}
+    return {one["host"]: one for one in home.run_json("certificate", "list")}
 
 
 def test_closed_port_is_named_and_the_other_one_is_used():
@@ -306,7 +306,7 @@ def test_closed_port_is_named_and_the_other_one_is_used():
             trusting = ssl._create_unverified_context()
             home.connect(host, trusting).close()
             # The next attempt uses port 443.
-            home.ask("certificate", "renew", host)
+            home.run_json("certificate", "renew", host)
             wait_until(lambda: listed(home)[host]["valid_until"], 60, home.log)
             assert listed(home)[host]["problem"] is None
 
@@ -325,7 +325,7 @@ def node_with_authority(**options):
 
 def wait_for_finding(home, what, todo):
     def status():
-        found = home.ask("status")
+        found = home.run_json("status")
         return any(what in one["what"] and todo in one["do"] for one in found.get("findings", [])) and found
 
     found = wait_until(status, 90, lambda: home.trousseau("status").stdout)
@@ -341,10 +341,10 @@ def test_wrong_clock_and_the_limit_of_the_authority_are_named():
         home.run()
         wait_for_finding(home, "not valid at the time of this node's clock", "Set the clock")
         authority.front.tls, authority.refuse = right, lambda _: (429, "rateLimited", {"Retry-After": 3 * 86_400})
-        home.ask("certificate", "renew", host)
+        home.run_json("certificate", "renew", host)
         status = wait_for_finding(home, "rateLimited", "rate limit is reached")
         assert status["certificates_next_try_ms"] / 1000 > (datetime.now(UTC) + timedelta(days=2)).timestamp()
-        assert "trousseau_certificates_failing{} 1" in home.ask("metrics", "--prometheus")
+        assert "trousseau_certificates_failing{} 1" in home.run_json("metrics", "--prometheus")
         assert "accepts the next order in" in home.trousseau("certificate", "renew", host).stderr
         # A name that does not resolve to the node does not count against the rate limit.
         assert "www.elsewhere.org has no address" in home.trousseau("publish", "www.elsewhere.org", within=120).stderr
@@ -366,8 +366,8 @@ def test_handshake_orders_no_certificate_for_a_private_bucket():
         for bucket in ("diary", "blocked", "open"):
             home.put("index.html", PAGE, bucket=bucket)
         home.s3.put_bucket_website(Bucket="diary", WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}})
-        home.ask("bucket", "public", "open", "on")
-        home.ask("bucket", "public", "blocked", "on")
+        home.run_json("bucket", "public", "open", "on")
+        home.run_json("bucket", "public", "blocked", "on")
         block = {"RestrictPublicBuckets": True}
         home.s3.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration=block)
         for label in ("diary.s3", "diary", "blocked.s3", "open.s3"):
@@ -375,7 +375,7 @@ def test_handshake_orders_no_certificate_for_a_private_bucket():
         assert set(listed(home)) - {f"s3.{DOMAIN}"} == {f"open.s3.{DOMAIN}"}
         # The operator can order one.
         host = f"diary.s3.{DOMAIN}"
-        home.ask("certificate", "renew", host)
+        home.run_json("certificate", "renew", host)
         wait_until(lambda: answers(home, host, authority.root), 60, home.log)
 
 
@@ -401,7 +401,7 @@ def test_wrong_binding_is_named_and_the_contact_is_updated():
         for issued, user in enumerate(["me", "you"], 1):
             home.stop()
             configure_account(home, user)
-            home.run().ask("certificate", "renew", host)
+            home.run().run_json("certificate", "renew", host)
             wait_until(lambda: home.log().count(f"{host} is valid until") == issued, 60, home.log)
             assert authority.contacts[-1] == f"mailto:{user}@example.org"
 
@@ -418,7 +418,7 @@ def test_certificate_of_another_ca_is_renewed():
             # Boulder's response to a certificate that it has not issued.
             production.refuse = lambda order: "replaces" in order and (404, "malformed", {})
             home.arguments[home.arguments.index(staging.options[1])] = production.options[1]
-            home.run().ask("certificate", "renew", host)
+            home.run().run_json("certificate", "renew", host)
             wait_until(lambda: home.log().count(f"{host} is valid until") == 2, 60, home.log)
             assert "replaces" in production.asked[0] and "replaces" not in production.asked[-1]
             assert answers(home, host, production.root)
@@ -433,8 +433,8 @@ def test_certificate_expires_while_the_ca_is_unreachable():
         tls, authority.front.tls = authority.front.tls, None
         wait_for_finding(home, "has expired: the CA cannot be asked", "--acme URL")
         authority.front.tls = tls
-        home.ask("certificate", "renew", host)
-        wait_until(lambda: not home.ask("certificate", "show", host)["problem"], 60, home.log)
+        home.run_json("certificate", "renew", host)
+        wait_until(lambda: not home.run_json("certificate", "show", host)["problem"], 60, home.log)
 
 
 def test_nodes_share_certificates_and_answer_for_each_other():

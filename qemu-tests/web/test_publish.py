@@ -20,13 +20,13 @@ from samples import MIB, bytes_of
 
 
 def wait_until_reachable(home):
-    wait_until(lambda: home.ask("reach")["hosts"][0]["reachable"], 90, lambda: home.trousseau("reach").stdout)
+    wait_until(lambda: home.run_json("reach")["hosts"][0]["reachable"], 90, lambda: home.trousseau("reach").stdout)
     assert " is reachable: n" in home.trousseau("status").stdout
 
 
 def assert_diagnosis(home, what, todo):
     """After a test, `status` names the cause and the next step, and does not say reachable."""
-    home.ask("reach")
+    home.run_json("reach")
     status = home.trousseau("status").stdout
     assert what in status and todo in status and "is reachable" not in status, status
 
@@ -39,12 +39,12 @@ def test_home_without_a_domain_is_published_at_its_address(report):
         assert published["url"] == "https://9.9.0.2/photos/index.html" and published["reached_from_outside"]
         wait_until(lambda: homes.fetch(published["url"]) == PAGE, 30, home.log)
         assert homes.authority.asked[-1]["profile"] == "shortlived"
-        assert not home.ask("publish", "photos")["reached_from_outside"], "an old certificate proves nothing"
+        assert not home.run_json("publish", "photos")["reached_from_outside"], "an old certificate proves nothing"
         # Another address, and the proof on port 443.
         home.stop()
         home.router.restart("9.9.0.77")
         home.arguments = [word for word in home.arguments if word not in ("--http", "0.0.0.0:80")]
-        url = home.run().ask("publish", "photos")["url"]
+        url = home.run().run_json("publish", "photos")["url"]
         assert "9.9.0.77" in url
         wait_until(lambda: homes.fetch(url) == PAGE, 30, home.log)
 
@@ -89,15 +89,17 @@ def test_site_and_renewals_go_on_when_one_of_three_homes_is_lost(report):
         report(f"published in {published['seconds']:.1f} s")
         assert published["reached_from_outside"] and homes.fetch(published["url"]) == PAGE
         wait_until(lambda: internet.records("any.s3.club") == ["9.9.0.2", "9.9.0.3", "9.9.0.4"], 60, first.log)
-        wait_until(lambda: second.ask("certificate", "show", f"photos.s3.club.{DOMAIN}")["valid_until"], 60, first.log)
+        wait_until(
+            lambda: second.run_json("certificate", "show", f"photos.s3.club.{DOMAIN}")["valid_until"], 60, first.log
+        )
         read_with_clients(homes, published["url"])
         first.kill_tree()
         wait_until(lambda: internet.records("photos.club") == ["9.9.0.3", "9.9.0.4"], 90, second.log)
         wait_until(lambda: homes.fetch(published["url"]) == PAGE, 60, second.log)
         wildcard, before = f"*.club.{DOMAIN}", authority.orders()
-        until_ms = second.ask("certificate", "show", wildcard)["until_ms"]
+        until_ms = second.run_json("certificate", "show", wildcard)["until_ms"]
         wait_until(lambda: second.trousseau("certificate", "renew", wildcard).returncode == 0, 60, second.log)
-        wait_until(lambda: second.ask("certificate", "show", wildcard)["until_ms"] > until_ms, 60, second.log)
+        wait_until(lambda: second.run_json("certificate", "show", wildcard)["until_ms"] > until_ms, 60, second.log)
         assert authority.orders() == before + 1 and internet.records("_acme-challenge.club", "TXT") == []
         wait_until_reachable(second)
 
@@ -154,7 +156,7 @@ def test_home_behind_carrier_nat_is_reached_through_another(tmp_path):
         assert homes.fetch("--parallel", "-w", "%{http_version}", f"{url}/?[1-9]").replace(PAGE, "") == "2" * 9
         assert SERVERS in home.trousseau("logs", "--requests").stdout
         assert "photos" not in homes[1].trousseau("logs", "--requests").stdout
-        assert not [one["name"] for node in homes for one in node.ask("caps") if one["alarm"]]
+        assert not [one["name"] for node in homes for one in node.run_json("caps") if one["alarm"]]
         home.kill("https")
         wait_until(lambda: homes.fetch(url) == PAGE, 60, home.log)
 
@@ -175,10 +177,10 @@ def test_dyndns_follows_the_address_and_wrong_logins_are_named():
         password = "open sesame"
         assert_diagnosis(home, "updates have stopped", " restart names`")
         assert not changes
-        home.ask("restart", "names")
+        home.run_json("restart", "names")
         for address in ("9.9.0.2", None, "9.9.0.77"):
             home.router.restart(address)
-            home.ask("reach")
+            home.run_json("reach")
         assert changes == [{"hostname": [f"a.{DOMAIN}"], "myip": [address]} for address in ("9.9.0.2", "9.9.0.77")]
         other = homes.add_home("b", RFC_2136.replace(SECRET, "d3Jvbmc="))
         assert_diagnosis(other, "rejected `key`", "Correct [dns]")

@@ -30,11 +30,11 @@ def node_behind(router, built=None, https="0.0.0.0:8443", more=()):
 
 
 def router_of(home):
-    return wait_until(lambda: home.ask("status").get("router"), 60, "the router has answered")
+    return wait_until(lambda: home.run_json("status").get("router"), 60, "the router has answered")
 
 
 def assert_finding(home, problem, todo):
-    status = home.ask("status")
+    status = home.run_json("status")
     [finding] = status["findings"]
     assert problem in finding["what"] and todo in finding["do"], finding
     assert not any(host["reachable"] for host in status.get("public_hosts", []))
@@ -48,12 +48,12 @@ def test_node_is_reached_also_after_the_router_forgets(internet, speaks):
         assert router_of(home) == opened
         assert "AccessDenied" in internet.fetch("-k", f"https://{public}/")
         assert f"location: https://{public}/\n" in internet.fetch("-i", f"http://{public}/").lower()
-        assert not [one["name"] for one in home.ask("caps") if one["alarm"]]
+        assert not [one["name"] for one in home.run_json("caps") if one["alarm"]]
         time.sleep(8)  # PCP detects a restart from the router's uptime.
-        assert home.ask("reach")["findings"] == []
+        assert home.run_json("reach")["findings"] == []
         router.restart()
         assert internet.fetch("-k", f"https://{public}/") is None
-        home.ask("reach")
+        home.run_json("reach")
         assert_finding(home, "lost its port forwarding", "router's settings")
         assert internet.fetch("-k", f"https://{public}/")
 
@@ -63,7 +63,7 @@ def test_http3_is_reached_through_the_router_and_over_ipv6(internet):
         wait_until(lambda: "UDP port 443 of HTTP/3 is forwarded" in home.log(), 60, home.log)
         with router.lan.entered():
             home.put("index.html", b"hello")
-        home.ask("bucket", "website", "home", "--public")
+        home.run_json("bucket", "website", "home", "--public")
         root = home.own / "root.pem"
         root.write_text(wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, home.log))
         for address in (router.public, router.node_v6):
@@ -95,7 +95,7 @@ def test_status_explains_why_port_forwarding_fails(internet, kind, problem, todo
         assert_finding(home, problem, todo)
         refused = home.trousseau("publish", "photos")
         assert refused.returncode == 1 and problem in refused.stderr and "only for a host name" in refused.stderr
-        assert home.ask("bucket", "list") == []
+        assert home.run_json("bucket", "list") == []
 
 
 def test_port_of_another_device_is_named(internet):
@@ -174,7 +174,7 @@ def test_mesh_port_is_forwarded_without_https_and_a_refusal_is_no_finding(intern
             home.kill("portmap")
             refusal = "UDP port 3901 of the mesh is not forwarded: the router refused"
             wait_until(lambda: refusal in home.log(), 60, home.log)
-            assert not home.ask("status").get("findings")
+            assert not home.run_json("status").get("findings")
 
 
 def test_upnp_works_with_the_quirks_of_consumer_routers(internet):

@@ -50,22 +50,22 @@ class Site:
         command = [self.home.program, "site", *words, "--site", self.name, *where]
         return subprocess.run(command, input=text, env=variables, capture_output=True, text=True, timeout=120)
 
-    def ask(self, *words, text=""):
+    def run_json(self, *words, text=""):
         done = self.run(*words, "--json", text=text)
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout)
 
     def deploy(self, files, *options):
         self.write(files)
-        return self.ask("deploy", self.directory, *options)
+        return self.run_json("deploy", self.directory, *options)
 
     def visit(self, path="/", method="GET", **headers):
         return self.home.visit(self.host, path, method, **headers)
 
     def new_key(self, *rights):
-        key = self.home.ask("key", "create", f"k{time.time_ns()}")
+        key = self.home.run_json("key", "create", f"k{time.time_ns()}")
         if rights:
-            self.home.ask("key", "allow", key["access_key"], "--bucket", self.name, *rights)
+            self.home.run_json("key", "allow", key["access_key"], "--bucket", self.name, *rights)
         return key
 
     def put(self, archive, key, query="site="):
@@ -117,13 +117,13 @@ def test_deploy_uploads_changes_and_rolls_back(home, site):
     _, headers, body = site.visit()
     assert (body, headers["Cache-Control"], site.visit("/old.txt")[0]) == (b"two", "no-cache", 404)
 
-    assert site.ask("rollback")["id"] == first["id"]
+    assert site.run_json("rollback")["id"] == first["id"]
     assert site.visit(If_None_Match=headers["ETag"])[2] == b"one"
-    states = [(one["id"], one["state"]) for one in site.ask("list")["deploys"]]
+    states = [(one["id"], one["state"]) for one in site.run_json("list")["deploys"]]
     assert states == [(second["id"], "kept"), (first["id"], "live")]
-    assert site.ask("prune", "--keep", "1")["removed"] == [second["id"]]
+    assert site.run_json("prune", "--keep", "1")["removed"] == [second["id"]]
     assert len(site.objects()) == 4 and site.visit("/big.bin")[2] == files["big.bin"]
-    site.ask("prune", "--keep", "0")
+    site.run_json("prune", "--keep", "0")
     assert (site.objects(), site.visit()[0]) == ([], 404)
 
 
@@ -192,9 +192,9 @@ def test_existing_buckets_change_only_by_a_deploy(home, s3, site):
     site.write({"about.html": "deployed"})
     assert "not a web site" in site.run("deploy", site.directory).stderr
     assert site.anonymous_status("about.html") == 403
-    home.ask("bucket", "website", site.name, "--public")
+    home.run_json("bucket", "website", site.name, "--public")
     assert site.visit("/about")[0] == 404
-    site.ask("deploy", site.directory)
+    site.run_json("deploy", site.directory)
     assert site.visit("/about")[2] == b"deployed"
 
     statement = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject",
@@ -207,7 +207,7 @@ def test_existing_buckets_change_only_by_a_deploy(home, s3, site):
     for key in set(site.objects()) - {"about.html"}:  # as `aws s3 sync --delete` does
         s3.delete_object(Bucket=site.name, Key=key)
     wait_until(lambda: site.visit("/about.html")[2] == b"synced", 5, "the objects are served again")
-    site.ask("deploy", site.directory)
+    site.run_json("deploy", site.directory)
     assert site.visit("/about")[2] == b"deployed"
 
 
@@ -227,7 +227,7 @@ def test_preview_has_its_own_address_and_expires(home, key, site):
         assert (site.anonymous_status(name), site.visit(f"/{name}")[0]) == (403, 403)
         with refused("AccessDenied", 403):
             other_member.get_object(Bucket=site.name, Key=name)
-    site.ask("rollback", preview["id"])
+    site.run_json("rollback", preview["id"])
     assert (site.visit()[2], home.visit(host)[2]) == (b"draft", b"impostor")
 
     # The command's shortest duration is a minute, so the test edits the state.
@@ -241,7 +241,7 @@ def test_preview_has_its_own_address_and_expires(home, key, site):
 
 
 def test_password_protects_site_previews_and_objects(home, s3, site):
-    site.ask("password", text="sé:same\r\n")
+    site.run_json("password", text="sé:same\r\n")
     s3.put_object(Bucket=site.name, Key="page.html", Body=b"object")
     assert site.anonymous_status("page.html") == 403
     assert site.visit("/page.html", Authorization=basic("sé:same"))[2] == b"object"
@@ -253,18 +253,18 @@ def test_password_protects_site_previews_and_objects(home, s3, site):
             assert (status, headers["WWW-Authenticate"][:5], body) == (401, "Basic", b"")
     _, headers, body = site.visit(Authorization=basic("sé:same"))
     assert body == b"live" and "private" in headers.get_all("Cache-Control")
-    site.ask("password", text="other")
+    site.run_json("password", text="other")
     assert site.visit(Authorization=basic("sé:same"))[0] == 401
     assert site.run("password").returncode == 1, "an empty password is refused"
     site.key = site.new_key("--read", "--write")
     assert "403" in site.run("password", "--none").stderr
     site.key = None
-    site.ask("password", "--none")
+    site.run_json("password", "--none")
     assert (site.visit()[0], site.anonymous_status("page.html")) == (200, 200)
 
 
 def test_one_put_deploys_an_archive(home, s3, site, tmp_path):
-    site.key = home.ask("key", "create", "author", "--create-buckets")
+    site.key = home.run_json("key", "create", "author", "--create-buckets")
     site.deploy({"index.html": "first"})
     encryption = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
     s3.put_bucket_encryption(Bucket=site.name, ServerSideEncryptionConfiguration=encryption)
@@ -277,7 +277,7 @@ def test_one_put_deploys_an_archive(home, s3, site, tmp_path):
         assert gzip.decompress(site.visit(Accept_Encoding="gzip")[2]).decode() == kind + TEXT
         assert site.visit("/%C3%A9/a%20b.bin")[2] == bytes_of(100 * KIB)
     assert json.loads(body)["uploaded_files"] == 1
-    assert site.ask("deploy", archive)["changed"] is False
+    assert site.run_json("deploy", archive)["changed"] is False
     preview = json.loads(site.put(archive, site.key, "site=&site-preview=1h")[1])
     assert home.visit(f"{preview['id']}--{site.host}", "/7")[2] == b"page 7"
 
@@ -299,7 +299,7 @@ def test_key_policy_decides_who_may_deploy(home, site, tmp_path):
         bucket = f"arn:aws:s3:::{site.name}"
         statement = {"Effect": "Allow", "Action": "s3:*", "Resource": [bucket, bucket + path]}
         policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-        home.ask("key", "policy", site.key["access_key"], "--file", policy)
+        home.run_json("key", "policy", site.key["access_key"], "--file", policy)
         assert site.run("prune").returncode == status
 
 
@@ -310,11 +310,11 @@ def test_hugo_site_survives_backup_and_restore(home, site, tmp_path):
         "content/posts/first.md": "---\ntitle: First\n---\n" + "Some *words*. " * 50,
     })
     subprocess.run([CONDA / "bin/hugo", "--quiet"], cwd=site.directory, check=True)
-    site.ask("deploy", site.directory / "public")
-    site.ask("password", text="open")
-    home.ask("backup", tmp_path / "backup")
+    site.run_json("deploy", site.directory / "public")
+    site.run_json("password", text="open")
+    home.run_json("backup", tmp_path / "backup")
     with Home.start(web_domains=[DOMAIN]) as site.home:
-        site.home.ask("restore", tmp_path / "backup", "--bucket", site.name)
+        site.home.run_json("restore", tmp_path / "backup", "--bucket", site.name)
         assert site.visit()[0] == 401
         for path, kind in ("posts/first/index.html", "text/html"), ("sitemap.xml", "application/xml"):
             _, headers, body = site.visit("/" + path.removesuffix("index.html"), Authorization=basic("open"))

@@ -261,7 +261,7 @@ def test_changed_website_configuration_applies_immediately(home, s3, bucket, sit
 def test_site_is_reachable_by_each_of_its_names(home, s3, bucket, site):
     alias = f"www.{bucket}.org"
     assert home.visit(alias)[1]["x-amz-error-code"] == "NoSuchBucket"
-    home.ask("bucket", "alias", "add", bucket, alias)
+    home.run_json("bucket", "alias", "add", bucket, alias)
     for host in (
         site,
         bucket,
@@ -272,7 +272,7 @@ def test_site_is_reachable_by_each_of_its_names(home, s3, bucket, site):
         f"{alias.upper()}:8080",
     ):
         assert home.visit(host)[2] == b"<p>index.html</p>", host
-    home.ask("bucket", "alias", "remove", bucket, alias)
+    home.run_json("bucket", "alias", "remove", bucket, alias)
     for host in (alias, "127.0.0.1", DOMAIN, "[::1]"):
         assert home.visit(host)[1]["x-amz-error-code"] == "NoSuchBucket", host
 
@@ -296,15 +296,15 @@ def test_web_service_is_read_only(home, site, method):
 
 def test_one_command_publishes_a_site(home, s3, bucket):
     s3.put_object(Bucket=bucket, Key="start.htm", Body=b"hello")
-    home.ask("bucket", "website", bucket, "--public", "--index", "start.htm", "--error", "none.htm")
+    home.run_json("bucket", "website", bucket, "--public", "--index", "start.htm", "--error", "none.htm")
     assert home.visit(f"{bucket}.localhost")[2] == b"hello"
-    assert home.ask("bucket", "info", bucket)["website"] == {
+    assert home.run_json("bucket", "info", bucket)["website"] == {
         "index": "start.htm",
         "error": "none.htm",
         "routing_rules": 0,
     }
     assert s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"]
-    home.ask("bucket", "website", bucket, "--none")
+    home.run_json("bucket", "website", bucket, "--none")
     assert home.visit(f"{bucket}.localhost")[0] == 404
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"BlockPublicPolicy": True})
     assert home.trousseau("bucket", "website", bucket, "--public").returncode == 1
@@ -324,7 +324,7 @@ def test_100_concurrent_visitors_are_served(home, s3, bucket, site, report):
 
 def test_web_service_is_off_by_default(own_home):
     assert "web" not in own_home.services()
-    assert own_home.ask("status")["ready"]
+    assert own_home.run_json("status")["ready"]
 
 
 def test_web_service_recovers_from_kills():
