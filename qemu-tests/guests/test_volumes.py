@@ -14,7 +14,7 @@ import pytest
 from cluster import Cluster
 from guests import archive, image, install, needed, python
 from home import Home, free_port, wait_until
-from replicated import SERVE, durably, output, owner, shell, shell_image, state_of
+from replicated import SERVE, append_and_sync, output, owner, shell, shell_image, state_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
 
@@ -237,7 +237,7 @@ def test_idle_compose_application_survives_restarts_of_its_nodes(cluster, tmp_pa
 def test_restored_application_starts_only_on_command(cluster, tmp_path):
     first = cluster[0]
     install(first, "diary", shell_image(tmp_path / "diary.tar"), "--site", "diary", "--disk", 128)
-    run_on_site(first, "diary", durably("kept", "entries"))
+    run_on_site(first, "diary", append_and_sync("kept", "entries"))
     first.run_json("backup", tmp_path / "backup")
     with Home.start(web_domains=[]) as new:
         new.run_json("restore", tmp_path / "backup")

@@ -54,7 +54,7 @@ class Authority:
         self.front = WebServer(address, outside.tls(self.HOST), self._respond)
         self._url = f"https://{self.HOST}:{self.front.server_port}"
         self.options = ["--acme", f"{self._url}/dir"]
-        self.asked = []
+        self.order_requests = []
         """The bodies of all new orders."""
         self.contacts = []
         """The contacts in all requests that create or change an account."""
@@ -107,7 +107,7 @@ class Authority:
             added = {"renewalInfo": f"{self._url}/ari", "meta": {"profiles": {"shortlived": "For addresses."}}}
         elif request.path == "/order-plz":
             order = payload
-            self.asked.append(order)
+            self.order_requests.append(order)
             added = {"replaces": order.get("replaces")}
             if refusal := self.refuse(order):
                 status, kind, headers = refusal

@@ -37,7 +37,7 @@ class Provider:
         """The values that the name servers return."""
         return sorted(value.strip('"') for value in self.find(name, kind).values())
 
-    def answer(self, request, body):
+    def respond(self, request, body):
         """Handles a request; this is the callback for `WebServer`."""
         url = urlsplit(request.path)
         assert url.path.startswith(self.PATH) and (not body or request.headers["Content-Type"] == "application/json")

@@ -228,10 +228,10 @@ class Client(threading.Thread):
         """Reads and lists everything through one node, with retries. Call it after all faults are
         repaired."""
         deadline = time.monotonic() + within
-        todo = [lambda: self.list(None, s3)] + [
+        reads = [lambda: self.list(None, s3)] + [
             lambda key=key: self.get(key, s3) for key in sorted(self.registers.keys)
         ]
-        for attempt in todo:
+        for attempt in reads:
             while not attempt():
                 assert time.monotonic() < deadline, f"not everything can be read within {within} s"
                 time.sleep(0.1)

@@ -40,7 +40,7 @@ class OtherStore:
         self.stop()
         shutil.rmtree(self.directory)
 
-    def launch(self, *words):
+    def launch(self, *args):
         def listens():
             assert self.server.poll() is None, log.read_text()
             with suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
@@ -48,7 +48,7 @@ class OtherStore:
 
         log = self.directory / "log"
         with log.open("ab") as output:
-            self.server = subprocess.Popen(words, env=self.tool_environment, stdout=output, stderr=output)
+            self.server = subprocess.Popen(args, env=self.tool_environment, stdout=output, stderr=output)
         wait_until(listens, 60, log.read_text)
 
     def stop(self):
@@ -56,10 +56,10 @@ class OtherStore:
             self.server.kill()
             self.server.wait()
 
-    def run(self, *words):
+    def run(self, *args):
         """Runs one of the store's own tools, and returns its output."""
-        done = subprocess.run(words, env=self.tool_environment, capture_output=True, text=True, timeout=120)
-        assert done.returncode == 0, (words, done.stderr)
+        done = subprocess.run(args, env=self.tool_environment, capture_output=True, text=True, timeout=120)
+        assert done.returncode == 0, (args, done.stderr)
         return done.stdout
 
 
@@ -88,8 +88,8 @@ s3_web = {{bind_addr = "127.0.0.1:{self.web_port}", root_domain = ".web.test"}}
         self.cli("layout", "apply", "--version", "1")
         self.cli("key", "import", "--yes", "-n", "admin", self.access_key, self.secret_key)
 
-    def cli(self, *words):
-        return self.run("garage", *words)
+    def cli(self, *args):
+        return self.run("garage", *args)
 
     def api(self, call, **fields):
         """Calls the admin API."""

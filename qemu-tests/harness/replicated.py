@@ -41,7 +41,7 @@ def output(address, script, **options):
     return text
 
 
-def durably(text, file):
+def append_and_sync(text, file):
     """A script that appends a line to a file in the volume, and returns after fsync."""
     return f"echo {text} | dd of=/srv/{file} oflag=append conv=notrunc,fsync 2>/dev/null"
 

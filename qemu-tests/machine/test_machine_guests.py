@@ -15,7 +15,7 @@ from home import program, wait_until
 from machine import ACCESS_KEY, SECRET_KEY, Image, Machine, copy_disk, node_toml, public, ssh_key
 from power_cut import CutDisk, WriteLog
 from registry import Registry
-from replicated import durably, output, shell, shell_image
+from replicated import append_and_sync, output, shell, shell_image
 from ssh import server_command
 from test_power_cut import DATA_AT
 
@@ -150,7 +150,7 @@ def test_replicated_volume_grows_while_in_use_and_survives_an_update(machine, tm
     address, file = f"127.0.0.1:{machine.guest_ports[80]}", shell_image(tmp_path / "shell.tar")
     options = "--name notes --site notes --replicated --wait 240 --yes"
     assert "notes is running" in server(machine, f"install {options} --disk 128", file)
-    output(address, durably("kept", "file"), host="notes.localhost")
+    output(address, append_and_sync("kept", "file"), host="notes.localhost")
 
     # A restart would empty /tmp.
     output(address, "touch /tmp/running", host="notes.localhost")

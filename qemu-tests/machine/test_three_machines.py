@@ -18,7 +18,7 @@ from cable import Lan
 from cluster import Writers
 from home import wait_until
 from machine import BOOT_TIMEOUT, Machine, node_toml, public, ssh_key
-from replicated import durably, output, shell, shell_image
+from replicated import append_and_sync, output, shell, shell_image
 from ssh import server_command
 from time_server import TimeServer
 
@@ -141,7 +141,7 @@ def test_application_survives_power_cuts_of_its_machine(plain_image, tmp_path, r
         return is_safe and machines[int(state["node"][1:])]
 
     def append(client, iteration):
-        if run(machines[client], durably(line := f"{client}-{iteration}", "lines")) == (0, ""):
+        if run(machines[client], append_and_sync(line := f"{client}-{iteration}", "lines")) == (0, ""):
             acknowledged.append(line)
 
     def wait_for_lines():

@@ -20,7 +20,7 @@ WITH_SYSCTL = [
 """Fakes the sysctl of such a host, in a mount namespace."""
 
 
-def test_node_of_root_serves_with_the_whole_sandbox():
+def test_node_run_as_root_is_fully_sandboxed():
     with Home.start("root", inside=RESTRICTED) as home:
         home.put("hello", b"bytes")
         assert home.get("hello") == b"bytes"
@@ -30,7 +30,7 @@ def test_node_of_root_serves_with_the_whole_sandbox():
             assert re.findall(r"Cap\w+:\s(\w+)", (process / "status").read_text()) == ["0" * 16] * 5
 
 
-def test_ordinary_user_gets_the_commands_for_a_profile():
+def test_ordinary_user_is_told_how_to_add_a_profile():
     with Home("nobody", inside=[*WITH_SYSCTL, *RESTRICTED]) as home:
         with pytest.raises(DidNotStart) as caught:
             home.run()

@@ -30,9 +30,9 @@ exceeds a limit."""
 CALLS = sorted(name for name, call in ATTEMPTS.items() if call)
 ABUSES = sorted(name for name, call in ATTEMPTS.items() if not call)
 PROFILES = ["block-store", "metadata", "s3-frontend", "console", "membership", "notifier"]
-AT_ONCE = 16
+BATCH_SIZE = 16
 """Hostile services in one node; each makes one attempt after every start."""
-BATCHES = [CALLS[begin:begin + AT_ONCE] for begin in range(0, len(CALLS), AT_ONCE)]
+BATCHES = [CALLS[begin:begin + BATCH_SIZE] for begin in range(0, len(CALLS), BATCH_SIZE)]
 
 
 def manifest(home, number, attempt, profile, **settings):
@@ -86,8 +86,8 @@ def test_every_forbidden_call_is_denied(home, batch):
         return results if len(results) == len(attempts) else None
 
     for attempt, result in wait_until(outcomes, 60, "every attempt has an outcome").items():
-        fine = result == f"filter violation {ATTEMPTS[attempt]}" or re.fullmatch(r"E[A-Z]+", result)
-        assert fine, f"{attempt} under {profile}: {result}"
+        is_denied = result == f"filter violation {ATTEMPTS[attempt]}" or re.fullmatch(r"E[A-Z]+", result)
+        assert is_denied, f"{attempt} under {profile}: {result}"
     assert home.get("before") == b"x" * 100_000
     home.wait_until_serving()
 
@@ -154,7 +154,7 @@ def test_memory_flood_ends_at_its_limit(home):
     home.wait_until_serving()
 
 
-def test_silent_service_is_ended_as_hanging(home):
+def test_service_without_heartbeats_is_killed(home):
     # The attempt is denied and returns; the service is killed because it sends no heartbeat
     # afterwards.
     start_with(home, [manifest(home, 0, "dial-a-webhook", "s3-frontend")])

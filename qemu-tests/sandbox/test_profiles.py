@@ -168,8 +168,8 @@ def exercise_second_node(home, learner):
         ]
         other.run()
         first = home.run_json("status")["node"]
-        for words in (("assign", first), ("assign", "other"), ("copies", "2"), ("apply",)):
-            wait_until(lambda: home.trousseau("layout", *words).returncode == 0, 120, f"layout {words}")
+        for args in (("assign", first), ("assign", "other"), ("copies", "2"), ("apply",)):
+            wait_until(lambda: home.trousseau("layout", *args).returncode == 0, 120, f"layout {args}")
         wait_until(lambda: has_moved(home), 240, "the move is over")
         other._s3 = other.client(home.ready)
         for name in ("relay", "bus", "block-store", "metadata", "membership"):
@@ -379,12 +379,12 @@ def exercise_commands(home):
     key = home.run_json("key", "create", "learner")
     home.run_json("bucket", "create", "second")
     home.run_json("key", "allow", key["access_key"], "--bucket", "second", "--read")
-    for words in (
+    for args in (
         "status", "members", "services", "caps", "fds", "layout", "shards", "logs", "key list",
         "bucket list",
     ):
-        home.run_json(*words.split())
-        assert home.ssh(*words.split()).returncode == 0
+        home.run_json(*args.split())
+        assert home.ssh(*args.split()).returncode == 0
     assert home.ssh("status", key="unknown").returncode == 255, "a stranger is refused"
     assert fetch(home, "/")[0] == scrape(home, home.ready)[0] == 200
     home.run_json("bucket", "delete", "second")

@@ -106,8 +106,8 @@ def test_service_has_its_own_namespaces(home, name):
         pid_of(home, other) for other in SERVICES if other != name
     ]
     for kind in OWN_NAMESPACES:
-        mine = namespace_of(pid_of(home, name), kind)
-        assert mine not in [namespace_of(other, kind) for other in others], f"{kind} is shared ({missing()})"
+        own_namespace = namespace_of(pid_of(home, name), kind)
+        assert own_namespace not in [namespace_of(other, kind) for other in others], f"{kind} is shared ({missing()})"
 
 
 def test_services_have_an_unused_network_namespace(home):
@@ -161,7 +161,7 @@ CONFINEMENT_CHECKS = [
 ]
 
 
-def test_services_of_a_public_node_are_confined_as_the_others():
+def test_services_of_a_public_node_are_also_confined():
     with public_homes() as homes:
         home = homes.add_home("a", RFC_2136)
         for check in CONFINEMENT_CHECKS:
@@ -327,10 +327,10 @@ REACH = [
 @pytest.mark.parametrize("one, other, possible", REACH)
 def test_manifests_alone_show_who_can_reach_whom(one, other, possible):
     with Home() as home:  # No node runs.
-        answer = home.run_json("caps", "--can", one, other)
-        assert answer["can"] is possible, answer
+        result = home.run_json("caps", "--can", one, other)
+        assert result["can"] is possible, result
         if possible:
-            assert answer["path"]
+            assert result["path"]
 
 
 def test_unknown_names_are_refused():

@@ -47,7 +47,7 @@ def provider(request, outside):
 def home(outside, authority, provider):
     """A node that does not run yet."""
     name = type(provider).__name__.lower()
-    with WebServer("127.0.0.1", outside.tls(), provider.answer, keep_alive=name != "gandi") as server, Home() as home:
+    with WebServer("127.0.0.1", outside.tls(), provider.respond, keep_alive=name != "gandi") as server, Home() as home:
         config = home.own / "node.toml"
         config.write_text(
             f'[dns]\nprovider = "{name}"\n{provider.CREDENTIALS}\nzone = "{DOMAIN}"\npropagation_seconds = 1\n'
@@ -73,7 +73,7 @@ def test_provider_gets_addresses_and_challenges(home, provider):
 
 
 @pytest.mark.parametrize("provider", [Cloudflare, DuckDns, Gandi, Ovh], indirect=True)
-def test_wrong_credentials_are_named_and_stale_records_are_deleted(home, provider):
+def test_wrong_credentials_are_reported_and_stale_records_are_deleted(home, provider):
     def status():
         home.run_json("reach")
         return home.trousseau("status").stdout

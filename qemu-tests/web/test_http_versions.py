@@ -144,7 +144,7 @@ def test_other_hosts_of_the_certificate_are_served_or_misdirected(node, version)
         assert browser.fetch().body == PAGE
 
 
-def test_unknown_site_of_the_handshake_is_not_found(node):
+def test_unknown_site_in_sni_is_not_found(node):
     with client(node, Http2, "none.example.org") as browser:
         assert browser.fetch().status == 404
 

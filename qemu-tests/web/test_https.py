@@ -108,7 +108,7 @@ def test_objects_of_all_sizes_pass_unchanged(s3):
         assert all(body == b"".join(parts) for body in read)
 
 
-def test_connections_last_through_small_and_large_requests(s3):
+def test_connections_survive_small_and_large_requests(s3):
     """Over TLS, boto3 sends each body in HTTP's chunks. Small requests move a connection to another
     thread, and a large one moves it back."""
     s3.create_bucket(Bucket="lasting")
@@ -119,8 +119,8 @@ def test_connections_last_through_small_and_large_requests(s3):
             put = s3.put_object(Bucket="lasting", Key=key, Body=body)
             got = s3.get_object(Bucket="lasting", Key=key)
             assert got["Body"].read() == body
-            for answer in (put["ResponseMetadata"], got["ResponseMetadata"]):
-                assert (answer["HTTPHeaders"].get("connection"), answer["RetryAttempts"]) == (None, 0)
+            for response in (put["ResponseMetadata"], got["ResponseMetadata"]):
+                assert (response["HTTPHeaders"].get("connection"), response["RetryAttempts"]) == (None, 0)
 
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(work, "abcd"))
@@ -145,11 +145,11 @@ def test_request_in_single_bytes_ends_with_close_notify(home, root):
     with home.connect("localhost", context) as client:
         for byte in b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n":
             client.send(bytes([byte]))
-        answer = b""
+        response = b""
         while part := client.recv(1 << 16):
-            answer += part
+            response += part
         # The end of the response is authentic: without close_notify, ssl raises an error here.
-        assert answer.endswith(b"</Error>")
+        assert response.endswith(b"</Error>")
 
 
 def test_store_knows_that_the_client_uses_tls(home, s3, root):
@@ -172,7 +172,7 @@ def test_store_knows_that_the_client_uses_tls(home, s3, root):
     assert urllib.request.urlopen(url, context=context, timeout=60).read() == b"a"
 
 
-def test_policy_knows_the_version_of_tls(home, s3, root):
+def test_policy_can_check_the_tls_version(home, s3, root):
     s3.create_bucket(Bucket="modern")
     s3.put_object(Bucket="modern", Key="a")
     statement = {
@@ -193,8 +193,8 @@ def test_browsers_are_redirected_to_https(home, root):
     assert home.browse("led.web.localhost", root)[:2] == (200, PAGE)
     with closing(http.client.HTTPConnection("127.0.0.1", home.http_port, timeout=60)) as browser:
         browser.request("GET", "/a?b=c", headers={"Host": f"led.web.localhost:{home.http_port}"})
-        answer = browser.getresponse()
-        assert (answer.status, answer.headers["Location"]) == (
+        response = browser.getresponse()
+        assert (response.status, response.headers["Location"]) == (
             301, f"https://led.web.localhost:{home.https_port}/a?b=c"
         )
     with socket.create_connection(("127.0.0.1", home.https_port), timeout=60) as mistaken:
@@ -220,7 +220,7 @@ def test_own_certificate_is_read_again_when_its_file_changes(tmp_path):
         options = ["--certificate", chain, "--certificate", key, "--s3-domain", host]
         with HttpsHome.start(options=options) as home:
             def accepts(outside):
-                return answers(home, host, outside.authorities)
+                return s3_responds(home, host, outside.authorities)
 
             wait_until(lambda: accepts(first), 30, home.log)
             assert [one["host"] for one in home.run_json("certificate", "list")] == [host]
@@ -237,7 +237,7 @@ def test_own_certificate_is_read_again_when_its_file_changes(tmp_path):
             assert (refused.returncode, "no certificate" in refused.stderr) == (1, True)
 
 
-def answers(home, host, root):
+def s3_responds(home, host, root):
     """Whether S3 responds to a client that trusts only this CA."""
     try:
         return home.browse(host, root)[0] == 403
@@ -254,7 +254,7 @@ def test_ca_issues_certificates_for_hosts_of_this_node():
             s3_host = f"s3.{DOMAIN}"
             # Without any client.
             wait_until(lambda: listed(home).get(s3_host, {}).get("valid_until"), 60, home.log)
-            assert answers(home, s3_host, authority.root)
+            assert s3_responds(home, s3_host, authority.root)
             # The first visitors of a site wait for its certificate, and only one is ordered.
             home.publish("photos")
             host = f"photos.{DOMAIN}"
@@ -285,7 +285,7 @@ def listed(home):
     return {one["host"]: one for one in home.run_json("certificate", "list")}
 
 
-def test_closed_port_is_named_and_the_other_one_is_used():
+def test_closed_port_is_reported_and_the_other_one_is_used():
     with Outside() as outside:
         home = HttpsHome(options=outside.options)
         closed = free_port()
@@ -323,17 +323,17 @@ def node_with_authority(**options):
         yield home, authority, outside
 
 
-def wait_for_finding(home, what, todo):
+def wait_for_finding(home, what, remedy):
     def status():
         found = home.run_json("status")
-        return any(what in one["what"] and todo in one["do"] for one in found.get("findings", [])) and found
+        return any(what in one["what"] and remedy in one["do"] for one in found.get("findings", [])) and found
 
     found = wait_until(status, 90, lambda: home.trousseau("status").stdout)
     assert not any(host["reachable"] for host in found.get("public_hosts", []))
     return found
 
 
-def test_wrong_clock_and_the_limit_of_the_authority_are_named():
+def test_wrong_clock_and_ca_rate_limit_are_reported():
     with node_with_authority() as (home, authority, outside):
         host, right = f"s3.{DOMAIN}", authority.front.tls
         # To the node, this is the same as a clock that is a year behind.
@@ -348,16 +348,16 @@ def test_wrong_clock_and_the_limit_of_the_authority_are_named():
         assert "accepts the next order in" in home.trousseau("certificate", "renew", host).stderr
         # A name that does not resolve to the node does not count against the rate limit.
         assert "www.elsewhere.org has no address" in home.trousseau("publish", "www.elsewhere.org", within=120).stderr
-        assert len(authority.asked) == 1
+        assert len(authority.order_requests) == 1
 
 
-def test_renewal_follows_the_advice_and_survives_a_conflict():
+def test_renewal_follows_ari_and_survives_a_conflict():
     with node_with_authority() as (home, authority, _):
         authority.renew_now = 2  # after the order, and before its renewal
         authority.refuse = lambda order: "replaces" in order and (409, "alreadyReplaced", {})
         home.run()
         wait_until(lambda: authority.orders() == 2, 90, home.log)
-        assert ["replaces" in order for order in authority.asked].count(True) == 1
+        assert ["replaces" in order for order in authority.order_requests].count(True) == 1
 
 
 def test_handshake_orders_no_certificate_for_a_private_bucket():
@@ -376,7 +376,7 @@ def test_handshake_orders_no_certificate_for_a_private_bucket():
         # The operator can order one.
         host = f"diary.s3.{DOMAIN}"
         home.run_json("certificate", "renew", host)
-        wait_until(lambda: answers(home, host, authority.root), 60, home.log)
+        wait_until(lambda: s3_responds(home, host, authority.root), 60, home.log)
 
 
 MAC_KEY = "c2VjcmV0LW9mLXRoZS1leHRlcm5hbC1hY2NvdW50LS0t"
@@ -392,7 +392,7 @@ def configure_account(home, user, key=MAC_KEY):
 
 
 @pytest.mark.long
-def test_wrong_binding_is_named_and_the_contact_is_updated():
+def test_wrong_binding_is_reported_and_the_contact_is_updated():
     with node_with_authority(mac_keys={"home": MAC_KEY}) as (home, authority, _):
         host = f"s3.{DOMAIN}"
         configure_account(home, "me", MAC_KEY[::-1])
@@ -420,8 +420,8 @@ def test_certificate_of_another_ca_is_renewed():
             home.arguments[home.arguments.index(staging.options[1])] = production.options[1]
             home.run().run_json("certificate", "renew", host)
             wait_until(lambda: home.log().count(f"{host} is valid until") == 2, 60, home.log)
-            assert "replaces" in production.asked[0] and "replaces" not in production.asked[-1]
-            assert answers(home, host, production.root)
+            assert "replaces" in production.order_requests[0] and "replaces" not in production.order_requests[-1]
+            assert s3_responds(home, host, production.root)
             assert set(production.contacts) == {"mailto:me@example.org"} and MAC_KEY not in home.log()
 
 

@@ -15,7 +15,7 @@ from home import wait_until
 from internet import SECRET, SERVERS
 from outside import DOMAIN, WebServer
 from public_homes import PAGE, RFC_2136, home_behind_carrier_nat, public_homes
-from replicated import durably
+from replicated import append_and_sync
 from samples import MIB, bytes_of
 
 
@@ -24,11 +24,11 @@ def wait_until_reachable(home):
     assert " is reachable: n" in home.trousseau("status").stdout
 
 
-def assert_diagnosis(home, what, todo):
+def assert_diagnosis(home, what, remedy):
     """After a test, `status` names the cause and the next step, and does not say reachable."""
     home.run_json("reach")
     status = home.trousseau("status").stdout
-    assert what in status and todo in status and "is reachable" not in status, status
+    assert what in status and remedy in status and "is reachable" not in status, status
 
 
 def test_home_without_a_domain_is_published_at_its_address(report):
@@ -38,7 +38,7 @@ def test_home_without_a_domain_is_published_at_its_address(report):
         report(f"published in {published['seconds']:.1f} s")
         assert published["url"] == "https://9.9.0.2/photos/index.html" and published["reached_from_outside"]
         wait_until(lambda: homes.fetch(published["url"]) == PAGE, 30, home.log)
-        assert homes.authority.asked[-1]["profile"] == "shortlived"
+        assert homes.authority.order_requests[-1]["profile"] == "shortlived"
         assert not home.run_json("publish", "photos")["reached_from_outside"], "an old certificate proves nothing"
         # Another address, and the proof on port 443.
         home.stop()
@@ -58,7 +58,7 @@ def test_member_in_another_zone_finds_each_cause():
         homes.add_home(listen="[::]")
         router = home.router
         wait_until_reachable(home)
-        for addresses, what, todo in [
+        for addresses, what, remedy in [
             ([], "has no address", "Set its record"),
             ([SERVERS], f"resolves to {SERVERS}, which is not the address of a running node", "Set its record"),
             ([router.node], f"resolves to {router.node}, which is not", "Set its record"),
@@ -67,7 +67,7 @@ def test_member_in_another_zone_finds_each_cause():
             ([router.node_v6], "has IPv6 only", "Add an A record"),
         ]:
             records("*.a", *addresses)
-            assert_diagnosis(home, what, todo)
+            assert_diagnosis(home, what, remedy)
         records("*.a", router.public, router.node_v6)
         wait_until_reachable(home)
         router.block(443, 80)
@@ -80,7 +80,7 @@ def test_member_in_another_zone_finds_each_cause():
         wait_until_reachable(home)
 
 
-def test_site_and_renewals_go_on_when_one_of_three_homes_is_lost(report):
+def test_site_and_renewals_continue_when_one_of_three_homes_is_lost(report):
     with public_homes() as homes:
         first, second, _ = (homes.add_home("club", RFC_2136) for _ in range(3))
         homes.apply_layout(3)
@@ -109,7 +109,7 @@ def test_public_name_of_an_application_survives_the_loss_of_its_home(tmp_path):
     with public_homes() as homes:
         first, second, _ = (homes.add_home("club", RFC_2136) for _ in range(3))
         homes.apply_layout(3)
-        script = f"{durably('started', 'starts')}; {HTTPD}"
+        script = f"{append_and_sync('started', 'starts')}; {HTTPD}"
         install(first, "notes", image(tmp_path / "notes.tar", script), "--site", "notes")
         url = f"https://notes.club.{DOMAIN}/starts"
         wait_until(lambda: homes.fetch(url) == "started\n", 90, first.log)
@@ -161,7 +161,7 @@ def test_home_behind_carrier_nat_is_reached_through_another(tmp_path):
         wait_until(lambda: homes.fetch(url) == PAGE, 60, home.log)
 
 
-def test_dyndns_follows_the_address_and_wrong_logins_are_named():
+def test_dyndns_follows_the_address_and_wrong_logins_are_reported():
     changes, password = [], "another"
 
     def provider(request, _):

@@ -33,16 +33,16 @@ def router_of(home):
     return wait_until(lambda: home.run_json("status").get("router"), 60, "the router has answered")
 
 
-def assert_finding(home, problem, todo):
+def assert_finding(home, problem, remedy):
     status = home.run_json("status")
     [finding] = status["findings"]
-    assert problem in finding["what"] and todo in finding["do"], finding
+    assert problem in finding["what"] and remedy in finding["do"], finding
     assert not any(host["reachable"] for host in status.get("public_hosts", []))
 
 
-@pytest.mark.parametrize("speaks", [{"upnp": False}, {"port_control": False}], ids=["port-control", "upnp"])
-def test_node_is_reached_also_after_the_router_forgets(internet, speaks):
-    with Router(internet, **speaks) as router, node_behind(router) as home:
+@pytest.mark.parametrize("protocols", [{"upnp": False}, {"port_control": False}], ids=["port-control", "upnp"])
+def test_node_stays_reachable_after_the_router_restarts(internet, protocols):
+    with Router(internet, **protocols) as router, node_behind(router) as home:
         public = router.public
         opened = [{"port": port, "public_address": public, "open": True, "problem": None} for port in (443, 80)]
         assert router_of(home) == opened
@@ -71,7 +71,7 @@ def test_http3_is_reached_through_the_router_and_over_ipv6(internet):
                 assert browser.fetch().body == b"hello"
 
 
-def test_firewall_of_ipv6_is_opened_for_https_only(internet):
+def test_ipv6_firewall_is_opened_for_https_only(internet):
     with Router(internet) as router, node_behind(router, https="[::]:443") as home:
         assert router.node_v6 in [port["public_address"] for port in router_of(home)], (router.own / "log").read_text()
         assert "AccessDenied" in internet.fetch("-k", f"https://[{router.node_v6}]/")
@@ -80,7 +80,7 @@ def test_firewall_of_ipv6_is_opened_for_https_only(internet):
 
 
 @pytest.mark.parametrize(
-    ("kind", "problem", "todo"),
+    ("kind", "problem", "remedy"),
     [
         ({"port_control": False, "upnp": False}, "does not respond to PCP, NAT-PMP or UPnP", "Allow UPnP or PCP"),
         ({"public": "100.64.3.4"}, "router has no public address", "Ask your ISP"),
@@ -88,17 +88,17 @@ def test_firewall_of_ipv6_is_opened_for_https_only(internet):
     ],
     ids=["silent", "carrier", "second-router"],
 )
-def test_status_explains_why_port_forwarding_fails(internet, kind, problem, todo):
+def test_status_explains_why_port_forwarding_fails(internet, kind, problem, remedy):
     internet.ip("route add 10.0.0.0/24 dev net")
     with Router(internet, **kind) as router, node_behind(router) as home:
         assert all(problem in port["problem"] for port in router_of(home)), home.log()
-        assert_finding(home, problem, todo)
+        assert_finding(home, problem, remedy)
         refused = home.trousseau("publish", "photos")
         assert refused.returncode == 1 and problem in refused.stderr and "only for a host name" in refused.stderr
         assert home.run_json("bucket", "list") == []
 
 
-def test_port_of_another_device_is_named(internet):
+def test_port_forwarded_to_another_device_is_reported(internet):
     with Router(internet) as router:
         router.lan.ip("address add 192.168.7.99/24 dev lan")
         with router.lan.entered(), socket.socket(type=socket.SOCK_DGRAM) as device:
@@ -144,7 +144,7 @@ def test_pcp_nonce_survives_a_restart(internet):
 
 
 @pytest.mark.parametrize(
-    ("speaks", "https"),
+    ("protocols", "https"),
     [
         long({"upnp": False}, "0.0.0.0:8443", id="port-control"),
         pytest.param({"port_control": False}, "0.0.0.0:443", id="upnp"),
@@ -152,9 +152,9 @@ def test_pcp_nonce_survives_a_restart(internet):
         pytest.param({}, "0.0.0.0:8443", id="both"),
     ],
 )
-def test_default_rules_forbid_https_but_allow_the_mesh(internet, speaks, https):
+def test_default_rules_forbid_https_but_allow_the_mesh(internet, protocols, https):
     with (
-        Router(internet, low_ports=False, **speaks) as router,
+        Router(internet, low_ports=False, **protocols) as router,
         node_behind(router, https=https, more=["--mesh", f"{router.node}:3901"]) as home,
     ):
         assert [(port["public_address"], port["open"]) for port in router_of(home)] == [(router.public, False)] * 2
@@ -162,7 +162,7 @@ def test_default_rules_forbid_https_but_allow_the_mesh(internet, speaks, https):
         wait_until(lambda: router.mappings() == {("tcp", 3901), ("udp", 3901)}, 30, router.mappings)
 
 
-def test_mesh_port_is_forwarded_without_https_and_a_refusal_is_no_finding(internet):
+def test_mesh_port_is_forwarded_without_https_and_a_refusal_is_not_reported(internet):
     with Router(internet) as router:
         options = ["--open-ports", "--mesh", f"{router.node}:3901"]
         with Home.start(inside=router.lan.inside, options=options) as home:

@@ -42,16 +42,16 @@ class Site:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content.encode() if isinstance(content, str) else content)
 
-    def run(self, *words, text=""):
+    def run(self, *args, text=""):
         where, variables = ["--data", self.home.data], {}
         if self.key:
             where = ["--endpoint", self.home.url]
             variables = {"AWS_ACCESS_KEY_ID": self.key["access_key"], "AWS_SECRET_ACCESS_KEY": self.key["secret_key"]}
-        command = [self.home.program, "site", *words, "--site", self.name, *where]
+        command = [self.home.program, "site", *args, "--site", self.name, *where]
         return subprocess.run(command, input=text, env=variables, capture_output=True, text=True, timeout=120)
 
-    def run_json(self, *words, text=""):
-        done = self.run(*words, "--json", text=text)
+    def run_json(self, *args, text=""):
+        done = self.run(*args, "--json", text=text)
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout)
 

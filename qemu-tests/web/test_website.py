@@ -41,8 +41,8 @@ def site(s3, bucket):
     return f"{bucket}.{DOMAIN}"
 
 
-def fields(answer):
-    return {name: value for name, value in answer.items() if name != "ResponseMetadata"}
+def fields(response):
+    return {name: value for name, value in response.items() if name != "ResponseMetadata"}
 
 
 @pytest.mark.parametrize(
@@ -282,9 +282,9 @@ def test_cors_rules_apply_to_pages(home, s3, bucket, site):
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
     assert home.visit(site, Origin="https://app.org")[1]["Access-Control-Allow-Origin"] == "https://app.org"
     assert home.visit(site, Origin="https://other.org")[1]["Access-Control-Allow-Origin"] is None
-    asked = {"Origin": "https://app.org", "Access_Control_Request_Method": "GET"}
-    assert home.visit(site, "/", "OPTIONS", **asked)[0] == 200
-    assert home.visit(site, "/", "OPTIONS", **(asked | {"Origin": "https://other.org"}))[0] == 403
+    preflight = {"Origin": "https://app.org", "Access_Control_Request_Method": "GET"}
+    assert home.visit(site, "/", "OPTIONS", **preflight)[0] == 200
+    assert home.visit(site, "/", "OPTIONS", **(preflight | {"Origin": "https://other.org"}))[0] == 403
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
@@ -334,11 +334,11 @@ def test_web_service_recovers_from_kills():
         for name in ("web", "metadata", "block-store", "bus"):
             home.kill(name)
             wait_until(
-                lambda: shows(home, "pages.localhost", b"here"), 60, f"the page is shown after the end of {name}"
+                lambda: serves_page(home, "pages.localhost", b"here"), 60, f"the page is shown after the end of {name}"
             )
 
 
-def shows(home, host, body):
+def serves_page(home, host, body):
     try:
         return home.visit(host)[2] == body
     except OSError:

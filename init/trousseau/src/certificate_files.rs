@@ -42,8 +42,8 @@ impl CertificateFiles {
             self.next = Some(Instant::now() + CHECK_INTERVAL);
             match control::read_files(&self.paths) {
                 Ok(text) if text != self.added && self.request.is_none() => {
-                    let words = ["certificate", "add"];
-                    match Request::send(data, &words, false, Some(text.clone())) {
+                    let args = ["certificate", "add"];
+                    match Request::send(data, &args, false, Some(text.clone())) {
                         Ok(request) => (self.sent, self.request) = (text, Some(request)),
                         Err(why) => self.report(&why),
                     }

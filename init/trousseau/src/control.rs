@@ -34,13 +34,13 @@ pub(crate) fn connect_for_backup(data: &Path) -> Result<Channel, String> {
 
 /// Connects to a socket of the node running in `data`. Errors include a remedy.
 fn connect_to(path: &Path, data: &Path) -> Result<Channel, String> {
-    let shown = data.display();
+    let data_path = data.display();
     open(path).map_err(|errno| match errno {
         Errno::ACCESS => {
-            format!("{shown} belongs to root or to another user: use sudo")
+            format!("{data_path} belongs to root or to another user: use sudo")
         }
         Errno::NOENT | Errno::CONNREFUSED => format!(
-            "no node is running in {shown}; start one with `trousseau up`, or select another with --data"
+            "no node is running in {data_path}; start one with `trousseau up`, or select another with --data"
         ),
         errno => format!("cannot connect to {}: {errno}", path.display()),
     })
@@ -68,12 +68,12 @@ pub(crate) fn with_data(text: &str, data: &Path) -> String {
 }
 
 /// Sends a command to the node running in `data` and shows the response.
-pub(crate) fn run(data: &Path, words: &[String], json: bool) -> Result<ExitCode, String> {
-    Ok(match call(data, words, json, input(words)?)? {
+pub(crate) fn run(data: &Path, args: &[String], json: bool) -> Result<ExitCode, String> {
+    Ok(match call(data, args, json, input(args)?)? {
         // JSON output and log lines are printed unchanged.
-        (0, text) if json || words.first().is_some_and(|first| first == "logs") => show(0, &text),
+        (0, text) if json || args.first().is_some_and(|first| first == "logs") => show(0, &text),
         // Only the token goes to the standard output, so that `invite > file` is safe to use.
-        (0, text) if words.first().is_some_and(|first| first == "invite") => {
+        (0, text) if args.first().is_some_and(|first| first == "invite") => {
             let (token, instructions) = text.split_once('\n').unwrap_or((&text, ""));
             let status = show(0, &format!("{token}\n"));
             eprint!("{instructions}");
@@ -85,8 +85,8 @@ pub(crate) fn run(data: &Path, words: &[String], json: bool) -> Result<ExitCode,
 
 /// The contents of the `--file` arguments. This process reads them, because the node cannot open
 /// the operator's files.
-fn input(words: &[String]) -> Result<Option<String>, String> {
-    let options = words.iter().zip(words.iter().skip(1));
+fn input(args: &[String]) -> Result<Option<String>, String> {
+    let options = args.iter().zip(args.iter().skip(1));
     let paths = options.filter(|(option, _)| *option == "--file");
     let paths: Vec<&Path> = paths.map(|(_, path)| Path::new(path)).collect();
     match paths.is_empty() {
@@ -117,11 +117,11 @@ pub(crate) fn read_files(paths: &[impl AsRef<Path>]) -> Result<String, String> {
 /// Sends a command and waits for the response: exit status and text.
 pub(crate) fn call(
     data: &Path,
-    words: &[impl AsRef<str>],
+    args: &[impl AsRef<str>],
     json: bool,
     input: Option<String>,
 ) -> Result<(u8, String), String> {
-    let mut request = Request::send(data, words, json, input)?;
+    let mut request = Request::send(data, args, json, input)?;
     loop {
         match request.receive(RecvFlags::empty())? {
             Response::Complete(status, text) => return Ok((status, text)),
@@ -157,7 +157,7 @@ impl Request {
     /// Sends a command to the node running in `data`.
     pub(crate) fn send(
         data: &Path,
-        words: &[impl AsRef<str>],
+        args: &[impl AsRef<str>],
         json: bool,
         input: Option<String>,
     ) -> Result<Self, String> {
@@ -169,7 +169,7 @@ impl Request {
         let call = Numbered {
             id: 0,
             body: OperatorCommand {
-                words: words.iter().map(|word| word.as_ref().into()).collect(),
+                words: args.iter().map(|arg| arg.as_ref().into()).collect(),
                 json,
                 input,
                 // Only the owner of the node can open the directory of the socket.

@@ -134,7 +134,7 @@ impl<'a> Installer<'a> {
             server.name,
             server.rights()
         ));
-        if !options.is_confirmed && !ask("Install it?") {
+        if !options.is_confirmed && !ask_yes_no("Install it?") {
             return Err("installation cancelled; --yes skips the confirmation".into());
         }
         match server.site {
@@ -188,13 +188,13 @@ impl<'a> Installer<'a> {
                     .into(),
             );
         }
-        let held = previous.iter().flat_map(|previous| &previous.listen);
+        let previous_ports = previous.iter().flat_map(|previous| &previous.listen);
         let port = |one: &Listen| (one.endpoint.address.port(), one.endpoint.is_udp);
-        let held = Vec::from_iter(held.map(port));
+        let previous_ports = Vec::from_iter(previous_ports.map(port));
         for listen in server
             .listen
             .iter()
-            .filter(|one| !held.contains(&port(one)))
+            .filter(|one| !previous_ports.contains(&port(one)))
         {
             bus::open_endpoint(listen.endpoint).map_err(|why| format!("--listen: {why}"))?;
         }
@@ -236,8 +236,8 @@ impl<'a> Installer<'a> {
             ));
         }
         if let (["--bucket", bucket], Some((key, _))) = (right, &server.key) {
-            let words = ["key", "deny", key, "--bucket", bucket, "--read", "--write"];
-            query(self.data, &words)?;
+            let args = ["key", "deny", key, "--bucket", bucket, "--read", "--write"];
+            query(self.data, &args)?;
         }
         self.publish(&server, true)?;
         self.commit(&server)?;
@@ -371,7 +371,7 @@ fn find_images(
         .collect()
 }
 
-fn ask(question: &str) -> bool {
+fn ask_yes_no(question: &str) -> bool {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     let _ = std::io::stdin().read_line(&mut answer);

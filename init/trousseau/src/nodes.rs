@@ -116,8 +116,8 @@ fn start_all(
 /// three.
 fn apply_layout(options: &Options, nodes: &[Node], size: Size) -> Result<(), String> {
     for node in nodes {
-        let words = ["layout", "assign", &node.name, "--zone", &node.zone];
-        call(options, &words)?;
+        let args = ["layout", "assign", &node.name, "--zone", &node.zone];
+        call(options, &args)?;
     }
     let default_copies = match size.zones.min(size.nodes) {
         1 if size.nodes >= 3 => 3,
@@ -247,12 +247,12 @@ fn wait_until_ready(node: &Node) -> Result<Value, String> {
 }
 
 /// Sends a command to node 1, and retries it until it succeeds.
-fn call(options: &Options, words: &[&str]) -> Result<Value, String> {
+fn call(options: &Options, args: &[&str]) -> Result<Value, String> {
     let until = Instant::now() + COMMAND_TIMEOUT;
     loop {
-        match query(&options.data.join("n1"), words) {
+        match query(&options.data.join("n1"), args) {
             Err(_) if Instant::now() < until => std::thread::sleep(Duration::from_millis(500)),
-            result => return result.map_err(|why| format!("{}: {why}", words.join(" "))),
+            result => return result.map_err(|why| format!("{}: {why}", args.join(" "))),
         }
     }
 }

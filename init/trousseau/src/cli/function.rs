@@ -212,7 +212,7 @@ impl Buckets {
         let url = manifest
             .is_public
             .then(|| format!("{}/{name}", self.site_url.as_ref().unwrap_or(&usual_url)));
-        let uploads = on_upload.map(|prefix| self.site.shown(prefix));
+        let uploads = on_upload.map(|prefix| self.site.object_url(prefix));
         let fields = json!({"name": name, "bucket": self.name, "url": url});
         let sentences = [
             url.map(|url| format!("{name} is available at {url}\n")),

@@ -80,16 +80,17 @@ pub(super) fn run(
     let plan = plan.map_err(|why| format!("{}: {why}", path.display()))?;
     let known = serde_json::from_value(query(&shared.data, &["key", "list"])?);
     let known: Vec<KnownKey> = known.map_err(|error| error.to_string())?;
-    let interrupted = |why| format!("{why}\nThe import is incomplete. Run it again to continue.");
+    let with_resume_hint =
+        |why| format!("{why}\nThe import is incomplete. Run it again to continue.");
     sender
         .send(plan.keys.clone(), Batch::Keys, |_, _| false)
-        .map_err(interrupted)?;
+        .map_err(with_resume_hint)?;
     let buckets = bucket_items(&plan, &known, &sender.outcome.refused_keys);
     sender
         .send(buckets, Batch::Buckets, |one, other| {
             one.names == other.names
         })
-        .map_err(interrupted)?;
+        .map_err(with_resume_hint)?;
     let mut outcome = sender.outcome;
     for key in known
         .iter()

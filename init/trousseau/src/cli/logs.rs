@@ -35,7 +35,7 @@ pub(super) fn follow(data: &Path, arguments: &[String], json: bool) -> ExitCode 
         let Ok(lines) = query(data, &arguments, json) else {
             continue;
         };
-        new = newer(&known, &lines);
+        new = new_lines(&known, &lines);
         if !known.is_empty() && !new.is_empty() && new.len() == lines.len() {
             eprintln!(
                 "trousseau: lines may be missing here: too many arrived at once, or the node has restarted"
@@ -59,7 +59,7 @@ fn query(data: &Path, arguments: &[String], json: bool) -> Result<Vec<String>, (
 }
 
 /// The unseen `lines`, skipping any that precede the first `known` line.
-fn newer(known: &[String], lines: &[String]) -> Vec<String> {
+fn new_lines(known: &[String], lines: &[String]) -> Vec<String> {
     let known: BTreeSet<&String> = known.iter().collect();
     let older = lines.iter().position(|line| known.contains(line));
     let rest = lines.iter().skip(older.unwrap_or(0));

@@ -40,8 +40,12 @@ fn item(argument: &Arg) -> String {
     let short = argument.get_short().map(|short| format!("-{short},"));
     let long = argument.get_long().map(|long| format!("--{long}"));
     let names = names.into_iter().flatten().map(ToString::to_string);
-    let words: Vec<String> = short.into_iter().chain(long).chain(names).collect();
-    let mut line = format!("- `{}`: {}", words.join(" "), markdown(argument.get_help()));
+    let spellings: Vec<String> = short.into_iter().chain(long).chain(names).collect();
+    let mut line = format!(
+        "- `{}`: {}",
+        spellings.join(" "),
+        markdown(argument.get_help())
+    );
     if let [default] = argument.get_default_values() {
         line += &format!(" The default is {}.", default.to_string_lossy());
     }

@@ -117,12 +117,12 @@ fn deploy(data: &Path, options: &DeployOptions) -> Result<Output, String> {
     }
     site.enable_web()?;
     let addresses = site.addresses(description.addresses)?;
-    let shown = Mutex::new(Instant::now());
+    let last_printed = Mutex::new(Instant::now());
     let request = Request {
         source: &source,
         random: u64::from_ne_bytes(random()?),
         preview_ms: options.preview,
-        on_progress: &|progress| show_progress(progress, &shown),
+        on_progress: &|progress| show_progress(progress, &last_printed),
     };
     let mut outcome = site_deploy::deploy(site.store(), &request)?;
     if !description.is_public {
@@ -161,7 +161,7 @@ fn deploy(data: &Path, options: &DeployOptions) -> Result<Output, String> {
 }
 
 /// Updates one line on a terminal. Elsewhere it prints a line every few seconds.
-fn show_progress(progress: Progress, shown: &Mutex<Instant>) {
+fn show_progress(progress: Progress, last_printed: &Mutex<Instant>) {
     let is_terminal = std::io::stderr().is_terminal();
     let interval = Duration::from_millis(if is_terminal { 100 } else { 3_000 });
     let Progress {
@@ -172,10 +172,10 @@ fn show_progress(progress: Progress, shown: &Mutex<Instant>) {
     } = progress;
     if is_terminal && files == total {
         eprint!("\r\x1b[K");
-    } else if let Ok(mut shown) = shown.lock()
-        && shown.elapsed() >= interval
+    } else if let Ok(mut last_printed) = last_printed.lock()
+        && last_printed.elapsed() >= interval
     {
-        *shown = Instant::now();
+        *last_printed = Instant::now();
         let end = if is_terminal { "\x1b[K\r" } else { "\n" };
         eprint!(
             "{files} of {total} files, {} uploaded{end}",

@@ -7,9 +7,9 @@ use command_syntax::{examples, runnable_commands};
 /// The command, if this process runs it.
 pub(super) fn parse(arguments: &[&str]) -> Result<(Option<Command>, SharedOptions), Error> {
     let arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
-    let (shared, words) = SharedOptions::extract(arguments)?;
+    let (shared, args) = SharedOptions::extract(arguments)?;
     let root = definitions();
-    match command_syntax::parse(&root, &command_first(&root, words), Role::Admin) {
+    match command_syntax::parse(&root, &command_first(&root, args), Role::Admin) {
         Ok(parsed) => Ok((Command::from_arg_matches(&parsed.matches).ok(), shared)),
         Err(Rejection::Usage(error) | Rejection::Help(error)) => Err(Error::Usage(error)),
     }
@@ -40,14 +40,10 @@ fn every_command_has_help_and_a_valid_example() {
                 assert!(argument.get_help().is_some(), "{name} {argument:?}");
             }
             let parse = |line: &str| {
-                let words = line
+                let args = line
                     .split(' ')
                     .take_while(|word| !["<", ">"].contains(word));
-                command_syntax::parse(
-                    &root,
-                    &Vec::from_iter(words.map(str::to_owned)),
-                    Role::Admin,
-                )
+                command_syntax::parse(&root, &Vec::from_iter(args.map(str::to_owned)), Role::Admin)
             };
             for example in examples(command) {
                 assert_eq!(parse(example).unwrap().path.join(" "), name);

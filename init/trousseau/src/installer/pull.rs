@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 const BUCKET: &str = "trousseau-images";
 /// Layers are stored in chunks of this size. The last chunk is always shorter.
-const PIECE_BYTES: u64 = 8 << 20;
+const CHUNK_BYTES: u64 = 8 << 20;
 const BAR_WIDTH: u64 = 30;
 
 /// The images that one command has pulled. The files are removed on drop.
@@ -49,7 +49,7 @@ impl<'a> Downloads<'a> {
         let s3 = LocalS3::open(self.data)?;
         let cache = Layers(s3.private_bucket(BUCKET, true)?);
         eprintln!("Pulling {image}");
-        let (mut shown, is_terminal) = (None, std::io::stderr().is_terminal());
+        let (mut last_progress, is_terminal) = (None, std::io::stderr().is_terminal());
         let mut report = |event| match event {
             Event::Warning(text) => warn(&format!("{image}: {text}")),
             Event::Progress {
@@ -57,7 +57,7 @@ impl<'a> Downloads<'a> {
                 total_bytes,
             } => {
                 let done = (done_bytes * BAR_WIDTH / total_bytes.max(1)).min(BAR_WIDTH);
-                if is_terminal && shown.replace(done) != Some(done) {
+                if is_terminal && last_progress.replace(done) != Some(done) {
                     let (bar, width) = ("#".repeat(done as usize), BAR_WIDTH as usize);
                     eprint!("\r  [{bar:width$}] {}\r", format_bytes(total_bytes));
                 }
@@ -72,7 +72,7 @@ impl<'a> Downloads<'a> {
             &mut file,
             &mut report,
         );
-        if shown.is_some() {
+        if last_progress.is_some() {
             eprintln!();
         }
         eprintln!("  {}", pulled.map_err(|error| format!("{image}: {error}"))?);
@@ -104,20 +104,20 @@ fn credentials() -> Result<Credentials, String> {
 
 struct Layers(Bucket);
 
-fn piece_name(digest: &str, number: u64) -> String {
+fn chunk_name(digest: &str, number: u64) -> String {
     format!("{}/{number:06}", digest.replace(':', "/"))
 }
 
 impl Cache for Layers {
     fn get(&self, digest: &str, to: &mut dyn Write) -> Result<bool, String> {
         for number in 0.. {
-            let piece = match (self.0.get(&piece_name(digest, number), None)?, number) {
-                (Some(piece), _) => piece,
+            let chunk = match (self.0.get(&chunk_name(digest, number), None)?, number) {
+                (Some(chunk), _) => chunk,
                 (None, 0) => return Ok(false),
                 (None, _) => return Err(format!("piece {number} is missing")),
             };
-            to.write_all(&piece).map_err(|error| error.to_string())?;
-            if (piece.len() as u64) < PIECE_BYTES {
+            to.write_all(&chunk).map_err(|error| error.to_string())?;
+            if (chunk.len() as u64) < CHUNK_BYTES {
                 break;
             }
         }
@@ -126,15 +126,15 @@ impl Cache for Layers {
 
     fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> Result<(), String> {
         let mut next = || {
-            let mut piece = Vec::new();
-            let read = content.take(PIECE_BYTES).read_to_end(&mut piece);
-            read.map(|_| piece).map_err(|error| error.to_string())
+            let mut chunk = Vec::new();
+            let read = content.take(CHUNK_BYTES).read_to_end(&mut chunk);
+            read.map(|_| chunk).map_err(|error| error.to_string())
         };
         let first = next()?;
-        for number in 1..=bytes / PIECE_BYTES {
-            self.0.put(&piece_name(digest, number), &next()?)?;
+        for number in 1..=bytes / CHUNK_BYTES {
+            self.0.put(&chunk_name(digest, number), &next()?)?;
         }
         // Write the first chunk last, so that an interrupted upload is a cache miss.
-        Ok(self.0.put(&piece_name(digest, 0), &first)?)
+        Ok(self.0.put(&chunk_name(digest, 0), &first)?)
     }
 }

@@ -4,7 +4,7 @@
 //! file is locked. So nothing else changes the files during a copy.
 
 use super::{POLL_INTERVAL, mounted_volume};
-use crate::installer::{Installer, Prepared, ask};
+use crate::installer::{Installer, Prepared, ask_yes_no};
 use crate::output::{Output, notice};
 use crate::running_node::{READY_TIMEOUT, stop_process};
 use file_trees::Owners;
@@ -79,7 +79,7 @@ impl Installer<'_> {
             "This replaces /{} in the data of {name}. The previous data is kept as a snapshot.\n",
             to.display()
         ));
-        if !is_confirmed && !ask("Replace it?") {
+        if !is_confirmed && !ask_yes_no("Replace it?") {
             return Err("nothing was changed; --yes skips the confirmation".into());
         }
         let mut options = Options::default();

@@ -49,7 +49,10 @@ impl Parts for StoredParts {
             .split_first_chunk()
             .and_then(|(salt, sealed)| open_secret(&self.key, salt, name.as_bytes(), sealed).ok());
         plain.ok_or_else(|| {
-            Error::other(format!("{} is missing or damaged", self.bucket.shown(name)))
+            Error::other(format!(
+                "{} is missing or damaged",
+                self.bucket.object_url(name)
+            ))
         })
     }
 }
@@ -89,7 +92,7 @@ pub(super) fn download(
 ) -> io::Result<()> {
     let index = parts.get(INDEX)?;
     if blake3::hash(&index).to_string() != hash {
-        return Err(not_signed());
+        return Err(signature_mismatch());
     }
     let reader = PartReader {
         parts,
@@ -106,7 +109,7 @@ pub(super) fn download(
     Ok(())
 }
 
-fn not_signed() -> Error {
+fn signature_mismatch() -> Error {
     Error::other("its files differ from those that were signed")
 }
 
@@ -180,7 +183,7 @@ impl<P: Parts> Read for PartReader<'_, P> {
         };
         let part = self.parts.get(&self.next.to_string())?;
         if blake3::hash(&part).as_bytes() != hash {
-            return Err(not_signed());
+            return Err(signature_mismatch());
         }
         (self.current, self.next) = (Cursor::new(part), self.next + 1);
         self.current.read(buffer)
@@ -223,7 +226,7 @@ mod tests {
         for name in ["1", "0", INDEX] {
             parts.borrow_mut().get_mut(name).unwrap()[9] ^= 1;
             let error = download(&parts, &hash, &at(name), Owners::Ignored).unwrap_err();
-            assert_eq!(error.to_string(), not_signed().to_string());
+            assert_eq!(error.to_string(), signature_mismatch().to_string());
         }
     }
 }

@@ -232,7 +232,7 @@ impl Records<'_> {
             self.put(entry, revision, signed, Vec::new())?;
         }
         let members = self.members()?;
-        Ok(reachable(identity.trusted, &lists, |key| {
+        Ok(trusted_members(identity.trusted, &lists, |key| {
             *key == node || members.contains_key(key)
         }))
     }
@@ -298,7 +298,7 @@ fn volume_entry(user: u16) -> String {
 }
 
 /// The members among `own`, and all members that are reachable through their signed `lists`.
-fn reachable(
+fn trusted_members(
     own: BTreeSet<NodeKey>,
     lists: &BTreeMap<String, Vec<u8>>,
     is_member: impl Fn(&NodeKey) -> bool,
@@ -348,9 +348,9 @@ mod tests {
             list(&c, &unknown, &unknown),
         ]
         .into();
-        let all = reachable([a.node()].into(), &lists, |_| true);
+        let all = trusted_members([a.node()].into(), &lists, |_| true);
         assert_eq!(all, [a.node(), b.node(), c.node()].into());
-        let without_b = reachable([a.node()].into(), &lists, |key| *key != b.node());
+        let without_b = trusted_members([a.node()].into(), &lists, |key| *key != b.node());
         assert_eq!(without_b, [a.node()].into());
     }
 

@@ -2,7 +2,7 @@
 
 use super::mounted_volume;
 use crate::installer::backup::parse_time_prefix;
-use crate::installer::{Installer, Prepared, ask};
+use crate::installer::{Installer, Prepared, ask_yes_no};
 use crate::local_s3::LocalS3;
 use crate::output::{Output, notice};
 use crate::running_node::query;
@@ -105,7 +105,7 @@ impl Installer<'_> {
             .is_some_and(|signer| trusted.contains(&signer))
         {
             if time != LATEST || self.find(name).is_ok() {
-                return Err(format!("{name}: {}", self.explain_distrust(name, &stored)?));
+                return Err(format!("{name}: {}", self.untrusted_reason(name, &stored)?));
             }
             notice(&format!(
                 "No trusted node has signed {name}. Continue only if you trust the backup that it came from.\n"
@@ -162,7 +162,7 @@ impl Installer<'_> {
             "This deletes all data of {name} on all nodes, and its {}.\n",
             protocol::text::count(snapshots.len(), "snapshot")
         ));
-        if !is_confirmed && !ask("Delete it?") {
+        if !is_confirmed && !ask_yes_no("Delete it?") {
             return Err("nothing was deleted; --yes skips the confirmation".into());
         }
         // This fails if another node has installed it meanwhile.

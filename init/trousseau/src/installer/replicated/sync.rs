@@ -100,7 +100,7 @@ impl Installer<'_> {
                     serial,
                 ),
                 None if !header.is_installed => Ok(()),
-                _ => Err(self.explain_distrust(name, &stored)?),
+                _ => Err(self.untrusted_reason(name, &stored)?),
             };
         }
         let Record {
@@ -151,7 +151,7 @@ impl Installer<'_> {
         previous.map_or(Ok(()), |previous| self.change.discard(previous))
     }
 
-    pub(super) fn explain_distrust(
+    pub(super) fn untrusted_reason(
         &self,
         name: &str,
         stored: &SignedRecord,

@@ -41,14 +41,14 @@ pub(crate) fn find(
     newest.ok_or_else(|| {
         Failure(match start {
             _ if !names.is_empty() => repository.files.damage().join("; "),
-            Some(name) => unknown(name),
+            Some(name) => unknown_backup_message(name),
             None => "there is no complete backup yet".into(),
         })
     })
 }
 
 /// The error message for an unknown backup name.
-pub(crate) fn unknown(name: &str) -> String {
+pub(crate) fn unknown_backup_message(name: &str) -> String {
     format!("unknown backup {name:?}; see `trousseau backup list`")
 }
 

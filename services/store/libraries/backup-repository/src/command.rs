@@ -129,7 +129,7 @@ pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Res
     let mut repository = open_for_reading(arguments)?;
     let (name, absent, result) = Node::run(socket, async |node| {
         let start = match &arguments.backup {
-            None => restore::interrupted(node, &repository, arguments).await?,
+            None => restore::interrupted_backup(node, &repository, arguments).await?,
             chosen => chosen.clone(),
         };
         let (name, backup) = catalog::find(&repository, start.as_deref(), &arguments.buckets)?;
@@ -258,7 +258,7 @@ pub fn delete(arguments: &Arguments, name: &str) -> Result<Report> {
     require_repository(&storage)?;
     let mut repository = Repository::for_writing(storage, arguments.passphrase.as_deref())?;
     if !repository.backups().iter().any(|known| known == name) {
-        return Err(Failure(catalog::unknown(name)));
+        return Err(Failure(catalog::unknown_backup_message(name)));
     }
     let freed = maintenance::remove(&mut repository, &[name.into()])?;
     let freed = freed.ok_or_else(|| Failure(format!("{READER_ACTIVE}; try again later")))?;

@@ -47,7 +47,9 @@ impl Files {
 
     /// Writes the header of a new repository.
     pub(crate) fn create(storage: Storage, passphrase: Option<&str>) -> Result<Self> {
-        if !list_own(&storage, PACKS)?.is_empty() || !list_own(&storage, BACKUPS)?.is_empty() {
+        if !list_repository_files(&storage, PACKS)?.is_empty()
+            || !list_repository_files(&storage, BACKUPS)?.is_empty()
+        {
             return Err(Failure(format!(
                 "{} is missing, so the existing backups are unreadable; put it back, or choose another target",
                 storage.location(HEADER)
@@ -89,7 +91,9 @@ impl Files {
         // List the records first, because a running backup writes the index before the record.
         for folder in [BACKUPS, INDEX] {
             for folder in [folder.into(), copy_of(folder)] {
-                files.sizes.extend(list_own(&files.storage, &folder)?);
+                files
+                    .sizes
+                    .extend(list_repository_files(&files.storage, &folder)?);
             }
         }
         Ok(files)
@@ -264,7 +268,10 @@ impl Files {
         }
         for folder in [PACKS, INDEX, BACKUPS, &copy_of(INDEX), &copy_of(BACKUPS)] {
             for name in self.storage.list(folder)?.into_keys() {
-                if name.strip_suffix(UNFINISHED).is_some_and(is_own) {
+                if name
+                    .strip_suffix(UNFINISHED)
+                    .is_some_and(is_repository_file)
+                {
                     self.storage.remove(&name)?;
                 }
             }
@@ -304,15 +311,18 @@ struct Intact {
 }
 
 /// The names and sizes of the files in a folder, excluding unrelated files.
-pub(crate) fn list_own(storage: &Storage, folder: &str) -> Result<BTreeMap<String, u64>> {
+pub(crate) fn list_repository_files(
+    storage: &Storage,
+    folder: &str,
+) -> Result<BTreeMap<String, u64>> {
     let mut files = storage.list(folder)?;
-    files.retain(|name, _| is_own(name));
+    files.retain(|name, _| is_repository_file(name));
     Ok(files)
 }
 
 /// Whether `name` matches this program's naming scheme. All other files are ignored, and never
 /// removed.
-fn is_own(name: &str) -> bool {
+fn is_repository_file(name: &str) -> bool {
     let is_hex = |text: &str, digits| {
         text.len() == digits && text.bytes().all(|byte| b"0123456789abcdef".contains(&byte))
     };

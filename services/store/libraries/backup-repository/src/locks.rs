@@ -108,7 +108,7 @@ impl Lock {
     pub(crate) fn confirm(&self) -> Result<()> {
         match self {
             Self::Lease(lease) if lease.bucket.get(&lease.name, None)?.is_none() => {
-                let name = lease.bucket.shown(&lease.name);
+                let name = lease.bucket.object_url(&lease.name);
                 Err(Failure(format!("{name}: the lock has expired; try again")))
             }
             _ => Ok(()),

@@ -8,7 +8,7 @@
 mod pruning;
 mod verifying;
 
-use crate::files::{BACKUPS, Files, INDEX, PACKS, encode, list_own};
+use crate::files::{BACKUPS, Files, INDEX, PACKS, encode, list_repository_files};
 use crate::index::{Index, Location};
 use crate::locks::{Access, Lock};
 use crate::packs::{PIECE_BYTES_MAX, Pack, PackWriter};
@@ -77,7 +77,7 @@ impl Repository {
     }
 
     fn load(mut files: Files, lock: Lock) -> Result<Self> {
-        let mut sizes = list_own(&files.storage, PACKS)?;
+        let mut sizes = list_repository_files(&files.storage, PACKS)?;
         files.scale_limit(sizes.values().sum());
         let (mut index, mut unreadable_indexes) = (Index::default(), Vec::new());
         for name in files.names(INDEX) {

@@ -19,7 +19,7 @@ use progress::{Progress, Stage};
 use protocol::metadata::{Bucket, Request};
 use std::collections::HashMap;
 
-pub(crate) use progress::interrupted;
+pub(crate) use progress::interrupted_backup;
 
 /// The result of a restore or a dry run.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ struct Destination<'a> {
     /// Whether this run created the bucket.
     is_new: bool,
     /// Whether this run, or the interrupted run that it resumes, created the bucket.
-    is_ours: bool,
+    is_created_by_restore: bool,
 }
 
 pub(crate) async fn restore(
@@ -78,7 +78,7 @@ pub(crate) async fn restore(
     };
 
     restore.kms_keys(&backup.kms_keys).await?;
-    let keys = keys::chosen(backup, &arguments.buckets);
+    let keys = keys::select_keys(backup, &arguments.buckets);
     let mut rights = restore.access_keys(&keys, &progress).await?;
     if is_full_restore {
         restore.vault(&backup.vault).await?;
@@ -96,7 +96,7 @@ pub(crate) async fn restore(
         restore.objects(repository, destination).await?;
         restore.result.buckets.push(destination.bucket.name.clone());
     }
-    for destination in destinations.iter().filter(|one| one.is_ours) {
+    for destination in destinations.iter().filter(|one| one.is_created_by_restore) {
         restore.limits(destination).await?;
     }
     progress.advance(Stage::Finished).await?;

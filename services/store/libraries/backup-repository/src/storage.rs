@@ -42,7 +42,7 @@ impl Storage {
     pub(crate) fn location(&self, name: &str) -> String {
         match self {
             Self::Directory(directory) => directory.join(name).display().to_string(),
-            Self::Bucket(bucket) => bucket.shown(name),
+            Self::Bucket(bucket) => bucket.object_url(name),
         }
     }
 

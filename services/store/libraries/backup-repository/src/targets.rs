@@ -29,7 +29,7 @@ impl Target {
     pub(crate) fn check(data: &Path, storage: &Storage, is_new: bool) -> Result<Self> {
         let (address, is_local) = match storage {
             Storage::Bucket(bucket) => (
-                format!("{} at {}", bucket.shown(""), bucket.endpoint()),
+                format!("{} at {}", bucket.object_url(""), bucket.endpoint()),
                 false,
             ),
             Storage::Directory(directory) => {

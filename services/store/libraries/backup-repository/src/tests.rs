@@ -53,7 +53,7 @@ fn back_up(directory: &Path, name: &str, blocks: &[Piece], lists: &[Piece]) {
 }
 
 /// Returns the unreadable pieces, and asserts that all others are intact.
-fn lost(repository: &mut Repository, pieces: &[Piece]) -> Vec<Id> {
+fn lost_pieces(repository: &mut Repository, pieces: &[Piece]) -> Vec<Id> {
     let is_lost = |(id, bytes): &&Piece| {
         let found = repository.find(id).unwrap();
         found.map(|found| assert_eq!(found, *bytes)).is_none()
@@ -136,8 +136,8 @@ proptest! {
         let touched = ranges.filter(|range| has_blocks && before.get(range.clone()) != after.get(range.clone()));
 
         let mut repository = reader(home);
-        prop_assert_eq!(lost(&mut repository, &blocks).len(), touched.count());
-        prop_assert!(lost(&mut repository, &lists).is_empty());
+        prop_assert_eq!(lost_pieces(&mut repository, &blocks).len(), touched.count());
+        prop_assert!(lost_pieces(&mut repository, &lists).is_empty());
         for name in ["1", "2"] {
             prop_assert_eq!(repository.read_record(name).unwrap().unwrap().1, encode(&name).unwrap());
         }
@@ -146,7 +146,7 @@ proptest! {
         prop_assert!(found.len() == 1 && found[0].starts_with(name), "{name}: {found:?}");
 
         back_up(home, "3", &blocks, &lists);
-        prop_assert!(lost(&mut reader(home), &[blocks, lists].concat()).is_empty());
+        prop_assert!(lost_pieces(&mut reader(home), &[blocks, lists].concat()).is_empty());
         prop_assert_eq!(damage(home), Vec::<String>::new(), "the next backup repairs it");
     }
 
@@ -169,7 +169,7 @@ fn pieces_are_readable_after_reopening() {
     back_up(home.path(), "1", &blocks, &[]);
     assert_eq!(files(&home.path().join("packs")).len(), 2);
     let mut repository = reader(home.path());
-    assert!(lost(&mut repository, &blocks).is_empty());
+    assert!(lost_pieces(&mut repository, &blocks).is_empty());
     assert!(repository.get(&[0; 32]).is_err());
 }
 
@@ -234,7 +234,7 @@ fn index_is_rebuilt_from_the_packs() {
     for folder in ["index", "copies/index"] {
         fs::remove_dir_all(home.path().join(folder)).unwrap();
     }
-    assert!(lost(&mut reader(home.path()), &blocks).is_empty());
+    assert!(lost_pieces(&mut reader(home.path()), &blocks).is_empty());
     back_up(home.path(), "2", &blocks, &[]);
     for folder in ["packs", "index"] {
         assert_eq!(files(&home.path().join(folder)).len(), 1, "{folder}");
@@ -249,7 +249,7 @@ fn oversized_file_is_not_read() {
     let index = files(&home.path().join("index")).remove(0);
     let index = fs::File::options().write(true).open(index).unwrap();
     index.set_len(1 << 40).unwrap();
-    assert!(lost(&mut reader(home.path()), &blocks).is_empty());
+    assert!(lost_pieces(&mut reader(home.path()), &blocks).is_empty());
     assert!(damage(home.path())[0].ends_with("it is too large"));
 }
 
@@ -274,7 +274,7 @@ fn pruning_keeps_live_pieces_and_unrelated_files() {
     assert_eq!(repository.backups(), ["1"]);
     assert!(repository.prune(&[], Some(&ids)).unwrap().unwrap() > 40_000_000);
     for mut repository in [repository, reader(home)] {
-        assert!(lost(&mut repository, &needed).is_empty());
+        assert!(lost_pieces(&mut repository, &needed).is_empty());
         assert!(!repository.has(&blocks[79].0));
         assert_eq!(
             repository.verify_all(|_| ()).unwrap(),
@@ -295,7 +295,7 @@ fn damaged_pack_stays_while_it_has_the_only_copy() {
     Fault::FlipBit(800).apply(&pack);
     back_up(home.path(), "2", &blocks[1..], &[]);
     Fault::FlipBit(800).apply(&pack);
-    assert!(lost(&mut reader(home.path()), &blocks).is_empty());
+    assert!(lost_pieces(&mut reader(home.path()), &blocks).is_empty());
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn nothing_is_removed_while_a_reader_runs() {
     let (mut reading, mut writing) = (reader(home.path()), writer(home.path()));
     let mut prune = || writing.prune(&["1".into()], Some(&HashSet::new())).unwrap();
     assert_eq!(prune(), None);
-    assert!(lost(&mut reading, &blocks).is_empty());
+    assert!(lost_pieces(&mut reading, &blocks).is_empty());
     drop(reading);
     assert!(prune().unwrap() > 300);
 }
@@ -374,7 +374,7 @@ fn first_format_repository_accepts_new_backups() {
         fs::remove_dir_all(home.join(folder)).unwrap();
     }
     let mut repository = reader(home);
-    assert!(lost(&mut repository, &blocks).is_empty());
+    assert!(lost_pieces(&mut repository, &blocks).is_empty());
     assert_eq!(
         repository.read_record("1").unwrap(),
         Some((Format::First, b"old".into()))
@@ -392,12 +392,12 @@ proptest! {
         let index = files(&home.join("index")).remove(0);
         let at = bit / 8 % index.metadata().unwrap().len() as usize;
         Fault::FlipBit(bit).apply(&index);
-        let lost_count = lost(&mut reader(home), &blocks).len();
+        let lost_count = lost_pieces(&mut reader(home), &blocks).len();
         // The entries begin at byte 18, each with a 32-byte ID and a 2-byte length.
         if at >= 18 && (at - 18) % 34 < 32 {
             prop_assert_eq!(lost_count, usize::from(at < 18 + 6 * 34));
         }
         back_up(home, "2", &blocks, &[]);
-        prop_assert!(lost(&mut reader(home), &blocks).is_empty());
+        prop_assert!(lost_pieces(&mut reader(home), &blocks).is_empty());
     }
 }

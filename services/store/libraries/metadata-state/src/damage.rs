@@ -95,7 +95,7 @@ impl<R: Rows> Search<'_, R> {
             return Ok(());
         };
         let bucket = rows::bucket_of(row)?;
-        let Some(block) = self.wanted_in_version(bucket, &key, head)? else {
+        let Some(block) = self.find_in_version(bucket, &key, head)? else {
             return Ok(());
         };
         self.page.versions += 1;
@@ -111,7 +111,7 @@ impl<R: Rows> Search<'_, R> {
         Ok(())
     }
 
-    fn wanted_in_version(
+    fn find_in_version(
         &mut self,
         bucket: BucketId,
         key: &str,
@@ -125,7 +125,7 @@ impl<R: Rows> Search<'_, R> {
             content => content,
         };
         let (upload, parts) = match content {
-            Some(Content::Blocks(blocks)) => return Ok(self.wanted_in(&blocks)),
+            Some(Content::Blocks(blocks)) => return Ok(self.find_in_blocks(&blocks)),
             Some(Content::Parts { upload, parts }) => (upload, parts),
             Some(Content::Inline(_) | Content::Remote(_)) | None => return Ok(None),
         };
@@ -140,7 +140,7 @@ impl<R: Rows> Search<'_, R> {
                 }
                 blocks => blocks,
             };
-            if let Some(block) = self.wanted_in(&blocks.unwrap_or_default()) {
+            if let Some(block) = self.find_in_blocks(&blocks.unwrap_or_default()) {
                 return Ok(Some(block));
             }
         }
@@ -148,7 +148,7 @@ impl<R: Rows> Search<'_, R> {
     }
 
     /// As in [`is_referenced`], a file also matches a packed block with the same id.
-    fn wanted_in(&self, blocks: &[BlockRef]) -> Option<BlockRef> {
+    fn find_in_blocks(&self, blocks: &[BlockRef]) -> Option<BlockRef> {
         let keys = blocks.iter();
         let mut keys = keys.flat_map(|one| [(one.id, one.place), (one.id, BlockLocation::File)]);
         keys.find_map(|key| self.wanted.get(&key).copied())

@@ -114,10 +114,10 @@ fn create_queues<R: Rows>(
     let mut first = first_number(changes)?;
     let mut count = queues.len();
     if count + missing.len() > QUEUES_MAX {
-        let used = used_elsewhere(changes.rows, bucket)?;
+        let used = webhooks_of_other_buckets(changes.rows, bucket)?;
         for (webhook, queue) in &queues {
             let is_used = webhooks.contains(webhook.as_str()) || used.contains(webhook);
-            if !is_used && queue.waiting()? == 0 {
+            if !is_used && queue.pending_count()? == 0 {
                 // The event numbers of a removed queue are never reused, because a late
                 // `ForgetEvents` may still refer to them.
                 first = first.max(queue.next);
@@ -143,7 +143,10 @@ fn first_number<R: Rows>(changes: &Changes<'_, R>) -> Result<u64, Error> {
 }
 
 /// The webhooks in the rules of the other buckets of this shard.
-fn used_elsewhere<R: Rows>(rows: &R, except: BucketId) -> Result<BTreeSet<String>, Error> {
+fn webhooks_of_other_buckets<R: Rows>(
+    rows: &R,
+    except: BucketId,
+) -> Result<BTreeSet<String>, Error> {
     let mut used = BTreeSet::new();
     let from = rows::notifications();
     let except = rows::notification(except);
@@ -194,7 +197,7 @@ fn enqueue<R: Rows>(
     let row = rows::queue(webhook);
     let queue: Option<Queue> = changes.get(&row, "queue of events")?;
     let mut queue = queue.ok_or(Error::Damaged("queue of events, which is missing"))?;
-    if queue.waiting()? < EVENT_QUEUE_MAX {
+    if queue.pending_count()? < EVENT_QUEUE_MAX {
         changes.put(rows::event(webhook, queue.next), event)?;
         let next = queue.next.checked_add(1);
         queue.next = next.ok_or(Error::Damaged("number of an event"))?;
@@ -241,7 +244,7 @@ pub(super) fn remove_delivered<R: Rows>(
     if upto < queue.first {
         return Ok(Ok(Reply::Done));
     }
-    let returned = queue.waiting()?.min(EVENTS_PAGE_MAX as u64);
+    let returned = queue.pending_count()?.min(EVENTS_PAGE_MAX as u64);
     if upto - queue.first >= returned {
         let why = "no event has this number yet";
         return Ok(Err(MetadataError::Refused(why.into())));

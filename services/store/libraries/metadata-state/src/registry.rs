@@ -169,7 +169,7 @@ pub(super) fn delete_key<R: Rows>(
         }
         registry.roots -= 1;
         if registry.root.as_deref() == Some(access_key) {
-            registry.root = another_root(changes.rows, access_key)?;
+            registry.root = find_other_root_key(changes.rows, access_key)?;
         }
     }
     for bucket in buckets_of(changes.rows, access_key)? {
@@ -439,7 +439,7 @@ fn put_registry<R: Rows>(changes: &mut Changes<'_, R>, registry: Registry) -> Re
     )
 }
 
-fn another_root<R: Rows>(rows: &R, except: &str) -> Result<Option<String>, Error> {
+fn find_other_root_key<R: Rows>(rows: &R, except: &str) -> Result<Option<String>, Error> {
     let from = rows::access_key("");
     let mut root = None;
     scan_prefix(rows, &from, |_, value| {

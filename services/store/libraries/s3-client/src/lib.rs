@@ -120,7 +120,7 @@ impl Bucket {
     }
 
     /// The `s3://` URL of an object, for messages.
-    pub fn shown(&self, name: &str) -> String {
+    pub fn object_url(&self, name: &str) -> String {
         format!("s3://{}/{}{name}", self.bucket, self.prefix)
     }
 
@@ -199,7 +199,8 @@ impl Bucket {
             if response.status() != 200 {
                 return Err(self.error_of(start, &response));
             }
-            let page = Page::parse(response.body()).map_err(with_context(self.shown(start)))?;
+            let page =
+                Page::parse(response.body()).map_err(with_context(self.object_url(start)))?;
             objects.extend(page.objects.into_iter().filter_map(|object| {
                 let name = object.name.strip_prefix(&self.prefix)?.into();
                 Some(ListedObject { name, ..object })
@@ -304,7 +305,7 @@ impl Bucket {
         let message = message.replace(char::is_control, " ");
         Failure(format!(
             "{}: {} {message}",
-            self.shown(name),
+            self.object_url(name),
             response.status()
         ))
     }

@@ -159,7 +159,7 @@ impl Store {
 
     /// The next bytes of a body; `None` after the last.
     pub async fn next_bytes(&self, body: &mut Incoming) -> Result<Option<Bytes>> {
-        while let Some(frame) = self.in_time(body.frame()).await? {
+        while let Some(frame) = self.with_stall_timeout(body.frame()).await? {
             match frame.map_err(failure)?.into_data() {
                 Ok(bytes) if !bytes.is_empty() => return Ok(Some(bytes)),
                 _ => {}
@@ -202,8 +202,10 @@ impl Store {
             query => format!("{}?{query}", request.path),
         };
         *signed.uri_mut() = target.parse().map_err(failure)?;
-        let mut connection = self.in_time(self.connection()).await??;
-        let response = self.in_time(connection.send_request(signed)).await?;
+        let mut connection = self.with_stall_timeout(self.connection()).await??;
+        let response = self
+            .with_stall_timeout(connection.send_request(signed))
+            .await?;
         self.pool.borrow_mut().push(connection);
         response.map_err(failure)
     }
@@ -269,7 +271,7 @@ impl Store {
         Some(pool.remove(idle))
     }
 
-    async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T> {
+    async fn with_stall_timeout<T>(&self, step: impl Future<Output = T>) -> Result<T> {
         let limit = self.options.stall_timeout;
         let result = timeout(limit, step).await;
         result.map_err(|_| Failure(format!("no response for {} s", limit.as_secs())))

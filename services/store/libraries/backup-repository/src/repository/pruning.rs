@@ -3,7 +3,7 @@
 use super::Repository;
 use super::verifying::marker_of;
 use crate::Result;
-use crate::files::{BACKUPS, DAMAGED, INDEX, list_own};
+use crate::files::{BACKUPS, DAMAGED, INDEX, list_repository_files};
 use crate::packs::Pack;
 use crate::secret::Id;
 use std::collections::HashSet;
@@ -118,7 +118,7 @@ impl Repository {
 
     /// Marks the packs that are still damaged, and removes stale markers.
     fn update_markers(&self) -> Result<()> {
-        let mut stale = list_own(&self.files.storage, DAMAGED)?;
+        let mut stale = list_repository_files(&self.files.storage, DAMAGED)?;
         for pack in self.index.packs() {
             if self.files.is_damaged(&pack.file()) {
                 stale.remove(&marker_of(pack));

@@ -2,7 +2,7 @@
 
 use super::Repository;
 use crate::Result;
-use crate::files::{DAMAGED, list_own};
+use crate::files::{DAMAGED, list_repository_files};
 use crate::packs::{Pack, name_of};
 use crate::secret::random;
 use crate::storage::Storage;
@@ -35,7 +35,7 @@ impl Repository {
     /// Verifies the packs that are marked or have a wrong size, plus a random contiguous sample of
     /// the rest.
     pub(super) fn verify_sample(&mut self) -> Result<()> {
-        let markers = list_own(&self.files.storage, DAMAGED)?;
+        let markers = list_repository_files(&self.files.storage, DAMAGED)?;
         let total: u64 = self.index.packs().iter().map(|pack| pack.bytes).sum();
         let mut budget = match self.files.storage {
             Storage::Directory(_) => DIRECTORY_SAMPLE_BYTES.max(total / SAMPLE_DIVISOR),

@@ -37,7 +37,7 @@ impl Restore<'_> {
             ..copy.bucket.clone()
         };
         let is_new = !existing.contains_key(name);
-        let is_ours = existing
+        let is_created_by_restore = existing
             .get(name)
             .is_none_or(|known| known.hash_key == bucket.hash_key);
         if !rights.contains_key(&bucket.owner) {
@@ -56,9 +56,9 @@ impl Restore<'_> {
             copy,
             bucket,
             is_new,
-            is_ours,
+            is_created_by_restore,
         };
-        if is_new || is_ours && progress.stage != Stage::Objects {
+        if is_new || is_created_by_restore && progress.stage != Stage::Objects {
             self.reset_owner(&destination.bucket, rights).await?;
             // The original bucket may have been made private since the backup.
             let original_exists =

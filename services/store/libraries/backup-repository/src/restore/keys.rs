@@ -31,7 +31,7 @@ pub(super) async fn is_fresh_node(node: &Node, backup: &Backup) -> Result<bool> 
 }
 
 /// The keys with rights on one of these buckets; all keys if `buckets` is empty.
-pub(super) fn chosen<'a>(backup: &'a Backup, buckets: &[String]) -> Vec<&'a KeyCopy> {
+pub(super) fn select_keys<'a>(backup: &'a Backup, buckets: &[String]) -> Vec<&'a KeyCopy> {
     let has_rights = |copy: &KeyCopy| copy.rights.iter().any(|(name, _)| buckets.contains(name));
     let keys = backup.keys.iter();
     keys.filter(|copy| buckets.is_empty() || has_rights(copy))

@@ -25,7 +25,7 @@ const CONCURRENCY: usize = 16;
 enum Outcome {
     Restored,
     /// The bucket already has this version.
-    Kept,
+    AlreadyPresent,
     Lost(Loss),
 }
 
@@ -133,7 +133,7 @@ impl Restore<'_> {
         while let Some(outcome) = outcomes.try_next().await? {
             match outcome {
                 Outcome::Restored => self.result.versions += 1,
-                Outcome::Kept => self.result.kept += 1,
+                Outcome::AlreadyPresent => self.result.kept += 1,
                 Outcome::Lost(loss) => self.result.lost.push(loss),
             }
         }
@@ -199,7 +199,7 @@ impl Writer<'_> {
         match self.node.try_get(change).await? {
             Ok(()) => Ok(Outcome::Restored),
             // The version was written concurrently, or the reply to the first attempt was lost.
-            Err(MetadataError::PreconditionFailed) => Ok(Outcome::Kept),
+            Err(MetadataError::PreconditionFailed) => Ok(Outcome::AlreadyPresent),
             Err(error) => self.handle_error(version, &error),
         }
     }

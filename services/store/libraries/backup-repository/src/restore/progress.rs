@@ -38,7 +38,7 @@ fn entry_name(repository: &Repository, arguments: &Arguments) -> Result<String> 
 }
 
 /// The state and the seed of an unfinished restore.
-async fn unfinished(node: &Node, name: &str) -> Result<Option<(Checkpoint, Id)>> {
+async fn read_checkpoint(node: &Node, name: &str) -> Result<Option<(Checkpoint, Id)>> {
     if let Some(entry) = node.vault_entry(name).await?
         && let stored = decode::<Checkpoint>(&entry.value)?
         && stored.stage != Stage::Finished
@@ -52,12 +52,12 @@ async fn unfinished(node: &Node, name: &str) -> Result<Option<(Checkpoint, Id)>>
 
 /// The backup that an interrupted run of the same command was restoring. A rerun must not switch to
 /// a newer one, which could be a scheduled backup of the half-restored node.
-pub(crate) async fn interrupted(
+pub(crate) async fn interrupted_backup(
     node: &Node,
     repository: &Repository,
     arguments: &Arguments,
 ) -> Result<Option<String>> {
-    let found = unfinished(node, &entry_name(repository, arguments)?).await?;
+    let found = read_checkpoint(node, &entry_name(repository, arguments)?).await?;
     let backup = found.map(|(stored, _)| stored.backup);
     Ok(backup.filter(|name| repository.backups().contains(name)))
 }
@@ -90,7 +90,7 @@ impl<'a> Progress<'a> {
             stage: Stage::Settings,
             began_ms: runtime::unix_ms(),
         };
-        if let Some((stored, seed)) = unfinished(node, &progress.name).await? {
+        if let Some((stored, seed)) = read_checkpoint(node, &progress.name).await? {
             (progress.stage, progress.began_ms, progress.seed) =
                 (stored.stage, stored.began_ms, seed);
         }

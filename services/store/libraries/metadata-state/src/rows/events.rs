@@ -27,7 +27,7 @@ impl Queue {
     }
 
     /// The number of queued events.
-    pub(crate) fn waiting(&self) -> Result<u64, Error> {
+    pub(crate) fn pending_count(&self) -> Result<u64, Error> {
         let waiting = self.next.checked_sub(self.first);
         waiting.ok_or(Error::Damaged("queue of events"))
     }

@@ -30,7 +30,7 @@ fn remove(name: &str, alias: &str) -> Change {
     Change::RemoveAlias { name, alias }
 }
 
-fn found(store: &MemoryStore, name: &str) -> Option<String> {
+fn resolve_name(store: &MemoryStore, name: &str) -> Option<String> {
     find_bucket(store, name).unwrap().map(|bucket| bucket.name)
 }
 
@@ -46,20 +46,23 @@ fn alias_finds_its_bucket_until_it_is_removed() {
         revision(&store).unwrap() > before,
         "cached copies of the registry must become invalid"
     );
-    assert_eq!(found(&store, "www.home.org").as_deref(), Some("home"));
+    assert_eq!(
+        resolve_name(&store, "www.home.org").as_deref(),
+        Some("home")
+    );
     // An alias that is added by way of another alias belongs to the bucket.
     assert_eq!(
         run(&mut store, add("www.home.org", "other")),
         Ok(Reply::Done)
     );
-    assert_eq!(found(&store, "other").as_deref(), Some("home"));
+    assert_eq!(resolve_name(&store, "other").as_deref(), Some("home"));
     assert_eq!(
         run(&mut store, add("home", "other")),
         Ok(Reply::Done),
         "repeating it must succeed"
     );
     assert_eq!(run(&mut store, remove("home", "other")), Ok(Reply::Done));
-    assert_eq!(found(&store, "other"), None);
+    assert_eq!(resolve_name(&store, "other"), None);
     assert_eq!(
         run(&mut store, remove("home", "other")),
         Err(MetadataError::NoSuchAlias)
@@ -107,9 +110,9 @@ fn deleted_bucket_frees_its_aliases() {
         name: "home".into(),
     };
     run(&mut store, unregister).unwrap();
-    assert_eq!(found(&store, "shared"), None);
+    assert_eq!(resolve_name(&store, "shared"), None);
     run(&mut store, add("work", "shared")).unwrap();
-    assert_eq!(found(&store, "shared").as_deref(), Some("work"));
+    assert_eq!(resolve_name(&store, "shared").as_deref(), Some("work"));
 }
 
 #[test]

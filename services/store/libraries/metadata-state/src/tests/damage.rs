@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use protocol::cluster::ClusterId;
 
 /// A store with rows of every kind.
-fn populated() -> MemoryStore {
+fn populated_store() -> MemoryStore {
     let mut store = store_with_bucket();
     let key = AccessKey {
         create_buckets: true,
@@ -36,14 +36,14 @@ fn populated() -> MemoryStore {
     let etag = multipart_etag(&[part_md5(1, &(1..=20).collect::<Vec<u8>>())]);
     run(&mut store, complete("whole", "u", &[1], &etag)).unwrap();
     run(&mut store, abort("whole", "v")).unwrap();
-    for change in changes_of_nodes() {
+    for change in cluster_changes() {
         run(&mut store, AnyChange::Cluster(change)).unwrap();
     }
     store
 }
 
 /// The changes that create a cluster of two nodes.
-fn changes_of_nodes() -> [ClusterChange; 4] {
+fn cluster_changes() -> [ClusterChange; 4] {
     let cluster = ClusterId([1; 16]);
     [
         ClusterChange::Found {
@@ -165,7 +165,7 @@ fn use_all(store: &MemoryStore) {
         AnyChange::CloseBucket { id },
         AnyChange::ForgetBucket { id },
     ];
-    let of_nodes = changes_of_nodes().map(AnyChange::Cluster);
+    let of_nodes = cluster_changes().map(AnyChange::Cluster);
     for change in changes.into_iter().chain(of_nodes) {
         let before = store.clone();
         let mut changed = store.clone();
@@ -185,7 +185,7 @@ proptest! {
         cut in any::<prop::sample::Index>(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
-        let mut store = populated();
+        let mut store = populated_store();
         let mut key = which.get(&store.rows.keys().cloned().collect::<Vec<_>>()).clone();
         let mut value = store.rows.remove(&key).unwrap();
         let damage = |bytes: &mut Vec<u8>| {

@@ -11,7 +11,7 @@ fn epoch(store: u64, number: u64) -> Epoch {
     Epoch { store, number }
 }
 
-fn brought(change: Change, witness: &[Epoch]) -> AnyChange {
+fn with_witness(change: Change, witness: &[Epoch]) -> AnyChange {
     let witness = witness.to_vec();
     AnyChange::Witnessed { change, witness }
 }
@@ -19,7 +19,7 @@ fn brought(change: Change, witness: &[Epoch]) -> AnyChange {
 #[test]
 fn write_with_a_stale_witness_is_refused_and_changes_nothing() {
     let mut store = store_with_bucket();
-    let write = |witness: &[Epoch]| brought(put("k", Content::Blocks(blocks(&[1]))), witness);
+    let write = |witness: &[Epoch]| with_witness(put("k", Content::Blocks(blocks(&[1]))), witness);
     run(&mut store, AnyChange::Barrier { since: epoch(7, 5) }).unwrap();
     let before = store.clone();
     for stale in [
@@ -63,7 +63,7 @@ fn blocks_of_a_write_refused_by_a_condition_are_garbage() {
     let mut store = store_with_bucket();
     run(&mut store, put("k", inline("x"))).unwrap();
     let write = put_if("k", Content::Blocks(blocks(&[1])), Precondition::Absent);
-    let refused = run(&mut store, brought(write, &[epoch(7, 1)]));
+    let refused = run(&mut store, with_witness(write, &[epoch(7, 1)]));
     assert_eq!(refused, Err(MetadataError::PreconditionFailed));
     assert_eq!(garbage_numbers(&store), [1]);
 }

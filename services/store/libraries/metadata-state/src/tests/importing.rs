@@ -6,7 +6,7 @@ use protocol::import::{ImportStep, Origin};
 use protocol::metadata::StoredVersion;
 
 const DONE: Outcome = Ok(Reply::More(false));
-const KEPT: Outcome = Err(MetadataError::PreconditionFailed);
+const REFUSED: Outcome = Err(MetadataError::PreconditionFailed);
 
 fn step(store: &mut MemoryStore, step: ImportStep) -> Outcome {
     run(
@@ -55,8 +55,12 @@ fn clients_writes_and_deletions_take_precedence() {
     run(&mut store, rename("renamed", "target")).unwrap();
     for key in ["earlier", "written", "never copied", "renamed", "target"] {
         let before = content_of(&store, key);
-        assert_eq!(import(&mut store, key, 0, inline("newer")), KEPT, "{key}");
-        assert_eq!(remove(&mut store, key), KEPT, "{key}");
+        assert_eq!(
+            import(&mut store, key, 0, inline("newer")),
+            REFUSED,
+            "{key}"
+        );
+        assert_eq!(remove(&mut store, key), REFUSED, "{key}");
         assert_eq!(content_of(&store, key), before, "{key}");
     }
     let origins = Operation::GetOrigins {
@@ -89,9 +93,9 @@ fn history_is_completed_below_a_clients_version() {
     step(&mut store, ImportStep::Begin).unwrap();
     run(&mut store, put("a", inline("client"))).unwrap();
     assert_eq!(import(&mut store, "a", 5, inline("older")), DONE);
-    assert_eq!(import(&mut store, "a", u64::MAX, inline("newer")), KEPT);
+    assert_eq!(import(&mut store, "a", u64::MAX, inline("newer")), REFUSED);
     run(&mut store, delete_version("a", Some(VersionId::Number(5)))).unwrap();
-    assert_eq!(import(&mut store, "a", 5, inline("older")), KEPT);
+    assert_eq!(import(&mut store, "a", 5, inline("older")), REFUSED);
     assert_eq!(content_of(&store, "a"), Some(inline("client")));
 }
 

@@ -45,7 +45,7 @@ fn with_layout() -> MemoryStore {
 }
 
 /// An arrangement with every partition on all of these nodes.
-fn on(numbers: &[u8]) -> Arrangement {
+fn arrangement_on(numbers: &[u8]) -> Arrangement {
     Arrangement {
         copies: numbers.len() as u8,
         roles: numbers.iter().map(|number| role(*number)).collect(),
@@ -57,7 +57,7 @@ fn on(numbers: &[u8]) -> Arrangement {
 fn layout_begins_once_with_all_blocks_on_one_node() {
     let layout = current_layout(&with_layout());
     assert_eq!((layout.version, layout.placed), (1, 1));
-    assert_eq!(layout.present, on(&[1]));
+    assert_eq!(layout.present, arrangement_on(&[1]));
     let mut store = MemoryStore::default();
     let early = edit(&mut store, LayoutEdit::Revert);
     assert_eq!(early, Err(MetadataError::LayoutChanged));
@@ -101,12 +101,12 @@ fn second_of_two_concurrent_applies_is_refused() {
     let mut store = with_layout();
     edit(&mut store, LayoutEdit::Assign(role(2))).unwrap();
     let version = current_layout(&store).version;
-    apply_to(&mut store, version, on(&[1, 2])).unwrap();
-    let second = apply_to(&mut store, version, on(&[2]));
+    apply_to(&mut store, version, arrangement_on(&[1, 2])).unwrap();
+    let second = apply_to(&mut store, version, arrangement_on(&[2]));
     assert_eq!(second, Err(MetadataError::LayoutChanged));
     let layout = current_layout(&store);
-    assert_eq!(layout.present, on(&[1]));
-    assert_eq!(layout.moving.unwrap().to, on(&[1, 2]));
+    assert_eq!(layout.present, arrangement_on(&[1]));
+    assert_eq!(layout.moving.unwrap().to, arrangement_on(&[1, 2]));
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn invalid_arrangement_is_refused() {
     let mut store = with_layout();
     let version = current_layout(&store).version;
     let check = |store: &mut MemoryStore, change: &dyn Fn(&mut Arrangement)| {
-        let mut to = on(&[1, 2]);
+        let mut to = arrangement_on(&[1, 2]);
         change(&mut to);
         let refused = apply_to(store, version, to);
         assert_eq!(refused, Err(MetadataError::LayoutChanged));
@@ -131,7 +131,7 @@ fn invalid_arrangement_is_refused() {
 fn move_ends_when_every_holder_has_settled() {
     let mut store = with_layout();
     let version = current_layout(&store).version;
-    apply_to(&mut store, version, on(&[2, 3])).unwrap();
+    apply_to(&mut store, version, arrangement_on(&[2, 3])).unwrap();
     let placed = current_layout(&store).placed;
     for (number, placed) in [
         (1, placed),
@@ -152,7 +152,10 @@ fn move_ends_when_every_holder_has_settled() {
     );
     settle(&mut store, 3, placed);
     let layout = current_layout(&store);
-    assert_eq!((layout.present, layout.moving), (on(&[2, 3]), None));
+    assert_eq!(
+        (layout.present, layout.moving),
+        (arrangement_on(&[2, 3]), None)
+    );
     assert_eq!(layout.placed, placed + 1);
 }
 
@@ -160,16 +163,16 @@ fn move_ends_when_every_holder_has_settled() {
 fn new_move_ignores_late_reports_on_the_previous_one() {
     let mut store = with_layout();
     let version = current_layout(&store).version;
-    apply_to(&mut store, version, on(&[1, 2])).unwrap();
+    apply_to(&mut store, version, arrangement_on(&[1, 2])).unwrap();
     let first = current_layout(&store).placed;
     settle(&mut store, 1, first);
     let version = current_layout(&store).version;
-    apply_to(&mut store, version, on(&[1, 3])).unwrap();
+    apply_to(&mut store, version, arrangement_on(&[1, 3])).unwrap();
     for number in [1, 2, 3] {
         settle(&mut store, number, first);
     }
     let layout = current_layout(&store);
-    assert_eq!(layout.present, on(&[1]));
+    assert_eq!(layout.present, arrangement_on(&[1]));
     assert_eq!(layout.moving.unwrap().settled, []);
 }
 
@@ -235,7 +238,7 @@ fn move_does_not_wait_for_a_revoked_node() {
             run(&mut store, AnyChange::Cluster(admit)).unwrap();
         }
         let version = current_layout(&store).version;
-        apply_to(&mut store, version, on(&[1, 2, 3])).unwrap();
+        apply_to(&mut store, version, arrangement_on(&[1, 2, 3])).unwrap();
         store
     };
     let revoke = |store: &mut MemoryStore| {
@@ -255,7 +258,7 @@ fn move_does_not_wait_for_a_revoked_node() {
             current_layout(&store).moving,
             current_layout(&store).present
         ),
-        (None, on(&[1, 2, 3]))
+        (None, arrangement_on(&[1, 2, 3]))
     );
     let mut store = moving_cluster();
     settle(&mut store, 1, placed);

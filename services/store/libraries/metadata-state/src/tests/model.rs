@@ -66,7 +66,7 @@ impl Model {
         if made.object.is_some() || self.versioning != Versioning::Off {
             versions.insert(0, made);
         }
-        self.tidy(key);
+        self.remove_if_empty(key);
     }
 
     /// Removes exactly this version.
@@ -81,11 +81,11 @@ impl Model {
             return Err(MetadataError::Locked);
         }
         versions.retain(|version| version.id != id);
-        self.tidy(key);
+        self.remove_if_empty(key);
         Ok(())
     }
 
-    fn tidy(&mut self, key: &str) {
+    fn remove_if_empty(&mut self, key: &str) {
         if self.versions.get(key).is_some_and(Vec::is_empty) {
             self.versions.remove(key);
         }

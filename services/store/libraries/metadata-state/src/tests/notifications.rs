@@ -17,7 +17,7 @@ fn with_notifications() -> MemoryStore {
     store
 }
 
-fn waiting(store: &MemoryStore, webhook: &str) -> Vec<(u64, Event)> {
+fn queued_events(store: &MemoryStore, webhook: &str) -> Vec<(u64, Event)> {
     next_events(store, webhook).unwrap().0
 }
 
@@ -28,7 +28,7 @@ fn forget(store: &mut MemoryStore, webhook: &str, upto: u64) -> Outcome {
 
 /// Returns the queued events and removes them.
 fn take(store: &mut MemoryStore) -> Vec<(EventKind, String, Option<VersionId>)> {
-    let events = waiting(store, HOOK);
+    let events = queued_events(store, HOOK);
     if let Some((last, _)) = events.last() {
         forget(store, HOOK, *last).unwrap();
     }
@@ -65,7 +65,7 @@ fn event_of_a_write_has_its_size_and_etag() {
     for kind in [EventKind::Put, EventKind::Post, EventKind::Copy] {
         run(&mut store, put_as(kind, "k")).unwrap();
         assert_eq!(
-            waiting(&store, HOOK).pop().unwrap().1,
+            queued_events(&store, HOOK).pop().unwrap().1,
             Event {
                 kind,
                 rule: "every".into(),
@@ -94,7 +94,7 @@ fn completed_upload_creates_one_event_and_its_parts_none() {
     let whole = complete("k", "u", &[1], &multipart_etag(&[part_md5(1, &[1])]));
     run(&mut store, whole.clone()).unwrap();
     run(&mut store, whole).unwrap();
-    let (_, event) = waiting(&store, HOOK).pop().unwrap();
+    let (_, event) = queued_events(&store, HOOK).pop().unwrap();
     assert_eq!(event.created.unwrap().0, 4 << 20);
     assert_eq!(
         take(&mut store),
@@ -113,7 +113,7 @@ fn rename_creates_copy_and_delete_events_only_once() {
     for _ in 0..2 {
         run(&mut store, rename_if("a", "b", none(), none(), Some("t"))).unwrap();
     }
-    let (_, copied) = waiting(&store, HOOK).remove(0);
+    let (_, copied) = queued_events(&store, HOOK).remove(0);
     assert_eq!(copied.created, Some((3, "etag-3".into())));
     assert_eq!(
         take(&mut store),
@@ -281,7 +281,7 @@ fn each_rule_gets_only_its_matching_events() {
     }
     run(&mut store, delete("a.jpg")).unwrap();
     let of = |store: &MemoryStore, webhook| {
-        let events = waiting(store, webhook).into_iter();
+        let events = queued_events(store, webhook).into_iter();
         let pairs = events.map(|(number, event)| (number, event.rule, event.key));
         pairs.collect::<Vec<_>>()
     };
@@ -315,7 +315,7 @@ fn rules_are_removed_with_their_bucket_but_queued_events_stay() {
     run(&mut store, AnyChange::CloseBucket { id: BUCKET }).unwrap();
     assert_eq!(rules_of(&store), Err(MetadataError::NoSuchBucket));
     run(&mut store, AnyChange::ForgetBucket { id: BUCKET }).unwrap();
-    assert_eq!(waiting(&store, HOOK).len(), 2);
+    assert_eq!(queued_events(&store, HOOK).len(), 2);
     let reopen = AnyChange::OpenBucket {
         id: BUCKET,
         name: "home".into(),
@@ -324,7 +324,7 @@ fn rules_are_removed_with_their_bucket_but_queued_events_stay() {
     run(&mut store, reopen.clone()).unwrap();
     assert_eq!(rules_of(&store), Ok(0));
     run(&mut store, put("k", inline(1))).unwrap();
-    assert_eq!(waiting(&store, HOOK).len(), 2);
+    assert_eq!(queued_events(&store, HOOK).len(), 2);
     crate::testing::check_invariants(&store);
     // A repeated creation also starts without rules.
     run(&mut store, delete("k")).unwrap();
@@ -379,7 +379,7 @@ fn events_are_removed_in_order_and_only_if_returned() {
     for _ in 0..EVENTS_PAGE_MAX + 5 {
         run(&mut store, put("k", inline(1))).unwrap();
     }
-    let page = waiting(&store, HOOK);
+    let page = queued_events(&store, HOOK);
     assert_eq!(page.len(), EVENTS_PAGE_MAX);
     let numbers: Vec<u64> = page.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, (0..EVENTS_PAGE_MAX as u64).collect::<Vec<_>>());
@@ -394,7 +394,7 @@ fn events_are_removed_in_order_and_only_if_returned() {
         forget(&mut store, HOOK, upto).unwrap();
         assert_eq!(store, after);
     }
-    assert_eq!(waiting(&store, HOOK)[0].0, 10);
+    assert_eq!(queued_events(&store, HOOK)[0].0, 10);
     crate::testing::check_invariants(&store);
 }
 
@@ -420,7 +420,7 @@ fn unused_queue_makes_room_and_its_numbers_are_not_reused() {
     assert!(!store.rows.contains_key(&rows::queue(&name(3))));
     forget(&mut store, &name(3), 0).unwrap();
     run(&mut store, put("k", inline(1))).unwrap();
-    assert_eq!(waiting(&store, &name(queues_max))[0].0, 1);
+    assert_eq!(queued_events(&store, &name(queues_max))[0].0, 1);
     crate::testing::check_invariants(&store);
     // A queue that another bucket uses is kept, although it is empty.
     for number in 0..queues_max {

@@ -23,7 +23,7 @@ fn bytes(length: usize) -> Content {
     Content::Inline(vec![7; length])
 }
 
-fn held(store: &MemoryStore) -> BucketUsage {
+fn current_usage(store: &MemoryStore) -> BucketUsage {
     usage(store, BUCKET).unwrap()
 }
 
@@ -53,7 +53,10 @@ fn put_beyond_the_quota_is_refused_unless_it_adds_nothing() {
     run(&mut store, put("a", bytes(50))).unwrap();
     assert!(is_refused(&run(&mut store, put("a", bytes(51)))));
     run(&mut store, delete("b")).unwrap();
-    assert_eq!((held(&store).objects, held(&store).bytes), (1, 50));
+    assert_eq!(
+        (current_usage(&store).objects, current_usage(&store).bytes),
+        (1, 50)
+    );
     set(&mut store, None, None);
     run(&mut store, put("c", bytes(500))).unwrap();
 }
@@ -86,7 +89,7 @@ fn quota_of_bytes_counts_the_blocks_of_puts_and_copies() {
         &mut store,
         put("b", Content::Blocks(blocks(&[2])))
     )));
-    assert_eq!(held(&store).bytes, 4 << 20);
+    assert_eq!(current_usage(&store).bytes, 4 << 20);
     let mut copy = put("b", Content::Blocks(blocks(&[1])));
     if let Change::PutObject { copied, .. } = &mut copy {
         *copied = true;
@@ -119,7 +122,7 @@ proptest! {
                 _ => put(&key, bytes(length)),
             };
             let _ = run(&mut store, change);
-            let held = held(&store);
+            let held = current_usage(&store);
             prop_assert!(held.objects <= objects_max && held.bytes <= bytes_max, "{held:?}");
         }
     }

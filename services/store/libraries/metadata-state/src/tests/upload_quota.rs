@@ -8,7 +8,7 @@ use protocol::metadata::Quota;
 /// The size of [`block`].
 const BLOCK: u64 = 4 << 20;
 
-fn limited(blocks_max: u64) -> MemoryStore {
+fn store_with_quota(blocks_max: u64) -> MemoryStore {
     let mut store = store_with_bucket();
     let quota = Quota {
         objects_max: None,
@@ -34,7 +34,7 @@ fn is_refused(store: &mut MemoryStore, change: Change) -> bool {
 }
 
 /// The number of uploads, and the size of their parts in blocks.
-fn unfinished(store: &MemoryStore) -> (u64, u64) {
+fn upload_totals(store: &MemoryStore) -> (u64, u64) {
     match query(store, Operation::GetUploadUsage { bucket: BUCKET }) {
         Ok(Reply::UploadUsage { uploads, bytes }) => (uploads, bytes / BLOCK),
         other => panic!("{other:?}"),
@@ -43,14 +43,14 @@ fn unfinished(store: &MemoryStore) -> (u64, u64) {
 
 #[test]
 fn parts_and_objects_share_the_quota() {
-    let mut store = limited(4);
+    let mut store = store_with_quota(4);
     for upload in ["u", "v"] {
         run(&mut store, create_upload("k", upload)).unwrap();
     }
     counted(&mut store, put_part("k", "u", 1, &[1, 2])).unwrap();
     counted(&mut store, put_part("k", "u", 2, &[3])).unwrap();
     counted(&mut store, put_part("k", "v", 1, &[4])).unwrap();
-    assert_eq!(unfinished(&store), (2, 4));
+    assert_eq!(upload_totals(&store), (2, 4));
     assert!(is_refused(&mut store, put_part("k", "v", 2, &[5])));
     assert_eq!(garbage_numbers(&store), [5]);
     assert!(is_refused(&mut store, put("other", inline("x"))));
@@ -61,7 +61,7 @@ fn parts_and_objects_share_the_quota() {
     for _ in 0..2 {
         let etag = multipart_etag(&[part_md5(1, &[1, 2])]);
         counted(&mut store, complete("k", "u", &[1], &etag)).unwrap();
-        assert_eq!(unfinished(&store), (1, 1));
+        assert_eq!(upload_totals(&store), (1, 1));
     }
     assert!(is_refused(&mut store, put_part("k", "v", 2, &[7, 8])));
     counted(&mut store, abort("k", "v")).unwrap();
@@ -70,7 +70,7 @@ fn parts_and_objects_share_the_quota() {
 
 #[test]
 fn commands_of_release_0_2_keep_their_effect() {
-    let mut store = limited(1);
+    let mut store = store_with_quota(1);
     run(&mut store, create_upload("k", "u")).unwrap();
     run(&mut store, put_part("k", "u", 1, &[1, 2, 3])).unwrap();
     run(&mut store, put("small", inline("x"))).unwrap();
@@ -84,7 +84,7 @@ fn commands_of_release_0_2_keep_their_effect() {
 
 #[test]
 fn stale_sum_of_an_upgraded_replica_is_replaced() {
-    let mut store = limited(4);
+    let mut store = store_with_quota(4);
     run(&mut store, create_upload("k", "u")).unwrap();
     counted(&mut store, put_part("k", "u", 1, &[1])).unwrap();
     let key = rows::upload_bytes(BUCKET);
@@ -107,7 +107,7 @@ proptest! {
     fn cached_sum_matches_the_parts_after_any_commands(
         steps in prop::collection::vec((0..5u8, "[uvw]", 1..3u16, 0..3usize, 0..5u8), 0..40),
     ) {
-        let mut store = limited(6);
+        let mut store = store_with_quota(6);
         let mut is_strict = true;
         for (kind, upload, number, length, form) in steps {
             let numbers = &[1, 2][..length];
@@ -123,7 +123,7 @@ proptest! {
                 0 => run(&mut store, change),
                 _ => counted(&mut store, change),
             };
-            let held = usage(&store, BUCKET).unwrap().bytes / BLOCK + unfinished(&store).1;
+            let held = usage(&store, BUCKET).unwrap().bytes / BLOCK + upload_totals(&store).1;
             prop_assert!(held <= 6 || !is_strict);
         }
         // The check of the usage expects no quota.

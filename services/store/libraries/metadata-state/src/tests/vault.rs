@@ -17,7 +17,7 @@ fn entry(name: &str, revision: u64, due_ms: Option<u64>) -> VaultEntry {
     }
 }
 
-fn listed(store: &MemoryStore, prefix: &str, due_ms: Option<u64>) -> Vec<String> {
+fn list_names(store: &MemoryStore, prefix: &str, due_ms: Option<u64>) -> Vec<String> {
     let (mut names, mut after) = (Vec::new(), None);
     loop {
         let page = Operation::ListVault {
@@ -59,7 +59,7 @@ fn change_requires_the_current_revision() {
     };
     assert_eq!(run(&mut store, delete(1)), refused);
     run(&mut store, delete(2)).unwrap();
-    assert_eq!(listed(&store, "", None), [""; 0]);
+    assert_eq!(list_names(&store, "", None), [""; 0]);
 }
 
 #[test]
@@ -73,12 +73,12 @@ fn list_has_the_entries_with_a_prefix_that_are_due() {
     ] {
         run(&mut store, Change::PutVaultEntry(entry(name, 0, due_ms))).unwrap();
     }
-    assert_eq!(listed(&store, "", None), ["a/1", "a/2", "a/3", "b"]);
-    assert_eq!(listed(&store, "a/", None), ["a/1", "a/2", "a/3"]);
-    assert_eq!(listed(&store, "a/", Some(9)), ["a/2"]);
+    assert_eq!(list_names(&store, "", None), ["a/1", "a/2", "a/3", "b"]);
+    assert_eq!(list_names(&store, "a/", None), ["a/1", "a/2", "a/3"]);
+    assert_eq!(list_names(&store, "a/", Some(9)), ["a/2"]);
     for number in 0..1_100 {
         let name = format!("many/{number:04}");
         run(&mut store, Change::PutVaultEntry(entry(&name, 0, None))).unwrap();
     }
-    assert_eq!(listed(&store, "many/", None).len(), 1_100);
+    assert_eq!(list_names(&store, "many/", None).len(), 1_100);
 }

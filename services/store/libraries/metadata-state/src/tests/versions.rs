@@ -195,7 +195,7 @@ fn listing_continues_after_a_version_that_was_removed() {
     assert_eq!(behind(&store, VersionId::Null), 3);
 }
 
-fn locked() -> MemoryStore {
+fn store_with_object_lock() -> MemoryStore {
     let mut store = store_with_bucket();
     set_versioning(&mut store, Versioning::Enabled);
     let lock = ObjectLock {
@@ -224,7 +224,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 #[test]
 fn default_retention_protects_unless_governance_is_bypassed() {
-    let mut store = locked();
+    let mut store = store_with_object_lock();
     let version = write(&mut store, "a", "x").unwrap();
     let ends = 1_000 + DAY_MS;
     let kept = Err(MetadataError::Locked);
@@ -238,7 +238,7 @@ fn default_retention_protects_unless_governance_is_bypassed() {
 
 #[test]
 fn compliance_and_legal_hold_cannot_be_bypassed() {
-    let mut store = locked();
+    let mut store = store_with_object_lock();
     let version = write(&mut store, "a", "x").unwrap();
     let change = |store: &mut MemoryStore, change| {
         let change = Change::ChangeAttributes {
@@ -315,7 +315,7 @@ fn object_lock_requires_versioning_and_prevents_its_suspension() {
 
 #[test]
 fn completed_upload_gives_its_attributes_to_the_version() {
-    let mut store = locked();
+    let mut store = store_with_object_lock();
     let Change::CreateUpload { bucket, mut upload } = create_upload("a", "u") else {
         unreachable!("not a CreateUpload")
     };
