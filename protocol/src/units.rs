@@ -1,4 +1,4 @@
-//! Sizes and durations as operators write them.
+//! Parses human-readable sizes and durations.
 
 /// Parses a size: `10GiB`, `10G` (the same), `1.5TB` (powers of 1000), `4096`. `Err` explains the
 /// error.

@@ -68,7 +68,7 @@ pub struct Numbered<T> {
 }
 
 /// Why bytes are not a valid message. The receiver closes the connection: the peer is broken or
-/// runs another version.
+/// runs a different version.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Shorter than the header.
@@ -77,7 +77,7 @@ pub enum DecodeError {
     /// Longer than [`Conversation::BYTES_MAX`].
     #[error("message longer than its conversation allows")]
     Long,
-    /// The number of another conversation.
+    /// The header names a different conversation.
     #[error("message has conversation number {found}, expected {expected}")]
     Conversation {
         /// The number in the header.
@@ -85,12 +85,12 @@ pub enum DecodeError {
         /// The number of this side's conversation.
         expected: u8,
     },
-    /// The right conversation in another version.
+    /// The right conversation, but a different version.
     #[error("message has version {found}, expected {expected}; run the same release at both ends")]
     Version {
         /// The version in the header.
         found: u8,
-        /// The version of this side.
+        /// The version that this side expects.
         expected: u8,
     },
     /// Not a message of this conversation, or extra bytes after one.

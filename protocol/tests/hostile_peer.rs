@@ -299,7 +299,7 @@ fn open_descriptors() -> usize {
 }
 
 /// Counts open descriptors, so it must be the only test that does: other tests may open some at the
-/// same time. It checks three promises about the descriptors of packets.
+/// same time. It checks three guarantees about the descriptors of packets.
 #[test]
 fn descriptors_are_close_on_exec_and_refused_ones_are_closed() {
     let (ours, theirs) = Channel::pair().unwrap();

@@ -43,7 +43,7 @@ pub struct Assignment {
 pub struct LocalApplications {
     /// The node's memory, minus the limits of its other servers.
     pub memory_mb: u64,
-    /// One for each application.
+    /// One offer per application.
     pub offers: Vec<ApplicationOffer>,
 }
 
@@ -93,10 +93,10 @@ pub struct ApplicationStatus {
     pub is_serving: bool,
     /// The [`VolumeSpec::serial`] with which it runs there; 0 without a node.
     pub serial: u64,
-    /// The other nodes that respond and have its newest definition, each with whether it has enough
-    /// free memory.
+    /// The other reachable nodes that have its newest definition. The flag says whether the node
+    /// has enough free memory.
     pub standbys: Vec<(String, bool)>,
-    /// The node that it last lost, and when, in milliseconds since 1970.
+    /// The node that it last failed over from, and when, in milliseconds since 1970.
     pub last_failover: Option<(String, u64)>,
 }
 
@@ -104,7 +104,7 @@ pub struct ApplicationStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VolumeSpec {
-    /// Incremented by each change of the application. A node with an outdated value cannot open the
+    /// Incremented by each change of the application. A node with a stale value cannot open the
     /// volume.
     pub serial: u64,
     /// A random number for each installation, update and restore.
@@ -120,7 +120,7 @@ pub struct VolumeSpec {
 /// The settings of a volume service, and of the process that mounts the volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeSettings {
-    /// From the application's manifest.
+    /// The `[volume]` table of the application's manifest.
     pub spec: VolumeSpec,
     /// Whether the deployment is not committed yet.
     pub is_trial: bool,

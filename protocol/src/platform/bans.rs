@@ -48,7 +48,7 @@ pub enum BansCall {
 /// One blocked address; for IPv6, its /64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ban {
-    /// As returned by accept(2).
+    /// The address, as returned by accept(2).
     pub address: IpAddr,
     /// Why it is blocked.
     pub reason: Reason,

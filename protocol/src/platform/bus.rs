@@ -35,7 +35,7 @@ impl Conversation for Supply {
     const VERSION: u8 = 2;
 }
 
-/// A call of the orchestrator to the bus.
+/// A call from the orchestrator to the bus.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SupplyCall {
     /// Creates all descriptors that the manifest of `service` declares and the bus provides
@@ -69,7 +69,7 @@ pub enum SupplyCall {
 pub enum SupplyAnswer {
     /// The grants' names, one descriptor each, in order.
     Packed(Vec<String>),
-    /// The number of connections that were cut.
+    /// The number of connections that were closed.
     Revoked(u32),
     /// The new list is in effect.
     Updated,
@@ -87,7 +87,7 @@ impl Conversation for Connect {
     const VERSION: u8 = 6;
 }
 
-/// A call of a running service to the bus.
+/// A call from a running service to the bus.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConnectCall {
     /// A connection to `service` for `conversation`: one descriptor, a connected `SOCK_SEQPACKET`
@@ -191,7 +191,7 @@ pub enum Origin {
         /// Its key.
         key: NodeKey,
     },
-    /// On a node that is not a member. It has proven that it owns its key, and nothing else is
+    /// On a node that is not a member. It has proven possession of its key, and nothing else is
     /// known about it.
     Stranger {
         /// Its key.
@@ -208,7 +208,7 @@ pub enum BusError {
     /// No such service or conversation.
     #[error("no such service or conversation")]
     Unknown,
-    /// The server was not back within [`RESTART_TIMEOUT_MS`]. The caller may retry later.
+    /// The server did not restart within [`RESTART_TIMEOUT_MS`]. The caller may retry later.
     #[error("the service is not running")]
     Unavailable,
     /// The caller has [`CONNECTIONS_MAX`] open connections.

@@ -64,7 +64,7 @@ impl FromStr for NodeKey {
 pub enum NodeStatus {
     /// A member of the cluster.
     Member,
-    /// The node has left the cluster in an orderly way.
+    /// The node has left the cluster gracefully.
     Left,
     /// The node was excluded from the cluster. Other nodes refuse its new connections and close
     /// existing ones.
@@ -126,12 +126,12 @@ pub fn address_of(text: &str) -> Option<SocketAddr> {
     (is_unicast && address.port() != 0).then_some(address)
 }
 
-/// All nodes that were ever admitted to the cluster.
+/// All nodes ever admitted to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Each change increments it by one. Of two copies, the higher version wins.
+    /// Each change increments it by one. The copy with the higher version wins.
     pub version: u64,
     /// At most [`NODES_MAX`], in the order in which they joined.
     pub nodes: Vec<NodeEntry>,
@@ -159,7 +159,7 @@ impl Roster {
         self.members().find(|node| node.name == name)
     }
 
-    /// The member with this name, or else the last former member: names are reused.
+    /// The member with this name, or else the most recent former member, because names are reused.
     pub fn last_named(&self, name: &str) -> Option<&NodeEntry> {
         let mut all = self.nodes.iter().rev();
         self.named(name)
@@ -208,7 +208,7 @@ impl Conversation for Admission {
     const VERSION: u8 = 1;
 }
 
-/// A call of the new node.
+/// A call from the new node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdmissionCall {
     /// Asks for admission. Harmless to repeat with the same key, even if the answer was lost: the

@@ -202,7 +202,7 @@ pub enum Upgrade {
     Failed(String),
 }
 
-/// The action after all processes have stopped.
+/// The action to take after all processes have stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Power {
     /// Powers the machine off. A node that shares its host only exits.
@@ -250,7 +250,7 @@ pub struct Node {
     /// Whether the node was first started without an invitation, so that it creates its own
     /// cluster.
     pub founder: bool,
-    /// The features that the host lacks, one message each.
+    /// The features that the host lacks, with one message per feature.
     pub missing: Vec<String>,
     /// The state of the machine, if the node runs as an appliance.
     pub machine: Option<Machine>,
@@ -284,7 +284,7 @@ pub struct Process {
     pub proportional_bytes: u64,
     /// User and system time in milliseconds.
     pub cpu_ms: u64,
-    /// Threads.
+    /// The number of threads.
     pub threads: u32,
     /// `Seccomp` of /proc/PID/status: 0 none, 2 filter.
     pub seccomp: u32,
@@ -302,8 +302,8 @@ pub struct Process {
 /// The peer of a socket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SocketEnd {
-    /// A Unix socket: the processes of the node that have its other end. Empty if it is a listener,
-    /// if its other end is closed, or if a process outside the node has it.
+    /// A Unix socket: the node's processes that hold its other end. Empty if it is a listener, if
+    /// its other end is closed, or if a process outside the node holds it.
     Unix(Vec<String>),
     /// TCP or UDP.
     Inet {

@@ -113,31 +113,32 @@ pub enum MembershipCall {
     Addresses,
 }
 
-/// An answer of membership.
+/// A response from membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipAnswer {
     /// The descriptor is in use.
     Using,
     /// At most [`MEMBERS_MAX`].
     Members(Vec<Member>),
-    /// To [`MembershipCall::Roster`]; `None` if the caller has the newest roster. The addresses are
-    /// the newest that this node knows. So membership returns the same version again when an
-    /// address has changed.
+    /// The response to [`MembershipCall::Roster`]; `None` if the caller has the newest roster. The
+    /// addresses are the newest that this node knows. So membership returns the same version again
+    /// when an address has changed.
     Roster(Option<Roster>),
-    /// To [`MembershipCall::Roster`] on a node that is in no cluster yet: the bus must connect to
-    /// one of these nodes as a non-member, and return the stream with [`MembershipCall::Join`].
+    /// The response to [`MembershipCall::Roster`] on a node that is in no cluster yet: the bus must
+    /// connect to one of these nodes as a non-member, and return the stream with
+    /// [`MembershipCall::Join`].
     JoinRequired(Vec<Contact>),
-    /// To [`MembershipCall::Own`].
+    /// The response to [`MembershipCall::Own`].
     Own(NodeEntry),
-    /// To the calls that return nothing.
+    /// The response to calls that return nothing.
     Stored,
     /// The call is missing its descriptor, or has one that it must not have.
     Refused,
-    /// To [`MembershipCall::Paths`].
+    /// The response to [`MembershipCall::Paths`].
     Paths(Paths),
-    /// To [`MembershipCall::Addresses`].
+    /// The response to [`MembershipCall::Addresses`].
     Addresses(AddressBook),
-    /// To the bus, without a call: it must send this datagram to a member on a link.
+    /// Sent to the bus unsolicited: the bus must send this datagram to a member on a link.
     Datagram {
         /// The member.
         to: NodeKey,

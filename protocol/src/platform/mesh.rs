@@ -71,7 +71,7 @@ pub enum LinkMessage {
     /// Asks the receiver to connect to the sender, present the ticket, and then act as if it had
     /// accepted the connection.
     CallBack(Ticket),
-    /// Asks the receiver to join a connection with this ticket to one from the member `to`.
+    /// Asks the receiver to splice a connection with this ticket to one from the member `to`.
     Relay {
         /// The ticket that the sender will present.
         ticket: Ticket,
@@ -87,7 +87,7 @@ pub enum LinkMessage {
     },
     /// An encrypted datagram for the receiver's membership service.
     Gossip(Vec<u8>),
-    /// Asks the receiver to pass a datagram on.
+    /// Asks the receiver to forward a datagram.
     ForwardGossip {
         /// The member for which it is encrypted.
         to: NodeKey,

@@ -34,7 +34,7 @@ pub struct Route {
     pub round_trip_us: u32,
 }
 
-/// A zone without which two members of other zones cannot reach each other.
+/// A zone that is the only relay between two members in other zones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnlyRelay {
     /// The zone that relays.
@@ -50,11 +50,11 @@ pub struct Paths {
     pub own: Vec<SocketAddr>,
     /// The members to which there is a path. Nodes before release 0.3 are never listed.
     pub routes: BTreeMap<NodeKey, Route>,
-    /// The public addresses at which members, including this one, are being reached.
+    /// The public addresses at which members, including this one, are currently reachable.
     pub reachable: Vec<Contact>,
     /// Set if the connectivity of the cluster depends on one zone.
     pub only_relay: Option<OnlyRelay>,
-    /// The IP addresses from or to which there is a link.
+    /// The remote IP addresses of the links, inbound and outbound.
     pub connected: BTreeSet<IpAddr>,
     /// The known addresses of the other members.
     pub addresses: AddressBook,

@@ -16,7 +16,7 @@ impl Conversation for Ports {
     const VERSION: u8 = 1;
 }
 
-/// Asks for the ports of https, or for that of the mesh, which is optional.
+/// Asks for the HTTPS port mappings, or for the optional mesh port mapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListPorts {
     /// Returns the router's last response.

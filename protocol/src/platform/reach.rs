@@ -31,12 +31,12 @@ impl Conversation for Reach {
     }
 }
 
-/// A call of a service. Each is harmless to repeat.
+/// A call from a service. Each is harmless to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReachCall {
     /// → [`ReachAnswer::Routes`].
     Routes,
-    /// Whether a name can resolve to this cluster, or an address reaches this node →
+    /// Checks whether a name can resolve to this cluster, or an address reaches this node →
     /// [`ReachAnswer::Leads`].
     Leads(String),
     /// The latest test results for the node's own hosts → [`ReachAnswer::Tests`].
@@ -53,11 +53,11 @@ pub enum ReachAnswer {
     Routes(Routes),
     /// The error is a message.
     Leads(Result<(), String>),
-    /// One for each host.
+    /// One result per host.
     Tests(Vec<Test>),
 }
 
-/// The addresses and domains by which `https` routes clients.
+/// The addresses and domains that `https` uses to route clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routes {
     /// The public addresses of this node.
@@ -114,7 +114,7 @@ impl Conversation for Visits {
     const VERSION: u8 = 1;
 }
 
-/// A call of another node. Each is harmless to repeat.
+/// A call from another node. Each is harmless to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VisitsCall {
     /// → [`VisitsAnswer::Home`].
@@ -155,7 +155,7 @@ pub struct Home {
 pub enum Visit {
     /// A valid certificate, and a response that is not a server error.
     Page,
-    /// The same, but port 80 accepts no connection.
+    /// As `Page`, but port 80 accepts no connection.
     PageWithoutHttp,
     /// The connection succeeded, but no page was returned: the error message.
     Failed(String),

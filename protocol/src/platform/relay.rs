@@ -29,9 +29,9 @@ impl Conversation for Relay {
 /// directions until both have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelayRequest {
-    /// With keys, the descriptors are the TCP socket to another node, and one end of a stream socket
-    /// pair whose other end a service has. Without keys, they are the TCP sockets of two other
-    /// nodes, and the bytes are copied unchanged.
+    /// With keys, the descriptors are the TCP socket to another node, and one end of a stream
+    /// socket pair whose other end belongs to a service. Without keys, they are the TCP sockets of
+    /// two other nodes, and the bytes are copied unchanged.
     pub keys: Option<SessionKeys>,
     /// The description of the connection for the log. At most [`ABOUT_BYTES_MAX`] bytes.
     pub about: String,

@@ -26,7 +26,7 @@ impl Conversation for Names {
 pub struct Resolve {
     /// The name: at most [`HOST_BYTES_MAX`] bytes.
     pub host: String,
-    /// Which addresses.
+    /// The source of the addresses.
     pub source: Source,
 }
 

@@ -70,7 +70,7 @@ pub enum ScheduleCall {
     },
 }
 
-/// The answer of the orchestrator.
+/// The orchestrator's response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleAnswer {
     /// The state after the call has taken effect.
@@ -143,7 +143,7 @@ pub struct LedShard {
     pub settled: bool,
 }
 
-/// The answer of the leader to a [`Report`].
+/// The leader's response to a [`Report`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceAssignment {
     /// The services that the node must run, for [`LEASE_MS`] from the moment at which it sent the
@@ -177,6 +177,6 @@ pub struct RollingReport {
     pub now: Option<String>,
     /// The names of the remaining nodes, in order.
     pub next: Vec<String>,
-    /// The condition for which the restart is waiting.
+    /// The condition that the restart is waiting for.
     pub waits: String,
 }

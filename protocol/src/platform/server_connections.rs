@@ -14,6 +14,6 @@ impl Conversation for Port {
     const VERSION: u8 = 1;
 }
 
-/// The setting that makes the init of a replicated server a proxy to the node with this name. It is
+/// The setting that names the node to which a replicated server's init proxies its clients. It is
 /// empty while no node runs the server, and is updated while the process runs.
 pub const RUNS_ON: &str = "runs_on";

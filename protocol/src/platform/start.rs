@@ -80,7 +80,7 @@ pub enum ProcessMessage {
     Traced {
         /// At most [`crate::trace::ROWS_MAX`].
         rows: Vec<Row>,
-        /// The time that the rows cover, in milliseconds.
+        /// The time span that the rows cover, in milliseconds.
         covered_ms: u64,
         /// The trace has ended.
         over: bool,

@@ -7,9 +7,9 @@ use std::fmt;
 /// The keys of both directions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionKeys {
-    /// For records to the peer.
+    /// The keys for outgoing records.
     pub seal: RecordKeys,
-    /// For records from the peer.
+    /// The keys for incoming records.
     pub open: RecordKeys,
 }
 

@@ -48,7 +48,7 @@ pub enum TokenError {
     /// Truncated or mistyped.
     #[error("invalid token; copy the complete token that `trousseau invite` printed")]
     Damaged,
-    /// A token of another version of the program.
+    /// The token was created by a different version of the program.
     #[error(
         "token has format {0}, which this release cannot read; run the same release on both nodes"
     )]

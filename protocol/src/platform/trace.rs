@@ -2,9 +2,9 @@
 //! and sent.
 //!
 //! The runtime library counts them in the process, only during a trace, and sends them with the
-//! heartbeat on the start channel. The supervisor sums them up and adds the system calls that the
-//! seccomp filter denied. A trace is not a separate conversation: it is part of [`crate::start`]
-//! and [`crate::inspect`].
+//! heartbeat on the start channel. The supervisor aggregates them and adds the system calls that
+//! the seccomp filter denied. A trace is not a separate conversation: it is part of
+//! [`crate::start`] and [`crate::inspect`].
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// The conversation name of the overflow row.
 pub const OTHER: &str = "other";
 
-/// The traced process's side of a call.
+/// The traced process's role in a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Side {
     /// The process answered the call.
@@ -99,7 +99,7 @@ impl Row {
 pub struct Trace {
     /// Whether the trace has ended.
     pub over: bool,
-    /// The time that the rows cover, in milliseconds.
+    /// The time span that the rows cover, in milliseconds.
     pub covered_ms: u64,
     /// At most [`ROWS_MAX`].
     pub rows: Vec<Row>,

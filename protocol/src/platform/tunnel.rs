@@ -44,12 +44,13 @@ pub enum TunnelCall {
     },
     /// Waits for bytes of this stream → [`TunnelAnswer::Bytes`].
     Read(u64),
-    /// Writes to this stream → [`TunnelAnswer::Done`]. No bytes: ends the sending direction.
+    /// Writes to this stream → [`TunnelAnswer::Done`]. An empty write shuts down the sending
+    /// direction.
     Write(u64, #[serde(with = "crate::bytes")] Vec<u8>),
     /// Closes this stream → [`TunnelAnswer::Done`].
     Close(u64),
-    /// As [`TunnelCall::Open`], for one client of a UDP listener. Each read and write of the stream
-    /// has whole packets, each after its length (16 bits, little-endian).
+    /// As [`TunnelCall::Open`], for one client of a UDP listener. Each read and write carries whole
+    /// packets, each prefixed with its length (16 bits, little-endian).
     OpenUdp {
         /// The client's address.
         client: SocketAddr,

@@ -1,7 +1,7 @@
 //! The replication backlog: acknowledged data that some of its replicas do not have yet.
 //!
-//! A write is acknowledged when a majority has it. The node that accepted a block *owes* the other
-//! copies, and records this on its disk before the acknowledgement.
+//! A write is acknowledged when a majority has it. The node that accepted a block is responsible
+//! for the remaining copies, and records them as pending on its disk before the acknowledgement.
 
 use crate::cluster::NodeKey;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub const HOLDER_SETS_MAX: usize = 1_024;
 /// The count, size and age of a set of blocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amount {
-    /// Their number.
+    /// The number of blocks.
     pub blocks: u64,
     /// Their size in bytes.
     pub bytes: u64,
@@ -32,7 +32,7 @@ impl Amount {
     }
 }
 
-/// The copies that one block-store owes. See [`crate::block::BlockCall::Backlog`].
+/// The pending replications of one block-store. See [`crate::block::BlockCall::Backlog`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreBacklog {
     /// One entry for each node of the store's placement.
@@ -40,7 +40,7 @@ pub struct StoreBacklog {
     /// The same blocks, grouped by the other nodes that have them: bit N stands for entry N of
     /// `by_node`.
     pub by_holders: Vec<(u64, Amount)>,
-    /// Further blocks with owed copies, whose holders are not known.
+    /// Further blocks with pending replications, whose holders are unknown.
     pub unchecked_blocks: u64,
     /// Changes with each start of the store, and whenever it finds blocks damaged or missing.
     pub generation: u64,
@@ -48,7 +48,7 @@ pub struct StoreBacklog {
     pub is_capped: bool,
 }
 
-/// The copies that a block-store owes to one node.
+/// A block-store's pending replications to one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwedCopies {
     /// The name of that node.
@@ -57,7 +57,8 @@ pub struct OwedCopies {
     pub amount: Amount,
     /// The number of missing blocks in each partition. Empty if there are none.
     pub partitions: Vec<u32>,
-    /// How long copies have been owed without that node accepting one, in milliseconds.
+    /// How long replications have been pending without that node accepting a block, in
+    /// milliseconds.
     pub stalled_ms: u64,
 }
 
@@ -84,7 +85,7 @@ pub struct LogProgress {
 /// The backlog of the cluster, from the reports of all reachable nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backlog {
-    /// The nodes that have responded, and those to which copies are owed.
+    /// The nodes that have responded, and those with pending replications.
     pub nodes: Vec<NodeLag>,
     /// The zones with data that no reachable node in another zone has.
     pub zones: Vec<ZoneLag>,
@@ -110,7 +111,7 @@ impl Backlog {
 pub struct NodeLag {
     /// The node.
     pub key: NodeKey,
-    /// The blocks that other nodes owe to it.
+    /// The blocks that other nodes have yet to replicate to it.
     pub owed: Amount,
     /// How long it has been behind without accepting a block, or an entry of some shard, in
     /// milliseconds.

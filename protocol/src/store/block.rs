@@ -66,8 +66,8 @@ pub mod scope {
     pub const ROOM: &str = "room";
 }
 
-/// A block's name: the BLAKE3 hash of its content, keyed per bucket, so that nobody can test
-/// whether another bucket has some content.
+/// A block's name: the BLAKE3 hash of its content, keyed per bucket, so that nobody can probe
+/// another bucket for known content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlockId(pub [u8; 32]);
 
@@ -124,7 +124,7 @@ pub struct BlockRef {
 
 /// A point in the history of one store. It shows whether a block was seen there before or after a
 /// sweep began. A store's epoch number increases with each Condemn and each start, and never
-/// repeat.
+/// repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch {
     /// Generated randomly when the store was created. A new disk is a new store, even in the same
@@ -198,7 +198,7 @@ pub enum BlockCall {
     /// missing block with a copy from another node. [`BlockError::Damaged`] if no node has an
     /// intact copy.
     Open {
-        /// Which block.
+        /// The block to read.
         block: BlockRef,
         /// The block that the caller will open next, if known. If the store has room and must fetch
         /// it from another node, it starts now. This is a hint and has no answer.
@@ -311,7 +311,7 @@ pub enum BlockCall {
         /// At most [`LIST_MAX`].
         blocks: Vec<BlockRef>,
     },
-    /// From metadata: the copies that this store owes to other nodes. No side effect.
+    /// From metadata: this store's pending replications to other nodes. No side effect.
     Backlog,
     /// From metadata, repeatedly: the other nodes that run [`crate::release::V0_3`] or later. The
     /// store forgets them when it restarts.
@@ -366,7 +366,7 @@ pub struct Inquiry {
     pub local_only: Vec<BlockRef>,
 }
 
-/// An answer of the block-store.
+/// A response from the block-store.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum BlockAnswer {
     /// Comes with one write-only descriptor, positioned at 0.
@@ -378,7 +378,7 @@ pub enum BlockAnswer {
     Stored(BlockRef),
     /// Comes with one read-only descriptor. The block is its bytes 0 to `length`.
     File {
-        /// In bytes.
+        /// The length in bytes.
         length: u32,
     },
     /// The bytes of a packed block.
@@ -434,7 +434,7 @@ pub struct Usage {
     pub free_bytes: u64,
     /// Blocks that can be found by name: files, plus packed blocks in a multi-node cluster.
     pub files: u64,
-    /// Packs.
+    /// The number of packs.
     pub packs: u64,
     /// Blocks that are damaged or missing here and not repaired yet.
     pub damaged: u64,

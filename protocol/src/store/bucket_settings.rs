@@ -61,8 +61,8 @@ kinds! {
     /// Access control lists are enabled: the object ownership setting and the bucket's ACL. Nodes
     /// of the first release do not know this kind.
     AccessLists = 8,
-    /// Access logging: the access key that has turned it on, and the XML. Nodes of the first
-    /// release do not know this kind.
+    /// Access logging: the access key that enabled it, and the XML. Nodes of the first release do
+    /// not know this kind.
     Logging = 9,
     /// Requests to the bucket are left out of `logs --requests`; only its presence matters. Nodes
     /// of the first release do not know this kind.
@@ -70,11 +70,12 @@ kinds! {
     /// The operator allows functions: their limits and their access key, in JSON. Nodes of the
     /// first release do not know this kind.
     Functions = 11,
-    /// The bucket reads through to the store that it is imported from: the name of the node whose
-    /// `importer` reaches that store. Since release 0.3.
+    /// Read-through to the store that the bucket is imported from is enabled: the name of the node
+    /// whose `importer` connects to that store. Since release 0.3.
     ReadThrough = 12,
-    /// The deploys of the web site. The document begins with a version of [`VERSION_BYTES`], and
-    /// replaces only the version before it; otherwise `PreconditionFailed`. Since release 0.3.
+    /// The deploys of the web site. The document begins with a version number ([`VERSION_BYTES`]
+    /// long), and can replace only the preceding version; otherwise `PreconditionFailed`. Since
+    /// release 0.3.
     Site = 13,
     /// The hash of the web site's password. Since release 0.3.
     SitePassword = 14,
@@ -131,11 +132,11 @@ pub struct Lifecycle {
     pub minimum_varies: bool,
 }
 
-/// The part of a lifecycle that is stored but never acted on. It follows the rules in the document,
-/// if it is not empty. Nodes of the first release cannot read such a document.
+/// The part of a lifecycle configuration that is stored but never applied. It follows the rules in
+/// the document, if it is not empty. Nodes of the first release cannot read such a document.
 #[derive(Default, Serialize, Deserialize)]
 struct Annex {
-    /// By the index of the rule.
+    /// The transitions, keyed by rule index.
     transitions: Vec<(u32, Vec<Transition>)>,
     minimum_varies: bool,
 }
@@ -227,7 +228,7 @@ pub fn expiry_ms(from_ms: u64, days: u32) -> u64 {
 /// A lifecycle rule.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LifecycleRule {
-    /// The id that the user has chosen.
+    /// The user-supplied id.
     pub id: String,
     /// Whether the rule is active.
     pub enabled: bool,

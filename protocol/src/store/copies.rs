@@ -1,9 +1,9 @@
 //! The conversation between the block-stores of two nodes: copies of blocks.
 //!
-//! A block travels in parts, or whole in one frame ([`crate::stream`]). No call removes a block: each node
-//! decides about its own blocks, after it has asked which nodes have copies. A node that reports a
-//! block also reports its current epoch, and removes the mark of the block if a sweep has condemned
-//! it.
+//! A block is sent in parts, or whole in one frame ([`crate::stream`]). No call removes a block:
+//! each node decides about its own blocks, after it has asked which nodes have copies. A node that
+//! reports a block also reports its current epoch, and removes the mark of the block if a sweep has
+//! condemned it.
 
 use crate::block::{BlockError, BlockId, BlockRef, Epoch, HashKey};
 use crate::stream::FRAME_BYTES_MAX;
@@ -144,7 +144,7 @@ impl std::fmt::Debug for CopyCall {
     }
 }
 
-/// An answer of the other block-store.
+/// A response from the other block-store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyAnswer {
     /// The block is on the disk of this node, as of this epoch.
@@ -157,7 +157,7 @@ pub enum CopyAnswer {
         #[serde(with = "crate::bytes")]
         bytes: Vec<u8>,
     },
-    /// To [`CopyCall::Lacking`].
+    /// The response to [`CopyCall::Lacking`].
     Lacking {
         /// The blocks that this node is missing.
         blocks: Vec<BlockId>,
@@ -173,9 +173,9 @@ pub enum CopyAnswer {
     },
     /// The node has the part in memory.
     Received,
-    /// The node has not kept the parts of this transfer. The caller sends the block whole.
+    /// The node has discarded the parts of this transfer. The caller sends the block whole.
     Discarded,
-    /// To [`CopyCall::GetPart`].
+    /// The response to [`CopyCall::GetPart`].
     Part {
         /// The key of the block.
         key: HashKey,
@@ -185,6 +185,6 @@ pub enum CopyAnswer {
         #[serde(with = "crate::bytes")]
         bytes: Vec<u8>,
     },
-    /// The block is on its way. The caller repeats [`CopyCall::Fetch`].
+    /// The transfer is in progress. The caller repeats [`CopyCall::Fetch`].
     Fetching,
 }

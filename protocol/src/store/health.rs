@@ -10,7 +10,7 @@ use crate::damage::Damage;
 use crate::inventory::{Inventory, Received};
 use serde::{Deserialize, Serialize};
 
-/// The component that encrypts the connections between nodes.
+/// The component that encrypts connections between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sealing {
     /// The kernel (kTLS).
@@ -48,7 +48,8 @@ pub struct ShardHealth {
     pub applied: u64,
     /// The numbers of the voters. During a change of voters, the new ones.
     pub voters: Vec<u64>,
-    /// Only from the leader: the voters that have responded recently and whose log is up to date.
+    /// The voters that have responded recently and whose log is up to date. Only the leader reports
+    /// them.
     pub current: Option<Vec<u64>>,
 }
 
@@ -94,7 +95,7 @@ pub struct Safety {
     pub health: Health,
     /// The copies that have not been made yet.
     pub backlog: Backlog,
-    /// The objects that some reachable node cannot read.
+    /// The objects that at least one reachable node cannot read.
     pub damage: Damage,
 }
 
@@ -109,7 +110,7 @@ impl From<Health> for Safety {
     }
 }
 
-/// The state of the cluster, as one node knows it.
+/// One node's view of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     /// The roster; `None` if this node is not in a cluster yet.
@@ -119,7 +120,7 @@ pub struct Health {
     pub layout: Option<Layout>,
     /// All members, and other nodes that store blocks.
     pub nodes: Vec<NodeReport>,
-    /// Ordered by number.
+    /// The shards, ordered by number.
     pub shards: Vec<ShardReport>,
     /// See [`Damage::blocks`].
     pub unreadable: u64,
@@ -151,7 +152,7 @@ impl Health {
     }
 }
 
-/// The placement of blocks, and the blocks that the nodes really have.
+/// The intended placement of blocks, and the blocks that the nodes actually have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// The placement.
@@ -160,14 +161,14 @@ pub struct Layout {
     /// reachable node has, except for writes in progress and the [`Backlog`]. Indexes into
     /// `holders`.
     pub complete: Vec<Vec<u8>>,
-    /// For each partition, further reachable nodes whose state is still undecided. They differ from
-    /// the others, but only for a short time, so copies or deletions may still be in progress.
+    /// For each partition, further reachable nodes whose state is still undecided. They have
+    /// differed from the others only briefly, so copies or deletions may still be in progress.
     pub undecided: Vec<Vec<u8>>,
-    /// Why the staged changes cannot be applied, if they cannot.
+    /// The reason why the staged changes cannot be applied, if any.
     pub impossible: Option<String>,
 }
 
-/// A node, as another node knows it.
+/// One node's view of another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
     /// The node.
@@ -176,13 +177,13 @@ pub struct NodeReport {
     pub number: u64,
     /// Its last report, without tallies and shards.
     pub said: Option<LastReport>,
-    /// Why it is currently unreachable, if it is.
+    /// The reason why it is currently unreachable; `None` if it is reachable.
     pub silent: Option<String>,
     /// The number of blocks that its placement requires and that only other reachable nodes have.
     /// `None` if they cannot be compared.
     pub lacking_blocks: Option<u64>,
-    /// The approximate size of these blocks in bytes. `None` if no copy was made yet from which to
-    /// estimate it.
+    /// The approximate size of these blocks in bytes. `None` if no block has been copied yet, so
+    /// there is no basis for an estimate.
     pub lacking_bytes: Option<u64>,
 }
 

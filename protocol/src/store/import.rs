@@ -1,21 +1,21 @@
-//! Imports of buckets from another S3 store: their steps in metadata, and the conversation in which
-//! the frontends read through `importer`. See docs/internals/import.md.
+//! Bucket imports from another S3 store: the import steps in metadata, and the read-through
+//! conversation between the frontends and `importer`. See docs/internals/import.md.
 
 use crate::metadata::{After, BucketId, Entries, Object, StoredVersion, VersionId};
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// The name of the service that reaches the old store.
+/// The name of the service that connects to the old store.
 pub const SERVICE: &str = "importer";
 /// The prefix of the vault entries of imports. They are not backed up.
 pub const VAULT_PREFIX: &str = "import/";
 /// The prefix of the vault entries of unfinished imports, one for each bucket.
 pub const UNFINISHED_PREFIX: &str = "import/unfinished/";
-/// The `User-Agent` of requests to the old store. If its address leads back to this store, the
+/// The `User-Agent` of requests to the old store. If its address points back to this store, the
 /// frontends recognise it and break the loop.
 pub const USER_AGENT: &str = "trousseau-import";
-/// The most bytes in one [`SourceAnswer::Bytes`].
+/// The maximum number of bytes in one [`SourceAnswer::Bytes`].
 pub const READ_BYTES_MAX: usize = 120 * 1024;
 
 /// A step of the import of a bucket. Each is harmless to repeat. New variants go at the end.
@@ -35,18 +35,18 @@ pub enum ImportStep {
         /// The version.
         version: VersionId,
     },
-    /// Ends the import and forgets one batch of origins. The reply says whether more remain.
+    /// Ends the import and deletes one batch of origin records. The reply says whether more remain.
     End,
 }
 
-/// Who has last written a key of a bucket that is being imported.
+/// The last writer of a key in a bucket that is being imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     /// Nobody: the key has no version here.
     Unknown,
     /// The import. The old store may have a newer state.
     Imported,
-    /// A client has written or deleted it here, so the old store no longer counts.
+    /// A client has written or deleted it here, so the old store is ignored for this key.
     Client,
 }
 
@@ -62,12 +62,12 @@ impl Conversation for ReadThrough {
     const VERSION: u8 = 1;
 }
 
-/// A question about a bucket that reads through. Harmless to repeat.
+/// A request for a read-through bucket. Harmless to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceCall {
-    /// The bucket on this side.
+    /// The local bucket.
     pub bucket: BucketId,
-    /// The question.
+    /// The request.
     pub request: SourceRequest,
 }
 
@@ -94,7 +94,7 @@ pub enum SourceRequest {
     List {
         /// Lists only keys with this prefix.
         prefix: String,
-        /// Empty for none.
+        /// The delimiter; empty for none.
         delimiter: String,
         /// The position at which to continue.
         after: Option<After>,

@@ -192,7 +192,7 @@ pub enum PeersCall {
     ReportApplications(Report, crate::applications::LocalApplications),
 }
 
-/// A Raft message of openraft, in postcard.
+/// An openraft message, encoded with postcard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RaftMessage {
     /// AppendEntries. Without entries it is a heartbeat.
@@ -269,31 +269,31 @@ pub struct ShardBucket {
 /// The answer to a [`PeersCall`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PeersAnswer {
-    /// The answer of openraft, in postcard.
+    /// openraft's response, encoded with postcard.
     Raft(#[serde(with = "crate::bytes")] Vec<u8>),
     /// Done, without a result.
     Done,
-    /// To [`PeersCall::Ask`].
+    /// The response to [`PeersCall::Ask`].
     Asked(Answer),
-    /// To [`PeersCall::Propose`].
+    /// The response to [`PeersCall::Propose`].
     Proposed(Result<Reply, MetadataError>),
-    /// To [`PeersCall::Referenced`], in the same order.
+    /// The response to [`PeersCall::Referenced`], in the same order.
     Referenced(Vec<bool>),
-    /// To [`PeersCall::Places`].
+    /// The response to [`PeersCall::Places`].
     Places {
         /// At most [`SHARD_BUCKETS_MAX`], by number.
         places: Vec<ShardBucket>,
-        /// More follow.
+        /// Whether more entries follow.
         more: bool,
     },
-    /// To [`PeersCall::Renew`]: granted.
+    /// The response to [`PeersCall::Renew`]: granted.
     Leased,
-    /// To [`PeersCall::Renew`]: not granted, because the caller's copy is out of date.
+    /// The response to [`PeersCall::Renew`]: not granted, because the caller's copy is out of date.
     Behind {
         /// The current revision at the leader.
         revision: u64,
     },
-    /// To [`PeersCall::Health`].
+    /// The response to [`PeersCall::Health`].
     Health(NodeHealth),
     /// The call had no effect, because another node leads the shard.
     NotLeader {
@@ -302,20 +302,20 @@ pub enum PeersAnswer {
     },
     /// The call had no effect: the reason.
     Refused(String),
-    /// To [`PeersCall::Report`].
+    /// The response to [`PeersCall::Report`].
     Orders(ServiceAssignment),
-    /// To [`PeersCall::Remember`]: the caller's earlier progress, as far as this node knows it.
-    /// Encoded by metadata.
+    /// The response to [`PeersCall::Remember`]: the caller's earlier progress, as recorded by this
+    /// node. Encoded by metadata.
     Remembered(#[serde(with = "crate::bytes")] Vec<u8>),
-    /// To [`PeersCall::Forgot`]: the log position from which the caller may rejoin. Encoded by
-    /// metadata.
+    /// The response to [`PeersCall::Forgot`]: the log position from which the caller may rejoin.
+    /// Encoded by metadata.
     Parted(#[serde(with = "crate::bytes")] Vec<u8>),
-    /// To [`PeersCall::Safety`].
+    /// The response to [`PeersCall::Safety`].
     Safety(Box<(NodeHealth, NodeBacklog, Damage)>),
-    /// To [`PeersCall::FindObjects`].
+    /// The response to [`PeersCall::FindObjects`].
     Objects(SearchPage),
-    /// To [`PeersCall::Recovery`].
+    /// The response to [`PeersCall::Recovery`].
     Recovery(Box<StepResult>),
-    /// To [`PeersCall::Clock`].
+    /// The response to [`PeersCall::Clock`].
     Clock(crate::metadata::ClockReport),
 }

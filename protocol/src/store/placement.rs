@@ -13,7 +13,7 @@ pub const COPIES_MAX: usize = 5;
 /// The placement of blocks on nodes, as metadata sends it to the block-store of its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Of two placements, the higher version wins.
+    /// The placement with the higher version wins.
     pub version: u64,
     /// The number of copies of each block, at most [`COPIES_MAX`].
     pub copies: u8,

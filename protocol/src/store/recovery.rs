@@ -23,7 +23,7 @@ pub enum RecoveryStep {
     Fence {
         /// The shard.
         shard: u16,
-        /// The attempt.
+        /// The ballot of this recovery attempt.
         ballot: Ballot,
     },
     /// The survivor becomes the only voter of a shard → [`StepResult::Done`]. Refused unless
@@ -31,7 +31,7 @@ pub enum RecoveryStep {
     Promote {
         /// The shard.
         shard: u16,
-        /// The attempt, with which all survivors were fenced.
+        /// The ballot with which all survivors were fenced.
         ballot: Ballot,
         /// The other survivors that have a replica.
         learners: Vec<NodeKey>,
@@ -49,9 +49,9 @@ pub enum RecoveryStep {
 pub enum StepResult {
     /// The step is complete.
     Done,
-    /// To [`RecoveryStep::Survey`].
+    /// The response to [`RecoveryStep::Survey`].
     Survey(Survey),
-    /// To [`RecoveryStep::Fence`]: the replica after the fence.
+    /// The response to [`RecoveryStep::Fence`]: the replica after the fence.
     Fenced(Replica),
 }
 
@@ -78,7 +78,7 @@ pub struct Ballot {
 /// The id of a log entry. Raft elections compare the candidates' last entries in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// The term and the number of the leader that has created the entry.
+    /// The term and the node number of the leader that created the entry.
     pub leader: (u64, u64),
     /// The index in the log.
     pub index: u64,
@@ -124,9 +124,9 @@ pub const BUCKET_NAMES_MAX: usize = 20;
 pub struct RecoveryPlan {
     /// The names of the nodes that continue.
     pub survivors: Vec<String>,
-    /// In the order of the shards.
+    /// The plan for each shard, in shard order.
     pub shards: Vec<ShardPlan>,
-    /// The number of partitions of which no survivor has a replica.
+    /// The number of partitions with no surviving replica.
     pub partitions_lost: u16,
     /// The number of copies of each block before the recovery.
     pub copies_before: u8,

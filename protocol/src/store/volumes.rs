@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 /// `backup` may read their secrets or change them.
 pub const VAULT_PREFIX: &str = "applications/";
 
-/// Followed by an application's name. The value is a [`Header`] in JSON, and the secret is the
-/// signed definition.
+/// The prefix of application records, followed by the application's name. The value is a [`Header`]
+/// in JSON, and the secret is the signed definition.
 pub const RECORD_PREFIX: &str = "applications/records/";
 
-/// Followed by the name of a volume service. The value is the application's name, and the secret is
-/// the key of its volume.
+/// The prefix of volume entries, followed by the name of the volume service. The value is the
+/// application's name, and the secret is the key of its volume.
 pub const VOLUME_PREFIX: &str = "applications/volumes/";
 
-/// Followed by a node's key. The value is the signed list of the nodes that it trusts.
+/// The prefix of trust lists, followed by a node's key. The value is the signed list of the nodes
+/// that it trusts.
 pub const TRUST_PREFIX: &str = "applications/trust/";
 
 /// The object in a volume's bucket whose ETag names the current writer and its epoch.
@@ -25,7 +26,7 @@ pub const OWNER_KEY: &str = ".trousseau-volume-owner";
 /// The name prefix of scheduled snapshots.
 pub const SCHEDULED_SNAPSHOT: &str = "scheduled-";
 
-/// The name prefix of the snapshots before an update, an import or a restore.
+/// The name prefix of the snapshots taken before an update, an import or a restore.
 pub const UNDO_SNAPSHOT: &str = "before-change-";
 
 /// The bucket with the volume and the files of an application.

@@ -23,8 +23,8 @@ impl Conversation for Certificates {
 /// A request from `https`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificatesCall {
-    /// The certificate for a host: its name in lower case, or an address. May take as long as an
-    /// order from a CA → [`CertificatesAnswer::Certificate`].
+    /// Returns the certificate for a host, which is a lowercase name or an address. May take as
+    /// long as an order from a CA → [`CertificatesAnswer::Certificate`].
     Find {
         /// The host.
         host: String,
@@ -32,12 +32,12 @@ pub enum CertificatesCall {
     /// The certificate with which a CA validates this cluster during an order (RFC 8737, 3) →
     /// [`CertificatesAnswer::Certificate`].
     FindChallenge {
-        /// The host for which a certificate is being ordered.
+        /// The host name of the pending certificate order.
         host: String,
     },
     /// The response to the CA's HTTP challenge (RFC 8555, 8.3) → [`CertificatesAnswer::Text`].
     AnswerChallenge {
-        /// From the CA's request.
+        /// The token in the CA's request.
         token: String,
     },
 }

@@ -24,7 +24,7 @@ pub struct Handover {
     pub client: IpAddr,
     /// The TLS session keys. `None` if the kernel handles encryption (kTLS).
     pub keys: Option<SessionKeys>,
-    /// For policies. `None` for the connection of a function.
+    /// The TLS version, for policy conditions. `None` for a function's connection.
     pub tls_version: Option<TlsVersion>,
     /// `None` if the client speaks HTTP/1.1.
     pub http2: Option<Http2Client>,
@@ -33,14 +33,14 @@ pub struct Handover {
 /// What a service must know about a client that speaks HTTP/2.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Http2Client {
-    /// The host for which the connection was routed to this service. A browser also uses the
+    /// The host name by which the connection was routed to this service. A browser also uses the
     /// connection for other hosts of the same certificate.
     pub host: Option<String>,
     /// Whether the client has connected to the TCP port of this node, and not through another node.
     pub is_direct: bool,
 }
 
-/// The service has taken a connection over.
+/// Confirms that the service has taken over a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
     /// If `false`, further clients should get HTTP/1.1, whose idle connections need less memory.
@@ -48,7 +48,7 @@ pub struct Taken {
 }
 
 /// Marker of the conversation in which `http3` asks `web` to advertise it (RFC 7838). The request
-/// holds until the connection ends.
+/// stays in effect until the connection ends.
 pub enum AltSvc {}
 
 impl Conversation for AltSvc {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// The name under which events are queued for functions, as they are for a webhook.
 pub const QUEUE: &str = "trousseau.functions";
-/// The header that tells a function why it is called: `web`, `event` or `clock`.
+/// The header that names a function call's trigger: `web`, `event` or `clock`.
 pub const TRIGGER: &str = "x-trousseau-trigger";
 
 /// Marker of this conversation.
@@ -31,7 +31,7 @@ pub struct OpenFunction {
     pub name: String,
 }
 
-/// Why there is no connection.
+/// Why no connection to the function was opened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FunctionError {
     /// The bucket has no web-facing function with this name.

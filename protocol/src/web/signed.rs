@@ -17,7 +17,8 @@ pub const KEY_PREFIX: &str = "trousseau-console:";
 pub struct SignedCommand {
     /// The access key.
     pub access_key: String,
-    /// From the `console` service. It is valid for one or two minutes, and for this process only.
+    /// The challenge issued by the `console` service. It is valid for one or two minutes, and for
+    /// this process only.
     pub challenge: String,
     /// Makes the payload unique, because a signature is accepted only once.
     pub nonce: String,

@@ -62,7 +62,7 @@ requests!(
             name: String,
             /// The bucket.
             bucket: BucketId,
-            /// Which setting.
+            /// The kind of setting.
             kind: SettingKind,
             /// At most [`SETTING_BYTES_MAX`](crate::bucket_settings::SETTING_BYTES_MAX); `None`
             /// removes it.

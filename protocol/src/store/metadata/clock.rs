@@ -1,4 +1,4 @@
-//! The store's notion of time on a node, and how it relates to the system clock.
+//! The store's trusted time on a node, and how it relates to the system clock.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct ClockReport {
     pub unconfirmed_since_ms: Option<u64>,
     /// Whether a long downtime can explain why the clock is ahead.
     pub may_be_downtime: bool,
-    /// When the clock was last seen to be wrong.
+    /// When the clock was last observed to be wrong.
     pub wrong_until_ms: Option<u64>,
     /// The periods whose timestamps may be too early.
     pub gaps: Vec<ClockGap>,

@@ -75,7 +75,7 @@ pub const KMS_CONTEXT_BYTES_MAX: usize = 2 * 1024;
 pub const KMS_KEYS_MAX: usize = 100;
 
 /// A key of SSE-KMS. Its secret is derived from the master key, the ARN and the version, so it is
-/// stored nowhere.
+/// never stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KmsKey {
     /// A random id in AWS's format.

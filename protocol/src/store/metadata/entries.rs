@@ -20,9 +20,9 @@ pub enum Entry<T = String> {
     Object {
         /// Its key.
         key: T,
-        /// Bytes.
+        /// The size in bytes.
         size: u64,
-        /// Without quotes.
+        /// The ETag, without quotes.
         etag: T,
         /// Milliseconds since 1970.
         modified_ms: u64,

@@ -1,4 +1,4 @@
-//! The errors of metadata.
+//! The errors of metadata calls.
 
 use super::{ALIASES_MAX, VersionId};
 use crate::block::Epoch;

@@ -113,7 +113,7 @@ pub enum Destination {
 /// One notification configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationRule {
-    /// The id that the user has chosen.
+    /// The user-supplied id.
     pub id: String,
     /// The XML element.
     pub destination: Destination,

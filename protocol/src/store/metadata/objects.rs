@@ -27,14 +27,14 @@ pub struct Checksum {
 /// An object in a write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewObject {
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Without quotes: hex of MD5, or `hex-N` of a multipart upload.
+    /// The ETag, without quotes: the MD5 in hex, or `hex-N` of a multipart upload.
     pub etag: String,
-    /// Lowercase names: `content-type`, `cache-control`, …, `x-amz-meta-*`. At most
-    /// [`HEADERS_BYTES_MAX`](super::HEADERS_BYTES_MAX).
+    /// The headers, with lowercase names: `content-type`, `cache-control`, …, `x-amz-meta-*`. At
+    /// most [`HEADERS_BYTES_MAX`](super::HEADERS_BYTES_MAX).
     pub headers: Vec<(String, String)>,
-    /// If the client sent one.
+    /// The checksum, if the client sent one.
     pub checksum: Option<Checksum>,
     /// Tags, retention and legal hold. Without a retention, the object gets the bucket's default.
     pub attributes: Attributes,
@@ -48,13 +48,13 @@ pub struct NewObject {
 /// A stored object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Without quotes.
+    /// The ETag, without quotes.
     pub etag: String,
-    /// Lowercase names.
+    /// The headers, with lowercase names.
     pub headers: Vec<(String, String)>,
-    /// If the client sent one.
+    /// The checksum, if the client sent one.
     pub checksum: Option<Checksum>,
     /// Milliseconds since 1970.
     pub modified_ms: u64,
@@ -90,11 +90,11 @@ pub enum Content {
 /// One part of an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Hex of MD5.
+    /// The MD5 in hex.
     pub etag: String,
-    /// If the client sent one.
+    /// The checksum, if the client sent one.
     pub checksum: Option<Checksum>,
     /// Milliseconds since 1970. Set by metadata, ignored in a call.
     pub modified_ms: u64,

@@ -6,8 +6,8 @@
 
 use super::{MetadataError, Operation, Reply};
 
-/// A call of metadata that names the type of its reply. The module [`request`](super::request) has
-/// one for each call.
+/// A metadata call with an associated reply type. The module [`request`](super::request) has one
+/// implementation per call.
 pub trait Request: Into<Operation> + 'static {
     /// The result of the call if it succeeds.
     type Reply: FromReply;

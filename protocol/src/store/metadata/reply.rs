@@ -1,5 +1,5 @@
-//! The replies of metadata. Every variant of [`Reply`] with named fields is also a struct in this
-//! module. The order of the variants is the wire format: add new ones at the end.
+//! The replies to metadata calls. Every variant of [`Reply`] with named fields is also a struct in
+//! this module. The order of the variants is the wire format: add new ones at the end.
 
 use super::pairing::{FromReply, replies};
 use super::{
@@ -46,7 +46,7 @@ replies!(
         Keys {
             /// Ordered by id. Each key comes with its rights by bucket name.
             keys: Vec<(AccessKey, Vec<(String, Rights)>)>,
-            /// More follow.
+            /// Whether more entries follow.
             more: bool,
         },
         /// A new bucket.
@@ -55,7 +55,7 @@ replies!(
         Buckets {
             /// The buckets with their usage.
             buckets: Vec<(Bucket, BucketUsage)>,
-            /// More follow.
+            /// Whether more entries follow.
             more: bool,
         },
         /// An object.
@@ -64,7 +64,7 @@ replies!(
         Part(Part),
         /// The result of a put, a copy, a rename or a completed upload.
         Written {
-            /// Without quotes.
+            /// The ETag, without quotes.
             etag: String,
             /// Milliseconds since 1970.
             modified_ms: u64,
@@ -92,18 +92,18 @@ replies!(
         Upload(Upload),
         /// A page of uploads.
         Uploads {
-            /// In order.
+            /// The entries, in listing order.
             uploads: Vec<Upload>,
-            /// More follow.
+            /// Whether more entries follow.
             more: bool,
         },
         /// A page of the parts of an upload in progress.
         Parts {
             /// The upload itself.
             upload: Upload,
-            /// Ordered by number, without their blocks.
+            /// The parts, ordered by number and without their blocks.
             parts: Vec<(u16, Part)>,
-            /// More follow.
+            /// Whether more entries follow.
             more: bool,
         },
         /// Versioning and object lock of a bucket.
@@ -127,9 +127,9 @@ replies!(
         },
         /// A page of the parts of a completed upload.
         ObjectParts {
-            /// Ordered by number, without their blocks.
+            /// The parts, ordered by number and without their blocks.
             parts: Vec<(u16, Part)>,
-            /// More follow.
+            /// Whether more entries follow.
             more: bool,
         },
         /// The usage and quota of a bucket.
@@ -188,9 +188,9 @@ replies!(
         },
         /// A page of uploads and common prefixes.
         UploadEntries {
-            /// In order.
+            /// The entries, in listing order.
             entries: Vec<UploadEntry>,
-            /// More follow.
+            /// Whether more entries follow.
             more: bool,
         },
         /// The state of the cluster.

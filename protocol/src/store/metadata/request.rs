@@ -1,5 +1,5 @@
-//! The calls of metadata, each with its reply. Every variant of [`Operation`] and of [`Change`] is
-//! also a struct in this module, which callers send as a [`Request`](super::Request).
+//! The metadata calls, each with its reply type. Every variant of [`Operation`] and of [`Change`]
+//! is also a struct in this module, which callers send as a [`Request`](super::Request).
 //!
 //! The order of the variants is the wire format: add new ones at the end.
 
@@ -22,7 +22,7 @@ use crate::schedule::ScheduleReport;
 use serde::{Deserialize, Serialize};
 
 requests!(
-    /// An operation of metadata. "Read" marks the operations without side effects.
+    /// A metadata operation. "Read" marks the operations without side effects.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
     #[expect(
         clippy::large_enum_variant,
@@ -299,7 +299,7 @@ requests!(
         /// `grace_ms` is how long the sweep keeps unreferenced blocks of interrupted uploads.
         #[reply(reply::SweepDone)]
         Sweep {
-            /// In milliseconds.
+            /// The grace period in milliseconds.
             grace_ms: u64,
         },
 
@@ -416,7 +416,7 @@ requests!(
             /// Only entries that are due before this time, in milliseconds since 1970.
             due_ms: Option<u64>,
         },
-        /// Like [`Health`], with the replication backlog and the damaged objects. Read.
+        /// Like [`Health`], but with the replication backlog and the damaged objects. Read.
         #[reply(Box<health::Safety>)]
         Safety,
         /// Continues from the surviving nodes after a majority is lost permanently. `Refused` if a
@@ -474,7 +474,7 @@ requests!(
         MoveApplication {
             /// The application.
             name: String,
-            /// The key of its next node.
+            /// The key of the destination node.
             key: NodeKey,
         },
         /// The origin of each of these keys of a bucket that is being imported. Read. Since release
@@ -485,8 +485,8 @@ requests!(
             bucket: BucketId,
             /// At most [`PAGE_MAX`](super::PAGE_MAX).
             keys: Vec<String>,
-            /// The keys are prefixes. The origin of one is `Client` if an origin is recorded for any
-            /// key that begins with it.
+            /// Whether the keys are prefixes. A prefix's origin is `Client` if an origin is
+            /// recorded for any key that begins with it.
             are_prefixes: bool,
         },
     }

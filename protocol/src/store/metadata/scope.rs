@@ -26,7 +26,7 @@ pub const VAULT: &str = "vault";
 pub const FUNCTIONS: &str = "functions";
 /// The objects and snapshots of one volume. Metadata derives its bucket from the caller's name.
 pub const VOLUME: &str = "volume";
-/// The listings of buckets, and the copying of objects into those that are being imported.
+/// Listing buckets, and copying objects into buckets that are being imported.
 pub const IMPORT: &str = "import";
 
 /// The calls that a node without a metadata replica makes to another node on its own behalf. No
@@ -47,7 +47,7 @@ pub const ALL: &[&str] = &[
     VOLUME,
     IMPORT,
 ];
-/// The scopes that serve the operator.
+/// The scopes that operator commands use.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
 
 impl Operation {

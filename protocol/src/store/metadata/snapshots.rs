@@ -8,7 +8,7 @@ pub const SNAPSHOTS_MAX: usize = 400;
 /// The longest name of a snapshot in bytes.
 pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
 
-/// The contents of a bucket at one point in time. Only what has changed since takes up space.
+/// The contents of a bucket at one point in time. Only data changed since then takes up space.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// Its number. Newer snapshots of a bucket have higher numbers.

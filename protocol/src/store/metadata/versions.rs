@@ -115,7 +115,7 @@ pub enum AttributeChange {
         /// The caller is allowed to bypass governance retention, and has requested it.
         bypass: bool,
     },
-    /// On or off.
+    /// Sets or clears the legal hold.
     LegalHold(bool),
     /// Replaces the header [`ACCESS_LIST`](super::ACCESS_LIST). Nodes of the first release do not
     /// know this change.
@@ -158,9 +158,9 @@ pub enum VersionEntry {
         version: VersionId,
         /// Whether this is the current version.
         latest: bool,
-        /// Bytes.
+        /// The size in bytes.
         size: u64,
-        /// Without quotes.
+        /// The ETag, without quotes.
         etag: String,
         /// Milliseconds since 1970.
         modified_ms: u64,
