@@ -17,7 +17,7 @@ type Version = (u64, i64, i64);
 pub(crate) struct GuestReader {
     data: PathBuf,
     stored: StoredServices,
-    /// The services of `--service` or of the appliance's image, which never change.
+    /// The services from `--service` or from the appliance's image, which never change.
     fixed: Vec<(Service, Rc<OwnedFd>)>,
     /// The policy of the built-in services and the fixed ones.
     policy: Policy,

@@ -1,4 +1,4 @@
-//! Installs, restricts and removes unmodified servers on a running node.
+//! Installs and removes unmodified servers on a running node, and revokes their rights.
 
 mod backup;
 mod plan;
@@ -60,7 +60,8 @@ impl<'a> Installer<'a> {
     fn open_local(data: &'a Path) -> Result<Self, String> {
         ServiceList::fetch(data)?;
         let (change, servers) = (Catalog(data).change()?, Catalog(data).all()?);
-        // An interrupted command may have left a version on trial, or a commit unannounced.
+        // An interrupted command may have left an uncommitted version, or a commit that was not
+        // announced.
         let running = servers.iter().filter(|one| one.state == State::Serves);
         for server in running.filter(|one| !change.is_announced(one)) {
             let _ = change.announce(server); // the disk may be full, and `uninstall` must work

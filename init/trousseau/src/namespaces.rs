@@ -8,7 +8,7 @@ use std::path::Path;
 /// unless the program has a profile with the rule `userns` (Ubuntu 24.04 and later).
 const APPARMOR_RESTRICTION: &str = "/proc/sys/kernel/apparmor_restrict_unprivileged_userns";
 
-/// The user who has started the node.
+/// The user who started the node.
 pub(crate) struct User {
     user: u32,
     group: u32,

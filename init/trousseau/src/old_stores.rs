@@ -1,5 +1,5 @@
-//! The addresses of the stores that buckets read through on this node. They are in a file of the
-//! data directory, so only a command on this node can let its `importer` reach an address.
+//! The addresses of the old stores for read-through imports on this node. They are stored in the
+//! data directory, so only a local command can allow `importer` to connect to an address.
 
 use crate::extra_services::Service;
 use crate::running_node::{READY_TIMEOUT, reload, wait_ready};
@@ -8,7 +8,7 @@ use protocol::import::SERVICE;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// One `HOST:PORT` in each line.
+/// The file has one `HOST:PORT` per line.
 const FILE: &str = "old-stores";
 
 fn read(data: &Path) -> Vec<String> {
@@ -19,7 +19,7 @@ fn read(data: &Path) -> Vec<String> {
     addresses.map(str::to_owned).collect()
 }
 
-/// `importer` with these addresses in its manifest; `None` if there are none.
+/// The `importer` service, with these addresses in its manifest; `None` if there are none.
 pub(crate) fn service(data: &Path) -> Option<Service> {
     let addresses = read(data);
     (!addresses.is_empty()).then(|| Service {
@@ -39,7 +39,7 @@ pub(crate) fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<(), Str
         .iter()
         .find(|one| Destination::parse(one).is_none())
     {
-        return Err(format!("{invalid:?} is not a host with a port"));
+        return Err(format!("{invalid:?} is not a valid HOST:PORT"));
     }
     let (file, text) = (
         data.join(FILE),

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Write;
 use std::process::ExitCode;
 
-/// Text for people, and structured data for programs.
+/// Human-readable text and machine-readable data.
 pub(crate) type Output = (String, Value);
 
 /// A command's error.

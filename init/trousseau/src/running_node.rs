@@ -38,7 +38,7 @@ pub(crate) fn query(data: &Path, args: &[&str]) -> Result<Value, String> {
     query_with(data, args, None)
 }
 
-/// Like [`query`], for a command that can have an input.
+/// Like [`query`], for a command that may take input.
 pub(crate) fn query_with(
     data: &Path,
     args: &[impl AsRef<str>],

@@ -1,4 +1,4 @@
-//! fork(2) and clone(2), which Rust cannot check.
+//! Wrappers for fork(2) and clone(2), which are unsafe in Rust.
 #![allow(unsafe_code, reason = "fork(2) and clone(2)")]
 
 use nix::errno::Errno;

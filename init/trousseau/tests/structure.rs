@@ -43,7 +43,7 @@ fn crates_depend_only_on_crates_above_them() {
             let above = position(dependency).is_none_or(|found| found < at);
             assert!(
                 above,
-                "{name} depends on {dependency}, which stands below it"
+                "{name} depends on {dependency}, which is listed below it"
             );
         }
     }

@@ -20,11 +20,11 @@ pub(super) struct Options {
     /// A directory, or s3://BUCKET/PREFIX.
     #[arg(required_unless_present = "server")]
     target: Option<String>,
-    /// Only this bucket. The default is all buckets, and the access keys.
+    /// Back up only this bucket. The default is all buckets and the access keys.
     #[arg(long = "bucket", value_name = "BUCKET")]
     buckets: Vec<String>,
-    /// Keep N backups, and remove the older ones of this cluster with the same --bucket options. With
-    /// --server: those that this node made.
+    /// Keep N backups, and remove this cluster's older backups that have the same --bucket options.
+    /// With --server, only backups made by this node count.
     #[arg(long, value_name = "N", value_parser = count)]
     keep: Option<NonZeroUsize>,
     /// Accept a target whose earlier backups are gone.
@@ -56,7 +56,7 @@ enum Command {
     Delete {
         #[command(flatten)]
         target: Target,
-        /// Its exact name.
+        /// The backup's exact name.
         #[arg(long, value_name = "NAME")]
         backup: String,
     },

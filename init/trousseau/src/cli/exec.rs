@@ -1,7 +1,7 @@
 //! `trousseau exec`: runs a command in a container.
 //!
 //! The container never gets this process's own descriptors: it could keep the operator's terminal,
-//! or open a redirected file again for writing. It gets pipes or a new pseudoterminal instead.
+//! or reopen a redirected file for writing. It gets pipes or a new pseudoterminal instead.
 
 use crate::installer::APPLICATION_TIMEOUT;
 use crate::running_node::{ServiceList, field, query, wake};
@@ -112,7 +112,7 @@ fn with_terminal(directory: &Path, exec: Exec) -> io::Result<u8> {
     let ours = File::from(openpt(flags)?);
     unlockpt(&ours)?;
     let theirs = ioctl_tiocgptpeer(&ours, flags)?;
-    // So that root in the container can open it again as /dev/stdout.
+    // Allows root in the container to reopen it as /dev/stdout.
     std::os::unix::fs::fchown(&theirs, Some(directory.metadata()?.uid()), None)?;
     let theirs = [theirs.try_clone()?, theirs.try_clone()?, theirs];
     let (mut input, window) = (ours.try_clone()?, ours.try_clone()?);
@@ -142,7 +142,7 @@ fn run(
     has_exited: &AtomicBool,
     copies: impl IntoIterator<Item = JoinHandle<io::Result<()>>>,
 ) -> io::Result<u8> {
-    // So that a program of any user can open them again as /dev/stdin and /dev/stdout.
+    // Allows any user's program to reopen them as /dev/stdin and /dev/stdout.
     if exec.terminal.is_none() {
         theirs
             .iter()

@@ -20,47 +20,48 @@ use std::process::ExitCode;
 
 /// Locked while the command runs.
 const LOCK_FILE: &str = "import.lock";
-/// The seconds between two lines of progress, if they do not go to a terminal.
+/// The interval between progress lines when the output is not a terminal, in seconds.
 const LOG_INTERVAL_S: u64 = 10;
-/// The most buckets or keys that the text of a note names. With --json, it has all.
+/// The maximum number of buckets or keys that a note lists in text output. --json lists all.
 const NAMES_MAX: usize = 5;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("mode"), group = ArgGroup::new("comparison").args(["check", "finish"]))]
 pub(super) struct Options {
-    /// The buckets of the old store.
+    /// The buckets to import from the old store.
     #[arg(value_name = "s3://BUCKET", value_parser = bucket_name, required_unless_present = "all")]
     buckets: Vec<String>,
-    /// All buckets that the key can list.
+    /// Import all buckets that the key can list.
     #[arg(long, conflicts_with = "buckets")]
     all: bool,
     /// Copy only the settings, and serve objects from the old store until the import ends. The node
     /// stores the key for this.
     #[arg(long, group = "mode")]
     read_through: bool,
-    /// Compare the buckets with those of the old store, and copy nothing.
+    /// Compare the buckets with the old store, without copying anything.
     #[arg(long, group = "mode")]
     check: bool,
-    /// Make a last pass, compare, and end the import of each bucket that is equal.
+    /// Run a final pass, compare, and end the import of each bucket that matches.
     #[arg(long, group = "mode")]
     finish: bool,
     /// End the import without a comparison. Objects that were not copied are then missing here.
     #[arg(long, group = "mode")]
     abort: bool,
-    /// With --check or --finish: compare everything except the bytes of the objects.
+    /// With --check or --finish: compare everything except object contents.
     #[arg(long, requires = "comparison")]
     skip_content: bool,
-    /// Also import buckets whose import has finished. Objects that were deleted here since then return.
+    /// Also import buckets whose import has finished. Objects deleted here since then are copied
+    /// again.
     #[arg(long, conflicts_with_all = ["check", "abort"])]
     again: bool,
     /// Also import into buckets that already have objects. They are kept, and the old bucket's
     /// policy and lifecycle rules then apply to them.
     #[arg(long, conflicts_with_all = ["check", "abort"])]
     merge: bool,
-    /// The number of objects that are copied at a time.
+    /// The number of objects to copy concurrently.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
-    /// Read from the old store at most at this rate, such as 20Mbit.
+    /// Limit reads from the old store to this rate, such as 20Mbit.
     #[arg(long, value_name = "RATE", value_parser = |text: &str| node_config::Rate::try_from(text.to_owned()))]
     rate: Option<node_config::Rate>,
 }
@@ -199,7 +200,7 @@ fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {
     );
     let handled = report.buckets - report.skipped;
     if handled == 0 && report.problem_count == 0 {
-        lines.push("No import is unfinished.".into());
+        lines.push("No import is in progress.".into());
         return lines;
     }
     let (mode, buckets) = (arguments.mode, count(handled, "bucket"));
@@ -218,7 +219,7 @@ fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {
     }
     if report.kept > 0 {
         lines.push(format!(
-            "Kept the state of {} that clients have written or deleted here.",
+            "Skipped {} that clients have written or deleted here.",
             count(report.kept, "key")
         ));
     }
@@ -239,8 +240,8 @@ fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {
         (Mode::Finish, 0) => format!("Finished the import of {finished}. The old store is no longer needed for them."),
         (Mode::Finish, problems) => format!("{}. Finished the import of {finished}; keep the old store for the others.", count(problems, "problem")),
         (Mode::Check, 0) => "No differences.".into(),
-        (Mode::ReadThrough, 0) => format!("Reading through for {buckets}. Switch the clients over, then run the command with --finish instead."),
-        (Mode::Copy, 0) => "When no client writes to the old store any more, run the command with --finish.".into(),
+        (Mode::ReadThrough, 0) => format!("Read-through is enabled for {buckets}. Switch the clients over, then run the command with --finish instead."),
+        (Mode::Copy, 0) => "Once clients have stopped writing to the old store, run the command with --finish.".into(),
         (_, problems) => format!("{}.", count(problems, "problem")),
     });
     lines

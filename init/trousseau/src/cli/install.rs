@@ -15,14 +15,14 @@ pub(super) struct InstallOptions {
     /// files of one server are unpacked in this order.
     #[arg(required = true, value_name = "SOURCE")]
     pub(super) sources: Vec<String>,
-    /// The server's name. If it is installed, it is updated, and keeps the options that are left out.
+    /// The server's name. An installed server is updated, and omitted options keep their values.
     /// The default comes from the Compose file, --site or the image's name.
     #[arg(long)]
     name: Option<String>,
     /// Let it read and write this bucket, with a dedicated key in its environment.
     #[arg(long = "bucket", value_name = "BUCKET")]
     buckets: Vec<String>,
-    /// Install these files not as a server, but as the runtime of the functions in this language:
+    /// Install these files as the function runtime for this language, instead of as a server:
     /// python or javascript.
     #[arg(long, value_name = "LANGUAGE")]
     runtime: Option<Language>,
@@ -98,7 +98,7 @@ pub(super) struct WithdrawOptions {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 struct Right {
-    /// Close its addresses.
+    /// Close its listeners.
     #[arg(long)]
     listen: bool,
     /// Stop serving it as a web site.

@@ -20,13 +20,13 @@ use std::path::Path;
 use std::process::ExitCode;
 use store_commands::KeyImportOptions;
 
-/// The number of keys or buckets in one call, which must end within the response timeout.
+/// The maximum number of keys or buckets per call, so that it finishes within the response timeout.
 const BATCH_ITEMS_MAX: usize = 64;
-/// The size of their JSON; the rest of the input is the name of the variant.
+/// The maximum JSON size of a batch. The rest of the input limit is reserved for the variant name.
 const BATCH_BYTES_MAX: usize = INPUT_BYTES_MAX - 64;
 /// A bucket with rights for more keys is sent in several parts.
 const RIGHTS_PER_ITEM_MAX: usize = 64;
-/// More than any valid secret, so that the node can name the limit.
+/// Longer than any valid secret, so that the node reports the actual limit.
 const SECRET_BYTES_MAX: u64 = 1024;
 
 /// A row of `key list`.
@@ -110,7 +110,7 @@ pub(super) fn run(
     match outcome.conflicts.len() {
         0 => Ok(ExitCode::SUCCESS),
         conflicts => Err(format!(
-            "{} with what this cluster has",
+            "{} with this cluster's existing data",
             count(conflicts as u64, "conflict")
         )
         .into()),
@@ -257,7 +257,7 @@ impl Sender<'_> {
     }
 }
 
-/// The text after the list of changes.
+/// The summary that follows the list of changes.
 fn summary(plan: &Plan, outcome: &Outcome, is_dry_run: bool) -> String {
     let mut text = String::new();
     for (heading, lines) in [
@@ -281,5 +281,5 @@ fn summary(plan: &Plan, outcome: &Outcome, is_dry_run: bool) -> String {
         true => format!("Dry run: would make {changes}"),
         false => format!("Made {changes}"),
     };
-    format!("{text}{result} for {keys} and {buckets} of the export.\n")
+    format!("{text}{result} for {keys} and {buckets} in the export.\n")
 }

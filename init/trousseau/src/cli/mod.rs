@@ -51,14 +51,14 @@ enum Command {
     /// 127.0.0.1.
     #[command(add = local("up --s3 :3900 --web :3902\nup --nodes 3"))]
     Up(Box<up::Options>),
-    /// Copy what is new since the last backup to a directory or another S3 store.
+    /// Make an incremental backup to a directory or another S3 store.
     ///
     /// The exit status is 1 if the node cannot read an object. For s3://, set AWS_ENDPOINT_URL,
     /// AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_CA_BUNDLE for a private
     /// certificate authority. See docs/operations/backup.md.
     #[command(add = local("backup /mnt/usb/trousseau --keep 30\nbackup --server wiki"))]
     Backup(backup::Options),
-    /// Restore what is missing on the node from a backup, or run a server from its backup.
+    /// Restore missing data from a backup, or run a server from its backup.
     ///
     /// The exit status is 1 if it finds damage or cannot restore an object. See
     /// docs/operations/backup.md.
@@ -69,8 +69,8 @@ enum Command {
     /// Copy buckets from another S3 store, with their settings, versions, ETags and dates.
     ///
     /// Set AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the old store, and
-    /// AWS_CA_BUNDLE for a private certificate authority. Each run copies only what differs, and
-    /// keeps what clients have written or deleted here. The exit status is 1 if something was not
+    /// AWS_CA_BUNDLE for a private certificate authority. Each run copies only the differences, and
+    /// preserves clients' writes and deletions here. The exit status is 1 if something was not
     /// copied or differs. See docs/operations/import.md.
     #[command(add = local(
         "import s3://photos --rate 20Mbit\nimport --all --read-through\nimport --all --finish"
@@ -139,18 +139,18 @@ enum Command {
     /// Print the version of this program.
     #[command(add = local("version"))]
     Version,
-    /// Show what each process was granted and what it holds: descriptors, system calls, limits.
+    /// Show each process's grants and actual resources: descriptors, system calls, limits.
     ///
     /// With --can, it needs no running node.
     #[command(add = inspect("caps\ncaps --can web metadata:keys"))]
     Caps(caps::Options),
-    /// For shells: the words that can come next in COMP_LINE. bash adds three arguments.
+    /// Print shell completions for COMP_LINE. bash adds three arguments.
     #[command(hide = true, disable_help_flag = true)]
     Complete {
         #[arg(allow_hyphen_values = true)]
         ignored: Vec<String>,
     },
-    /// For packages: the manual page.
+    /// Print the manual page, for packaging.
     #[command(hide = true)]
     Manual,
 }

@@ -10,7 +10,7 @@ const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../docs/reference/command-line.md"
 );
-/// The page is written by hand up to this line.
+/// Everything after this line of the page is generated.
 const MARKER: &str =
     "<!-- Generated from the definitions of the commands; see CONTRIBUTING.md. -->\n";
 

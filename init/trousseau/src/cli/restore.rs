@@ -28,10 +28,11 @@ fn only_with_at(group: clap::ArgGroup) -> clap::ArgGroup {
 pub(super) struct Options {
     /// A directory, or s3://BUCKET/PREFIX. With --at: the name of a server.
     target: String,
-    /// The newest backup whose name begins with this, such as 2027-01-15. The default is the newest.
+    /// Use the newest backup whose name has this prefix, such as 2027-01-15. The default is the
+    /// newest.
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Only this bucket, without access keys. With --at: let the server use this bucket.
+    /// Restore only this bucket, without access keys. With --at: let the server use this bucket.
     #[arg(long = "bucket", value_name = "BUCKET")]
     buckets: Vec<String>,
     /// Restore a single --bucket under this name.
@@ -41,7 +42,7 @@ pub(super) struct Options {
     /// node. With --bucket: the keys with rights on it.
     #[arg(long)]
     with_keys: bool,
-    /// List every change, and make none.
+    /// List the changes without making them.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

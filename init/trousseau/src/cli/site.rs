@@ -50,7 +50,7 @@ pub(super) enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Make a site ask its visitors for a password, which is read from the standard input.
+    /// Protect a site with a password, which is read from standard input.
     #[command(add = local("site password --site blog"))]
     Password {
         /// Remove the password.
@@ -66,7 +66,7 @@ pub(super) struct DeployOptions {
     /// A directory, or a tar, tar.gz or zip archive.
     #[arg(value_hint = ValueHint::AnyPath)]
     path: PathBuf,
-    /// Leave the site as it is, and serve the files at an address of their own for this long, such
+    /// Leave the live site unchanged, and serve the files at a separate address for this long, such
     /// as 12h or 7d.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
     preview: Option<u64>,
@@ -98,7 +98,7 @@ impl Command {
             Self::Password { target, .. } => {
                 let site = target.open(data)?;
                 site.set_password(None)?;
-                let text = format!("Site {} has no password now.\n", site.name);
+                let text = format!("Removed the password of site {}.\n", site.name);
                 Ok((text, json!({"site": site.name, "password": false})))
             }
         }

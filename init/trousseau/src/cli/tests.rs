@@ -1,4 +1,4 @@
-//! The definitions of all commands, and the spellings that scripts use.
+//! Tests the command definitions, and the option spellings that scripts rely on.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::*;

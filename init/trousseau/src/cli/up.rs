@@ -30,7 +30,7 @@ pub(super) struct Options {
     /// Also run the service of this manifest. See docs/reference/manifest.md.
     #[arg(long = "service", value_name = "MANIFEST")]
     services: Vec<PathBuf>,
-    /// Continue without the data that a damaged disk has lost; for this start only. See
+    /// Continue without the data lost on a damaged disk. Applies to this start only. See
     /// docs/internals/damaged-disks.md.
     #[arg(long)]
     accept_loss: bool,
@@ -73,8 +73,8 @@ pub(super) struct Options {
     /// mesh port (PCP, NAT-PMP or UPnP). See docs/operations/https.md#the-router.
     #[arg(long, help_heading = "HTTPS")]
     open_ports: bool,
-    /// A public IP address whose ports 443 and 80 reach this node; at most two. The default is those
-    /// of the router and the host.
+    /// A public IP address whose ports 443 and 80 reach this node; at most two. The default is the
+    /// router's and the host's addresses.
     #[arg(long, help_heading = "HTTPS", value_name = "IP")]
     public_address: Vec<IpAddr>,
     /// A certificate or key of your own (PEM), reloaded when it changes.
@@ -91,8 +91,8 @@ pub(super) struct Options {
     /// Send alerts to this webhook. See docs/operations/monitoring.md#alerts.
     #[arg(long, help_heading = "Webhooks", value_name = "NAME")]
     alert: Vec<String>,
-    /// Resolve the host names of webhooks and of the CA with this name server. The default is those in
-    /// /etc/resolv.conf.
+    /// Resolve the host names of webhooks and of the CA with this name server. The default is the
+    /// servers in /etc/resolv.conf.
     #[arg(long, help_heading = "Webhooks", value_name = "ADDRESS", value_parser = setting::<NameServer>)]
     nameserver: Vec<NameServer>,
     /// Additional CA certificates (PEM) to trust for webhooks and the ACME server.
@@ -116,7 +116,7 @@ pub(super) struct Options {
     /// without one runs standalone.
     #[arg(long, help_heading = "Cluster", value_name = ADDRESS, value_parser = setting::<PeerAddress>)]
     mesh: Option<PeerAddress>,
-    /// Where the gossip of other nodes reaches it (UDP). The default is --mesh.
+    /// Where the node receives gossip from other nodes (UDP). The default is --mesh.
     #[arg(long, help_heading = "Cluster", value_name = ADDRESS, value_parser = setting::<PeerAddress>)]
     gossip: Option<PeerAddress>,
     /// Join the cluster whose `invite` printed TOKEN; used only at the first start. @FILE reads it
@@ -124,13 +124,13 @@ pub(super) struct Options {
     #[arg(long, help_heading = "Cluster", value_name = "TOKEN")]
     #[arg(value_parser = |text: &str| Invitation::try_from(secret(text)?))]
     join: Option<Invitation>,
-    /// The copies of each block and metadata shard in a new cluster, from its first layout on: 1 (the
-    /// default), 2, 3 or 5.
+    /// The number of copies of each block and metadata shard in a new cluster, starting with its
+    /// first layout: 1 (the default), 2, 3 or 5.
     #[arg(long, help_heading = "Cluster", value_name = "N", value_parser = setting::<Copies>)]
     copies: Option<Copies>,
     /// Run a cluster of 1 to 9 nodes on this host. Node i has the data directory DIR/ni, the ports of
-    /// --s3 and --web plus i - 1, and a mesh port 100 above its S3 port. It excludes the options of one
-    /// node: --ssh, --https, --name, --zone, --mesh, --gossip and --join.
+    /// --s3 and --web plus i - 1, and a mesh port 100 above its S3 port. It cannot be combined with
+    /// single-node options: --ssh, --https, --name, --zone, --mesh, --gossip and --join.
     #[arg(long, help_heading = "Cluster", value_name = "N", value_parser = number(1..=nodes::NODES_MAX))]
     nodes: Option<u16>,
     /// Distribute these nodes over N zones. The default is one zone each.

@@ -22,7 +22,7 @@ pub(super) enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Make an application's volume larger while it runs.
+    /// Grow an application's volume while it runs.
     ///
     /// A node without CAP_SYS_RESOURCE restarts the application for this. A volume cannot shrink.
     #[command(add = local("volume grow db --disk 20480"))]
@@ -71,7 +71,7 @@ pub(super) enum Command {
 
 #[derive(clap::Args)]
 pub(super) struct Part {
-    /// Only this directory: the name of a Compose volume, the path of an image's volume, or a
+    /// Copy only this directory: the name of a Compose volume, the path of an image's volume, or a
     /// directory below /data.
     #[arg(long)]
     path: Option<PathBuf>,

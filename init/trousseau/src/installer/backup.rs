@@ -101,7 +101,7 @@ impl Installer<'_> {
         }
         if options.storage.demand(self.previous(name))? == Storage::Replicated {
             return Err(format!(
-                "a backup of a directory is restored with --local; `trousseau volume replicate {name}` can follow"
+                "a backup of a directory must be restored with --local; you can then run `trousseau volume replicate {name}`"
             ));
         }
         let until = parse_time_prefix(time)?;

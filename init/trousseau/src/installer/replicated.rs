@@ -1,7 +1,8 @@
 //! The installation steps that apply only to replicated volumes.
 //!
-//! A change runs on trial on this node, like any other. It is committed when its signed definition is
-//! in the vault ([`records`]). The other nodes then fetch its [`files`] and install it ([`sync`]).
+//! Like any other change, it is first tried on this node. It is committed when its signed
+//! definition is in the vault ([`records`]). The other nodes then fetch its [`files`] and install
+//! it ([`sync`]).
 
 mod data_transfer;
 mod files;
@@ -25,7 +26,7 @@ use servers::{Installation, Server, State, Storage};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The number of copies and zones with which an application survives the loss of a zone.
+/// The number of copies and zones that an application needs to survive the loss of a zone.
 const ZONES_MIN: u64 = 3;
 
 /// How long a command waits for a majority.
@@ -67,8 +68,8 @@ impl Installer<'_> {
         }
     }
 
-    /// Checks that a requested volume is possible, or gives a new application one if the cluster is
-    /// suitable.
+    /// Checks that a requested replicated volume is supported. A new application gets one by
+    /// default if the cluster is suitable.
     pub(super) fn choose_storage(
         &self,
         installation: &mut Installation,
@@ -271,7 +272,7 @@ impl Installer<'_> {
         )
     }
 
-    /// Gives a volume a new size, and waits until the node that runs the application has applied it.
+    /// Resizes a volume, and waits until the node that runs the application has applied it.
     pub(crate) fn grow_volume(&self, name: &str, disk_mb: u32) -> Result<Output, String> {
         let server = self.find(name)?.grown(disk_mb)?;
         self.publish(&server, true)?;
@@ -288,12 +289,12 @@ impl Installer<'_> {
         while !Placement::fetch(self.data).is_ok_and(has_grown) {
             if until < Instant::now() {
                 return Err(format!(
-                    "the new size is recorded, but {name} does not run with it yet; see `trousseau status`"
+                    "the new size is recorded, but {name} is not using it yet; see `trousseau status`"
                 ));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        let text = format!("The volume of {name} has {disk_mb} MiB.\n");
+        let text = format!("The volume of {name} is now {disk_mb} MiB.\n");
         Ok((text, json!({"name": name, "disk_mb": disk_mb})))
     }
 

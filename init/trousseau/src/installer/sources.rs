@@ -8,7 +8,7 @@ const FILE_EXTENSIONS: [&str; 8] = [
     ".deb", ".gz", ".tar", ".tgz", ".xz", ".yaml", ".yml", ".zst",
 ];
 
-/// What a server is installed from.
+/// The sources of a server installation.
 pub(crate) struct Sources {
     /// The absolute path of the Compose file.
     pub(crate) compose: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! Replaces a server: the new version runs on trial, and is then committed or undone.
+//! Replaces a server: the new version is tried, and then committed or rolled back.
 
 use super::replicated::{self, Import};
 use super::{APPLICATION_TIMEOUT, Installer};
@@ -22,7 +22,7 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// For a version that may take minutes to start.
+    /// The settings for a version that may take minutes to start.
     pub(super) fn slow() -> Self {
         Self {
             _pause: None,
@@ -133,7 +133,7 @@ impl Installer<'_> {
     fn report(&self, server: &Server) -> Output {
         if server.runtime.is_some() {
             let text = format!(
-                "Installed the runtime. `trousseau function deploy` now takes {} scripts.\n",
+                "Installed the runtime. `trousseau function deploy` now accepts {} scripts.\n",
                 server.name
             );
             return (text, json!({"name": server.name, "addresses": []}));
@@ -149,8 +149,9 @@ impl Installer<'_> {
         }
         if server.idle_s > 0 {
             let time = protocol::text::count(server.idle_s as usize, "second");
-            text +=
-                &format!("It stops after {time} without a client, and the next one starts it.\n");
+            text += &format!(
+                "It stops after {time} without a client, and restarts when one connects.\n"
+            );
         }
         (text, fields)
     }

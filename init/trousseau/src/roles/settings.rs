@@ -354,7 +354,7 @@ fn services<'a>(facts: &'a Facts<'_>) -> impl Iterator<Item = &'a Manifest> {
     all.filter(move |manifest| manifest.is_enabled_by(has))
 }
 
-/// The external servers, keyed by the names that services dial.
+/// The external servers, keyed by the names that services use to dial them.
 pub(super) fn destinations(facts: &Facts<'_>) -> Destinations {
     let (node, mut all) = (facts.node, Destinations::default());
     for (name, url) in node.webhooks.iter() {

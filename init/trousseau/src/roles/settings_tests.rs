@@ -1,4 +1,4 @@
-//! The settings that each process gets.
+//! Tests the settings that each process gets.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::{ROLES, manifests, settings, settings_of, variables};

@@ -1,4 +1,4 @@
-//! The built-in manifests together.
+//! Tests the built-in manifests as a whole.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::{ROLES, manifests};
@@ -47,7 +47,10 @@ fn reachability_is_proved_or_disproved() {
             panic!("{service} must never start a process");
         };
         assert!(!all.contains("orchestrator"));
-        assert!(all.contains("orchestrator:schedule"), "what it does reach");
+        assert!(
+            all.contains("orchestrator:schedule"),
+            "the reachable services must be listed"
+        );
     }
     assert!(matches!(policy.can("console", "spawn"), Reach::Path(_)));
     assert_eq!(

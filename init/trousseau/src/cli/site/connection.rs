@@ -11,7 +11,7 @@ use site_deploy::{Result, Store};
 use std::path::Path;
 use stored_sites::{Addresses, Description, PREFIX, Password, State};
 
-/// The number of files that are compressed and uploaded at a time.
+/// The number of files that are compressed and uploaded concurrently.
 const THREADS: usize = 8;
 
 #[derive(Args)]
@@ -40,7 +40,7 @@ fn site_name(name: &str) -> Result<String> {
     checked.map(|()| name.into()).map_err(|error| error.message)
 }
 
-/// The message of an error that concerns the whole bucket.
+/// Formats an error that concerns the whole bucket.
 fn without_prefix(failure: Failure) -> String {
     failure.0.replace(PREFIX, "")
 }
@@ -113,7 +113,7 @@ impl Connection<'_> {
             .map_or(Ok(()), |(data, _)| enable_web(data))
     }
 
-    /// Adds the local node's own address to those that S3 has `described`.
+    /// Adds the local node's own address to the addresses that S3 reported (`described`).
     pub(super) fn addresses(&self, mut described: Addresses) -> Result<Addresses> {
         if let Some((data, _)) = &self.local {
             let pattern = query(data, &["site-url", "*"])?;
@@ -135,7 +135,7 @@ impl Connection<'_> {
 }
 
 impl Deploys {
-    /// A request for the bucket itself.
+    /// Sends a bucket-level request.
     fn request(&self, method: Method, query: &str, body: &[u8]) -> Result<Vec<u8>> {
         let response = self.0.request(method, None, query, HeaderMap::new(), body);
         response.map_err(without_prefix)

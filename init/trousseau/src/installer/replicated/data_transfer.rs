@@ -16,13 +16,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
-/// A copy is built here, in the root directory of the volume.
+/// The staging directory for a copy, in the root directory of the volume.
 const STAGING: &str = ".trousseau-import";
 
 /// A directory that replaces a part of the data before a new version starts.
 pub(crate) struct Import {
     from: PathBuf,
-    /// Relative to the application's data.
+    /// The destination, relative to the application's data.
     to: PathBuf,
 }
 
@@ -208,7 +208,7 @@ pub(crate) fn confirm_import(root: File) -> Result<(), String> {
     let written = root
         .set_modified(SystemTime::now())
         .and_then(|()| root.sync_all());
-    written.map_err(|_| "the application has failed over meanwhile, and may not have the copied files; import them again".into())
+    written.map_err(|_| "the application failed over during the copy, and may not have the copied files; import them again".into())
 }
 
 /// A path inside the application's data. A leading slash is ignored.

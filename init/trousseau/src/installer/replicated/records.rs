@@ -1,7 +1,8 @@
 //! The cluster's definitions of replicated applications: signed entries in the vault.
 //!
 //! Metadata stores them, but cannot create one, because a node installs only what a trusted node has
-//! signed. A node trusts the members in its own list, and those in the signed lists of trusted nodes.
+//! signed. A node trusts the members in its own list, and the members in the signed lists of
+//! trusted nodes.
 
 use crate::control::connect_for_backup;
 use crate::running_node::{field, query};
@@ -26,7 +27,7 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 /// The definition of an application.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
-    /// Complete even after `uninstall`, for `restore`.
+    /// Kept in full after `uninstall`, so that `restore` can use it.
     pub(super) server: Server,
     pub(super) is_installed: bool,
 }
@@ -46,7 +47,7 @@ impl Record {
 /// A [`Record`] as stored in the vault.
 pub(super) struct SignedRecord {
     name: String,
-    /// Not signed.
+    /// The header, which the signature does not cover.
     pub(super) header: Header,
     revision: u64,
     signed: Vec<u8>,
@@ -79,7 +80,7 @@ impl SignedRecord {
     }
 }
 
-/// The vault and the volume buckets, through the node that runs in `data`.
+/// Accesses the vault and the volume buckets through the node that runs in `data`.
 #[derive(Clone, Copy)]
 pub(super) struct Records<'a> {
     pub(super) data: &'a Path,
@@ -169,7 +170,8 @@ impl Records<'_> {
         }))
     }
 
-    /// Signs a record and stores it, unless the current one's serial number is not `replaced`.
+    /// Signs a record and stores it, provided that the current record's serial number is
+    /// `replaced`.
     pub(super) fn publish(self, record: &Record, replaced: u64) -> Result<(), String> {
         let (name, header) = (
             &record.server.name,
@@ -192,7 +194,7 @@ impl Records<'_> {
         match serial == replaced && self.put(entry, revision, header, signed)? {
             true => Ok(()),
             false => Err(format!(
-                "a command on another node has changed {name} meanwhile"
+                "{name} was changed concurrently by a command on another node"
             )),
         }
     }
@@ -264,7 +266,7 @@ impl Records<'_> {
             }
             let free = { REPLICATED_USERS }.find(|user| holder(user).is_none());
             let free = free.ok_or(format!(
-                "a cluster can have {} names of replicated applications",
+                "a cluster can have at most {} replicated application names",
                 REPLICATED_USERS.len()
             ))?;
             self.put(volume_entry(free), 0, name.into(), random::<32>()?.into())?;
@@ -322,7 +324,7 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N], String> {
     let mut bytes = [0; N];
     match rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()) {
         Ok(count) if count == N => Ok(bytes),
-        _ => Err("the kernel returns no random bytes".into()),
+        _ => Err("cannot get random bytes from the kernel".into()),
     }
 }
 

@@ -33,17 +33,17 @@ impl Installer<'_> {
         Ok((bucket, self.records().call(Snapshots { bucket })?))
     }
 
-    /// Takes a snapshot while the application runs, and keeps the newest `keep` of its kind.
+    /// Takes a snapshot while the application runs, and keeps the newest `keep` manual snapshots.
     pub(crate) fn take_snapshot(&self, server: &Server, keep: usize) -> Result<Output, String> {
         let name = &server.name;
         let (bucket, mut manual) = self.snapshots(name)?;
         manual.retain(|one| one.name.starts_with(MANUAL_SNAPSHOT));
         if keep.min(manual.len() + 1) > MANUAL_SNAPSHOTS_MAX {
             return Err(format!(
-                "a volume can have {MANUAL_SNAPSHOTS_MAX} such snapshots; remove the oldest with --keep N"
+                "a volume can have at most {MANUAL_SNAPSHOTS_MAX} manual snapshots; remove the oldest with --keep N"
             ));
         }
-        // Also include the writes for which the program has not called fsync.
+        // Also include the writes that the program has not synced.
         if let Some(path) = mounted_volume(self.data, server) {
             let flushed = File::open(path).and_then(|mount| Ok(rustix::fs::syncfs(mount)?));
             flushed.map_err(|error| format!("cannot flush the volume of {name}: {error}"))?;
@@ -188,8 +188,8 @@ impl Installer<'_> {
     }
 }
 
-/// The last snapshot at or before `time`. `now` skips those from before a change, so that a repeated
-/// restore has the same result.
+/// The last snapshot at or before `time`. `now` skips the snapshots taken before a change, so that
+/// a repeated restore has the same result.
 fn choose(mut all: Vec<Snapshot>, time: &str) -> Result<Snapshot, String> {
     let until = parse_time_prefix(time)?;
     let kinds = [MANUAL_SNAPSHOT, SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT];

@@ -46,7 +46,7 @@ impl Installer<'_> {
             return Ok(());
         }
         let trusted = self.records().exchange_trust()?;
-        // An application can be installed only after those that it uses.
+        // An application can be installed only after its dependencies.
         let problems = loop {
             let (count, mut problems) = (names.len(), Vec::new());
             for name in std::mem::take(&mut names) {
