@@ -218,7 +218,7 @@ def test_preview_has_its_own_address_and_expires(home, key, site):
     assert preview["url"] == f"http://{host}:{home.web_port}"
     impostor = host.removesuffix(f".{DOMAIN}")
     home.put("index.html", b"impostor", bucket=impostor)
-    home.ask("bucket", "website", impostor, "--public")
+    home.run_json("bucket", "website", impostor, "--public")
     _, headers, body = home.visit(host)
     assert (body, headers["X-Robots-Tag"], site.visit()[2]) == (b"draft", "noindex", b"live")
     other_member = home.client(site.new_key())

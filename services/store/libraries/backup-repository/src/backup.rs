@@ -310,13 +310,13 @@ async fn settings(node: &Node, bucket: &Bucket) -> Result<BucketCopy> {
     let usage = node.get(GetUsage { bucket: id }).await?;
     let notification = node.get(GetNotification { bucket: id }).await?;
     let mut settings = Vec::new();
-    // Only existing settings are read, because a leader of an earlier release does not know all kinds.
+    // Reads only the settings that exist: a leader of an earlier release does not know all kinds.
     let lookup = Authorize {
         access_key: None,
         bucket: Some(bucket.name.clone()),
     };
     let kinds = node.get(lookup).await?.documents.kinds;
-    // Without the origins of its keys, a restored bucket cannot continue an import.
+    // A restored bucket has no origin records for its keys, so it cannot continue an import.
     let is_kept = |kind: &&SettingKind| kinds.has(**kind) && **kind != SettingKind::ReadThrough;
     for kind in SettingKind::ALL.iter().filter(is_kept) {
         let setting = GetBucketSetting {

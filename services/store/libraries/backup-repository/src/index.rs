@@ -20,7 +20,7 @@ pub(crate) struct Index {
     packs: Vec<Pack>,
     names: HashSet<PackName>,
     first: HashMap<Id, Location>,
-    /// Separate from `first`, because few pieces have several copies.
+    /// Additional copies. Separate from `first`, because few pieces have several copies.
     others: HashMap<Id, Vec<Location>>,
     /// The copies that are known to be damaged or missing, by pack and offset.
     lost: HashSet<(PackName, u64)>,

@@ -58,7 +58,7 @@ impl Access {
 
 /// A repository lock, released on drop.
 pub(crate) enum Lock {
-    File(#[expect(dead_code, reason = "held, not read")] File),
+    File(#[expect(dead_code, reason = "only keeps the lock")] File),
     Lease(Box<Lease>),
     /// A reader cannot lock read-only storage.
     Unavailable,

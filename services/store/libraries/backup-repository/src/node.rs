@@ -46,7 +46,7 @@ pub fn call_metadata<R: Request>(
     Node::run(socket, async |node| {
         let result = tokio::time::timeout(timeout, node.try_get(request)).await;
         result
-            .map_err(|_| Failure("the cluster does not respond; see `trousseau status`".into()))?
+            .map_err(|_| Failure("the cluster is not responding; see `trousseau status`".into()))?
     })
 }
 
@@ -69,7 +69,7 @@ impl Node {
         })
     }
 
-    /// For a service, which gets its connections from the bus.
+    /// Uses existing connections, for a service that gets them from the bus.
     pub fn over(metadata: Client<Metadata>, blocks: Client<Blocks>) -> Self {
         Self {
             metadata,

@@ -7,7 +7,7 @@ pub(crate) fn tag() -> String {
     format!("{}-{}", host().unwrap_or_default(), std::process::id())
 }
 
-/// Whether `name` ends with the [`tag`] of a process that is known to have ended.
+/// Whether `name` ends with the [`tag`] of a process that is known to have exited.
 pub(crate) fn has_ended(name: &str) -> bool {
     let mut fields = name.rsplit('-');
     let pid = fields.next().and_then(|pid| pid.parse::<i32>().ok());

@@ -279,7 +279,7 @@ fn pruning_keeps_live_pieces_and_unrelated_files() {
         assert_eq!(
             repository.verify_all(|_| ()).unwrap(),
             36 + 2,
-            "the list is there twice"
+            "the list must be stored twice"
         );
     }
     assert_eq!(damage(home), Vec::<String>::new());
@@ -361,7 +361,7 @@ fn first_format_repository_accepts_new_backups() {
     assert_eq!(
         reader(home).verify_all(|_| ()).unwrap(),
         8,
-        "each piece is there once"
+        "each piece must be stored once"
     );
     assert!(
         fs::read_to_string(home.join(HEADER))

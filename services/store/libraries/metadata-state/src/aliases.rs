@@ -15,7 +15,9 @@ pub(super) fn find<R: Rows>(rows: &R, alias: &str) -> Result<Option<Bucket>, Err
         return Ok(None);
     };
     let bucket = changes::get(rows, &rows::bucket_name(&name), "bucket")?;
-    Ok(Some(bucket.ok_or(Error::Damaged("alias of no bucket"))?))
+    Ok(Some(
+        bucket.ok_or(Error::Damaged("alias of a missing bucket"))?,
+    ))
 }
 
 pub(super) fn add<R: Rows>(

@@ -8,7 +8,7 @@ use crate::Error;
 use protocol::metadata::{BACKUP_INTERVAL_MIN_MS, BackupTimes, Reply};
 
 pub(super) fn read<R: Rows>(rows: &R) -> Result<Option<BackupTimes>, Error> {
-    changes::get(rows, &rows::backup_times(), "times of backups")
+    changes::get(rows, &rows::backup_times(), "backup times")
 }
 
 /// Records that a backup has just completed.

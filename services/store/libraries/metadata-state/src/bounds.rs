@@ -19,7 +19,7 @@ use protocol::metadata::{
     VaultEntry, VaultSecret, Versioning, is_snapshot_name, is_webhook_name,
 };
 
-/// The longest id, name or ARN of a KMS key.
+/// The maximum length of a KMS key's id, name or ARN.
 const KMS_NAME_BYTES_MAX: usize = 256;
 
 /// The longest name of a bucket or an access key, and the longest access key and secret key, in
@@ -47,7 +47,7 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             bound(events.len() <= EVENTS_PAGE_MAX, "number of events")
         }
         Operation::TakeDuty { duty, note, .. } => {
-            bound(duty.len() <= DUTY_BYTES_MAX, "name of a duty")?;
+            bound(duty.len() <= DUTY_BYTES_MAX, "duty name")?;
             bound(note.len() <= NOTE_BYTES_MAX, "note")
         }
         Operation::GetOrigins { keys, .. } => {
@@ -58,7 +58,7 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
         Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(
             (INVITATION_MS_MIN..=INVITATION_MS_MAX).contains(for_ms),
-            "lifetime of an invitation",
+            "invitation lifetime",
         ),
         Operation::Change(change) => check_change(change),
         _ => Ok(()),
@@ -67,7 +67,7 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
 
 fn vault_entry(entry: &VaultEntry) -> Result<(), MetadataError> {
     let is_name = (1..=VAULT_NAME_BYTES_MAX).contains(&entry.name.len());
-    bound(is_name, "name of an entry")?;
+    bound(is_name, "entry name")?;
     bound(entry.value.len() <= VAULT_VALUE_BYTES_MAX, "value")?;
     match &entry.secret {
         VaultSecret::Plain(bytes) | VaultSecret::Sealed { bytes, .. } => {
@@ -88,7 +88,7 @@ fn check_change(change: &Change) -> Result<(), MetadataError> {
             Ok(())
         }
         Change::PutVaultEntry(entry) => vault_entry(entry),
-        Change::TakeSnapshot { name, .. } => bound(is_snapshot_name(name), "name of a snapshot"),
+        Change::TakeSnapshot { name, .. } => bound(is_snapshot_name(name), "snapshot name"),
         Change::RestoreVersion { version, .. }
         | Change::Import {
             step: ImportStep::Put(version),
@@ -131,7 +131,7 @@ fn check_change(change: &Change) -> Result<(), MetadataError> {
         } => {
             object_key(key)?;
             let puts = [EventKind::Put, EventKind::Post, EventKind::Copy];
-            bound(puts.contains(event), "event of a put")?;
+            bound(puts.contains(event), "event type of a put")?;
             self::precondition(precondition)?;
             object(new)
         }
@@ -263,28 +263,22 @@ fn notification(notification: &Notification) -> Result<(), MetadataError> {
     )?;
     for rule in rules {
         webhook(&rule.webhook)?;
-        bound(
-            rule.id.len() <= RULE_NAME_BYTES_MAX,
-            "name of a notification",
-        )?;
+        bound(rule.id.len() <= RULE_NAME_BYTES_MAX, "notification name")?;
         let events = 1..=EVENT_PATTERNS_MAX;
         bound(
             events.contains(&rule.events.len()),
-            "number of a notification's events",
+            "number of notification events",
         )?;
         let filters = [&rule.prefix, &rule.suffix].into_iter().flatten();
         let longest = filters.map(String::len).max();
-        bound(
-            longest.unwrap_or(0) <= KEY_BYTES_MAX,
-            "filter of a notification",
-        )?;
+        bound(longest.unwrap_or(0) <= KEY_BYTES_MAX, "notification filter")?;
     }
     let encoded = rows::encode(notification).map_or(usize::MAX, |bytes| bytes.len());
     bound(encoded <= SETTING_BYTES_MAX, "notification")
 }
 
 fn webhook(name: &str) -> Result<(), MetadataError> {
-    bound(is_webhook_name(name), "name of a webhook")
+    bound(is_webhook_name(name), "webhook name")
 }
 
 fn require(is_valid: bool, message: &str) -> Result<(), MetadataError> {
@@ -310,7 +304,7 @@ fn name(name: &str, what: &str) -> Result<(), MetadataError> {
 
 fn access_key(key: &AccessKey) -> Result<(), MetadataError> {
     name(&key.access_key, "access key")?;
-    name(&key.name, "name of the key")?;
+    name(&key.name, "key name")?;
     name(&key.secret_key, "secret key")
 }
 
@@ -321,7 +315,7 @@ fn object_key(key: &str) -> Result<(), MetadataError> {
 fn upload_name(upload: &str) -> Result<(), MetadataError> {
     bound(
         (1..=UPLOAD_ID_BYTES_MAX).contains(&upload.len()),
-        "name of the upload",
+        "upload id",
     )
 }
 
@@ -454,7 +448,7 @@ fn blocks(blocks: &[BlockRef]) -> Result<u64, MetadataError> {
     let lengths = || blocks.iter().map(|block| u64::from(block.length));
     bound(
         lengths().all(|length| (1..=BLOCK_BYTES_MAX).contains(&length)),
-        "length of a block",
+        "block length",
     )?;
     Ok(lengths().sum())
 }

@@ -17,8 +17,8 @@ pub(super) struct Changes<'a, R> {
     /// The command's time, in milliseconds since 1970.
     pub(super) at_ms: u64,
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// The change of each block's reference count. Ordered, so that every replica writes the same
-    /// rows.
+    /// The net change in each block's reference count. Ordered, so that every replica writes the
+    /// same rows.
     references: BTreeMap<BlockRef, i64>,
 }
 
@@ -117,7 +117,7 @@ impl<'a, R: Rows> Changes<'a, R> {
             let key = rows::references(&block);
             let count = references(self.rows, &block)?
                 .checked_add_signed(change)
-                .ok_or(Error::Damaged("count of a block"))?;
+                .ok_or(Error::Damaged("block reference count"))?;
             if count > 0 {
                 self.put(key, &count)?;
             } else {
@@ -154,7 +154,7 @@ pub(super) fn get<R: Rows, T: DeserializeOwned>(
 
 /// The number of objects and parts that reference `block`.
 pub(super) fn references<R: Rows>(rows: &R, block: &BlockRef) -> Result<u64, Error> {
-    get(rows, &rows::references(block), "count of a block").map(Option::unwrap_or_default)
+    get(rows, &rows::references(block), "block reference count").map(Option::unwrap_or_default)
 }
 
 /// Whether any row's key starts with `prefix`.

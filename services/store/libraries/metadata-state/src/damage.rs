@@ -29,7 +29,7 @@ pub fn referenced_blocks<R: Rows>(
     });
     let mut blocks = Vec::new();
     scan_range(rows, &from, &rows::prefix_end(all), |key, _| {
-        blocks.push(rows::referenced_of(key).ok_or(Error::Damaged("count of a block"))?);
+        blocks.push(rows::referenced_of(key).ok_or(Error::Damaged("block reference count"))?);
         Ok(match blocks.len() < limit {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),

@@ -1,4 +1,4 @@
-//! The error of a command or a read that failed.
+//! The error type for failed commands and reads.
 
 /// The rows cannot be used.
 #[derive(Debug, thiserror::Error)]

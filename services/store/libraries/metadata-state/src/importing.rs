@@ -1,4 +1,4 @@
-//! Imports from another store. While one runs, the bucket records who has last written each key, so
+//! Imports from another store. While one runs, the bucket records the last writer of each key, so
 //! that the import never undoes a client's write or deletion.
 
 use super::Outcome;
@@ -16,14 +16,14 @@ use protocol::metadata::{
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
 
-/// The most rows that one [`ImportStep::End`] removes.
+/// The maximum number of rows that one [`ImportStep::End`] removes.
 const BATCH_ROWS_MAX: usize = 2_000;
 
 /// The `i` row of a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Phase {
     Running,
-    /// Its `t` rows are being removed, so they are incomplete.
+    /// The import's `t` rows are being removed, so they are incomplete.
     Ending,
 }
 
@@ -31,12 +31,13 @@ fn phase<R: Rows>(rows: &R, bucket: BucketId) -> Result<Option<Phase>, Error> {
     changes::get(rows, &rows::import(bucket), "import")
 }
 
-/// Whether the bucket has rows of an import.
+/// Whether the bucket still has import rows.
 pub(super) fn is_unfinished<R: Rows>(rows: &R, bucket: BucketId) -> Result<bool, Error> {
     Ok(phase(rows, bucket)?.is_some())
 }
 
-/// Versions without a recorded origin were there before the import, so they are a client's.
+/// The origin of a key. Versions without a recorded origin predate the import, so they count as
+/// written by a client.
 fn origin<R: Rows>(rows: &R, bucket: BucketId, key: &str) -> Result<Origin, Error> {
     if let Some(origin) = changes::get(rows, &rows::origin(bucket, key), "origin")? {
         return Ok(origin);
@@ -49,7 +50,7 @@ fn origin<R: Rows>(rows: &R, bucket: BucketId, key: &str) -> Result<Origin, Erro
     })
 }
 
-/// Without a running import, the old store counts for no key.
+/// The origins of these keys. Without a running import, every origin is `Client`.
 pub(super) fn origins<R: Rows>(
     rows: &R,
     bucket: BucketId,
@@ -67,7 +68,7 @@ pub(super) fn origins<R: Rows>(
     Ok(Ok(Reply::Origins(origins.collect::<Result<_, _>>()?)))
 }
 
-/// Records a client's change that has succeeded with `reply`.
+/// Records a client's change that succeeded with `reply`.
 pub(super) fn record<R: Rows>(
     changes: &mut Changes<'_, R>,
     change: &Change,
@@ -103,7 +104,7 @@ pub(super) fn record<R: Rows>(
     }
 }
 
-/// Records that a client has changed a key, and which version it has removed.
+/// Records that a client changed a key, and which version it removed.
 pub(super) fn record_key<R: Rows>(
     changes: &mut Changes<'_, R>,
     bucket: BucketId,
@@ -159,7 +160,7 @@ fn put<R: Rows>(
         false => VersionId::Null,
     };
     if origin(changes.rows, bucket, key)? == Origin::Client {
-        // Only the history below the client's versions may be completed.
+        // The import may only add versions that are older than the client's newest version.
         let newest = match head(changes.rows, bucket, key)? {
             Some(current) => Some(current.version),
             None => versions::newest_older(changes.rows, bucket, key, None)?
@@ -190,7 +191,7 @@ fn replace<R: Rows>(
         return Ok(Err(MetadataError::PreconditionFailed));
     };
     if old.etag == object.etag {
-        // The same bytes, with the lock that they now have in the old store.
+        // The content is unchanged, so the old store's current lock settings may replace these.
         old.attributes = Attributes::default();
     }
     let before = target.row.usage;

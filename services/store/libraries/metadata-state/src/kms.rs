@@ -35,10 +35,10 @@ pub(super) fn put<R: Rows>(changes: &mut Changes<'_, R>, key: &KmsKey) -> Result
                 known.version = key.version;
                 known.rotated_ms = at_ms;
             }
-            _ => return refused("the key was rotated meanwhile"),
+            _ => return refused("the key was rotated concurrently"),
         }
     } else if keys.iter().any(|known| known.name == key.name) {
-        return refused("there is a KMS key with this name");
+        return refused("a KMS key with this name already exists");
     } else if keys.len() >= KMS_KEYS_MAX {
         return refused("the limit of 100 KMS keys is reached");
     } else {

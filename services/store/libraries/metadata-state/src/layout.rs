@@ -80,7 +80,7 @@ pub struct Moving {
 pub struct Layout {
     /// Incremented by each change.
     pub version: u64,
-    /// The placement generation. Incremented at the start and at the end of each move.
+    /// The placement generation, incremented at the start and at the end of each move.
     pub placed: u64,
     /// The present arrangement of blocks.
     pub present: Arrangement,
@@ -313,7 +313,7 @@ fn stage(layout: &mut Layout, edit: &LayoutEdit) -> Result<bool, String> {
         LayoutEdit::Assign(role) => {
             if role.zone.is_empty() || role.zone.len() > NODE_NAME_BYTES_MAX {
                 return Err(format!(
-                    "a zone's name has 1 to {NODE_NAME_BYTES_MAX} bytes"
+                    "a zone name must have 1 to {NODE_NAME_BYTES_MAX} bytes"
                 ));
             }
             put(role.key, Some(role.clone()))?;
@@ -356,5 +356,5 @@ fn settle(
 fn increment(version: u64) -> Result<u64, Error> {
     version
         .checked_add(1)
-        .ok_or(Error::Damaged("version of the layout"))
+        .ok_or(Error::Damaged("layout version"))
 }

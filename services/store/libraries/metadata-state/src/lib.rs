@@ -1,10 +1,10 @@
 //! The state of one shard as a deterministic state machine. From the current rows and a command, it
 //! computes the new rows and a reply.
 //!
-//! It reads no clock, draws no random numbers and does no I/O of its own. The proposer of a command
-//! writes the time and all random values into the command. So replicas that apply the same commands
-//! in the same order have identical rows, byte for byte. A refused command changes nothing, except
-//! that [`apply`] records the blocks of a refused write as garbage.
+//! It reads no clock, generates no random numbers and does no I/O of its own. The proposer of a
+//! command writes the time and all random values into the command. So replicas that apply the same
+//! commands in the same order have identical rows, byte for byte. A refused command changes
+//! nothing, except that [`apply`] records the blocks of a refused write as garbage.
 //!
 //! Shard 0 also contains the registry: access keys, rights and the names of buckets. All objects of
 //! a bucket are in one shard.
@@ -82,8 +82,8 @@ use protocol::block::{BlockRef, Epoch, HashKey};
 use protocol::metadata::{BucketId, Change, MetadataError, Precondition, Reply, Versioning};
 use serde::{Deserialize, Serialize};
 
-/// The format version of commands and rows on disk. Raise it with each change that makes existing
-/// data decode to something else, here or in the types of `protocol::metadata` that commands and
+/// The format version of commands and rows on disk. Increment it with each change that makes
+/// existing data decode differently, here or in the types of `protocol::metadata` that commands and
 /// rows contain. A new enum variant after the existing ones does not need a new version.
 pub const FORMAT: u32 = 7;
 

@@ -51,7 +51,7 @@ pub enum Due {
     Version {
         /// Its key.
         key: String,
-        /// Its state when it was found.
+        /// Its state at the time of the scan.
         what: Expired,
     },
     /// An upload in progress.
@@ -77,7 +77,7 @@ impl Due {
     }
 }
 
-/// The state of an expired version when it was found. The removal checks it, so that no other
+/// The state of an expired version at the time of the scan. The removal checks it, so that no other
 /// version is removed instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expired {

@@ -16,10 +16,10 @@ use protocol::metadata::{
 use protocol::wire::MESSAGE_BYTES_MAX;
 use std::ops::ControlFlow::{self, Break, Continue};
 
-/// The maximum number of bytes that the entries of one page take in a message. The rest is for the
-/// header and for `next`, which contains a key.
+/// The maximum encoded size of one page's entries, in bytes. The rest is for the header and for
+/// `next`, which contains a key.
 pub(super) const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 4 * 1024;
-/// The maximum number of bytes that the storage class of an entry takes.
+/// The maximum encoded size of an entry's storage class, in bytes.
 const CLASS_BYTES_MAX: usize = 32;
 /// The maximum number of rights in the listing of one key.
 const LISTED_RIGHTS_MAX: usize = 1_000;
@@ -248,7 +248,7 @@ pub(super) fn uploads<R: Rows>(
     scan_range(rows, &from, &end, |key, _| {
         let name = rows::upload_of_listed(key)?;
         let row: UploadRow = changes::get(rows, &rows::upload(bucket, name), "upload")?
-            .ok_or(Error::Damaged("upload, which is missing"))?;
+            .ok_or(Error::Damaged("missing upload"))?;
         let headers: usize = row
             .headers
             .iter()
@@ -378,7 +378,8 @@ pub(super) fn buckets<R: Rows>(
         let name = key.get(start.len()..).unwrap_or_default();
         let name = std::str::from_utf8(name).map_err(|_| Error::Damaged("rights"))?;
         // Rights are removed together with their bucket, so the bucket exists.
-        let bucket = find_bucket(rows, name)?.ok_or(Error::Damaged("bucket of a right"))?;
+        let bucket =
+            find_bucket(rows, name)?.ok_or(Error::Damaged("rights on a missing bucket"))?;
         Ok(add(bucket))
     })?;
     Ok(Ok(Reply::Buckets { buckets, more }))

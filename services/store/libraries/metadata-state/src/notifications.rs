@@ -61,7 +61,7 @@ pub(super) fn get<R: Rows>(rows: &R, bucket: BucketId) -> Result<Outcome, Error>
 /// The notification rules of a bucket, which must have some.
 fn bucket_rules<R: Rows>(rows: &R, bucket: BucketId) -> Result<Notification, Error> {
     changes::get(rows, &rows::notification(bucket), "notification")?
-        .ok_or(Error::Damaged("notification, which is missing"))
+        .ok_or(Error::Damaged("missing notification rules"))
 }
 
 pub(super) fn put<R: Rows>(
@@ -80,7 +80,7 @@ pub(super) fn put<R: Rows>(
     changes.put(rows::bucket(bucket), &row)?;
     let webhooks = notification.rules.iter().map(|rule| rule.webhook.as_str());
     if !create_queues(changes, bucket, webhooks.collect())? {
-        let why = format!("{QUEUES_MAX} webhooks are in use already, or have events waiting");
+        let why = format!("{QUEUES_MAX} webhooks are already in use or have queued events");
         return Ok(Err(MetadataError::Refused(why)));
     }
     Ok(Ok(Reply::Done))
@@ -108,7 +108,7 @@ fn create_queues<R: Rows>(
     let to = rows::prefix_end(rows::queue(""));
     scan_range(changes.rows, &from, &to, |key, value| {
         let webhook = rows::webhook_of_queue(key)?.to_owned();
-        queues.push((webhook, rows::decode(value, "queue of events")?));
+        queues.push((webhook, rows::decode(value, "event queue")?));
         Ok(ControlFlow::Continue(()))
     })?;
     let mut first = first_number(changes)?;
@@ -195,12 +195,12 @@ fn enqueue<R: Rows>(
     event: &Event,
 ) -> Result<(), Error> {
     let row = rows::queue(webhook);
-    let queue: Option<Queue> = changes.get(&row, "queue of events")?;
-    let mut queue = queue.ok_or(Error::Damaged("queue of events, which is missing"))?;
+    let queue: Option<Queue> = changes.get(&row, "event queue")?;
+    let mut queue = queue.ok_or(Error::Damaged("missing event queue"))?;
     if queue.pending_count()? < EVENT_QUEUE_MAX {
         changes.put(rows::event(webhook, queue.next), event)?;
         let next = queue.next.checked_add(1);
-        queue.next = next.ok_or(Error::Damaged("number of an event"))?;
+        queue.next = next.ok_or(Error::Damaged("event number"))?;
     } else {
         queue.lost = queue.lost.saturating_add(1);
     }
@@ -210,7 +210,7 @@ fn enqueue<R: Rows>(
 /// The oldest queued events for a webhook in this shard, with their numbers, at most
 /// [`EVENTS_PAGE_MAX`]. Also returns the number of dropped events.
 pub fn next_events<R: Rows>(rows: &R, webhook: &str) -> Result<(Vec<(u64, Event)>, u64), Error> {
-    let queue = changes::get(rows, &rows::queue(webhook), "queue of events")?;
+    let queue = changes::get(rows, &rows::queue(webhook), "event queue")?;
     let Some(Queue { first, next, lost }) = queue else {
         return Ok((Vec::new(), 0));
     };
@@ -235,7 +235,7 @@ pub(super) fn remove_delivered<R: Rows>(
     upto: u64,
 ) -> Result<Outcome, Error> {
     let row = rows::queue(webhook);
-    let queue: Option<Queue> = changes.get(&row, "queue of events")?;
+    let queue: Option<Queue> = changes.get(&row, "event queue")?;
     let mut queue = match queue {
         Some(queue) => queue,
         // The queue may have been removed when it was empty.

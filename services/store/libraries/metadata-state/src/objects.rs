@@ -65,7 +65,7 @@ pub(super) fn content<R: Rows>(
     match embedded {
         Some(content) => Ok(content),
         None => changes::get(rows, &rows::content(bucket, key, version), "content")?
-            .ok_or(Error::Damaged("content, which is missing")),
+            .ok_or(Error::Damaged("missing content")),
     }
 }
 
@@ -364,7 +364,7 @@ pub(super) fn is_small(size: u64) -> bool {
     size <= INLINE_BYTES_MAX as u64
 }
 
-/// Whether content is too long for the head. Listings read the heads, so these must be short.
+/// Whether content is too long for the head. Listings read the heads, so heads must be short.
 pub(super) fn is_long(content: &Content) -> bool {
     let bytes = match content {
         Content::Inline(bytes) => bytes.len(),

@@ -164,7 +164,7 @@ pub(super) fn delete_key<R: Rows>(
     let mut registry = registry(changes.rows)?;
     if key.root {
         if registry.roots <= 1 {
-            let why = "this is the last root key: make another one first";
+            let why = "this is the last root key: create another one first";
             return Ok(Err(MetadataError::Refused(why.into())));
         }
         registry.roots -= 1;
@@ -226,7 +226,7 @@ pub(super) fn register_bucket<R: Rows>(
     }
     let mut registry = registry(changes.rows)?;
     if id.0 < registry.next_bucket {
-        let why = "another bucket has taken this number; try again";
+        let why = "another bucket has taken this id; try again";
         return Ok(Err(MetadataError::Unavailable(why.into())));
     }
     if !owner.is_empty() {
@@ -300,7 +300,7 @@ pub(super) fn open_bucket<R: Rows>(
     // cannot contain objects.
     let leftover = bucket_row(changes.rows, id)?;
     if leftover.as_ref().is_some_and(|row| row.usage.objects > 0) {
-        let why = "a bucket of this number is in use";
+        let why = "a bucket with this id is in use";
         return Ok(Err(MetadataError::Refused(why.into())));
     }
     if leftover.is_some_and(|row| row.notifies) {
@@ -336,7 +336,7 @@ pub(super) fn close_bucket<R: Rows>(
         return Ok(Err(MetadataError::BucketNotEmpty));
     }
     if super::importing::is_unfinished(changes.rows, id)? {
-        let why = "The bucket is being imported. Its operator can end that: trousseau import --finish or --abort";
+        let why = "The bucket is being imported. Its operator can end the import: trousseau import --finish or --abort";
         return Ok(Err(MetadataError::WrongBucketState(why.into())));
     }
     if snapshots::has_any(changes.rows, id)? {

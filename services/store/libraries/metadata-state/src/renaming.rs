@@ -31,7 +31,7 @@ pub(super) fn rename<R: Rows>(
         return Ok(Err(MetadataError::NoSuchBucket));
     };
     if target.row.versioning != Versioning::Off {
-        let why = "RenameObject works in buckets that never had versioning: elsewhere the key keeps its versions. \
+        let why = "RenameObject requires a bucket that has never had versioning, because versions stay with their key. \
                    Copy the object and delete the source instead.";
         return Ok(Err(MetadataError::WrongBucketState(why.into())));
     }

@@ -74,7 +74,7 @@ fn stored_version<R: Rows>(
         None => versions::older(rows, bucket, &key, version)?,
     };
     Ok(match found {
-        None => return Err(Error::Damaged("version, which is listed and missing")),
+        None => return Err(Error::Damaged("listed version that is missing")),
         Some(OlderVersion::Marker {
             version,
             modified_ms,
@@ -208,7 +208,7 @@ pub(super) fn restore<R: Rows>(
     Ok(Ok(Reply::Done))
 }
 
-/// The head of a version that keeps its original time.
+/// Builds the head of a version, keeping its original modification time.
 pub(super) fn head_of(object: &NewObject, modified_ms: u64, version: Version) -> ObjectHead {
     ObjectHead {
         size: object.size,

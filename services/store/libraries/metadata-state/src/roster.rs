@@ -159,7 +159,7 @@ fn invite<R: Rows>(
         return Ok(Ok(Reply::Roster(Some(roster))));
     }
     if kept >= INVITATIONS_MAX {
-        let why = format!("{INVITATIONS_MAX} invitations are known already");
+        let why = format!("{INVITATIONS_MAX} invitations already exist");
         return Ok(Err(MetadataError::Refused(why)));
     }
     for key in old {
@@ -277,7 +277,7 @@ fn admission_error(roster: &Roster, node: &NodeEntry) -> Option<AdmissionError> 
         return Some(AdmissionError::Refused(why));
     }
     if node.mesh.is_empty() || node.gossip.is_empty() {
-        let why = "it has no address at which the others could reach it";
+        let why = "it has no address that other nodes can reach";
         return Some(AdmissionError::Refused(why.into()));
     }
     for other in roster.nodes.iter().filter(|other| other.key != node.key) {
@@ -305,7 +305,7 @@ fn put_roster<R: Rows>(changes: &mut Changes<'_, R>, mut roster: Roster) -> Resu
     roster.version = roster
         .version
         .checked_add(1)
-        .ok_or(Error::Damaged("version of the roster"))?;
+        .ok_or(Error::Damaged("roster version"))?;
     changes.put(rows::cluster(), &roster)?;
     // Leases on the registry also cover the roster.
     raise_revision(changes)?;

@@ -128,11 +128,11 @@ pub(crate) struct Registry {
 /// A bucket in its own shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BucketRow {
-    /// As in the registry. Needed to repair an interrupted deletion.
+    /// The bucket's name, as in the registry. Needed to repair an interrupted deletion.
     pub(crate) name: String,
     /// `false` if the bucket was found empty and is being deleted. Then it accepts no objects.
     pub(crate) open: bool,
-    /// Updated with each change.
+    /// The bucket's usage, updated with each change.
     pub(crate) usage: BucketUsage,
     pub(crate) versioning: Versioning,
     pub(crate) lock: Option<ObjectLock>,
@@ -394,7 +394,7 @@ pub(crate) fn settings(id: BucketId) -> Vec<u8> {
 pub(crate) fn setting_of(key: &[u8]) -> Result<SettingKind, Error> {
     key.last()
         .and_then(|number| SettingKind::of_number(*number))
-        .ok_or(Error::Damaged("kind of a setting"))
+        .ok_or(Error::Damaged("setting kind"))
 }
 
 pub(crate) fn bucket(id: BucketId) -> Vec<u8> {

@@ -100,7 +100,7 @@ pub(super) fn change<R: Rows>(
     let present = schedule(changes.rows)?;
     let next = &change.next;
     if present.version.checked_add(1) != Some(next.version) || !next.is_valid() {
-        let why = "the schedule of services has changed meanwhile: try again";
+        let why = "the service schedule was changed concurrently; try again";
         return Ok(Err(MetadataError::Refused(why.into())));
     }
     changes.put(rows::schedule(), next)?;

@@ -48,7 +48,7 @@ pub(super) fn set_key_policy<R: Rows>(
     match find_key(changes.rows, access_key)? {
         None => return Ok(Err(MetadataError::NoSuchAccessKey)),
         Some(key) if key.root && policy.is_some() => {
-            let why = "a root key may do everything and has no policy";
+            let why = "a root key has all rights and cannot have a policy";
             return Ok(Err(MetadataError::Refused(why.into())));
         }
         Some(_) => {}

@@ -56,7 +56,7 @@ pub(super) fn take<R: Rows>(
     }
     let mut listed = all.iter().filter(|row| !row.dropped);
     if listed.any(|row| row.snapshot.name == name) {
-        return refused(format!("the bucket has a snapshot {name:?} already"));
+        return refused(format!("the bucket already has a snapshot named {name:?}"));
     }
     let newest = all.last().map_or(0, |row| row.snapshot.number);
     let snapshot = Snapshot {
@@ -93,7 +93,7 @@ pub(super) fn remove<R: Rows>(
 /// Preserves the rows that a command changes for the newest snapshot of their bucket, unless they
 /// are preserved already.
 pub(super) fn preserve<R: Rows>(changes: &mut Changes<'_, R>) -> Result<(), Error> {
-    // Cached for the previous row's bucket: its newest listed snapshot, followed by the dropped
+    // A cache for the previous row's bucket: its newest listed snapshot, followed by the dropped
     // snapshots that are newer.
     let mut cached: Option<(BucketId, Vec<u64>)> = None;
     let mut preserved = Vec::new();
@@ -278,7 +278,7 @@ impl<'a, R: Rows> SnapshotView<'a, R> {
             .iter()
             .position(|row| row.snapshot.number == snapshot && !row.dropped);
         let Some(newer) = found.and_then(|found| all.get(found..)) else {
-            let why = "the bucket has no such snapshot any more";
+            let why = "the snapshot no longer exists";
             return Ok(Err(MetadataError::Refused(why.into())));
         };
         Ok(Ok(Self {

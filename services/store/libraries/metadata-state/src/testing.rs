@@ -32,7 +32,7 @@ impl TestRng {
 #[derive(Default)]
 struct KeyRows {
     current: Option<rows::Version>,
-    /// In the order of the rows.
+    /// The older versions, in row order.
     older: Vec<OlderVersion>,
     older_null: Option<u64>,
 }
@@ -178,7 +178,7 @@ pub fn check_invariants(store: &MemoryStore) {
                 assert_eq!(
                     row.notifies,
                     rules.is_some(),
-                    "a bucket must have the flag exactly if it has rules"
+                    "a bucket must have the flag if and only if it has rules"
                 );
             }
             b'e' => {
@@ -189,7 +189,7 @@ pub fn check_invariants(store: &MemoryStore) {
                 }
             }
             b'W' if key.len() > 1 => {
-                let queue: Queue = rows::decode(value, "queue of events").unwrap();
+                let queue: Queue = rows::decode(value, "event queue").unwrap();
                 let webhook = rows::webhook_of_queue(key).unwrap();
                 events.extend((queue.first..queue.next).map(|one| rows::event(webhook, one)));
             }

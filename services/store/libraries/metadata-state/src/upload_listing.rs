@@ -49,7 +49,7 @@ pub(super) fn entries<R: Rows>(
             let upload = rows::upload_of_listed(row)?.to_owned();
             let found: Option<UploadRow> =
                 changes::get(rows, &rows::upload(bucket, &upload), "upload")?;
-            let found = found.ok_or(Error::Damaged("upload, which is missing"))?;
+            let found = found.ok_or(Error::Damaged("missing upload"))?;
             Ok(page.add(UploadEntry::Upload {
                 key,
                 upload,

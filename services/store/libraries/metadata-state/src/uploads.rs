@@ -18,7 +18,7 @@ use std::ops::ControlFlow;
 
 /// The parameters of a completion.
 pub(super) struct Completion<'a> {
-    /// In ascending order.
+    /// The part numbers, in ascending order.
     pub(super) parts: &'a [u16],
     pub(super) etag: &'a str,
     pub(super) checksum: &'a Option<Checksum>,
@@ -96,7 +96,7 @@ pub(super) fn part_blocks<R: Rows>(
             &rows::part_blocks(bucket, upload, number),
             "blocks of a part",
         )?
-        .ok_or(Error::Damaged("blocks of a part, which are missing")),
+        .ok_or(Error::Damaged("missing blocks of a part")),
     }
 }
 
@@ -120,7 +120,7 @@ pub(super) fn create<R: Rows>(
         || has_prefix(changes.rows, rows::parts(bucket, name))?;
     if is_in_use {
         return Ok(Err(MetadataError::Refused(
-            "an upload of this name exists".into(),
+            "an upload with this id already exists".into(),
         )));
     }
     let row = UploadRow {
@@ -153,7 +153,7 @@ pub(super) fn put_part<R: Rows>(
         return not_found(changes.rows, bucket, MetadataError::NoSuchUpload);
     };
     if row.encryption.is_some() != part.salt.is_some() {
-        let why = "a part is encrypted exactly if its upload is";
+        let why = "a part must be encrypted if and only if its upload is";
         return Ok(Err(MetadataError::Refused(why.into())));
     }
     if copied && !all_referenced(changes.rows, &part.blocks)? {

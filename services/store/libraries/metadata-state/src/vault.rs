@@ -11,7 +11,7 @@ use protocol::metadata::{MetadataError, PAGE_MAX, Reply, VaultEntry, VaultSecret
 use std::ops::ControlFlow::{Break, Continue};
 
 pub(super) fn get<R: Rows>(rows: &R, name: &str) -> Result<Option<VaultEntry>, Error> {
-    changes::get(rows, &rows::vault_entry(name), "entry of the vault")
+    changes::get(rows, &rows::vault_entry(name), "vault entry")
 }
 
 /// A page of the entries with a prefix, without their secrets; only those that are due before
@@ -37,7 +37,7 @@ pub(super) fn list<R: Rows>(
             next = last.clone();
             return Ok(Break(()));
         }
-        let entry: VaultEntry = rows::decode(value, "entry of the vault")?;
+        let entry: VaultEntry = rows::decode(value, "vault entry")?;
         last = Some(entry.name.clone());
         let is_due = |due_ms| entry.due_ms.is_some_and(|at_ms| at_ms < due_ms);
         if due_ms.is_none_or(is_due) {

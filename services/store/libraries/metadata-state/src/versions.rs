@@ -147,7 +147,7 @@ pub(super) fn allocate_version<R: Rows>(
     }
     let now = changes.at_ms.saturating_mul(ORDERS_PER_MS);
     let next = target.row.last_version.checked_add(1);
-    let order = next.ok_or(Error::Damaged("number of a version"))?.max(now);
+    let order = next.ok_or(Error::Damaged("version number"))?.max(now);
     target.row.last_version = order;
     Ok(Ok(Version { order, null }))
 }

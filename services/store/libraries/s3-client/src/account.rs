@@ -1,4 +1,4 @@
-//! The address of a store and the key for it, from the standard environment variables.
+//! A store's endpoint and credentials, from the standard environment variables.
 
 use crate::{Failure, Result};
 use http::Uri;
@@ -6,7 +6,7 @@ use http::Uri;
 /// An access key at a store.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
-    /// Scheme and host, without a slash at the end.
+    /// The scheme and host, without a trailing slash.
     pub endpoint: String,
     /// The region for which requests are signed.
     pub region: String,
@@ -17,7 +17,8 @@ pub struct Account {
 }
 
 impl Account {
-    /// Reads the settings that `variable` returns. `subject` begins the error for a missing one.
+    /// Reads the settings that `variable` returns. `subject` prefixes the error for a missing
+    /// variable.
     pub fn with(subject: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let setting = |name: &str| variable(name).filter(|value| !value.is_empty());
         let required_setting = |name: &str| {

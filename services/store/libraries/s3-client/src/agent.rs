@@ -13,7 +13,7 @@ use ureq::{Agent, Error};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client that trusts Mozilla's root CAs, or those in the file `bundle`. A request fails when no
-/// data is transferred for `stall_timeout`. `is_direct`: it uses no proxy.
+/// data is transferred for `stall_timeout`. With `is_direct`, it uses no proxy.
 pub(crate) fn new(
     bundle: Option<String>,
     is_direct: bool,

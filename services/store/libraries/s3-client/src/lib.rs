@@ -59,7 +59,7 @@ pub struct Bucket {
     access_key: String,
     secret_key: String,
     bucket: String,
-    /// Empty, or with a slash at the end.
+    /// The key prefix: empty, or with a trailing slash.
     prefix: String,
 }
 
@@ -168,7 +168,7 @@ impl Bucket {
             .map(drop)
     }
 
-    /// Whether the server says that the bucket does not exist.
+    /// Whether the server reports that the bucket does not exist.
     pub fn is_missing(&self) -> Result<bool> {
         let response = self.send(Method::HEAD, None, "", HeaderMap::new(), &[])?;
         Ok(response.status() == StatusCode::NOT_FOUND)

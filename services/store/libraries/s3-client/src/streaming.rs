@@ -27,9 +27,10 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 
 /// How a [`Store`] connects, and how long it waits.
 pub struct Options {
-    /// Dials the store's address as a `host` of the manifest. Without it, the client opens sockets.
+    /// The bus, which dials the store's address as a `host` from the manifest. Without it, the
+    /// client opens its own sockets.
     pub bus: Option<Bus>,
-    /// Certificates of private authorities, in PEM.
+    /// Private CA certificates, in PEM.
     pub authorities: String,
     /// The `User-Agent` header.
     pub agent: &'static str,
@@ -39,7 +40,7 @@ pub struct Options {
     pub retry_timeout: Duration,
 }
 
-/// A request that is harmless to repeat.
+/// An idempotent request.
 #[derive(Clone)]
 pub struct Request {
     method: Method,
@@ -96,13 +97,13 @@ pub struct Store {
     tls: Option<(Tls, ServerName<'static>)>,
     /// Idle and busy connections.
     pool: RefCell<Vec<SendRequest<Full<Bytes>>>>,
-    /// Since when all attempts have failed. So a thousand requests do not each wait for the whole
-    /// retry timeout.
+    /// The start of the current run of failures. It is shared, so that a thousand requests do not
+    /// each wait for the whole retry timeout.
     failing_since: Cell<Option<Instant>>,
 }
 
 impl Store {
-    /// Connects with the first request.
+    /// Creates the client. It connects on the first request.
     pub fn new(account: Account, options: Options) -> Result<Self> {
         let secure = || {
             let address = account.address();
@@ -120,12 +121,13 @@ impl Store {
         })
     }
 
-    /// The address and the key.
+    /// The endpoint and credentials.
     pub fn account(&self) -> &Account {
         &self.account
     }
 
-    /// Adopts the region that an error names. Returns whether it differs from the previous one.
+    /// Switches to the region named in an error response. Returns whether it differs from the
+    /// previous one.
     pub fn adopt_region(&mut self, error: &Response<Vec<u8>>) -> bool {
         let region = text_of(error.body(), "Region").filter(|region| !region.is_empty());
         region.is_some_and(|region| {
@@ -144,7 +146,7 @@ impl Store {
             .await
     }
 
-    /// Reads the body of a response that is a document.
+    /// Reads a whole response body, up to the size limit for documents.
     pub async fn collect(&self, response: Response<Incoming>) -> Result<Response<Vec<u8>>> {
         let (head, mut body) = response.into_parts();
         let mut document = Vec::new();
@@ -157,7 +159,7 @@ impl Store {
         Ok(Response::from_parts(head, document))
     }
 
-    /// The next bytes of a body; `None` after the last.
+    /// The next chunk of a body; `None` at the end.
     pub async fn next_bytes(&self, body: &mut Incoming) -> Result<Option<Bytes>> {
         while let Some(frame) = self.with_stall_timeout(body.frame()).await? {
             match frame.map_err(failure)?.into_data() {

@@ -1,4 +1,4 @@
-//! The client against a server that answers from a script.
+//! Tests the client against a server with scripted responses.
 #![allow(clippy::unwrap_used, reason = "tests: a panic is the failure")]
 
 use super::*;
@@ -8,7 +8,7 @@ use std::net::TcpListener;
 const UNAVAILABLE: &str = "HTTP/1.1 503 Busy\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 const HELLO: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 5\r\n\r\nhello";
 
-/// A bucket whose server reads only the head of each request, sends the next of `responses`, and
+/// A bucket whose server reads only the headers of each request, sends the next of `responses`, and
 /// keeps the connection open.
 fn scripted_bucket(responses: &'static [&'static str]) -> Bucket {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

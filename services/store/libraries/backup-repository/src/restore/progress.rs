@@ -37,7 +37,7 @@ fn entry_name(repository: &Repository, arguments: &Arguments) -> Result<String> 
     Ok(format!("{OWN_ENTRIES}restore/{}", hex::encode(id)))
 }
 
-/// The state and the seed of an unfinished restore.
+/// The checkpoint and the seed of an unfinished restore.
 async fn read_checkpoint(node: &Node, name: &str) -> Result<Option<(Checkpoint, Id)>> {
     if let Some(entry) = node.vault_entry(name).await?
         && let stored = decode::<Checkpoint>(&entry.value)?

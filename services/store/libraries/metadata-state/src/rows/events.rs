@@ -29,7 +29,7 @@ impl Queue {
     /// The number of queued events.
     pub(crate) fn pending_count(&self) -> Result<u64, Error> {
         let waiting = self.next.checked_sub(self.first);
-        waiting.ok_or(Error::Damaged("queue of events"))
+        waiting.ok_or(Error::Damaged("event queue"))
     }
 }
 
@@ -65,6 +65,6 @@ pub(crate) fn event(webhook: &str, number: u64) -> Vec<u8> {
 pub(crate) fn event_number(key: &[u8]) -> Result<u64, Error> {
     match key.last_chunk::<8>() {
         Some(number) => Ok(u64::from_be_bytes(*number)),
-        None => Err(Error::Damaged("number of an event")),
+        None => Err(Error::Damaged("event number")),
     }
 }

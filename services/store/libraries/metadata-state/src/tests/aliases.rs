@@ -50,7 +50,7 @@ fn alias_finds_its_bucket_until_it_is_removed() {
         resolve_name(&store, "www.home.org").as_deref(),
         Some("home")
     );
-    // An alias that is added by way of another alias belongs to the bucket.
+    // An alias that is added via another alias belongs to the bucket.
     assert_eq!(
         run(&mut store, add("www.home.org", "other")),
         Ok(Reply::Done)

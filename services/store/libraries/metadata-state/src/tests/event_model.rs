@@ -151,7 +151,7 @@ impl EventModel {
                         emit(EventKind::Delete, key, version.filter(|_| versioned), None);
                     }
                     (None, None, _) => {}
-                    other => panic!("a deletion did {other:?}"),
+                    other => panic!("unexpected result of a deletion: {other:?}"),
                 }
             }
             _ => {}

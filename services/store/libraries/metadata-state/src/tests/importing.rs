@@ -1,4 +1,4 @@
-//! An import never undoes what a client has written or deleted.
+//! An import never undoes a client's write or deletion.
 
 use super::*;
 use crate::testing::check_invariants;

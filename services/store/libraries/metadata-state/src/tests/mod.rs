@@ -1,4 +1,5 @@
-//! Tests of the state machine: single promises, random sequences against a model, damaged rows.
+//! Tests of the state machine: individual guarantees, random sequences against a model, damaged
+//! rows.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

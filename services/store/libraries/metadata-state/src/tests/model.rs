@@ -28,9 +28,9 @@ pub(super) struct ModelVersion {
 pub(super) struct Model {
     pub(super) versioning: Versioning,
     pub(super) locked: bool,
-    /// By key, the newest version first. No list is empty.
+    /// The versions of each key, newest first. No list is empty.
     pub(super) versions: BTreeMap<String, Vec<ModelVersion>>,
-    /// By upload: the object's key, and the ETag and the blocks of each part.
+    /// For each upload id: the object's key, and the ETag and the blocks of each part.
     pub(super) uploads: BTreeMap<String, (String, BTreeMap<u16, (String, Vec<BlockRef>)>)>,
 }
 

@@ -153,7 +153,7 @@ fn event_in_a_bucket_with_versions_names_its_version() {
     run(&mut store, delete_version("k", Some(marker))).unwrap();
     run(&mut store, delete_version("k", Some(marker))).unwrap();
     run(&mut store, delete_version("k", Some(first))).unwrap();
-    // Also for a key that never existed.
+    // This also holds for a key that never existed.
     let other = version_of(run(&mut store, delete("never")).unwrap());
     let expected = [
         (EventKind::Put, "k", first),

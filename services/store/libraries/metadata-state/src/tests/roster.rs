@@ -86,7 +86,7 @@ fn invitation_admits_one_key_and_can_be_retried() {
     let admitted = at(&mut store, 5, admit(1, node(2))).unwrap();
     assert_eq!((admitted.version, admitted.nodes.len()), (2, 2));
     assert_eq!(at(&mut store, 6, admit(1, node(2))), Ok(admitted.clone()));
-    // Also after the expiry, because the node may not have received the first reply.
+    // This also works after the expiry, because the node may not have received the first reply.
     assert_eq!(at(&mut store, 2 * HOUR_MS, admit(1, node(2))), Ok(admitted));
     let before = store.clone();
     for (change, at_ms, error) in [

@@ -57,7 +57,7 @@ fn parts_and_objects_share_the_quota() {
     // A replaced part makes room for its successor, and no more.
     counted(&mut store, put_part("k", "v", 1, &[6])).unwrap();
     assert!(is_refused(&mut store, put_part("k", "v", 1, &[6, 7])));
-    // The completion fits a full bucket, and drops part 2. Its repetition frees nothing.
+    // The completion fits a full bucket, and drops part 2. Repeating it frees nothing.
     for _ in 0..2 {
         let etag = multipart_etag(&[part_md5(1, &[1, 2])]);
         counted(&mut store, complete("k", "u", &[1], &etag)).unwrap();
@@ -75,7 +75,7 @@ fn commands_of_release_0_2_keep_their_effect() {
     run(&mut store, put_part("k", "u", 1, &[1, 2, 3])).unwrap();
     run(&mut store, put("small", inline("x"))).unwrap();
     assert!(store.rows.keys().all(|key| key[0] != b'y'));
-    // Their parts count towards the quota, and can be replaced by smaller ones.
+    // These uploads' parts count towards the quota, and can be replaced by smaller ones.
     assert!(is_refused(&mut store, put("second", inline("x"))));
     counted(&mut store, put_part("k", "u", 1, &[1, 2])).unwrap();
     counted(&mut store, abort("k", "u")).unwrap();
@@ -126,7 +126,7 @@ proptest! {
             let held = usage(&store, BUCKET).unwrap().bytes / BLOCK + upload_totals(&store).1;
             prop_assert!(held <= 6 || !is_strict);
         }
-        // The check of the usage expects no quota.
+        // The usage check expects no quota.
         let (bucket, quota) = (BUCKET, Quota::default());
         run(&mut store, Change::SetQuota { bucket, quota }).unwrap();
         check_invariants(&store);

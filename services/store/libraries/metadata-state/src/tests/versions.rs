@@ -1,5 +1,4 @@
-//! Versions and their protection, with one promise for each test. Random sequences are in
-//! `sequences`.
+//! Versions and their protection, with one guarantee per test. Random sequences are in `sequences`.
 
 use super::*;
 use protocol::metadata::{
