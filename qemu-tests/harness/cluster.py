@@ -12,9 +12,9 @@ import threading
 from home import Home, free_port, wait_until
 
 MEMBERSHIP_TIMEOUT = 120
-"""Seconds until all nodes know each other."""
+"""Seconds allowed for all nodes to discover each other."""
 REPLICATION_TIMEOUT = 60
-"""Seconds until all replicas are in place."""
+"""Seconds allowed for all replicas to be in place."""
 SHARDS = 8
 """The number of metadata shards in every cluster."""
 

@@ -45,8 +45,8 @@ START_TIMEOUT = 60
 STOP_TIMEOUT = 30
 INVITE_TIMEOUT = 30
 MOVE_TIMEOUT = 120
-"""Seconds. They are generous, because a slow machine is not a failure; the measured times are
-printed instead."""
+"""Timeouts in seconds. They are generous, because a slow machine is not a failure; the measured
+times are printed instead."""
 
 POLL_INTERVAL_MIN, POLL_INTERVAL_MAX = 0.02, 1
 
@@ -474,7 +474,7 @@ class Home(Store):
 
     @property
     def aws_variables(self):
-        """The environment variables that name this node as a store, with its first key."""
+        """The `AWS_*` environment variables for this node's S3 endpoint and first key."""
         return {
             "AWS_ENDPOINT_URL": self.url,
             "AWS_ACCESS_KEY_ID": self.ready["access_key"],

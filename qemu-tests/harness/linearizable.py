@@ -1,7 +1,7 @@
 """Checks whether the results of several clients on one register (an object key) are linearizable:
 one order, in which each operation takes effect at a single instant, explains all of them.
 
-The search is Wing and Gong's with Lowe's cache of visited states ("Testing for linearizability",
+It uses Wing and Gong's search with Lowe's cache of visited states ("Testing for linearizability",
 2017), as in porcupine for Go; PyPI has no maintained package for it. Linearizability is a property
 of each register alone (Herlihy and Wing 1990, theorem 1), so each key is checked separately.
 """

@@ -77,7 +77,7 @@ class Http2(Client):
         self.http.initiate_connection()
         self.http.increment_flow_control_window(1 << 30)
         self.unread = set()
-        """The streams whose windows stay closed."""
+        """The streams whose flow-control windows stay closed."""
 
     def send(self, path, body=b"", **head):
         stream, rest = self.http.get_next_available_stream_id(), memoryview(body)
@@ -135,7 +135,7 @@ class HeadAwareConnection(H3Connection):
 
 class Http3(Client):
     def __init__(self, port, host, root, address="127.0.0.1", **options):
-        """`options` are those of aioquic's QuicConfiguration."""
+        """`options` are passed to aioquic's QuicConfiguration."""
         super().__init__(port, host)
         self.socket = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 21)

@@ -1,4 +1,4 @@
-"""A real Garage and a real MinIO on loopback: the stores from which users move in."""
+"""A real Garage and a real MinIO on loopback: the stores that users migrate from."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from home import CONDA, free_port, s3_client, wait_until
 
 class OtherStore:
     """A server with new data, which runs within a `with` block. `s3` is a client with all rights,
-    and `environment` has the same key as `AWS_*` variables."""
+    and `environment` holds its key in `AWS_*` variables."""
 
     def __init__(self, port, access_key, secret_key, region):
         self.directory = Path(tempfile.mkdtemp(prefix="trousseau-other-"))
@@ -64,7 +64,7 @@ class OtherStore:
 
 
 class Garage(OtherStore):
-    """Its web sites are at `web_port`, as BUCKET.web.test or under the bucket's name."""
+    """A Garage that serves web sites on `web_port`, as BUCKET.web.test or by bucket name."""
 
     def __init__(self):
         super().__init__(free_port(1, 2), "GK" + "1" * 24, "2" * 64, "garage")
@@ -102,7 +102,7 @@ s3_web = {{bind_addr = "127.0.0.1:{self.web_port}", root_domain = ".web.test"}}
 
 
 class Minio(OtherStore):
-    """`mc` knows it as `old`."""
+    """A MinIO server, with the `mc` alias `old`."""
 
     def __init__(self):
         super().__init__(free_port(), "admin", "admin-secret", "us-east-1")

@@ -29,13 +29,13 @@ SLOW_FILES = [
     "test_cluster.py", "test_alerts.py", "test_monitoring.py", "test_remote_services.py", "test_home_servers.py",
     "test_over_ssh.py", "test_idle.py", "test_scripts.py", "test_slow_links.py",
 ]
-"""These start next, so that no worker runs one of them alone at the end."""
+"""Slow files start next, so that no worker is left running one alone at the end."""
 
 CPU_TIME = "cpu_time"
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Each worker needs ten seconds to import all test files."""
+    """Skips unneeded files, because each worker needs ten seconds to import all of them."""
     if re.fullmatch(r"qemu( and not long)?", config.option.markexpr) and collection_path.match("test_*.py"):
         return collection_path.name not in chain(*QEMU_GROUPS) or None
     return None

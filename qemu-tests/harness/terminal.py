@@ -22,7 +22,7 @@ from home import program, wait_until
 from internet import Network
 
 COMMAND_TIMEOUT = 180
-"""Seconds; generous, because a slow machine is not a failure."""
+"""The timeout in seconds. It is generous, because a slow machine is not a failure."""
 
 STARTS_NODE = re.compile(r"(\S*/)?trousseau( up\b.*)?", re.DOTALL)
 

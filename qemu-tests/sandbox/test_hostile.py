@@ -115,7 +115,7 @@ def test_abusive_service_does_not_affect_others(home, attempt):
 
 
 def test_service_without_dials_cannot_connect_outside(home):
-    """A service whose manifest has no `dials` dials an existing webhook and for a missing one."""
+    """A service whose manifest has no `dials` dials an existing webhook and a missing one."""
     with socket.create_server(("127.0.0.1", 0)) as outside:
         start_with(
             home,

@@ -102,7 +102,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         for name in DAEMONS:
             home.kill(name)
             home.wait_until_serving(120)
-            wait_until(lambda: home.ssh("status").returncode == 0, 60, "ssh answers again")
+            wait_until(lambda: home.ssh("status").returncode == 0, 60, "ssh responds again")
             time.sleep(load_s)
         load.stop()
         load.check()
@@ -363,7 +363,7 @@ def exercise_events(home, hook):
 
 
 def exercise_import(home):
-    """A bucket reads through to another store: an object is listed, streamed and copied."""
+    """Lists, streams and copies an object of a read-through import from another store."""
     with Home.start() as old:
         body = bytes_of(9 * MIB)
         old.put("large", body, bucket="imported")
@@ -385,7 +385,7 @@ def exercise_commands(home):
     ):
         home.run_json(*args.split())
         assert home.ssh(*args.split()).returncode == 0
-    assert home.ssh("status", key="unknown").returncode == 255, "a stranger is refused"
+    assert home.ssh("status", key="unknown").returncode == 255, "an unknown key is refused"
     assert fetch(home, "/")[0] == scrape(home, home.ready)[0] == 200
     home.run_json("bucket", "delete", "second")
     home.run_json("key", "delete", key["access_key"])

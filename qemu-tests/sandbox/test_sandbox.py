@@ -1,5 +1,4 @@
-"""The sandbox from outside: what the kernel reports about each process, compared with the
-manifests."""
+"""Compares the kernel's view of each sandboxed process with the manifests."""
 
 import os
 import re
@@ -114,11 +113,11 @@ def test_services_have_an_unused_network_namespace(home):
     networks = {name: namespace_of(pid_of(home, name), "net") for name in SERVICES}
     for daemon in (False, True):
         shared = {network for name, network in networks.items() if MANIFESTS[name].get("daemon", False) is daemon}
-        assert len(shared) == 1, "those of one supervisor share one"
+        assert len(shared) == 1, "the services of one supervisor share a namespace"
     assert namespace_of(os.getpid(), "net") not in networks.values()
     for name in SERVICES:
         devices = Path(f"/proc/{pid_of(home, name)}/net/dev").read_text().splitlines()[2:]
-        assert all(re.fullmatch(r"\s*\w+:[\s0]+", line) for line in devices), "not a byte was ever received or sent"
+        assert all(re.fullmatch(r"\s*\w+:[\s0]+", line) for line in devices), "no traffic was received or sent"
 
 
 @pytest.mark.parametrize("name", SERVICES)

@@ -1,5 +1,5 @@
 """`[dns]` with the APIs of DNS providers: address records and wildcard certificates. Everything
-runs on the loopback interface of a network without any other."""
+runs in a network namespace that has only a loopback interface."""
 
 import pytest
 
@@ -45,7 +45,7 @@ def provider(request, outside):
 
 @pytest.fixture
 def home(outside, authority, provider):
-    """A node that does not run yet."""
+    """A node that has not been started."""
     name = type(provider).__name__.lower()
     with WebServer("127.0.0.1", outside.tls(), provider.respond, keep_alive=name != "gandi") as server, Home() as home:
         config = home.own / "node.toml"

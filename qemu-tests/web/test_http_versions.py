@@ -288,7 +288,7 @@ def test_http3_serves_only_sites(node):
 
 
 def test_large_client_hello_after_abandoned_handshakes(node):
-    """The abandoned handshakes make the service ask for a proof of the address (Retry)."""
+    """The abandoned handshakes make the service require address validation (Retry)."""
     address = ("127.0.0.1", node.https_port)
     for number in range(60):
         quic = QuicConnection(configuration=QuicConfiguration(alpn_protocols=["h3"], server_name=SITE))

@@ -109,7 +109,7 @@ def test_objects_of_all_sizes_pass_unchanged(s3):
 
 
 def test_connections_survive_small_and_large_requests(s3):
-    """Over TLS, boto3 sends each body in HTTP's chunks. Small requests move a connection to another
+    """Over TLS, boto3 uses chunked transfer encoding. Small requests move a connection to another
     thread, and a large one moves it back."""
     s3.create_bucket(Bucket="lasting")
 
@@ -252,7 +252,7 @@ def test_ca_issues_certificates_for_hosts_of_this_node():
             home.arguments += ["--domain", DOMAIN, *authority.options]
             home.run()
             s3_host = f"s3.{DOMAIN}"
-            # Without any client.
+            # This needs no client request.
             wait_until(lambda: listed(home).get(s3_host, {}).get("valid_until"), 60, home.log)
             assert s3_responds(home, s3_host, authority.root)
             # The first visitors of a site wait for its certificate, and only one is ordered.
@@ -313,7 +313,7 @@ def test_closed_port_is_reported_and_the_other_one_is_used():
 
 @contextmanager
 def node_with_authority(**options):
-    """The node does not run yet."""
+    """Yields a node that has not been started."""
     with (
         Outside() as outside,
         HttpsHome(options=outside.options) as home,

@@ -40,7 +40,7 @@ def test_home_without_a_domain_is_published_at_its_address(report):
         wait_until(lambda: homes.fetch(published["url"]) == PAGE, 30, home.log)
         assert homes.authority.order_requests[-1]["profile"] == "shortlived"
         assert not home.run_json("publish", "photos")["reached_from_outside"], "an old certificate proves nothing"
-        # Another address, and the proof on port 443.
+        # A new address, with the challenge on port 443.
         home.stop()
         home.router.restart("9.9.0.77")
         home.arguments = [word for word in home.arguments if word not in ("--http", "0.0.0.0:80")]

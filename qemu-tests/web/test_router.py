@@ -24,7 +24,7 @@ def internet():
 
 
 def node_behind(router, built=None, https="0.0.0.0:8443", more=()):
-    """A node whose https port the router should forward. `built`: another build."""
+    """A node whose https port the router should forward. `built` selects a different build."""
     options = ["--https", https, "--http", "0.0.0.0:8080", "--open-ports", "--nameserver", router.internet.nameserver]
     return Home.start(inside=router.lan.inside, options=[*options, *more], built=built)
 
@@ -120,7 +120,7 @@ def test_firewall_is_opened_for_the_stable_ipv6_address(internet):
 
 
 def test_pcp_nonce_survives_a_restart(internet):
-    """The test is the PCP server, because MiniUPnPd renews a mapping for any nonce."""
+    """The test acts as the PCP server, because MiniUPnPd renews a mapping for any nonce."""
 
     def nonce_of_next_start():
         with router.entered(), socket.socket(type=socket.SOCK_DGRAM) as server:
@@ -193,7 +193,7 @@ def test_upnp_works_with_the_quirks_of_consumer_routers(internet):
     ids=["refused", "unknown-address"],
 )
 def test_a_record_survives_without_a_mapping(internet, tmp_path, kind, record):
-    """The node corrects the record if the router tells its address, and keeps it otherwise."""
+    """The node corrects the record if the router reports its address, and keeps it otherwise."""
     internet.set_records("*.a", "9.9.0.66")
     (tmp_path / "node.toml").write_text(RFC_2136)
     more = ["--config", tmp_path / "node.toml", "--domain", f"a.{DOMAIN}", "--acme", "none"]

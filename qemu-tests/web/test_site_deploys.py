@@ -28,7 +28,7 @@ def home():
 
 
 class Site:
-    """A site and its author, who works on the node or, with a `key`, elsewhere."""
+    """A site and its author, who works on the node or, with a `key`, remotely."""
 
     def __init__(self, home, directory):
         self.home, self.directory, self.key = home, directory, None

@@ -1,4 +1,4 @@
-"""Web sites: their configuration with boto3, and what a browser gets by the host name."""
+"""Web sites: their configuration with boto3, and the responses that browsers get."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
