@@ -148,7 +148,7 @@ def test_memory_flood_ends_at_its_limit(home):
         reason = home.services()["hostile-0"]["last_reason"]
         return reason or "attempt memory-flood" in home.log()
 
-    wait_until(ended, 60, "the flood has an end")
+    wait_until(ended, 60, "the flood ends")
     reason = home.services()["hostile-0"]["last_reason"]
     assert reason == "memory limit" or "memory" in reported, (reason, reported)
     home.wait_until_serving()
@@ -159,7 +159,7 @@ def test_service_without_heartbeats_is_killed(home):
     # afterwards.
     start_with(home, [manifest(home, 0, "dial-a-webhook", "s3-frontend")])
     wait_until(
-        lambda: home.services()["hostile-0"]["last_reason"] == "hang", 120, "a service without a sign of life is ended"
+        lambda: home.services()["hostile-0"]["last_reason"] == "hang", 120, "a service without heartbeats is killed"
     )
     home.wait_until_serving()
 
@@ -170,16 +170,16 @@ WRONG_MANIFESTS = {
     "a rank that is taken": ("rank = 100", "rank = 5", "rank 5"),
     "an unknown profile": ('profile = "console"', 'profile = "nonsense"', "nonsense"),
     "no program": ("program = ", "#program = ", "program"),
-    "a program that is not there": ("/hostile", "/nothing-here", "nothing-here"),
+    "a missing program": ("/hostile", "/nothing-here", "nothing-here"),
     "a name with a slash": ('name = "hostile-0"', 'name = "../hostile"', "name"),
-    "the name of another": ('name = "hostile-0"', 'name = "metadata"', "metadata"),
-    "a call that nobody serves to it": (
+    "a name that is taken": ('name = "hostile-0"', 'name = "metadata"', "metadata"),
+    "a call that no service offers it": (
         "[[grant]]",
         '[[calls]]\nservice = "metadata"\nconversation = "objects"\nwhy = "x"\n[[grant]]',
         "metadata",
     ),
     "another's data": ("rank = 100", 'rank = 100\nroot = "metadata"', "metadata"),
-    "a path out of the data": ("rank = 100", 'rank = 100\nroot = "../.."', '"../.."'),
+    "a path outside the data directory": ("rank = 100", 'rank = 100\nroot = "../.."', '"../.."'),
     "no TOML": ("[limits]", "[limits", "hostile-0.toml:"),
 }
 

@@ -145,7 +145,7 @@ def exercise_orchestrator(home):
         hanging = home.pid("notifier")
         os.kill(hanging, signal.SIGSTOP)
         home.run_json("restart", "notifier")
-        wait_until(lambda: home.pid("notifier") != hanging, 60, "the orchestrator kills what does not end")
+        wait_until(lambda: home.pid("notifier") != hanging, 60, "the orchestrator kills a process that does not exit")
         # The block-store makes so many calls at startup that it may time out under strace.
         killed = home.kill("block-store")
         wait_until(lambda: home.pid("block-store") != killed, 60, "the orchestrator starts the block-store")
@@ -170,7 +170,7 @@ def exercise_second_node(home, learner):
         first = home.run_json("status")["node"]
         for args in (("assign", first), ("assign", "other"), ("copies", "2"), ("apply",)):
             wait_until(lambda: home.trousseau("layout", *args).returncode == 0, 120, f"layout {args}")
-        wait_until(lambda: has_moved(home), 240, "the move is over")
+        wait_until(lambda: has_moved(home), 240, "the move has finished")
         other._s3 = other.client(home.ready)
         for name in ("relay", "bus", "block-store", "metadata", "membership"):
             for number, size in enumerate((100, 40_000, MIB, 9 * MIB)):

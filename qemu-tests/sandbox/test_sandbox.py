@@ -15,7 +15,7 @@ from public_homes import RFC_2136, public_homes
 from replicated import shell_image
 from ssh import Keys, SshHome
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root may look into confined processes")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can inspect confined processes")
 
 MANIFESTS = {
     manifest["name"]: manifest
@@ -215,9 +215,9 @@ def test_no_descriptor_is_outside_the_data_directory(home):
             inside = (what.startswith("/") and MANIFESTS[name].get("root")) or what == "/dev/null"
             kernel = re.match(r"(socket|pipe|anon_inode|net|/memfd)[:\[]", what) or what.startswith("/memfd:")
             # The block-store passes descriptors of block files, and nothing else, to these two.
-            lent = name in ("s3-frontend", "web") and what.startswith("/")
+            is_block_file = name in ("s3-frontend", "web") and what.startswith("/")
             record = re.fullmatch(rf"{home.data}/{name}\.\w+\.record", what)
-            assert inside or kernel or lent or record, (name, what)
+            assert inside or kernel or is_block_file or record, (name, what)
 
 
 def test_services_have_no_child_processes(home):

@@ -45,7 +45,7 @@ class HttpsHome(Home):
             return done.returncode == 0 and done.stdout
 
         root = self.own / "root.pem"
-        root.write_text(wait_until(written, 30, "the local authority is made"))
+        root.write_text(wait_until(written, 30, "the local CA is created"))
         return root
 
     def connect(self, host, context):

@@ -30,7 +30,7 @@ def node_behind(router, built=None, https="0.0.0.0:8443", more=()):
 
 
 def router_of(home):
-    return wait_until(lambda: home.run_json("status").get("router"), 60, "the router has answered")
+    return wait_until(lambda: home.run_json("status").get("router"), 60, "the router has responded")
 
 
 def assert_finding(home, problem, remedy):

@@ -122,7 +122,7 @@ def test_missing_pages_show_the_error_document(home, s3, bucket, site):
     status, headers, body = home.visit(site, "/none")
     assert (status, body, headers["x-amz-error-code"]) == (404, b"<p>error.html</p>", "NoSuchKey")
     assert home.visit(site, "/none", Range="bytes=0-1", If_None_Match="*")[0] == 404, (
-        "the conditions are not about the error document"
+        "the conditions do not apply to the error document"
     )
     s3.delete_object(Bucket=bucket, Key="error.html")
     status, headers, body = home.visit(site, "/%3Cscript%3E")
@@ -334,7 +334,7 @@ def test_web_service_recovers_from_kills():
         for name in ("web", "metadata", "block-store", "bus"):
             home.kill(name)
             wait_until(
-                lambda: serves_page(home, "pages.localhost", b"here"), 60, f"the page is shown after the end of {name}"
+                lambda: serves_page(home, "pages.localhost", b"here"), 60, f"the page is shown after {name} is killed"
             )
 
 

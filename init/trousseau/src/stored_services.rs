@@ -175,11 +175,11 @@ fn take_invalid(stored: &mut Vec<Service>, error: &ManifestError) -> Vec<(String
         own.map(|error| error.what.clone()).collect::<Vec<_>>()
     };
     let has_errors = |service: &Service| !errors_of(service).is_empty();
-    let any_at_fault = stored.iter().any(has_errors);
-    let invalid = stored.extract_if(.., |service| !any_at_fault || has_errors(service));
+    let has_invalid_stored = stored.iter().any(has_errors);
+    let invalid = stored.extract_if(.., |service| !has_invalid_stored || has_errors(service));
     invalid
         .map(|service| {
-            let why = match any_at_fault {
+            let why = match has_invalid_stored {
                 true => errors_of(&service).join("; "),
                 false => error.to_string(),
             };

@@ -76,9 +76,8 @@ fn state_name(state: &State) -> &'static str {
 /// Lists the containers that are failing or not yet up. If there are none, returns `healthy`, or
 /// `None` if no container has a health check.
 fn health(states: &BTreeMap<String, State>) -> Option<String> {
-    let is_fine =
-        |state: &State| matches!(state, State::Running | State::Healthy | State::Completed);
-    let others = states.iter().filter(|(_, state)| !is_fine(state));
+    let is_ok = |state: &State| matches!(state, State::Running | State::Healthy | State::Completed);
+    let others = states.iter().filter(|(_, state)| !is_ok(state));
     let others =
         Vec::from_iter(others.map(|(name, state)| format!("{name} {}", state_name(state))));
     match others.is_empty() {

@@ -97,25 +97,26 @@ impl Options {
 
 fn with_pipes(directory: &Path, exec: Exec) -> io::Result<u8> {
     let (input, output, errors) = (io::pipe()?, io::pipe()?, io::pipe()?);
-    let (theirs, mut ours) = ([input.0.into(), output.1.into(), errors.1.into()], input.1);
-    spawn(move || io::copy(&mut io::stdin(), &mut ours));
+    let (child_stdio, mut stdin_pipe) =
+        ([input.0.into(), output.1.into(), errors.1.into()], input.1);
+    spawn(move || io::copy(&mut io::stdin(), &mut stdin_pipe));
     let has_exited = Arc::new(AtomicBool::new(false));
     let copies = [
         copy_output(output.0.into(), io::stdout(), has_exited.clone()),
         copy_output(errors.0.into(), io::stderr(), has_exited.clone()),
     ];
-    run(directory, exec, theirs, &has_exited, copies)
+    run(directory, exec, child_stdio, &has_exited, copies)
 }
 
 fn with_terminal(directory: &Path, exec: Exec) -> io::Result<u8> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let ours = File::from(openpt(flags)?);
-    unlockpt(&ours)?;
-    let theirs = ioctl_tiocgptpeer(&ours, flags)?;
+    let pty_master = File::from(openpt(flags)?);
+    unlockpt(&pty_master)?;
+    let pty_slave = ioctl_tiocgptpeer(&pty_master, flags)?;
     // Allows root in the container to reopen it as /dev/stdout.
-    std::os::unix::fs::fchown(&theirs, Some(directory.metadata()?.uid()), None)?;
-    let theirs = [theirs.try_clone()?, theirs.try_clone()?, theirs];
-    let (mut input, window) = (ours.try_clone()?, ours.try_clone()?);
+    std::os::unix::fs::fchown(&pty_slave, Some(directory.metadata()?.uid()), None)?;
+    let child_stdio = [pty_slave.try_clone()?, pty_slave.try_clone()?, pty_slave];
+    let (mut input, window) = (pty_master.try_clone()?, pty_master.try_clone()?);
     let copy_size = move || tcgetwinsize(io::stdout()).and_then(|size| tcsetwinsize(&window, size));
     copy_size()?;
     let before = tcgetattr(io::stdin())?;
@@ -129,8 +130,8 @@ fn with_terminal(directory: &Path, exec: Exec) -> io::Result<u8> {
         }
     });
     let has_exited = Arc::new(AtomicBool::new(false));
-    let copy = copy_output(ours.into(), io::stdout(), has_exited.clone());
-    let status = run(directory, exec, theirs, &has_exited, [copy]);
+    let copy = copy_output(pty_master.into(), io::stdout(), has_exited.clone());
+    let status = run(directory, exec, child_stdio, &has_exited, [copy]);
     tcsetattr(io::stdin(), OptionalActions::Drain, &before)?;
     status
 }
@@ -138,18 +139,18 @@ fn with_terminal(directory: &Path, exec: Exec) -> io::Result<u8> {
 fn run(
     directory: &Path,
     exec: Exec,
-    theirs: [OwnedFd; 3],
+    child_stdio: [OwnedFd; 3],
     has_exited: &AtomicBool,
     copies: impl IntoIterator<Item = JoinHandle<io::Result<()>>>,
 ) -> io::Result<u8> {
     // Allows any user's program to reopen them as /dev/stdin and /dev/stdout.
     if exec.terminal.is_none() {
-        theirs
+        child_stdio
             .iter()
             .try_for_each(|pipe| rustix::fs::fchmod(pipe, 0o666.into()))?;
     }
-    let status = requests::exec(directory, exec, theirs.each_ref().map(AsFd::as_fd));
-    drop(theirs);
+    let status = requests::exec(directory, exec, child_stdio.each_ref().map(AsFd::as_fd));
+    drop(child_stdio);
     has_exited.store(true, Ordering::Relaxed);
     copies.into_iter().for_each(|copy| drop(copy.join()));
     status

@@ -158,10 +158,10 @@ pub(super) fn read_secret(prompt: &str) -> io::Result<String> {
         stdin.take(SECRET_BYTES_MAX).read_to_string(&mut secret)?;
         return Ok(secret);
     };
-    let mut silent = before.clone();
-    silent.local_modes.remove(LocalModes::ECHO);
-    silent.local_modes.insert(LocalModes::ECHONL);
-    tcsetattr(&stdin, OptionalActions::Now, &silent)?;
+    let mut no_echo = before.clone();
+    no_echo.local_modes.remove(LocalModes::ECHO);
+    no_echo.local_modes.insert(LocalModes::ECHONL);
+    tcsetattr(&stdin, OptionalActions::Now, &no_echo)?;
     notice(prompt);
     let result = stdin.read_line(&mut secret);
     tcsetattr(&stdin, OptionalActions::Now, &before)?;

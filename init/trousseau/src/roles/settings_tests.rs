@@ -59,9 +59,9 @@ fn each_secret_goes_to_one_service() {
             ("secretOfDns0", "names"),
             ("[1,2,3,4,5,6]", "certificates"),
         ] {
-            let has_it =
+            let has_secret =
                 |name: &&str| settings_of(name, facts).is_some_and(|text| text.contains(secret));
-            let holders = Vec::from_iter(ROLES.iter().map(|role| role.name).filter(has_it));
+            let holders = Vec::from_iter(ROLES.iter().map(|role| role.name).filter(has_secret));
             assert_eq!(holders, ["orchestrator", service]);
         }
     });

@@ -62,12 +62,12 @@ fn reachability_is_proved_or_disproved() {
 #[test]
 fn each_client_has_its_own_conversations_of_the_store() {
     let policy = built_in();
-    let asks = |client: &str, service: &str| -> Vec<&str> {
+    let conversations_of = |client: &str, service: &str| -> Vec<&str> {
         let manifest = policy.get(client).unwrap();
         let calls = manifest.calls.iter().filter(|call| call.service == service);
         calls.map(|call| call.conversation.as_str()).collect()
     };
-    for (client, of_metadata, of_blocks) in [
+    for (client, metadata_calls, block_calls) in [
         ("web", &["public-objects"][..], &["public-blocks"][..]),
         ("s3-frontend", &["objects"], &["object-blocks"]),
         ("notifier", &["events"], &[]),
@@ -83,8 +83,16 @@ fn each_client_has_its_own_conversations_of_the_store() {
         ("backup", &["backup"], &["object-blocks"]),
         ("importer", &["import"], &["object-blocks"]),
     ] {
-        assert_eq!(asks(client, "metadata"), of_metadata, "{client}");
-        assert_eq!(asks(client, "block-store"), of_blocks, "{client}");
+        assert_eq!(
+            conversations_of(client, "metadata"),
+            metadata_calls,
+            "{client}"
+        );
+        assert_eq!(
+            conversations_of(client, "block-store"),
+            block_calls,
+            "{client}"
+        );
     }
     for (client, target, possible) in [
         ("web", "metadata:public-objects", true),

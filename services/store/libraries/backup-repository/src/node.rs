@@ -82,14 +82,19 @@ impl Node {
     async fn new(socket: Channel) -> Result<Self> {
         const SERVICE: &str = "the node's `backup` service";
         let access = AsyncChannel::new(socket).map_err(with_context(SERVICE))?;
-        let gone = || Failure(format!("{SERVICE} has stopped; try again"));
-        let packet = access.receive().await.ok().flatten().ok_or_else(gone)?;
+        let service_stopped = || Failure(format!("{SERVICE} has stopped; try again"));
+        let packet = access
+            .receive()
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(service_stopped)?;
         let answer = wire::decode::<Access, std::result::Result<(), String>>(&packet.bytes);
         let answer = answer.map_err(with_context(SERVICE))?;
         answer.map_err(with_context(SERVICE))?;
         let mut connections = packet.descriptors.into_iter().map(Channel::from);
         let (metadata, blocks) = (connections.next(), connections.next());
-        let (metadata, blocks) = metadata.zip(blocks).ok_or_else(gone)?;
+        let (metadata, blocks) = metadata.zip(blocks).ok_or_else(service_stopped)?;
 
         Ok(Self {
             metadata: Client::new(metadata).map_err(with_context(SERVICE))?,

@@ -371,9 +371,9 @@ fn restored_object(restored: &NewObject) -> Result<(), MetadataError> {
 
 /// The checks that apply to both uploaded and restored objects.
 fn common_fields(object: &NewObject) -> Result<(), MetadataError> {
-    let has_pieces = !matches!(object.content, Content::Inline(_));
+    let has_blocks_or_parts = !matches!(object.content, Content::Inline(_));
     bound(
-        !(has_pieces && is_small(object.size) && is_long(&object.content)),
+        !(has_blocks_or_parts && is_small(object.size) && is_long(&object.content)),
         "number of a small object's blocks or parts",
     )?;
     headers(&object.headers)?;

@@ -165,8 +165,8 @@ fn use_all(store: &MemoryStore) {
         AnyChange::CloseBucket { id },
         AnyChange::ForgetBucket { id },
     ];
-    let of_nodes = cluster_changes().map(AnyChange::Cluster);
-    for change in changes.into_iter().chain(of_nodes) {
+    let node_changes = cluster_changes().map(AnyChange::Cluster);
+    for change in changes.into_iter().chain(node_changes) {
         let before = store.clone();
         let mut changed = store.clone();
         if apply(&mut changed, &Command { at_ms: 5, change }).is_err() {

@@ -162,16 +162,16 @@ impl EventModel {
     }
 
     fn queue(&mut self, event: Event) {
-        let of_rule = |rule: &str| Event {
+        let event_for_rule = |rule: &str| Event {
             rule: rule.into(),
             ..event.clone()
         };
         let mut put = |webhook, event| self.waiting.entry(webhook).or_default().push_back(event);
-        put(ALL, of_rule("every"));
+        put(ALL, event_for_rule("every"));
         if event.created.is_some() && event.key.starts_with('a') {
-            put(SOME, of_rule("below"));
+            put(SOME, event_for_rule("below"));
             if event.key.ends_with("/c") {
-                put(SOME, of_rule("c"));
+                put(SOME, event_for_rule("c"));
             }
         }
     }

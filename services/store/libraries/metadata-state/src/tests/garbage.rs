@@ -199,7 +199,7 @@ enum Message {
 }
 
 struct Cluster {
-    dice: TestRng,
+    rng: TestRng,
     disks: Vec<Disk>,
     shards: Vec<Shard>,
     writes: BTreeMap<u64, Write>,
@@ -230,7 +230,7 @@ impl Cluster {
             }
         };
         Self {
-            dice: TestRng(seed),
+            rng: TestRng(seed),
             disks: (0..NODES).map(|_| Disk::default()).collect(),
             shards: (0..SHARDS).map(shard).collect(),
             writes: BTreeMap::new(),
@@ -244,7 +244,7 @@ impl Cluster {
     }
 
     fn roll(&mut self, sides: usize) -> usize {
-        self.dice.roll(sides as u64) as usize
+        self.rng.roll(sides as u64) as usize
     }
 
     fn number(&mut self) -> u64 {
@@ -254,9 +254,9 @@ impl Cluster {
 
     fn begin_write(&mut self) {
         let count = 1 + self.roll(2);
-        let blocks = (0..count).map(|_| self.dice.roll(BLOCKS) as u8).collect();
+        let blocks = (0..count).map(|_| self.rng.roll(BLOCKS) as u8).collect();
         let shard = self.roll(SHARDS);
-        let key = self.dice.roll(KEYS).to_string();
+        let key = self.rng.roll(KEYS).to_string();
         let write = Write {
             shard,
             key,
@@ -320,7 +320,7 @@ impl Cluster {
 
     /// Proposes a change that references existing blocks again, or removes references.
     fn change(&mut self) {
-        let (shard, key) = (self.roll(SHARDS), self.dice.roll(KEYS).to_string());
+        let (shard, key) = (self.roll(SHARDS), self.rng.roll(KEYS).to_string());
         let found = get(&self.shards[shard].rows, &key);
         let change = match (self.roll(3), found) {
             (0, Ok(Reply::Object(object))) => {
@@ -334,7 +334,7 @@ impl Cluster {
                 else {
                     unreachable!("a put")
                 };
-                let key = self.dice.roll(KEYS).to_string();
+                let key = self.rng.roll(KEYS).to_string();
                 let copied = true;
                 Change::PutObject {
                     bucket,
@@ -362,8 +362,8 @@ impl Cluster {
         let disk = &mut self.disks[node];
         let mut marked = disk.blocks.clone();
         if subset {
-            let dice = &mut self.dice;
-            marked.retain(|_| dice.roll(2) == 0);
+            let rng = &mut self.rng;
+            marked.retain(|_| rng.roll(2) == 0);
         }
         for block in &marked {
             disk.marks.insert(*block, sweep);
@@ -426,13 +426,13 @@ impl Cluster {
                 write,
                 change,
             } => {
-                let brings = matches!(*change, AnyChange::Witnessed { .. });
+                let is_witnessed = matches!(*change, AnyChange::Witnessed { .. });
                 match self.shards[shard].apply(*change) {
                     Err(MetadataError::BlocksStale(_)) => {
                         self.stale += 1;
                         self.net.push(Message::Stale { write });
                     }
-                    Ok(_) if brings => {
+                    Ok(_) if is_witnessed => {
                         self.applied += 1;
                         self.writes.remove(&write);
                     }
@@ -490,7 +490,7 @@ impl Cluster {
             10 => {
                 // The repair of copies sends a block from one node to another node of its
                 // placement, even if the block is garbage.
-                let block = self.dice.roll(BLOCKS) as u8;
+                let block = self.rng.roll(BLOCKS) as u8;
                 let to = placement(block)[self.roll(3)];
                 if self.disks.iter().any(|disk| disk.blocks.contains(&block)) {
                     self.net.push(Message::Copy { block, to });

@@ -35,10 +35,10 @@ fn days(days: u32) -> LifecycleRule {
 fn due(store: &MemoryStore, lifecycle: &Lifecycle, now_ms: u64, limit: u64) -> Vec<Due> {
     let (mut found, mut next) = (Vec::new(), Some(Cursor::start(BUCKET)));
     while let Some(cursor) = next {
-        let look = scan_lifecycle(store, BUCKET, lifecycle, cursor, now_ms, limit).unwrap();
-        assert!(look.rows <= limit);
-        found.extend(look.due);
-        next = look.next;
+        let page = scan_lifecycle(store, BUCKET, lifecycle, cursor, now_ms, limit).unwrap();
+        assert!(page.rows <= limit);
+        found.extend(page.due);
+        next = page.next;
     }
     found
 }

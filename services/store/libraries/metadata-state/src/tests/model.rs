@@ -44,7 +44,7 @@ impl Model {
     /// reply.
     pub(super) fn write(&mut self, key: &str, id: Option<VersionId>, object: Option<ModelObject>) {
         let versions = self.versions.entry(key.into()).or_default();
-        let made = ModelVersion {
+        let new_version = ModelVersion {
             id: id.unwrap_or(VersionId::Null),
             object,
             held: false,
@@ -55,7 +55,8 @@ impl Model {
                 versions.clear();
             }
             Versioning::Enabled => assert!(
-                versions.iter().all(|version| version.id != made.id) && made.id != VersionId::Null,
+                versions.iter().all(|version| version.id != new_version.id)
+                    && new_version.id != VersionId::Null,
                 "each write must create a new version"
             ),
             Versioning::Suspended => {
@@ -63,8 +64,8 @@ impl Model {
                 versions.retain(|version| version.id != VersionId::Null);
             }
         }
-        if made.object.is_some() || self.versioning != Versioning::Off {
-            versions.insert(0, made);
+        if new_version.object.is_some() || self.versioning != Versioning::Off {
+            versions.insert(0, new_version);
         }
         self.remove_if_empty(key);
     }

@@ -434,12 +434,12 @@ fn unused_queue_makes_room_and_its_numbers_are_not_reused() {
         locked: false,
     };
     run(&mut store, open).unwrap();
-    let of_other = Notification {
+    let other_notification = Notification {
         rules: vec![rule_for_all_events(&name(5))],
     };
     let change = Change::PutNotification {
         bucket: BucketId(2),
-        notification: of_other,
+        notification: other_notification,
     };
     run(&mut store, change).unwrap();
     run(&mut store, rules(queues_max..2 * queues_max - 1)).unwrap();

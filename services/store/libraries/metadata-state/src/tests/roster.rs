@@ -155,9 +155,9 @@ fn node_that_left_can_return_by_invitation_but_revoked_cannot() {
     let repeated = at(&mut store, 5, admit(1, node(2)));
     assert_eq!(repeated, not_admitted(AdmissionError::UsedToken));
     // Its name can be used by another node in the meantime.
-    let mut namesake = node(3);
-    namesake.name = "node-2".into();
-    at(&mut store, 5, admit(2, namesake)).unwrap();
+    let mut duplicate_name = node(3);
+    duplicate_name.name = "node-2".into();
+    at(&mut store, 5, admit(2, duplicate_name)).unwrap();
     let taken = at(&mut store, 5, admit(3, node(2)));
     let error = AdmissionError::NameTaken("node-2".into());
     assert_eq!(taken, not_admitted(error));

@@ -169,7 +169,7 @@ fn listing_continues_after_a_version_that_was_removed() {
     let mut store = store_with_bucket();
     write(&mut store, "a", "0");
     set_versioning(&mut store, Versioning::Enabled);
-    let made: Vec<VersionId> = (0..4)
+    let created_ids: Vec<VersionId> = (0..4)
         .map(|_| write(&mut store, "a", "x").unwrap())
         .collect();
     let behind = |store: &MemoryStore, version| {
@@ -185,9 +185,9 @@ fn listing_continues_after_a_version_that_was_removed() {
         };
         entries.len()
     };
-    assert_eq!(behind(&store, made[2]), 3);
-    run(&mut store, delete_version("a", Some(made[2]))).unwrap();
-    assert_eq!(behind(&store, made[2]), 3);
+    assert_eq!(behind(&store, created_ids[2]), 3);
+    run(&mut store, delete_version("a", Some(created_ids[2]))).unwrap();
+    assert_eq!(behind(&store, created_ids[2]), 3);
     assert_eq!(behind(&store, VersionId::Null), 0);
     // Only its row contained its position, so the listing of this key starts again.
     run(&mut store, delete_version("a", Some(VersionId::Null))).unwrap();
