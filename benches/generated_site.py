@@ -175,8 +175,8 @@ def distant_port(port: int) -> int:
         await asyncio.gather(delay(reader, far_writer), delay(far_reader, writer))
 
     loop = asyncio.new_event_loop()
-    proxy = loop.run_until_complete(asyncio.start_server(forward, "127.0.0.1", 0))
     threading.Thread(target=loop.run_forever, daemon=True).start()
+    proxy = asyncio.run_coroutine_threadsafe(asyncio.start_server(forward, "127.0.0.1", 0), loop).result()
     return int(proxy.sockets[0].getsockname()[1])
 
 
