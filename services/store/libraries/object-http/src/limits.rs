@@ -177,9 +177,9 @@ pub const HTTP2_OFFERED_MAX: usize = 2_000;
 pub const HTTP2_CONNECTIONS_MAX: usize = HTTP2_OFFERED_MAX + 2_000;
 /// Memory of an HTTP/2 connection in KiB, without its window: the buffers for frames and TLS, a
 /// batch before and after encryption, the tables of HPACK, and an incomplete head.
-const HTTP2_KIB: usize = 192;
+const HTTP2_KIB: usize = 256;
 /// The frames that an HTTP/2 connection collects for one write, in bytes.
-pub const BATCH_BYTES: usize = 32 * 1024;
+pub const BATCH_BYTES: usize = 64 * 1024;
 /// The bytes of request bodies that an HTTP/2 connection accepts before they are read.
 pub const WINDOW_BYTES: u32 = 128 * 1024;
 /// The window of the first [`LARGE_WINDOWS_MAX`] connections. It allows an upload of 10 MB/s at a
@@ -199,12 +199,12 @@ pub const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 /// Memory for the waiting streams of all connections, in bytes.
 pub const QUEUED_TOTAL_BYTES_MAX: usize = 128 * QUEUED_BYTES_MAX;
 /// A stream reads a file in chunks of this size. It holds two, in place of the buffers of HTTP/1.1.
-pub const STREAM_CHUNK_BYTES: usize = 32 * 1024;
+pub const STREAM_CHUNK_BYTES: usize = 64 * 1024;
 /// A connection is closed when its cancelled streams outnumber its completed ones by this many
 /// (rapid reset, CVE-2023-44487).
 pub const CANCELLED_MAX: usize = 5 * STREAMS_MAX as usize;
 /// `memory_mb` in the manifest of `web`.
-const PROXY_MEMORY_KIB: usize = 3840 * 1024;
+const PROXY_MEMORY_KIB: usize = 4224 * 1024;
 const _: () = assert!(
     MEMORY_KIB
         + (PROXY_FILES_MAX - FILES) * PARKED_KIB
