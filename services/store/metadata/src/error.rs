@@ -1,4 +1,4 @@
-//! The errors that end the service, and constructors for those that it returns to callers.
+//! The errors that end the service, and constructors for the errors that it returns to callers.
 
 use protocol::metadata::MetadataError;
 use std::fmt::Display;

@@ -1,5 +1,4 @@
-//! Admits new nodes to the cluster. A node without a valid invitation is refused, and gets the
-//! reason.
+//! Admits new nodes to the cluster. A node without a valid invitation is refused and told why.
 //!
 //! This is the only protocol open to nodes outside the roster. So a call writes nothing until its
 //! invitation is known to be valid.

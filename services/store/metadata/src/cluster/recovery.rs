@@ -8,8 +8,8 @@
 //! 4. The leader of shard 0 revokes the lost nodes, removes them from the layout, and makes the
 //!    buckets match the registry.
 //!
-//! `steps.rs` has the survivors' side. The coordinator stores nothing: a repeated command derives
-//! the remaining steps from the survivors' state.
+//! `steps.rs` implements the survivors' side. The coordinator stores nothing: a repeated command
+//! derives the remaining steps from the survivors' state.
 
 mod plan;
 mod steps;

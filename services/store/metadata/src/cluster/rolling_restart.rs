@@ -40,7 +40,7 @@ pub(crate) struct ClusterView<'a> {
 /// The next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Waits, for this reason.
+    /// Waits. Contains the reason.
     Wait(String),
     /// Records this progress.
     Advance(RollingRestart),

@@ -28,7 +28,7 @@ pub(crate) struct Cluster {
     proposer: Rc<Proposer>,
     membership: Link<Membership>,
     key: NodeKey,
-    /// Whether this node founds a cluster. Otherwise it waits until other nodes replicate the
+    /// Whether this node creates a new cluster. Otherwise it waits until other nodes replicate the
     /// metadata to it.
     is_founder: bool,
     changed: Notify,

@@ -1,8 +1,8 @@
 //! Plans where each placed service runs: the next step from the current to the desired nodes. Pure.
 //!
-//! A service runs on as many nodes as its manifest requests, in distinct zones if that is wanted
-//! and possible. Only nodes that offer the service, are not being drained and have a valid lease
-//! are chosen. A service moves only if it must.
+//! A service runs on as many nodes as its manifest requests, in distinct zones if the manifest asks
+//! for that and there are enough zones. Only nodes that offer the service, are not being drained
+//! and have a valid lease are chosen. A service moves only if it must.
 //!
 //! A node that may still run a service counts as an instance, even if it is no longer supposed to
 //! run it. A replacement gets the service only after that node has stopped it. So there are never
@@ -101,8 +101,8 @@ impl<'a> Choice<'a> {
         let is_crowded = chosen.iter().any(|node| self.zone_count(node, &chosen) > 1);
         let is_full = chosen.len() == count;
         if is_full && is_crowded && free.iter().any(|node| self.zone_count(node, &chosen) == 0) {
-            // Rebalance only if no instance is missing. The replacement starts after this one
-            // stops.
+            // Rebalance only if no instance is missing. The replacement starts after the removed
+            // instance stops.
             self.remove_worst(&mut chosen);
         }
         let also_runs = |node: &&Node| {

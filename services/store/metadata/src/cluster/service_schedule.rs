@@ -1,11 +1,11 @@
 //! Placed services (services that run on some nodes only), drains, and rolling restarts.
 //!
 //! 1. Each second, this node sends a report to the leader of shard 0.
-//! 2. The leader answers with the services that this node must run. It plans them with
+//! 2. The leader responds with the services that this node must run. It plans them with
 //!    `service_plan.rs` and `rolling_restart.rs`, and keeps the plan in shard 0.
-//! 3. This node passes the answer to its orchestrator.
+//! 3. This node passes the response to its orchestrator.
 //!
-//! The answer of step 2 is a lease ([`protocol::schedule`]). The leader confirms its leadership
+//! The response in step 2 is a lease ([`protocol::schedule`]). The leader confirms its leadership
 //! after the report was sent, and remembers which services each node may run, and until when. A new
 //! leader does not know the leases that its predecessor granted. They all predate its election, so
 //! it schedules nothing until they have expired. A standalone node is its own leader, and waits for
@@ -42,8 +42,8 @@ pub(crate) use applications::AppSpawner;
 
 /// The interval at which this node reports, and at which the leader plans.
 const REPORT_INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL_MS);
-/// The interval for [`HANDOVER_TIME`] after a change of the schedule. A handover takes several
-/// reports, and its clients wait meanwhile.
+/// The report interval during the first [`HANDOVER_TIME`] after a schedule change. A handover takes
+/// several reports, and its clients wait meanwhile.
 const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
 const HANDOVER_TIME: Duration = Duration::from_secs(5);
 
@@ -54,8 +54,8 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for one step of a rolling restart. Exceeding it aborts the restart. It is longer
 /// than a node takes to start and to catch up.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// A warning is logged after this many consecutive failed reports. A single report may fail, and so
-/// may some reports of a node that is being admitted.
+/// A warning is logged after this many consecutive failed reports. An isolated failure is normal,
+/// and so are a few failures while a node is being admitted.
 const FAILURES_TO_WARN: u32 = 5;
 /// The maximum number of attempts to update the schedule when concurrent changes conflict.
 const ATTEMPTS_MAX: usize = 8;
@@ -142,7 +142,7 @@ impl ServiceSchedule {
         }
     }
 
-    /// Sends one report, and passes the answer to the orchestrator and to `app-spawner`.
+    /// Sends one report, and passes the response to the orchestrator and to `app-spawner`.
     async fn report(&self) -> Result<LocalServices, String> {
         let requested_ms = runtime::since_boot_ms();
         let here = self.call_orchestrator(&ScheduleCall::Look).await?;
@@ -235,7 +235,7 @@ impl ServiceSchedule {
         }
     }
 
-    /// On the leader: receives the report of a node, and answers with the services that the node
+    /// On the leader: receives a node's report, and responds with the services that the node
     /// must run.
     pub(crate) async fn handle_report(
         &self,

@@ -44,9 +44,9 @@ struct ShardState {
     warned_at: Option<Instant>,
     /// The number of calls that arrived through each node. Decays with [`DEMAND_HALF_LIFE`].
     demand: BTreeMap<u64, f64>,
-    /// When a check first found this node leading the shard.
+    /// When this node was first seen leading the shard.
     leader_since: Option<Instant>,
-    /// Whether this node already led the shard when it was the only voter.
+    /// Whether this node has led the shard since it was the only voter.
     was_sole_voter: bool,
 }
 
@@ -139,7 +139,7 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    /// Runs until the service ends, or returns if no roster can arrive.
+    /// Runs until the service ends. Returns early if no roster can arrive.
     pub(crate) async fn run(self) {
         let mut roster = self.service.proposer.roster().clone();
         // In a node without a cluster, no task sends a roster.
@@ -282,7 +282,7 @@ impl Executor {
             }
             Step::RemoveLearner(raft_id) => {
                 if shard == 0 && !self.service.registry_lease.retire(*raft_id) {
-                    // Its lease is still valid for some seconds.
+                    // Its lease is still valid for a few seconds.
                     return Ok(());
                 }
                 group.remove_learner(*raft_id).await?;
@@ -321,8 +321,8 @@ impl Executor {
     }
 }
 
-/// Takes into account how long a member has been unresponsive: a new learner cannot have answered
-/// yet, and a voter may return soon.
+/// Gives unresponsive members a grace period: a new learner has not had time to respond, and a
+/// voter may come back soon.
 fn apply_timeouts(members: &mut Members, state: &mut ShardState) {
     let voters = members.voters.iter().flatten();
     let all: BTreeSet<u64> = voters.chain(&members.learners).copied().collect();

@@ -49,13 +49,14 @@ pub(crate) struct ShardView<'a> {
     pub avoided_leaders: &'a BTreeSet<u64>,
     /// The number of recent calls for this shard that arrived through each node, by Raft ID.
     pub demand: &'a BTreeMap<u64, u64>,
-    /// Whether `demand` is reliable: this node has been leader long enough, or from the start.
+    /// Whether `demand` is reliable: this node has been leader long enough, or ever since it was
+    /// the only voter.
     pub is_demand_known: bool,
 }
 
-/// The minimum number of recent calls for moving the leadership towards the demand.
+/// The minimum number of recent calls needed to move the leadership to the busiest zone.
 const DEMAND_MIN: u64 = 30;
-/// The minimum number of recent calls for keeping the leadership where the demand is.
+/// The minimum number of recent calls needed to keep the leadership in a busy zone.
 const DEMAND_STAY_MIN: u64 = DEMAND_MIN / 4;
 
 /// One step.
@@ -157,8 +158,8 @@ fn change_voters(
         .then(|| Step::SetVoters(ready.clone()))
 }
 
-/// Removes the vote of nodes that no longer belong to the cluster, before other nodes are ready to
-/// take their place. They do not respond, so they only make a majority harder to reach.
+/// Removes voters that have left the cluster, without waiting for their replacements. They do not
+/// respond, so they only make a majority harder to reach.
 fn remove_former_members(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
     let belongs = |raft_id: &&u64| view.nodes.iter().any(|node| node.raft_id == **raft_id);
     let rest: BTreeSet<u64> = voters.iter().filter(belongs).copied().collect();
@@ -228,7 +229,7 @@ fn rank(view: &ShardView<'_>, voters: &BTreeSet<u64>, raft_id: u64) -> u8 {
     }
 }
 
-/// Whether a node is reachable. A node that is not a member counts as reachable, because only
+/// Whether a node is reachable. A node outside the Raft group counts as reachable, because only
 /// members are checked.
 fn reachable_or_unknown(view: &ShardView<'_>, raft_id: u64) -> bool {
     let members = view.members;

@@ -34,7 +34,7 @@ pub(crate) struct Fence {
 
 #[derive(Default)]
 struct State {
-    /// The blocks of writes in progress, with the number of these writes.
+    /// The blocks of writes in progress, each with the number of writes that hold it.
     held: HashMap<BlockRef, u32>,
     /// The blocks that the sweep is deleting, until the block-store has answered.
     deleting: HashSet<BlockRef>,
@@ -70,8 +70,8 @@ impl Drop for Entry {
 }
 
 impl Fence {
-    /// Holds `blocks` for a write, once none of them is being deleted. Also returns those that were
-    /// deleted recently: the caller must check that they exist again.
+    /// Holds `blocks` for a write, once none of them is being deleted. Also returns the blocks that
+    /// were deleted recently: the caller must check that they have been stored again.
     pub(crate) async fn enter(
         self: &Rc<Self>,
         blocks: &[BlockRef],

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The time between passes. Rules count in days and apply at midnight, and AWS also takes several
-/// hours.
+/// The time between passes. Rules count in days and apply at midnight, and AWS also takes hours to
+/// act on them.
 const PASS_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The time from the start to the first pass.
 const FIRST_PASS_DELAY: Duration = Duration::from_secs(5 * 60);

@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 /// The reserve in bytes. A deletion takes about 1 KB in the journal. The background work that
 /// follows takes much more: the database writes its memtables (8 MiB each), and merges tables
 /// before it drops the old ones. If the disk is full in the middle of that, the database writes
-/// nothing more at all. A reserve of 64 MiB and 2 % is too small for the deletion of most objects.
+/// nothing more at all. A reserve of 64 MiB and 2 % is too small to delete most of the stored
+/// objects.
 const RESERVE_BYTES: u64 = 256 << 20;
 /// On a small file system, the reserve is 1/N of its size.
 const RESERVE_DIVISOR: u64 = 8;
 /// The reserve of inodes. Every table and every journal is a file, and the database fails if it
-/// cannot create one. It is half of the block-store's reserve, so that writes of blocks stop first.
+/// cannot create one. This is half the block-store's reserve, so that block writes stop first.
 const RESERVE_INODES: u64 = 1_024;
 /// On a small file system, the inode reserve is 1/N of all inodes.
 const INODE_RESERVE_DIVISOR: u64 = 16;
@@ -87,8 +88,8 @@ impl Space {
     /// Releases the space of deleted rows until the service ends: merges the remaining rows if the
     /// disk is full, or if most of the state is deleted rows.
     pub(crate) async fn run(&self, proposer: &Proposer) {
-        // The size of the state when the last merge for each reason began. Another merge follows
-        // only if that one released space.
+        // The state size before the last merge, for each trigger (full disk, deleted rows). A merge
+        // is repeated only if the previous one released space.
         let (mut before_full, mut before_waste) = (u64::MAX, u64::MAX);
         let mut checks = 0_u32;
         loop {

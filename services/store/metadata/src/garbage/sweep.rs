@@ -38,8 +38,8 @@
 //!    because the put is in the fence by then. If the block is gone, the service refuses the put,
 //!    and nothing becomes visible.
 //!
-//! A put of a *copy* must use blocks that are referenced at the instant at which it takes effect,
-//! or it is refused. Step 2 reads the same reference counts.
+//! A put that *copies* an object must use blocks that are referenced at the instant at which it
+//! takes effect, or it is refused. Step 2 reads the same reference counts.
 //!
 //! If this process dies at any step, the garbage is still recorded, and the marks and pins of the
 //! block-store do no harm.
@@ -81,15 +81,15 @@ const PASS_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The time between full passes while the store is nearly full. The blocks of refused puts and dead
 /// clients then take space that writers need.
 const LOW_SPACE_INTERVAL: Duration = Duration::from_secs(30);
-/// The interval at which the sweep searches the shards for garbage. A search costs some
+/// The interval at which the sweep searches the shards for garbage. A search takes a few
 /// microseconds.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The store is nearly full if less than 1/N of its capacity is free.
 const NEARLY_FULL_DIVISOR: u64 = 20;
 /// The maximum number of blocks per step.
 const STEP_BLOCKS_MAX: u32 = 128;
-/// The maximum number of unreferenced blocks that a pass remembers for the next one. The grace
-/// period of further blocks starts later.
+/// The maximum number of unreferenced blocks that a pass remembers for the next one. For any blocks
+/// beyond this limit, the grace period starts in a later pass.
 const ORPHANS_MAX: usize = 100_000;
 /// The maximum number of queued requests for a pass.
 const REQUESTS_MAX: usize = 16;
@@ -98,7 +98,7 @@ const REQUESTS_MAX: usize = 16;
 struct Deadlines {
     /// The hourly pass.
     pass: Instant,
-    /// The check whether the store is nearly full. If it is, a pass with a short grace period
+    /// The free-space check. If the store is nearly full, a pass with a short grace period
     /// follows.
     low_space: Instant,
     /// The tasks that run only when blocks are shared with other nodes.
@@ -368,7 +368,7 @@ impl Sweep {
         mut garbage: Vec<(u64, BlockRef)>,
     ) -> Result<(u64, bool), MetadataError> {
         let before = garbage.len();
-        // A block that a write in progress references is checked when the write has ended.
+        // Blocks held by a write in progress are checked after that write ends.
         garbage.retain(|(_, block)| !self.fence.is_held(block));
         let held = garbage.len() < before;
         // The same block may have become garbage twice.
@@ -376,8 +376,9 @@ impl Sweep {
         let unique = unique.into_iter().collect();
         let unreferenced = self.unreferenced(unique, None).await?;
         let deleted = self.remove_garbage(&unreferenced).await?;
-        // This includes blocks that were not deleted: they are referenced again, pinned, or already
-        // gone. If a pinned block never gets a reference, the full pass finds it.
+        // Also remove the records of blocks that were not deleted: they are referenced again,
+        // pinned, or already gone. If a pinned block never gets a reference, the full pass finds
+        // it.
         garbage.retain(|(_, block)| !self.fence.is_held(block));
         if !garbage.is_empty() {
             self.proposer
@@ -510,8 +511,8 @@ impl Sweep {
 
     /// Returns the `blocks` that no shard references. A block ID depends on the key of its bucket,
     /// but does not identify the bucket. So every shard must answer, whichever node leads it. If
-    /// one does not, the result is an error, and nothing is deleted. With `since`, the answers are
-    /// as of this barrier or later, instead of now.
+    /// one does not, the result is an error, and nothing is deleted. With `since`, a shard's reply
+    /// need not be current, but must include that barrier.
     pub(crate) async fn unreferenced(
         &self,
         mut blocks: Vec<BlockRef>,

@@ -8,7 +8,8 @@
 //! - *Complete*: it agrees with the others, apart from its pending copies. Or it has agreed
 //!   recently, it has lost no block since, and all nodes have reported their pending copies since
 //!   then.
-//! - *Undecided*: it differs, and has just returned or may lack copies that nobody has reported.
+//! - *Undecided*: it differs, and either it has just come back online or it may lack copies that no
+//!   node has reported.
 //! - *Incomplete*: it has differed for longer than any write or removal takes.
 //!
 //! Majorities decide which set of blocks is correct. Every acknowledged write is on a majority of a
@@ -16,8 +17,8 @@
 //! These nodes have all blocks, whatever another node has. The other node has missed writes, or
 //! still has blocks that were deleted while it was offline.
 //!
-//! After an earlier copy of a disk was restored, this does not hold: an acknowledged write can be
-//! on a single node then. So no node is complete while another node has as many blocks or more,
+//! After an earlier copy of a disk was restored, this does not hold: an acknowledged write may
+//! exist on only one node. So no node is complete while another node has as many blocks or more,
 //! until the extra blocks are removed or replicated, or have existed for too long to be garbage.
 
 use protocol::cluster::NodeKey;
@@ -28,11 +29,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longer than a write takes, and longer than garbage stays on one node after another has removed
-/// it.
+/// How long nodes may differ. Longer than a write takes, and longer than garbage stays on one node
+/// after another has removed it.
 const SETTLE_TIME: Duration = Duration::from_secs(3 * 60);
-/// After this time without a response, a node has missed writes. A shorter delay counts as a slow
-/// response.
+/// A node that does not respond for this long is assumed to have missed writes. A shorter delay
+/// counts as a slow response.
 const OFFLINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node has probably lost files or its disk if, between two comparisons, it has lost more than
 /// 1/N of its blocks and more than [`LOST_BLOCKS`], or has less than 1/N left. Its history is then
@@ -116,9 +117,9 @@ struct Partition<'a> {
 }
 
 impl History {
-    /// Records the members whose block-stores respond, and whether one of them has pending copies
-    /// that it does not report. If so, or if a member has stopped responding, any node may lack
-    /// blocks that were written since it last agreed.
+    /// Records the members whose block-stores respond, and whether any of them has unreported
+    /// pending copies. If there are such copies, or if a member has stopped responding, any node
+    /// may lack blocks that were written since it last agreed.
     pub(super) fn record_members(
         &mut self,
         now: Instant,
@@ -133,8 +134,8 @@ impl History {
         self.responding = responding;
     }
 
-    /// Compares all holders. `current_replicas` has the nodes of each partition excluding those
-    /// that are only the target of a move, if that is known.
+    /// Compares all holders. `current_replicas`, if known, lists each partition's nodes without
+    /// those that are only the target of a move.
     pub(super) fn compare(
         &mut self,
         now: Instant,
@@ -229,8 +230,8 @@ impl History {
         let agreed_at = |node: u8| seen(node).and_then(|node| *node.agreed_at.get(partition)?);
         let agreed_recently = |node: u8| agreed_at(node).is_some_and(|at| !is_old(at));
         let is_valid = |node: u8| agreed_at(node) >= seen(node).map(|node| node.valid_from);
-        // If one of the nodes has only just joined the comparison, its missing or extra blocks may
-        // still be in progress.
+        // If one of the nodes has only just joined the comparison, the difference may be due to
+        // writes or removals in progress.
         let begun = one.known.iter().filter_map(|(node, _)| seen(*node));
         let is_recent = begun.map(|node| node.since).any(|since| !is_old(since));
         let most = one.known.iter().map(|(_, tally)| tally.blocks).max();

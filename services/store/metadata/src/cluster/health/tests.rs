@@ -1,4 +1,4 @@
-//! The placement of blocks, and the combination of several nodes' reports.
+//! Tests of block placement and of merging several nodes' reports.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

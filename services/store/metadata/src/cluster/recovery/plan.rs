@@ -75,9 +75,9 @@ pub(super) fn check(
     check_gateways(survivors, surveys)
 }
 
-/// A node without a registry gets the roster and the placement from the leader, and ignores
-/// versions that are not newer. So it cannot continue with a registry that is older than its own
-/// state.
+/// Refuses the recovery if a gateway is ahead of the other survivors. A gateway has no registry: it
+/// gets the roster and the placement from the leader, and ignores versions that are not newer. So
+/// it cannot continue with a registry that is older than its own state.
 fn check_gateways(survivors: &[NodeEntry], surveys: &[Survey]) -> Result<(), MetadataError> {
     let has_registry = |survey: &&Survey| survey.replicas.first().and_then(Replica::last).is_some();
     let versions = surveys.iter().filter(has_registry);

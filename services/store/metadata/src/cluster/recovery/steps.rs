@@ -17,8 +17,8 @@ use std::time::Duration;
 /// The timeout for the response of a node that the operator has named as lost.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The nodes that a recovery has excluded since the start. The bus closes their connections a
-/// moment later, and until then their calls must have no effect.
+/// The nodes that a recovery has excluded since this process started. The bus closes their
+/// connections shortly after the exclusion, and until then their calls must have no effect.
 #[derive(Default)]
 pub(crate) struct Exclusions(RefCell<BTreeSet<u64>>);
 

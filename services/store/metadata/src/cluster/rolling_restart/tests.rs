@@ -14,7 +14,7 @@ struct World {
 
 fn world() -> World {
     let entry = |number: u8| NodeEntry {
-        // In the opposite order of the names.
+        // Zones sort in the reverse order of the node names.
         zone: format!("z{}", 9 - number),
         ..node_entry(number)
     };

@@ -1,5 +1,5 @@
 //! The planner and the leases in a simulated cluster, with thousands of seeds. A seed that fails is
-//! printed, and `SEED=n` runs only this one. A tick is one second.
+//! printed, and `SEED=n` runs only that seed. A tick is one second.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -163,7 +163,7 @@ impl World {
         self.services = next;
     }
 
-    /// The conditions that hold in every second, whatever has happened.
+    /// Checks the invariants that must hold after every tick.
     fn check(&self) {
         for (service, (count, _)) in &self.counts {
             let running = self.hosts.iter();
@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    /// Without further faults, the plan becomes stable and right.
+    /// Runs without further faults, and checks that the plan converges to a correct state.
     fn settle(&mut self) {
         for host in &mut self.hosts {
             (host.up, host.connected) = (true, true);
@@ -239,7 +239,7 @@ impl SimNode {
     }
 
     /// The orchestrator of this node. It starts ordered services, stops the others after their
-    /// shutdown delay, and runs none beyond the lease.
+    /// shutdown delay, and stops all of them when the lease expires.
     fn run_orchestrator(&mut self, now: u64) {
         if !self.up {
             return;
@@ -274,7 +274,7 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn services_never_exceed_their_count_and_find_their_nodes() {
+fn services_get_placed_and_never_exceed_their_count() {
     for_seeds(0..2_000, run);
 }
 
@@ -336,7 +336,7 @@ fn services_move_only_if_they_must() {
     assert_eq!(
         next(&assigned_to(&[]), &[a.clone(), b.clone(), c.clone()]),
         assigned_to(&[1]),
-        "node 1 still runs the service, so one is to be placed, and node 1 is the best choice"
+        "node 1 still runs the service, so only one slot is free, and node 1 is the best choice"
     );
     let all = [a.clone(), b.clone(), c.clone()];
     assert_eq!(next(&assigned_to(&[1]), &all), assigned_to(&[1, 3]));

@@ -1,4 +1,4 @@
-//! The scheduler's part for replicated applications: the link to `app-spawner`, and the operator's
+//! Scheduling of replicated applications: the link to `app-spawner`, and the operator's
 //! calls.
 
 use super::{LOCAL_TIMEOUT, ServiceSchedule};
@@ -30,8 +30,9 @@ impl AppSpawner {
         }
     }
 
-    /// Stays connected until the service ends. The bus holds each request for some seconds while
-    /// `app-spawner` does not run, so reports cannot wait for this.
+    /// Keeps the connection open until the service ends. This is a separate task: while
+    /// `app-spawner` is not running, the bus holds each request for several seconds, which would
+    /// delay reports.
     pub(crate) async fn connect(&self) {
         loop {
             if self.client().is_none() {
@@ -49,7 +50,7 @@ impl AppSpawner {
             .filter(|client| !client.ended())
     }
 
-    /// Without `app-spawner`, the node has no applications: they exit with it.
+    /// Calls `app-spawner`. If it is not running, the node has no applications: they exit with it.
     pub(super) async fn call(&self, call: Option<Assignment>) -> Result<LocalApplications, String> {
         let Some(client) = self.client() else {
             return Ok(LocalApplications::default());

@@ -1,5 +1,5 @@
-//! What the leader of shard 0 knows about the nodes: the last report of each, and the services that
-//! each may run. It is discarded when the node loses leadership.
+//! What the leader of shard 0 knows about the nodes: each node's last report, and the services that
+//! it may be running. The table is discarded when this node loses leadership.
 
 use crate::cluster::application_plan::Plan;
 use crate::cluster::rolling_restart::Member;
@@ -31,7 +31,7 @@ pub(super) struct NodeTable {
     nodes: BTreeMap<NodeKey, NodeState>,
     /// The rolling restart, the time of its last progress, and what it is waiting for.
     restart_progress: Option<(RollingRestart, Instant, String)>,
-    /// The requested next node of applications, and the time of each request.
+    /// Requested moves: application -> target node and time of the request.
     moves: BTreeMap<String, (NodeKey, Instant)>,
     /// The node from which each application last failed over, and when, in milliseconds since 1970.
     failovers: BTreeMap<String, (NodeKey, u64)>,
@@ -54,8 +54,8 @@ impl NodeState {
 
 impl NodeTable {
     /// Records the current leadership term. In a new term, an earlier leader may have granted
-    /// leases that are unknown here. A standalone node has none: it had no predecessor, and this
-    /// node reports the services that it runs.
+    /// leases that are unknown here. On a standalone node there are no such leases: it had no
+    /// predecessor, and it reports its own running services.
     pub(super) fn observe(&mut self, term: u64, alone: bool) {
         if self.term != term {
             *self = Self {

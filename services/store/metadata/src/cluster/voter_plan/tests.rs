@@ -1,5 +1,5 @@
 //! The planner in a simulated cluster, with thousands of seeds. A seed that fails is printed, and
-//! `SEED=n` runs only this one.
+//! `SEED=n` runs only that seed.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// A random fault or change.
+    /// Injects a random fault or configuration change.
     fn inject_fault(&mut self) {
         let any = self.rng.roll(self.nodes.len() as u64) as usize;
         let raft_id = self.nodes[any].raft_id;
@@ -223,8 +223,8 @@ impl World {
         self.voters.intersection(&up).count() > self.voters.len() / 2
     }
 
-    /// Without further faults, all members are reachable and learners catch up. Then the steps end,
-    /// and the voters are right.
+    /// Makes all members reachable and lets learners catch up, then checks that the plan converges
+    /// on the correct voters.
     fn settle(&mut self) {
         self.up = self.nodes.iter().map(|node| node.raft_id).collect();
         self.presumed_lost.clear();
@@ -437,7 +437,8 @@ fn node_without_blocks_loses_its_vote_to_one_with_blocks() {
     assert_ne!(step(0, &nodes, &then), Some(Step::RemoveLearner(1)));
 }
 
-/// The step of shard 0's leader about its leadership. The nodes 1 to 3 are in distinct zones.
+/// The leadership transfer, if any, that shard 0's leader plans. Nodes 1 to 3 are in distinct
+/// zones.
 fn leadership_step(leader: u64, calls: [u64; 3], is_demand_known: bool) -> Option<Step> {
     // Built once, because one test calls this function half a million times.
     static CLUSTER: LazyLock<([Node; 3], Members)> = LazyLock::new(|| {
@@ -479,7 +480,7 @@ fn leadership_moves_to_the_zone_with_most_calls() {
     assert_eq!(
         leadership_step(2, [0, 0, 0], false),
         None,
-        "it has just become the leader"
+        "a new leader does not know the demand yet"
     );
     assert_eq!(
         leadership_step(1, [0, 90, 0], false),
@@ -498,7 +499,7 @@ fn varying_demand_does_not_move_leadership_repeatedly() {
         let mut calls = [0; 3].map(|_: u64| rng.roll(100));
         let (mut leader, mut moves) = (1 + rng.roll(3), 0);
         for _ in 0..100 {
-            // Each number of calls varies by up to a tenth.
+            // Each call count varies by up to a tenth.
             let jitter = calls.map(|calls| calls + calls / 10 * rng.roll(2));
             if let Some(Step::Transfer(to)) = leadership_step(leader, jitter, true) {
                 assert_ne!(to, leader, "SEED={seed}");

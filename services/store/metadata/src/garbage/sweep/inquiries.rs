@@ -19,8 +19,8 @@ use tokio::time::sleep;
 /// The time before the next attempt, if this node is standalone or a call has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The maximum number of attempts to ask the shards. Each attempt ends when all have answered, or
-/// when the search for a leader ends. After the last one, the block-store has continued without a
-/// response.
+/// when the search for a leader ends. By the last attempt, the block-store has stopped waiting for
+/// a response.
 const ATTEMPTS_MAX: u32 = 6;
 /// How long leftover blocks are accumulated before their count is logged.
 const LOG_DELAY: Duration = Duration::from_secs(10);

@@ -11,19 +11,20 @@
 //! - A write that references new blocks carries a *witness*: for each block, the epochs that enough
 //!   nodes reported.
 //!
-//! To remove blocks from the store N:
+//! To remove blocks from store N:
 //! 1. N's metadata service tells N to condemn the blocks, which begins epoch e.
 //! 2. N's metadata commits a *barrier* (N, e) in every shard. After the barrier, the shard refuses
 //!    each write whose witness names N with an epoch before e ([`MetadataError::BlocksStale`]).
-//! 3. N's metadata searches each shard for references, in rows that contain the barrier.
+//! 3. N's metadata searches each shard for references, using a replica that has applied the
+//!    barrier.
 //! 4. N deletes the blocks that have no reference and are still marked.
 //!
 //! # Why no node removes a block on which a write relies
 //! Take a write that names N in its witness, with epoch w, for a block that N deletes in step 4.
 //! The write has one of two positions in the log of its shard:
 //!
-//! 1. Before the barrier. Then the rows of step 3 contain the write. If they do not reference the
-//!    block, the reference was dropped since.
+//! 1. Before the barrier. Then the replica in step 3 has applied the write. If it does not
+//!    reference the block, the reference has since been dropped.
 //! 2. After the barrier. Then w is e or later, so N reported the block after step 1. This report
 //!    removed the mark. If N had already deleted the block, it had received the block again before
 //!    the report.
@@ -34,24 +35,24 @@
 //! - Epochs rise across restarts, and a new disk is a new store.
 //! - A copy of an object needs blocks that are referenced in its own shard at that moment. So a
 //!   write that introduced these blocks came before it.
-//! - The nodes in a witness suffice. Another node may remove a copy that arrived later and on which
-//!   no write relied. If a write of this block then takes effect, the writer's block-store sends
-//!   the block to that node again, or the audit finds it missing.
+//! - The copies named in a witness are enough for durability. Another node may remove a copy that
+//!   arrived later and on which no write relied. If a write of this block then takes effect, the
+//!   writer's block-store sends the block to that node again, or the audit finds it missing.
 //!
 //! If a shard refuses a write, the writer's node confirms the blocks again: its block-store asks
 //! the other nodes and sends them the blocks that they are missing. Then the node proposes the
 //! write again. The client does not notice. If a shard has no leader, no block is removed.
 //!
 //! # A disk that was restored from an earlier copy
-//! On such a disk, epochs do not rise. There are three checks for that:
-//! 1. [`crate::cluster::disk_rollback`] asks the other nodes at the start.
+//! A restored disk reuses old epochs. Three checks detect this:
+//! 1. [`crate::cluster::disk_rollback`] asks the other nodes at startup.
 //! 2. A shard refuses a barrier below the one that it has.
-//! 3. The refusal of a write contains the barriers that the write did not meet. When the writer's
-//!    block-store confirms the write again, it does not count a store that still reports an earlier
-//!    epoch.
+//! 3. When a shard refuses a write, it returns the barriers that the write violated. When the
+//!    writer's block-store confirms the write again, it does not count a store that still reports
+//!    an earlier epoch.
 //!
 //! Then the store takes a new identity, like a new disk that already has some blocks. Before that,
-//! each shard gets a barrier that no epoch of the old identity reaches, so it refuses every write
+//! each shard gets a barrier above every epoch of the old identity, so it refuses every write
 //! that relied on the old identity. From then on, the store's copies count like any others, because
 //! it reports only blocks that it has. The audit fetches the blocks that it is missing.
 //!
@@ -63,7 +64,7 @@
 //! 3. The full pass finds the rest.
 //!
 //! *Strays* are referenced blocks that belong to other nodes. They are removed in the same steps,
-//! but in step 3 the nodes to which they belong confirm that they have them.
+//! but in step 3 their assigned nodes confirm that they hold a copy.
 
 use super::{Sweep, block_deleted_error, unexpected};
 use crate::error::unavailable;
@@ -78,12 +79,12 @@ use protocol::peers::{PeersCall, REFERENCED_MAX};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval at which a node removes shared garbage and strays, in milliseconds. If there are
-/// any, each round costs a command in every shard, and a second attempt for writes in progress.
+/// The interval at which a node removes shared garbage and strays, in milliseconds. A round that
+/// finds something costs a command in every shard, and a second attempt for writes in progress.
 pub(crate) const SHARED_INTERVAL_MS: u64 = 30 * 1_000;
 /// The delay between collecting the garbage of the shards that this node leads and the garbage that
 /// other nodes have reported. All nodes check at the same wall-clock times. So the same blocks
-/// disappear everywhere within some seconds, and the disks match for the rest of the time. Nothing
+/// disappear everywhere within a few seconds, and the disks match for the rest of the time. Nothing
 /// else depends on the clocks.
 const REPORTED_DELAY: Duration = Duration::from_secs(10);
 /// The time from the start to the first barriers. By then, every shard has a leader, if it can have
@@ -135,8 +136,8 @@ impl Sweep {
         }
     }
 
-    /// The epochs at which enough nodes had these blocks. `barriers` are those that refused the
-    /// previous attempt: earlier confirmations of these stores no longer count.
+    /// The epochs at which enough nodes had these blocks. `barriers` lists the barriers that the
+    /// previous attempt violated: earlier confirmations from those stores no longer count.
     ///
     /// # Errors
     /// [`MetadataError::Unavailable`]: no node has one of the blocks any more, or too few nodes
@@ -193,7 +194,7 @@ impl Sweep {
     }
 
     /// Gives the store of a restored disk a new identity:
-    /// 1. Every shard gets a barrier that no epoch of the old identity reaches. So no shard accepts
+    /// 1. Every shard gets a barrier above every epoch of the old identity. So no shard accepts
     ///    a write that saw its blocks under the old identity, because these blocks may be gone.
     /// 2. The store takes the new identity.
     ///

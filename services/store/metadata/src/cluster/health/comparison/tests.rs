@@ -27,8 +27,8 @@ fn set(names: &[u64]) -> BTreeSet<u64> {
     names.iter().copied().collect()
 }
 
-/// Partition 0 has these blocks on each node, and the others are empty. `None`: the node does not
-/// respond.
+/// Each node's tallies: the given blocks are in partition 0, and all other partitions are empty.
+/// `None`: the node does not respond.
 fn tallies(nodes: &[Option<&BTreeSet<u64>>]) -> Vec<Vec<Tally>> {
     let of = |blocks: &BTreeSet<u64>| {
         let mut tallies = vec![Tally::default(); PARTITIONS];
@@ -131,7 +131,7 @@ fn history_is_reset_after_downtime_or_lost_blocks() {
     let mut history = History::default();
     let both = compare(&mut history, now, &placement, &[Some(&whole), Some(&whole)]);
     assert_eq!(both.0, [0, 1]);
-    // The disk of a node is almost empty from one comparison to the next.
+    // One node loses almost all its blocks between two comparisons.
     let emptied = compare(
         &mut history,
         at(1),
@@ -227,7 +227,7 @@ fn busy_cluster_is_complete_and_a_lost_block_is_detected() {
         let (placement, mut rng) = (placement(3, &[0, 1, 2]), TestRng(seed));
         let mut history = History::default();
         let mut nodes = [set(&[1]), set(&[1]), set(&[1])];
-        // The second, the node, the block, and whether the block is added or removed.
+        // (time in seconds, node, block, whether the block is added rather than removed)
         let mut pending: Vec<(u64, usize, u64, bool)> = Vec::new();
         let began = Instant::now();
         for second in 0..1_000 {
@@ -236,7 +236,7 @@ fn busy_cluster_is_complete_and_a_lost_block_is_detected() {
                 for node in 0..3 {
                     let copied = second + rng.roll(4);
                     pending.push((copied, node, name, true));
-                    // The nodes sweep within some seconds of each other.
+                    // The nodes sweep within a few seconds of each other.
                     let swept = (second / 30 + 3) * 30 + rng.roll(12);
                     pending.push((swept, node, name, false));
                 }

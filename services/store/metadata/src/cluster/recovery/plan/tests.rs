@@ -51,7 +51,7 @@ fn most_advanced_replica_wins() {
         ),
         // The log with the later term lacks a committed entry.
         (replica(FIVE, (2, 2), &[]), replica(FIVE, (1, 1), &[(3, 2)])),
-        // It has the entry.
+        // The log with the later term contains the committed entry.
         (
             replica(FIVE, (1, 1), &[(2, 2), (3, 3)]),
             replica(FIVE, (2, 2), &[]),
