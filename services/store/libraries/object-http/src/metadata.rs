@@ -39,7 +39,7 @@ impl MetadataLink {
         }
     }
 
-    /// As [`MetadataLink::read`], for a request that relies on `revision`; 0 for none.
+    /// As [`MetadataLink::read`], for a request that relies on `revision` (0 if it relies on none).
     pub(crate) async fn request<R: Request>(
         &self,
         request: R,

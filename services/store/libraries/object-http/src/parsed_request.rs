@@ -32,7 +32,7 @@ use std::rc::Rc;
 pub struct ParsedRequest {
     /// Method, URL and headers. The `x-amz-*` parameters of the URL are among the headers
     /// ([`with_parameters`]), so code that reads a header cannot miss them. Empty optional headers
-    /// are not ([`without_unset`]).
+    /// are removed ([`without_unset`]).
     pub head: Parts,
     /// The headers as the client sent and signed them; `None` if identical to those in `head`.
     pub sent_headers: Option<HeaderMap>,
@@ -46,7 +46,7 @@ pub struct ParsedRequest {
     pub client: Client,
     /// Whether the request is a POST form whose policy is signed with Signature Version 2.
     pub is_v2_form: bool,
-    /// Whether the request is for a web site, for which `web` checks the site's password.
+    /// Whether the request is a visit to a web site. If so, `web` checks the site's password.
     pub is_visit: bool,
     /// The settings configured on the bucket, once metadata has replied.
     pub settings: Rc<Cell<SettingKinds>>,
@@ -307,7 +307,7 @@ impl PolicyValues<'_> {
             "aws:currenttime" => Some(iso8601(unix_ms())),
             "aws:epochtime" => Some((unix_ms() / 1000).to_string()),
             key if CALLER_KEYS.contains(&key) => Principal::value(self.principal, key),
-            "s3:authtype" => self.principal.map(|_| self.form().to_owned()),
+            "s3:authtype" => self.principal.map(|_| self.auth_type().to_owned()),
             "s3:signatureversion" => self.principal.map(|_| {
                 let v2 = self.parsed.is_signed_by_v2();
                 if v2 { "AWS" } else { "AWS4-HMAC-SHA256" }.to_owned()
@@ -341,7 +341,7 @@ impl PolicyValues<'_> {
         }
     }
 
-    /// The mode and the end of the retention that the request sets.
+    /// The retention mode and retain-until date that the request sets.
     fn retention(&self) -> (Option<String>, Option<String>) {
         let parsed = self.parsed;
         if parsed.operation() != Some(Operation::PutObjectRetention) {
@@ -355,7 +355,7 @@ impl PolicyValues<'_> {
     }
 
     /// How the request is signed: the value of `s3:authType`.
-    fn form(&self) -> &'static str {
+    fn auth_type(&self) -> &'static str {
         match self.parsed.operation() {
             Some(Operation::PostObject) => "POST",
             _ if self.parsed.head.headers.contains_key(AUTHORIZATION) => "REST-HEADER",

@@ -29,11 +29,11 @@ use tokio::sync::mpsc;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a read waits if it can fall back to an imported copy.
 const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// The memory of one response: a chunk that is being sent, one that is queued, and one that is
-/// being received.
+/// The memory that one response needs: a chunk that is being sent, one that is queued, and one that
+/// is being received.
 const BODY_KIB: u32 = 3 * 128;
 
-/// One thread's connection to `importer`, and the name of its node.
+/// One thread's connection to `importer`, and the name of the node that `importer` runs on.
 #[derive(Default)]
 pub(crate) struct ImporterLink(RefCell<Option<(String, Rc<Link<ReadThrough>>)>>);
 
@@ -75,7 +75,7 @@ impl Source {
         answer.map_err(|error| error.to_string())?.0
     }
 
-    /// Reads the next bytes of `range`, and removes them from it.
+    /// Reads the next bytes of `range`, and advances the range past them.
     async fn read(&self, key: &str, etag: &str, range: &mut Range<u64>) -> Result<Chunk, String> {
         let request = SourceRequest::Read {
             key: key.into(),
@@ -237,8 +237,8 @@ pub(crate) async fn prepare(
     query_source(admission.request(), &bucket, dependency, origins).await
 }
 
-/// The object whose tags a policy needs, if only the old store has it. Otherwise metadata has it,
-/// unless it does not exist.
+/// Looks up an object whose tags a policy needs. Returns it if only the old store has it. `None`
+/// means that the object is in metadata or does not exist.
 pub(crate) async fn find(
     request: &ParsedRequest,
     bucket: &Bucket,
@@ -337,7 +337,7 @@ pub(crate) async fn body(
     ))
 }
 
-/// The reason contains the old store's address, so it is only logged.
+/// The error for the client. `why` contains the old store's address, so it is only logged.
 fn unavailable(why: &str) -> S3Error {
     runtime::warn!("{SERVICE}: {why}");
     let message =

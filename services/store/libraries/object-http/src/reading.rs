@@ -2,8 +2,8 @@
 //!
 //! The bytes of block files never enter this process: each block is opened as a descriptor, and the
 //! kernel sends it. The next block is opened while one is being sent. The first is opened before
-//! the response begins, so a damaged or missing block is an S3 error; later it can only close the
-//! connection.
+//! the response begins, so a damaged or missing first block yields an S3 error. If a later block
+//! fails, the only option is to close the connection.
 
 use crate::admission::Admission;
 use crate::blocks::{Extent, OpenBlock, ReadFailure, Reader, for_each_chunk};
@@ -37,7 +37,7 @@ pub enum RequestedPart {
 
 /// The selected bytes.
 pub struct Selection {
-    /// From the first byte to the end (excluded).
+    /// The byte range; the end is exclusive.
     pub range: Range<u64>,
     /// The `Content-Range` header of a 206 response.
     pub content_range: Option<String>,

@@ -126,8 +126,8 @@ impl ResponseBody {
     }
 
     /// Holds `reservation`, which contains an [`ExtraSlot`](crate::connections::ExtraSlot), until
-    /// the last byte is written to the socket. Such a client delays no other request, so it may
-    /// stall for [longer](crate::limits::PROXIED_TIMEOUT_S).
+    /// the last byte is written to the socket. A client with an extra slot delays no other request,
+    /// so it may stall for [longer](crate::limits::PROXIED_TIMEOUT_S).
     pub fn set_reservation(&mut self, reservation: impl Any) {
         self.reservation = Some(Box::new(reservation));
     }

@@ -107,7 +107,7 @@ impl Drop for Load {
     }
 }
 
-/// Serves sockets from `accepted` until the channel ends, then waits until all connections have
+/// Serves sockets from `accepted` until the channel closes, then waits until all connections have
 /// ended.
 pub(crate) async fn serve<H: Handler>(
     worker: Rc<Worker>,
@@ -167,8 +167,8 @@ async fn finish(connections: &Connections) {
     }
 }
 
-/// Serves one connection until it ends or moves to another thread. While parked it consists of this
-/// future and a socket; buffers are allocated when bytes arrive.
+/// Serves one connection until it ends or moves to another thread. A parked connection consists
+/// only of this future and a socket; buffers are allocated when bytes arrive.
 async fn connection<H: Handler>(
     worker: Rc<Worker>,
     entry: Entry,
@@ -181,7 +181,7 @@ async fn connection<H: Handler>(
     loop {
         let slot = tokio::select! {
             biased;
-            // No response is in flight that a reset could destroy.
+            // Close without lingering: no response is in flight that a reset could destroy.
             () = entry.activity.wait_for_close() => break,
             slot = async {
                 stream.readable().await.ok()?;

@@ -1,4 +1,4 @@
-//! Reserved address space without memory. The only `unsafe` code of this crate.
+//! Reserves address space that no memory backs. The only `unsafe` code of this crate.
 #![allow(unsafe_code, reason = "mmap has no safe form")]
 
 use rustix::io::Errno;
@@ -29,7 +29,7 @@ impl Reservation {
         Ok(Self { start, bytes })
     }
 
-    /// The slice of `length` addresses at offset `from`; empty if the range is too small.
+    /// The slice of `length` addresses at offset `from`; empty if that exceeds the reservation.
     pub(crate) fn slice(&self, from: usize, length: usize) -> &'static [u8] {
         if from.checked_add(length).is_none_or(|end| end > self.bytes) {
             return &[];
@@ -44,7 +44,8 @@ impl Reservation {
         unsafe { std::slice::from_raw_parts(start.as_ptr(), length) }
     }
 
-    /// The offset of `slice` in the range, if it belongs to it. Looks at the address only.
+    /// The offset of `slice` in the reservation, or `None` if it lies outside. Looks at the address
+    /// only.
     pub(crate) fn locate(&self, slice: &[u8]) -> Option<usize> {
         let from = slice.as_ptr().addr().checked_sub(self.start.addr().get())?;
         (from < self.bytes && !slice.is_empty()).then_some(from)

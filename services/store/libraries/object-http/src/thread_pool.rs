@@ -256,8 +256,8 @@ impl Threads {
         self.handles.borrow_mut().clear();
     }
 
-    /// Hands a connection to the least loaded thread. If that thread is slow to take over
-    /// connections, further clients wait.
+    /// Hands a connection to the least loaded thread. If that thread's queue is full, further
+    /// clients wait.
     async fn take(
         &self,
         socket: StdTcpStream,

@@ -199,7 +199,7 @@ mod tests {
     use protocol::traffic::{Traffic, TrafficAnswer};
 
     #[test]
-    fn all_requests_count_and_the_last_ones_fit_a_message() {
+    fn all_requests_are_counted_and_the_newest_fit_in_a_message() {
         let log = TrafficLog::default();
         for number in 0..5_000 {
             let mut record = RequestRecord::invalid([10, 0, 0, 1].into());

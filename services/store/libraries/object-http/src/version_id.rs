@@ -38,8 +38,8 @@ pub fn set(response: &mut Response, bucket: &Bucket, version: VersionId) {
     }
 }
 
-/// Adds the version that a write created. AWS sends no header for the version `null`, which a write
-/// replaces.
+/// Adds the version that a write created. AWS sends no header if the write replaced the `null`
+/// version.
 pub fn set_created(response: &mut Response, version: Option<VersionId>) {
     if let Some(version @ VersionId::Number(_)) = version {
         response::set(response, HEADER, &text(version));

@@ -47,7 +47,7 @@ pub struct Shared {
     /// The newest revision of keys and buckets that any thread has seen.
     pub(crate) newest_revision: Arc<AtomicU64>,
     pub(crate) traffic: TrafficLog,
-    /// The number of connected services that serve HTTP/3 for this one.
+    /// The number of connected services that serve HTTP/3 on behalf of this service.
     pub(crate) http3_services: Arc<AtomicUsize>,
 }
 
@@ -56,7 +56,7 @@ pub struct Shared {
 pub struct Memory {
     /// The budget for requests.
     pub budget_kib: u32,
-    /// The cache of open blocks.
+    /// The size of the cache of open blocks.
     pub cached_kib: usize,
     /// Freed memory retained for reuse, in KiB.
     pub freed_kib: usize,
@@ -99,8 +99,8 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// A thread that reaches other services over `bus`. Needs a tokio context that can spawn local
-    /// tasks.
+    /// Creates the state of a thread that reaches other services over `bus`. Needs a tokio context
+    /// that can spawn local tasks.
     pub fn new(
         settings: Settings,
         shared: Shared,

@@ -43,13 +43,13 @@ pub trait File: Send + Sync + 'static {
     fn read_disk(&self) -> io::Result<Vec<u8>>;
 }
 
-/// A directory of the file system.
+/// A directory on a real file system.
 pub struct OnDisk {
     path: PathBuf,
     directory: OwnedFd,
 }
 
-/// A file of the file system.
+/// A file on a real file system.
 pub struct OnDiskFile {
     file: OwnedFd,
     /// The same file opened for direct I/O; `None` if the file system does not support it.

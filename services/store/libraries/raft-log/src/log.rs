@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex};
 const UNFINISHED_NAME: &str = "making";
 /// Compaction aims for at most this many segments.
 const SEGMENTS_TARGET: usize = 4;
-/// Above [`SEGMENTS_TARGET`], the remaining live entries of the oldest one are rewritten if they
-/// take at most 1/N of it.
+/// With more than [`SEGMENTS_TARGET`] segments, the oldest segment's live entries are rewritten if
+/// they fill at most 1/N of it.
 const LIVE_DIVISOR: u64 = 4;
 /// How many unused segments are kept for reuse.
 const SPARES_MAX: usize = 2;
@@ -374,8 +374,8 @@ impl<D: Directory> Log<D> {
         Ok(())
     }
 
-    /// Adds a record to the buffer; switches to the next segment if it does not fit. Returns its
-    /// future offset and length.
+    /// Adds a record to the buffer; switches to the next segment if it does not fit. Returns the
+    /// offset at which the record will be written, and its length.
     fn add(&mut self, shard: u16, kind: Kind, payload: &[&[u8]]) -> Result<(u64, usize), Error> {
         let length = record::length(payload.iter().map(|part| part.len()).sum());
         if self.at + (self.buffer.len() + length) as u64 > self.size {

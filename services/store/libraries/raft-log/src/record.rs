@@ -63,8 +63,8 @@ pub struct ShardState {
     pub purged: Option<Purged>,
     /// The index after the last entry.
     pub next: u64,
-    /// How often the log was truncated. After a gap it shows whether a truncation record is
-    /// missing; then older entries may have been replaced.
+    /// How many times the log was truncated. After a gap, this count shows whether a truncation
+    /// record was lost, in which case older entries may have been replaced.
     pub truncations: u64,
 }
 

@@ -141,8 +141,8 @@ impl RecoveredLog {
         }
     }
 
-    /// Where a gap begins that was found at offset `at` of a segment, if valid records continue
-    /// `distance` bytes later.
+    /// The segment and offset at which a gap begins. The gap was detected at offset `at` of
+    /// `segment`, and valid records resume `distance` bytes later.
     fn gap_start(&self, segment: u64, at: usize, distance: usize) -> (u64, usize) {
         match self.end {
             // This segment is intact from its beginning, so the missing records were at the end of
@@ -165,8 +165,8 @@ impl RecoveredLog {
         (header.number, header.previous_checksum) == (self.next, self.previous_checksum)
     }
 
-    /// The offset in `rest` of a record that proves that the next record in sequence had been
-    /// durable. Stale records in a reused segment have lower numbers and prove nothing.
+    /// Searches `rest` for a later record proving that the expected record was once durable, and
+    /// returns its offset. Stale records in a reused segment have lower numbers and prove nothing.
     fn next_valid_record(&self, rest: &[u8]) -> Option<usize> {
         let proves_durability = |at: &usize| -> bool {
             let bytes = rest.get(*at..).unwrap_or_default();

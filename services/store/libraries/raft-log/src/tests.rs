@@ -92,8 +92,8 @@ fn apply(log: &mut Log<Disk>, step: &Step) -> Result<(), Error> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Without damage no committed record is missing and no damage is reported, whichever pages a
-    /// power failure leaves.
+    /// On an undamaged disk, no committed record is lost and no damage is reported, no matter which
+    /// unsynced pages survive a power failure.
     #[test]
     fn committed_records_survive_power_failures(
         runs in proptest::collection::vec((proptest::collection::vec(step(), 0..60), any::<u64>()), 1..4),

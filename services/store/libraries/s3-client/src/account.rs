@@ -3,7 +3,7 @@
 use crate::{Failure, Result};
 use http::Uri;
 
-/// An access key at a store.
+/// An S3 endpoint and an access key for it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
     /// The scheme and host, without a trailing slash.

@@ -69,7 +69,7 @@ impl Bucket {
         Self::with(path, |name| std::env::var(name).ok())
     }
 
-    /// Like [`Self::parse`], at this endpoint.
+    /// Like [`Self::parse`], but with an explicit endpoint.
     pub fn at(endpoint: &str, path: &str) -> Result<Self> {
         Self::with(path, |name| match name {
             "AWS_ENDPOINT_URL_S3" => Some(endpoint.into()),

@@ -51,7 +51,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request for an object or a bucket. With an empty `bucket`, for the whole store.
+    /// A request for an object, for a bucket, or (if `bucket` is empty) for the whole store.
     pub fn new(method: Method, bucket: &str, key: Option<&str>) -> Self {
         let mut path = format!("/{}", encode(bucket));
         if let Some(key) = key {

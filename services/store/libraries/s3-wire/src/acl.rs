@@ -350,7 +350,8 @@ impl AccessList {
 pub enum Ownership {
     /// Objects belong to the access key that wrote them.
     Writer,
-    /// The owner of the bucket, if the upload grants full control to it; otherwise the writer.
+    /// Objects belong to the bucket owner if the upload grants that owner full control, and
+    /// otherwise to the writer.
     BucketOwnerPreferred,
 }
 
@@ -390,8 +391,8 @@ pub struct BucketAcl {
 }
 
 impl BucketAcl {
-    /// The stored setting after DeleteBucketOwnershipControls. It does not parse, so every release
-    /// treats ACLs as disabled.
+    /// The stored setting after DeleteBucketOwnershipControls. It is deliberately unparsable, so
+    /// every release treats ACLs as disabled.
     pub const DELETED: &str = "deleted";
 
     /// The stored form of the setting.

@@ -48,7 +48,7 @@ pub fn quoted(tag: &str) -> String {
     ["\"", tag, "\""].concat()
 }
 
-/// An ETag without its quotes; S3 clients also send it without quotes, and AWS accepts that.
+/// Strips the quotes from an ETag, if it has any: some S3 clients omit them, and AWS accepts that.
 pub fn unquoted(tag: &str) -> &str {
     let tag = tag.trim();
     tag.strip_prefix('"')
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn range_of_another_version_does_not_apply() {
+    fn range_applies_only_to_the_version_in_if_range() {
         for (if_range, applies) in [
             ("\"abc\"", true),
             ("abc", true),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_fails_if_a_read_would_be_not_modified() {
+    fn a_copy_fails_where_a_read_would_return_304() {
         let headers = vec![("x-amz-copy-source-if-none-match", "abc")];
         let conditions = ReadConditions::for_copy_source(&headers).unwrap();
         let refused = conditions.evaluate_copy("abc", 1).unwrap_err();

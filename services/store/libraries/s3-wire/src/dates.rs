@@ -10,7 +10,7 @@ use time::{Date, Month, UtcDateTime};
 /// The number of seconds in a day.
 pub const DAY_S: u64 = 86_400;
 
-/// The last time with a four-digit year, in milliseconds.
+/// The latest timestamp with a four-digit year, in milliseconds.
 const MS_MAX: u64 = 253_402_300_799_999;
 const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
 const DAYS_LONG: [&str; 7] = [
@@ -292,7 +292,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_examples_of_the_standards_are_read_and_written() {
+    fn examples_from_the_standards_are_parsed_and_formatted() {
         assert_eq!(
             parse_http_date("Sun, 06 Nov 1994 08:49:37 GMT"),
             Some(784_111_777)

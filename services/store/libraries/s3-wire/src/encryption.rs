@@ -83,9 +83,8 @@ pub enum Requested {
 
 /// Parses the encryption headers of a write.
 ///
-/// # Errors
-/// `InvalidArgument` if both kinds are requested, and the errors of [`customer_key`];
-/// `NotImplemented` for dual-layer encryption (DSSE-KMS).
+/// # Errors `InvalidArgument` if SSE-C is combined with SSE-S3 or SSE-KMS, and the errors of
+/// [`customer_key`]; `NotImplemented` for dual-layer encryption (DSSE-KMS).
 pub fn requested(headers: &dyn Headers) -> Result<Requested, S3Error> {
     let customer = customer_key(headers, &CUSTOMER)?;
     let method = single(headers, MANAGED)?;
@@ -321,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn kms_key_and_context_need_their_method() {
+    fn kms_key_and_context_require_the_aws_kms_method() {
         let context = STANDARD.encode(r#"{"project":"a"}"#);
         let mut headers = vec![
             (MANAGED, KMS.to_owned()),

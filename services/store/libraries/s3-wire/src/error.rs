@@ -131,7 +131,7 @@ pub struct S3Error {
     pub code: ErrorCode,
     /// A human-readable message.
     pub message: String,
-    /// The path of the resource; set where the request is known.
+    /// The path of the resource; set by code that has access to the request.
     pub resource: Option<String>,
     /// Additional elements, in order, that AWS adds to some errors (`ArgumentName`, `Region`,
     /// `ServerTime`, …).

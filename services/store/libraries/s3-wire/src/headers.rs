@@ -16,7 +16,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub use protocol::metadata::STORAGE_CLASS;
 use std::borrow::Cow;
 
-/// The only account. All keys act for it. In a request, it also stands for the bucket's owner.
+/// The ID of the only account, to which all keys belong. A request may also use this ID to refer to
+/// the bucket's owner.
 pub const ACCOUNT_ID: &str = "trousseau";
 /// The header with the owner that the client expects the bucket to have.
 pub const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
@@ -129,7 +130,7 @@ pub fn single<'a>(headers: &'a dyn Headers, name: &str) -> Result<Option<&'a str
     }
 }
 
-/// Like [`single`], for a header of a signature: an empty one counts as absent.
+/// Like [`single`], but an empty header counts as absent. Used for signature headers.
 pub(crate) fn optional<'a>(
     headers: &'a dyn Headers,
     name: &str,
@@ -139,8 +140,9 @@ pub(crate) fn optional<'a>(
 
 /// Whether a header is empty and counts as absent. Many clients send an unset option this way.
 ///
-/// Conditions, encryption and locks are exceptions: a client that has lost the value by mistake
-/// must not lose the protection, too. Without its source, a copy would store an empty object.
+/// Conditions, encryption and locks are exceptions: a client that sends an empty value by mistake
+/// must not silently lose the protection. A copy's source is also an exception: without it, the
+/// copy would store an empty object.
 pub fn is_unset(name: &str, value: &[u8]) -> bool {
     const KEPT_PARTS: [&str; 4] = ["if-", "encryption", "object-lock", "retention"];
     value.trim_ascii().is_empty()
@@ -149,8 +151,8 @@ pub fn is_unset(name: &str, value: &[u8]) -> bool {
         && !KEPT_PARTS.iter().any(|part| name.contains(part))
 }
 
-/// The headers minus the [unset](is_unset) ones. `None` if there are no such headers; then nothing
-/// is allocated.
+/// The headers minus the [unset](is_unset) ones. Returns `None`, without allocating, if no header
+/// is unset.
 pub fn without_unset(headers: &HeaderMap) -> Option<HeaderMap> {
     let is_set =
         |(name, value): &(&HeaderName, &HeaderValue)| !is_unset(name.as_str(), value.as_bytes());
@@ -176,8 +178,8 @@ const AUTH_PARAMETERS: [&str; 8] = [
     "x-amz-signedheaders",
 ];
 
-/// Merges the `x-amz-*` query parameters into the request headers `sent`. `None` if the query has
-/// no such parameter; then nothing is allocated.
+/// Merges the `x-amz-*` query parameters into the request headers `sent`. Returns `None`, without
+/// allocating, if the query has no such parameter.
 ///
 /// SDKs move headers into the query when they presign a URL. A parameter therefore counts exactly
 /// as the header does, in every operation, and [`unsupported`] refuses it under the same
@@ -433,7 +435,7 @@ fn is_supported(name: &str, value: &str) -> bool {
         | "x-amz-copy-source-if-none-match"
         | "x-amz-copy-source-if-modified-since"
         | "x-amz-copy-source-if-unmodified-since"
-        | EXPECTED_OWNER // both are compared at admission
+        | EXPECTED_OWNER // this and the next are checked at admission
         | EXPECTED_SOURCE_OWNER
         | "x-amz-metadata-directive"
         | "x-amz-mp-object-size" // compared by CompleteMultipartUpload
@@ -444,14 +446,14 @@ fn is_supported(name: &str, value: &str) -> bool {
         | "x-amz-object-lock-legal-hold"
         | "x-amz-bypass-governance-retention"
         | "x-amz-bucket-object-lock-enabled"
-        | "x-amz-skip-destination-validation" // of PutBucketNotificationConfiguration
+        | "x-amz-skip-destination-validation" // for PutBucketNotificationConfiguration
         | "x-amz-website-redirect-location"
         | "x-amz-rename-source"
         | "x-amz-rename-source-if-match"
         | "x-amz-rename-source-if-none-match"
         | "x-amz-rename-source-if-modified-since"
         | "x-amz-rename-source-if-unmodified-since"
-        | "x-amz-client-token" // of RenameObject
+        | "x-amz-client-token" // for RenameObject
         | "x-amz-server-side-encryption-aws-kms-key-id"
         | "x-amz-server-side-encryption-context"
         | "x-amz-server-side-encryption" // `encryption::check` validates these per operation
@@ -494,9 +496,9 @@ fn is_supported(name: &str, value: &str) -> bool {
         // Stored by PutBucketLifecycleConfiguration.
         TRANSITION_MINIMUM => true,
 
-        // All others ask for a feature that the server lacks:
-        // x-amz-mfa (protection against deletion), x-amz-write-offset-bytes, x-amz-if-match-*
-        // (conditions of directory buckets), and future headers of AWS.
+        // All others ask for a feature that the server lacks: x-amz-mfa (MFA delete),
+        // x-amz-write-offset-bytes, x-amz-if-match-* (conditions of directory buckets), and any
+        // header that AWS adds later.
         _ => false,
     }
 }
@@ -604,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn parameter_counts_as_header_of_its_name() {
+    fn parameter_counts_as_the_header_of_the_same_name() {
         for (name, value) in [
             ("x-amz-tagging", "a=b&c=%20"),
             ("x-amz-acl", "public-read"),

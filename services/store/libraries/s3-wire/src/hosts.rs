@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_a_local_network_are_not_public() {
+    fn local_network_names_are_not_public() {
         for host in ["example.org", "a.b.example.org", "localhost.org"] {
             assert!(is_public(host), "{host}");
         }

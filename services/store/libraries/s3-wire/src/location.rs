@@ -1,5 +1,6 @@
-//! Builds the `Location` of a redirect. The text of a rule is a URL, in which `?`, `#` and `%20`
-//! keep their meaning. Text from a request is data, and cannot change the structure of the URL.
+//! Builds the `Location` of a redirect. A redirect rule's target is treated as a URL, in which `?`,
+//! `#` and `%20` keep their meaning. Text from a request is data, and cannot change the structure
+//! of the URL.
 
 use crate::query::encode_into;
 
@@ -8,7 +9,7 @@ use crate::query::encode_into;
 pub struct Location(String);
 
 impl Location {
-    /// Begins with the text of a rule.
+    /// Starts with the target URL of a redirect rule.
     pub fn new(url: &str) -> Self {
         let mut location = Self::default();
         location.push_url(url);
@@ -45,8 +46,9 @@ impl Location {
         }
     }
 
-    /// The header's value: ASCII without control characters. It has the request's raw `query`,
-    /// unless the rule has a query of its own. A path never refers to another host.
+    /// Returns the header's value: ASCII without control characters. The request's raw `query` is
+    /// appended, unless the rule has a query of its own. A path is escaped so that it cannot point
+    /// to another host.
     pub fn finish(self, query: Option<&str>) -> String {
         let end = self.0.find('#').unwrap_or(self.0.len());
         let (url, fragment) = self.0.split_at(end);
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rule_is_a_url_and_request_is_data() {
+    fn rule_text_keeps_url_syntax_but_request_text_is_escaped() {
         for (rule, data, query, expected) in [
             ("/#/", "a/b", None, "/#/a/b"),
             ("/#!/", "a", Some("x=1"), "/?x=1#!/a"),

@@ -115,8 +115,8 @@ pub fn split_path(path: &str, host_bucket: Option<&str>) -> Result<Resource, S3E
 
 /// The bucket in a virtual-hosted-style `Host` header, in lower case.
 ///
-/// `suffixes` are this server's host names, in lower case and without port (`s3.example.org`). All
-/// other hosts that are not subdomains of one, including IP addresses, mean path style.
+/// `suffixes` are this server's host names, in lower case and without port (`s3.example.org`). A
+/// host that is not a subdomain of one of them, such as an IP address, means a path-style request.
 pub fn split_host(host: &str, suffixes: &[impl AsRef<str>]) -> Option<String> {
     // An IPv6 address is in brackets and contains colons; it never contains a bucket.
     if host.starts_with('[') {

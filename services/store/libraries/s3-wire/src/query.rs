@@ -102,8 +102,8 @@ pub fn decode(raw: &str, plus_is_space: bool) -> Result<Cow<'_, str>, S3Error> {
     }
 }
 
-/// Appends `text` percent-encoded like AWS's `UriEncode`: all characters except `A-Za-z0-9-._~`,
-/// and except `/` if `keep_slash`.
+/// Appends `text` percent-encoded like AWS's `UriEncode`. Only `A-Za-z0-9-._~` stay unencoded, plus
+/// `/` if `keep_slash` is set.
 pub fn encode_into(out: &mut String, text: &str, keep_slash: bool) {
     let keep = |byte: u8| is_unreserved(byte) || (keep_slash && byte == b'/');
     let mut rest = text;

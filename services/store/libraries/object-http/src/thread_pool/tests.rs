@@ -8,7 +8,7 @@ use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use std::io::{BufRead, BufReader, Write};
 
-/// Responds with the name of its thread and with the path, which is the size of the request.
+/// Responds with the name of its thread and the request's size, which it takes from the path.
 #[derive(Clone, Copy)]
 struct EchoHandler;
 
@@ -135,7 +135,7 @@ fn connection_returns_after_a_large_request_or_a_pause() {
         }
         assert_eq!(client.thread_of(LARGE), 1);
     }
-    // Repeat more times than there are loans.
+    // Repeat more than `LENT_MAX` times, to show that loans are released.
     for _ in 0..=LENT_MAX {
         assert_eq!(client.settle(), 0);
         assert_eq!([LARGE, LARGE].map(|bytes| client.thread_of(bytes)), [0, 1]);
@@ -146,7 +146,7 @@ fn connection_returns_after_a_large_request_or_a_pause() {
 }
 
 #[test]
-fn thread_lends_only_a_few_connections_and_none_of_many() {
+fn lending_is_capped_and_stops_if_many_connections_are_active() {
     for (are_all_active, lent) in [(false, LENT_MAX), (true, 0)] {
         let pool = Pool::start(2);
         let all = pool.connect::<{ 2 * (LENT_MAX + 1) }>();
@@ -190,7 +190,7 @@ fn no_request_is_lost_when_a_connection_moves() {
 }
 
 #[test]
-fn unread_body_ends_a_connection_that_would_move() {
+fn connection_with_an_unread_body_closes_instead_of_moving() {
     let pool = Pool::start(2);
     let [_first, mut client] = pool.connect();
     for _ in 1..LENDING_THRESHOLD {

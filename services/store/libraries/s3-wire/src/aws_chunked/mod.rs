@@ -389,8 +389,8 @@ fn length_mismatch() -> S3Error {
     S3Error::with(ErrorCode::IncompleteBody, message)
 }
 
-/// Encodes `data`, for tests and benchmarks, in chunks of `chunk_bytes` with the trailer; signed if
-/// `chunks` is given.
+/// For tests and benchmarks: encodes `data` in chunks of `chunk_bytes`, followed by the trailer.
+/// The chunks are signed if `chunks` is given.
 pub fn encode(
     data: &[u8],
     chunk_bytes: usize,

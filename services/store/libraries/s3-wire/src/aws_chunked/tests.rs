@@ -217,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn no_changed_bit_of_a_signed_body_is_accepted(data in prop::collection::vec(any::<u8>(), 1..200), at in any::<prop::sample::Index>(), bit in 0_u32..8) {
+    fn a_bit_flip_in_a_signed_body_never_yields_wrong_data(data in prop::collection::vec(any::<u8>(), 1..200), at in any::<prop::sample::Index>(), bit in 0_u32..8) {
         let sum = of(Algorithm::Crc32, &data);
         let mut body = encode(&data, 64, Some(chain()), Some(&sum));
         let index = at.index(body.len());
@@ -232,7 +232,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_decoder_panic(body in prop::collection::vec(any::<u8>(), 0..300), read_bytes in 1_usize..50, signed in any::<bool>(), bytes in 0_u64..100) {
+    fn arbitrary_bytes_never_make_the_decoder_panic(body in prop::collection::vec(any::<u8>(), 0..300), read_bytes in 1_usize..50, signed in any::<bool>(), bytes in 0_u64..100) {
         let _ = decode(Decoder::new(signed.then(chain), Some(Some(Algorithm::Crc32)), bytes), &body, read_bytes);
     }
 

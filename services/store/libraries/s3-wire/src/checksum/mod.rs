@@ -34,7 +34,7 @@ pub enum Algorithm {
     Sha512,
     /// MD5 as a checksum, independent of `Content-MD5` and the ETag.
     Md5,
-    /// 64-bit xxHash; like the following two, without a seed.
+    /// 64-bit xxHash. None of the three xxHash variants uses a seed.
     Xxhash64,
     /// 64-bit XXH3.
     Xxhash3,

@@ -65,7 +65,8 @@ impl ChecksumType {
 /// The checksum of a multipart object of type [`ChecksumType::Composite`], a checksum of the parts'
 /// checksums.
 ///
-/// Returns the text with its `-N`. `None` without parts or if a part uses a different algorithm.
+/// Returns the text including the `-N` suffix. `None` if there are no parts, or if a part uses a
+/// different algorithm.
 pub fn composite<'a>(
     algorithm: Algorithm,
     parts: impl IntoIterator<Item = &'a Checksum>,
@@ -83,7 +84,7 @@ pub fn composite<'a>(
 }
 
 /// The checksum of the whole object, computed from the checksums and lengths of its parts. `None`
-/// without parts, for algorithms other than CRCs, or if a part uses a different algorithm.
+/// if there are no parts, if the algorithm is not a CRC, or if a part uses a different algorithm.
 pub fn full_object<'a>(parts: impl IntoIterator<Item = (&'a Checksum, u64)>) -> Option<Checksum> {
     let mut parts = parts.into_iter();
     let (first, _) = parts.next()?;

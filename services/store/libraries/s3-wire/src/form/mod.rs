@@ -13,7 +13,7 @@ pub use reader::{Event, FormReader};
 
 use crate::error::{ErrorCode, S3Error};
 
-/// The maximum size in bytes of a form without its file (S3: 20 KB).
+/// The maximum size in bytes of a form, excluding its file (S3: 20 KB).
 pub const FIELDS_BYTES_MAX: usize = 20 * 1024;
 
 /// The boundary in `Content-Type`.
@@ -46,7 +46,7 @@ pub fn boundary(content_type: &str) -> Result<String, S3Error> {
     Ok(boundary.to_owned())
 }
 
-/// The fields of a form by their lower-case names.
+/// The fields of a form, keyed by lower-case name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields(Vec<(String, String)>);
 

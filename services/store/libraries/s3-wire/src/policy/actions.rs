@@ -219,7 +219,7 @@ pub fn action(operation: Operation, versioned: bool) -> Option<&'static str> {
     })
 }
 
-/// The actions on a type of resource that a request to this server can need.
+/// The actions for this resource type that the server actually checks.
 pub fn implemented_actions(resource_type: ResourceType) -> &'static [&'static str] {
     static BY_TYPE: [OnceLock<Vec<&str>>; 3] = [const { OnceLock::new() }; 3];
     let is_checked = |name: &&str| {

@@ -199,7 +199,7 @@ impl Condition {
         Ok(condition)
     }
 
-    /// Refuses values that the test could never match.
+    /// Refuses values that the operator could never match.
     fn check(&self) -> Result<(), S3Error> {
         for value in &self.values {
             let names = variables(value);

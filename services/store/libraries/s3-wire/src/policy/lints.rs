@@ -1,8 +1,8 @@
 //! Finds the parts of a valid policy that can never take effect.
 //!
-//! Such policies stored by earlier releases are still evaluated unchanged, so the checks here are
-//! separate from the parser. An ineffective `Allow` that AWS accepts is accepted here too, because
-//! the caller notices it at once.
+//! Earlier releases accepted such policies, and the stored ones must keep working, so the checks
+//! here are separate from the parser. An ineffective `Allow` that AWS accepts is accepted here too,
+//! because the caller notices it at once.
 
 use super::actions::ResourceType;
 use super::parse::{is_foreign, resource_types, user_of_arn};
@@ -103,8 +103,9 @@ impl Statement {
         None
     }
 
-    /// Whether `arn` belongs to another AWS service for which the statement has an action, or is an
-    /// account-scoped resource (such as an access point) used only to grant access.
+    /// Whether `arn` is a legitimate resource outside this store. It either belongs to another AWS
+    /// service that one of the statement's actions covers, or is an account-scoped resource (such
+    /// as an access point) used only to grant access.
     fn is_foreign_resource(&self, arn: &str) -> bool {
         let fields: Vec<&str> = arn.splitn(6, ':').collect();
         let ["arn", _, service, region, account, resource] = fields.as_slice() else {
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn denied_principal_without_a_match_is_refused() {
+    fn deny_for_a_principal_that_can_never_match_is_refused() {
         for (principal, expected) in [
             ("arn:aws:iam:::user/*", Some("wildcards")),
             ("123456789012", Some("no accounts")),
@@ -369,7 +370,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_give_a_result(bytes in "[\\[\\]{}\",:a1 ]{0,30}") {
+        fn duplicate_check_accepts_only_valid_json(bytes in "[\\[\\]{}\",:a1 ]{0,30}") {
             let is_json = serde_json::from_str::<serde_json::Value>(&bytes).is_ok();
             prop_assert!(duplicates::check(bytes.as_bytes()).is_err() || is_json);
         }

@@ -42,7 +42,7 @@ const ARN: &str = "arn:aws:s3:::";
 /// The prefix of the ARN of every access key.
 const USER_ARN: &str = "arn:aws:iam:::user/";
 
-/// The name of [`public_read_statement`].
+/// The `Sid` of [`public_read_statement`].
 pub const PUBLIC_READ_SID: &str = "TrousseauPublicWebsite";
 
 /// The statement of `trousseau bucket public`, which lets everybody read a bucket's objects.
@@ -194,8 +194,8 @@ impl Policy {
         verdict
     }
 
-    /// The statements that may apply to a caller and an object, without a request. Only the
-    /// conditions about the caller and the object's tags are evaluated.
+    /// The statements that may apply to a caller and an object when there is no actual HTTP
+    /// request. Only the conditions about the caller and the object's tags are evaluated.
     pub fn matching_statements(&self, request: &AccessRequest<'_>) -> Vec<StatementMatch> {
         let is_known = |one: &&Condition| {
             CALLER_KEYS.contains(&one.key.as_str()) || one.key.starts_with(EXISTING_TAG)

@@ -289,9 +289,9 @@ fn principals(
     }
 }
 
-/// Checks the service principals. Only log delivery is supported. It needs no permission here,
-/// because it acts with the rights of the key that enabled logging. So an `Allow` for it has no
-/// effect, and a `Deny` is refused.
+/// Checks the service principals. Only log delivery is supported. Log delivery needs no permission
+/// here, because it acts with the rights of the key that enabled logging. So an `Allow` for it has
+/// no effect, and a `Deny` is refused.
 fn check_services(services: &[String], allow: bool) -> Result<(), S3Error> {
     match services.iter().find(|name| *name != LOG_DELIVERY) {
         Some(name) => Err(malformed(format!(

@@ -89,8 +89,8 @@ impl Pattern {
     }
 }
 
-/// The rest of `pattern` after it has matched `start`; `None` if it matches no text with this
-/// prefix. It stops at a `*` or a variable, which can match the rest of `start`.
+/// Strips the part of `pattern` that matches `start`; `None` if no text beginning with `start` can
+/// match. Stripping stops at a `*` or a variable, because either can match the rest of `start`.
 pub(super) fn strip_matching_prefix<'a>(pattern: &'a str, start: &str) -> Option<&'a str> {
     let mut rest = pattern;
     for expected in start.chars() {

@@ -37,7 +37,8 @@ pub fn route(
         return Ok(Operation::CorsPreflight);
     }
     if level == Level::Service && method == "POST" {
-        // The response of an Object Lambda function has its own path and host.
+        // The only service-level POST is Object Lambda's WriteGetObjectResponse, which has its own
+        // path and host.
         return Err(not_allowed(method, "SERVICE"));
     }
     let operation = match sub_resource(method, level, query)? {

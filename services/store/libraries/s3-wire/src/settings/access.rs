@@ -32,7 +32,7 @@ impl PublicAccessBlock {
         restrict_public_buckets: true,
     };
 
-    /// Parses a body; missing elements are off.
+    /// Parses a body; missing elements default to false.
     ///
     /// # Errors
     /// `MalformedXML`.

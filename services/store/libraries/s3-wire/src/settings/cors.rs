@@ -140,7 +140,8 @@ impl CorsConfiguration {
         Some(headers)
     }
 
-    /// The headers for all other responses; `None` if no rule allows the origin and method.
+    /// The response headers for a request that is not a preflight; `None` if no rule allows the
+    /// origin and method.
     pub fn response_headers(
         &self,
         origin: &str,

@@ -93,7 +93,7 @@ fn default_encryption(parser: &mut PullParser<'_>) -> Result<Option<KmsRequest>,
     }
 }
 
-/// `NONE` blocks nothing. All other values would have to be enforced.
+/// Accepts only `NONE`, which blocks nothing. The server cannot enforce any other value.
 fn blocked_types(parser: &mut PullParser<'_>) -> Result<(), S3Error> {
     parser.children(|parser, name| {
         let kind = parser.text()?;

@@ -17,7 +17,7 @@ use protocol::bucket_settings::{
 
 /// The maximum rule ID length, in characters.
 const ID_MAX: usize = 255;
-/// The maximum number of transitions of a rule: one to each storage class, for current and
+/// The maximum number of transitions per rule: one for each storage class, for current and
 /// noncurrent versions.
 const TRANSITIONS_MAX: usize = 16;
 /// The maximum length of a storage class name.

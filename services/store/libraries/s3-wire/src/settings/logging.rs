@@ -74,8 +74,8 @@ impl BucketLogging {
         document.finish()
     }
 
-    /// The key of a log object of `bucket`, which is written at `now_s` and contains requests of
-    /// the day of `event_s`. `id` makes it unique.
+    /// The key for a log object that is written at `now_s` and holds `source`'s requests from the
+    /// same day as `event_s`. `id` makes the key unique.
     pub fn key(&self, source: LogSource<'_>, event_s: u64, now_s: u64, id: &str) -> String {
         let LogSource {
             owner,

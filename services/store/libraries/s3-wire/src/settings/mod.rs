@@ -36,7 +36,8 @@ pub const WEBSITE_BYTES_MAX: usize = 128 << 10;
 /// a notification configuration, whose filters may be long.
 pub const RULES_BYTES_MAX: usize = 1 << 20;
 
-/// Parses a document `root` with 1 to `max` rules; `rule` parses each element `name`.
+/// Parses a document whose `root` element has 1 to `max` children called `name`. `rule` parses each
+/// child.
 fn rules<T>(
     body: &[u8],
     root: &str,

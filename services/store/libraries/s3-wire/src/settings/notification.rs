@@ -249,7 +249,7 @@ fn assign_ids(rules: &mut [NotificationRule]) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// Checks that no two configurations match the same event of the same key.
+/// Checks that no two configurations match the same event for the same key.
 fn check_overlaps(rules: &[NotificationRule]) -> Result<(), S3Error> {
     for (at, one) in rules.iter().enumerate() {
         for other in rules.iter().skip(at + 1) {

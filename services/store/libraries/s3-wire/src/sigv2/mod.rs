@@ -96,7 +96,7 @@ enum Validity {
 pub struct SignatureV2 {
     access_key: String,
     signature: Vec<u8>,
-    /// The line of the string to sign with `Expires` or `Date`.
+    /// The `Expires` or `Date` line of the string to sign.
     date: String,
     validity: Validity,
     /// The signed parameters as in the string to sign, including `?`; empty if there are none.
@@ -206,8 +206,8 @@ impl SignatureV2 {
     /// bucket in its host name, if any, and `now_s` is the server's time. Signatures are compared
     /// in constant time.
     ///
-    /// # Errors
-    /// `AccessDenied` after the expiration, `RequestTimeTooSkewed`, `SignatureDoesNotMatch` with the string to sign.
+    /// # Errors `AccessDenied` after the expiration, `RequestTimeTooSkewed`, or
+    /// `SignatureDoesNotMatch` with the string to sign.
     pub fn verify(
         &self,
         view: &RequestView<'_>,
@@ -226,8 +226,8 @@ impl SignatureV2 {
         }
         let start = self.string_to_sign(view, host_bucket);
         let to_sign = format!("{start}{}", self.parameters);
-        // Clients sign two forms with the same meaning: `?acl` for `?acl=`, and `/BUCKET/` for
-        // `/BUCKET`.
+        // Some clients sign an equivalent form of what they send: `?acl` instead of `?acl=`, or
+        // `/BUCKET/` instead of `/BUCKET`.
         let without_equals = match self.parameters.strip_suffix('=') {
             Some(parameter) if !parameter.contains('=') => parameter,
             _ => &self.parameters,

@@ -3,7 +3,7 @@
 
 use super::{SigningKey, push_hex};
 
-/// The SHA-256 of empty data, a line of every chunk's string to sign.
+/// The SHA-256 of empty data, which appears in every chunk's string to sign.
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// The inputs of the next chunk's signature. The chain starts with the request's signature, the

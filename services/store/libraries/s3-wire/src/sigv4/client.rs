@@ -48,7 +48,7 @@ pub fn payload_text(payload: PayloadHash) -> Cow<'static, str> {
 }
 
 /// Signs a request with the `Authorization` header. All headers of `view` are signed; they must
-/// include `host` and none of the three that are added.
+/// include `host`, and must not include the three headers that signing adds.
 ///
 /// # Errors
 /// `InvalidURI` if path or query have malformed percent-encoding.

@@ -22,8 +22,8 @@ use std::borrow::Cow;
 /// decoded.
 pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'a>, S3Error> {
     let header = optional(view.headers, "authorization")?;
-    // Percent-encoded parameter names are not recognised here: then the request is anonymous and
-    // refused.
+    // Percent-encoded parameter names are not recognised here, so such a request counts as
+    // anonymous and is refused.
     let in_query = view.query.contains("X-Amz-") || view.query.contains("Signature=");
     let query = if in_query {
         Query::parse(view.query)?
@@ -59,7 +59,7 @@ pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'
     }
 }
 
-/// The declared payload of a request whose signature, if any, does not cover it.
+/// The declared payload hash of a request whose body is not covered by a signature.
 fn unsigned_payload(view: &RequestView<'_>) -> Result<PayloadHash, S3Error> {
     match payload(content_sha256(view)?.unwrap_or("UNSIGNED-PAYLOAD"))? {
         PayloadHash::Streaming { signed: true, .. } => Err(S3Error::with(

@@ -500,7 +500,7 @@ fn malformed_presigned_urls_get_aws_error_codes() {
 
     let version_2 = view("GET", "/k?AWSAccessKeyId=a&Signature=b&Expires=1", &headers);
     let parsed = parse_authorization(&version_2);
-    assert!(parsed.is_err(), "a signature of one byte");
+    assert!(parsed.is_err(), "a one-character signature is invalid base64");
     let target = "/k?AWSAccessKeyId=a&Signature=YQ==&Expires=1";
     let parsed = parse_authorization(&view("GET", target, &headers)).unwrap();
     assert_eq!(parsed.access_key(), Some("a"));
@@ -647,7 +647,7 @@ fn requests() -> impl Strategy<Value = (String, String, Pairs)> {
 
 proptest! {
     #[test]
-    fn requests_signed_by_the_vendor_verify((path, query, headers) in requests(), method in "GET|PUT|DELETE|POST|HEAD", body in 0_u8..4) {
+    fn requests_signed_by_the_aws_sdk_verify((path, query, headers) in requests(), method in "GET|PUT|DELETE|POST|HEAD", body in 0_u8..4) {
         let payload = match body {
             0 => PayloadHash::Unsigned,
             1 => hash(EMPTY),
@@ -669,7 +669,7 @@ proptest! {
     }
 
     #[test]
-    fn urls_signed_by_the_vendor_verify((path, query, _) in requests(), expires_s in 1_u64..=EXPIRES_S_MAX) {
+    fn urls_signed_by_the_aws_sdk_verify((path, query, _) in requests(), expires_s in 1_u64..=EXPIRES_S_MAX) {
         let headers = pairs(&[("host", "localhost:3900")]);
         let target = if query.is_empty() { path } else { format!("{path}?{query}") };
         let uri = format!("http://localhost:3900{target}");

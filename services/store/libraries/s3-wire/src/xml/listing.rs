@@ -86,7 +86,7 @@ pub struct ListedObject<'a> {
 }
 
 impl ListedObject<'_> {
-    /// A listing may have a thousand objects, so the markup between two values is written at once.
+    /// A listing may have a thousand objects, so adjacent tags are appended as one string.
     fn write(&self, document: &mut Document, encoding: EncodingType) {
         let out = &mut document.out;
         out.push_str("<Contents><Key>");

@@ -2,7 +2,7 @@
 //! requests.
 //!
 //! Responses are written directly into one string, because a listing has thousands of elements, all
-//! with known names. Requests are parsed with quick-xml, within limits, without document types and
+//! with known names. Requests are parsed with quick-xml, within limits, and may not contain DTDs or
 //! custom entities.
 
 mod attributes;
@@ -196,11 +196,11 @@ impl Document {
 
 /// Appends text, escaped for XML.
 ///
-/// Keys can contain characters that XML 1.0 allows in no form. Each of them becomes U+FFFD, because
-/// a parser would otherwise refuse the whole document. Clients that need such keys in a listing
-/// request `encoding-type=url`, as SDKs do by default.
+/// Keys can contain characters that XML 1.0 does not allow, even escaped. Each of them becomes
+/// U+FFFD, because a parser would otherwise refuse the whole document. Clients that need such keys
+/// in a listing request `encoding-type=url`, as SDKs do by default.
 fn escape_into(out: &mut String, text: &str) {
-    // Most text is plain. Without a branch, the compiler checks many bytes at once.
+    // Most text is plain. This scan has no branch, so the compiler can vectorize it.
     if !text.bytes().fold(false, |any, byte| any | is_special(byte)) {
         return out.push_str(text);
     }

@@ -62,7 +62,7 @@ pub struct DeleteResult<'a> {
     pub errors: Vec<DeleteError<'a>>,
 }
 
-/// A deleted key, or one that did not exist: deleting it succeeds, too.
+/// A deleted key. Deleting a key that did not exist also counts as success.
 #[derive(Clone, Copy, Debug)]
 pub struct Deleted<'a> {
     /// The key.

@@ -83,12 +83,13 @@ pub struct DeleteRequest {
 /// One object to delete, with its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteObject {
-    /// The key: not empty, otherwise not validated, because an overlong key fails only this entry.
+    /// The key. It is only checked to be non-empty here, because an overlong key must fail just
+    /// this entry, not the whole request.
     pub key: String,
     /// The version to delete.
     pub version_id: Option<String>,
-    /// Delete only an object with this ETag (without quotes; `*` matches any). In AWS only for
-    /// directory buckets.
+    /// Delete only an object with this ETag (without quotes; `*` matches any). AWS supports this
+    /// only for directory buckets.
     pub etag: Option<String>,
     /// Delete only an object with this modification time; the text as received.
     pub last_modified: Option<String>,
@@ -252,7 +253,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn documents_of_sdks_are_read() {
+    fn documents_sent_by_sdks_are_parsed() {
         let location = |body: &str| {
             CreateBucketConfiguration::parse(body.as_bytes())
                 .unwrap()
@@ -454,7 +455,7 @@ mod tests {
         }
 
         #[test]
-        fn no_tags_in_any_order_make_the_parsers_panic(body in "(</?(Delete|Object|Key|Quiet|CompleteMultipartUpload|Part|PartNumber|ETag)/?>|[a-z0-9&;#]{0,5}|<!\\[CDATA\\[|\\]\\]>|<!--|-->|<\\?|\\?>){0,20}") {
+        fn arbitrary_tag_sequences_never_make_the_parsers_panic(body in "(</?(Delete|Object|Key|Quiet|CompleteMultipartUpload|Part|PartNumber|ETag)/?>|[a-z0-9&;#]{0,5}|<!\\[CDATA\\[|\\]\\]>|<!--|-->|<\\?|\\?>){0,20}") {
             for root in ["Delete", "CompleteMultipartUpload"] {
                 let body = format!("<{root}>{body}");
                 let _ = DeleteRequest::parse(body.as_bytes());

@@ -21,7 +21,7 @@ fn parse(text: &str) -> Result<WebsiteConfiguration, S3Error> {
     WebsiteConfiguration::parse(text.as_bytes())
 }
 
-const VISIT: WebsiteRequest<'_> = WebsiteRequest {
+const REQUEST: WebsiteRequest<'_> = WebsiteRequest {
     host: "site.example:3902",
     protocol: Protocol::Http,
     key: "docs/a b.html",
@@ -101,8 +101,8 @@ fn the_first_matching_rule_redirects() {
         |condition: &str, redirect: &str, status: Option<u16>, expected: Option<(u16, &str)>| {
             let website = parse(&pages(&rule(condition, redirect))).unwrap();
             let found = match status {
-                None => website.redirect_before_lookup(VISIT),
-                Some(status) => website.redirect_after_error(VISIT, status),
+                None => website.redirect_before_lookup(REQUEST),
+                Some(status) => website.redirect_after_error(REQUEST, status),
             };
             let found = found
                 .as_ref()
@@ -141,7 +141,7 @@ fn the_first_matching_rule_redirects() {
 }
 
 #[test]
-fn text_of_a_rule_is_part_of_a_url() {
+fn replacement_key_may_contain_url_syntax() {
     for (redirect, expected) in [
         (
             "<ReplaceKeyPrefixWith>#!/</ReplaceKeyPrefixWith>",
@@ -163,7 +163,7 @@ fn text_of_a_rule_is_part_of_a_url() {
         let website = parse(&pages(&rule("", redirect))).unwrap();
         let found = website.redirect_before_lookup(WebsiteRequest {
             query: Some("v=1"),
-            ..VISIT
+            ..REQUEST
         });
         assert_eq!(found.unwrap().location, expected);
     }
