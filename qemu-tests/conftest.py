@@ -100,7 +100,7 @@ def cluster():
 
 @pytest.fixture(scope="session")
 def plain_image():
-    """An appliance's image for tests that bring their own node.toml (`copy_with`)."""
+    """An appliance image for tests that bring their own node.toml (`copy_with`)."""
     image = Image(node_toml())
     yield image
     image.remove()

@@ -6,8 +6,8 @@
 
 use crate::wire::DecodeError;
 
-/// The largest frame without its length, in bytes: a block of [`crate::block::BLOCK_BYTES_MAX`] and
-/// 4 KiB for the other fields.
+/// The largest frame in bytes, excluding the length field: a block of
+/// [`crate::block::BLOCK_BYTES_MAX`] and 4 KiB for the other fields.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024 + 4 * 1024;
 /// The size of the length field, in bytes.
 const LENGTH_BYTES: usize = 4;

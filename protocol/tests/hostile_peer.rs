@@ -229,7 +229,7 @@ fn trace(conversation: &str, count: u64) -> Trace {
 }
 
 #[test]
-fn other_conversation_version_or_length_has_its_own_error() {
+fn wrong_conversation_version_and_length_give_distinct_errors() {
     let message = encode::<Start>(&ProcessMessage::Alive).unwrap();
     assert_eq!(
         decode::<Start, ProcessMessage>(&message),
@@ -298,8 +298,8 @@ fn open_descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").unwrap().count()
 }
 
-/// Counts open descriptors, so it must be the only test that does: other tests may open some at the
-/// same time. It checks three guarantees about the descriptors of packets.
+/// Checks three guarantees about the descriptors in packets. They share one test because it counts
+/// the process's open descriptors, which tests running in parallel would disturb.
 #[test]
 fn descriptors_are_close_on_exec_and_refused_ones_are_closed() {
     let (ours, theirs) = Channel::pair().unwrap();

@@ -1,4 +1,4 @@
-// The requests of PeerTube for videos, by its library and with its settings.
+// Sends the requests that PeerTube makes for videos, using the same library and settings.
 "use strict";
 const assert = require("node:assert/strict");
 const { randomBytes } = require("node:crypto");

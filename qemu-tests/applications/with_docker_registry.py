@@ -1,4 +1,4 @@
-"""A Docker registry keeps its images in a bucket: a push and a pull by its HTTP interface."""
+"""A Docker registry keeps its images in a bucket: pushes and pulls one through its HTTP API."""
 
 import hashlib
 import http.client

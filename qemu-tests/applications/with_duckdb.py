@@ -8,7 +8,7 @@ import duckdb
 
 bucket = os.environ["BUCKET"]
 db = duckdb.connect()
-# From its package: `INSTALL httpfs` would download it.
+# Loads the extension from its Python package, because `INSTALL httpfs` would download it.
 (extension,) = files("duckdb_extension_httpfs").glob("extensions/*/httpfs.duckdb_extension")
 db.load_extension(str(extension))
 key, secret = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]

@@ -1,4 +1,4 @@
-"""obstore, a client written in Rust: metadata beyond ASCII, conditions and ranges."""
+"""obstore, a client written in Rust: non-ASCII keys, metadata, conditional writes and ranges."""
 
 import os
 

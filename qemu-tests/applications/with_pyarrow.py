@@ -1,4 +1,4 @@
-"""PyArrow's own file system for S3 writes and reads a partitioned dataset."""
+"""PyArrow's built-in S3 file system writes and reads a partitioned dataset."""
 
 import os
 

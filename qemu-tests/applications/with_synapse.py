@@ -1,4 +1,4 @@
-"""The media of Matrix Synapse move to a bucket by its S3 provider, in a cheaper storage class."""
+"""Matrix Synapse's S3 storage provider moves media to a bucket, using a cheaper storage class."""
 
 import os
 import sqlite3

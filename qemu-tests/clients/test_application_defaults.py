@@ -26,7 +26,7 @@ def name():
 
 
 def send_signed(home, key, method, path, query=(), body=b"", **headers):
-    """Sends one signed request; the names of headers are written with underscores."""
+    """Sends one signed request; header names are written with underscores."""
     headers = {"Host": "127.0.0.1"} | {name.replace("_", "-"): value for name, value in headers.items()}
     request = Request(method, path, list(query), headers, body)
     return send(home.address, request.sign(key).bytes(), method)
@@ -122,7 +122,7 @@ def test_nextcloud_stores_its_files(home, key, s3, name):
 
 
 def test_flysystem_sets_and_reads_visibility(home, key, s3, bucket):
-    """Pixelfed and other programs on Laravel store files through its `AwsS3V3Adapter`."""
+    """Pixelfed and other Laravel applications store files through Flysystem's `AwsS3V3Adapter`."""
     path = f"/{bucket}/public/m/a.jpg"
     allow_anonymous(s3, bucket)
     assert send_signed(home, key, "PUT", path, body=b"x", x_amz_acl="public-read").status == 200
@@ -130,7 +130,7 @@ def test_flysystem_sets_and_reads_visibility(home, key, s3, bucket):
     assert send_signed(home, key, "GET", path, [("acl", "")]).status == 200
     moved = send_signed(home, key, "PUT", f"/{bucket}/public/m/b.jpg", x_amz_copy_source=path, x_amz_acl="private")
     assert moved.status == 200
-    # A directory, and its removal with all files.
+    # Creates a directory, then deletes its parent recursively.
     assert send_signed(home, key, "PUT", f"/{bucket}/public/empty/", x_amz_acl="private").status == 200
     found = send_signed(home, key, "GET", f"/{bucket}", [("encoding-type", "url"), ("prefix", "public/")])
     keys = re.findall(r"<Key>(.*?)</Key>", found.body.decode())
@@ -339,7 +339,7 @@ def test_cors_responses_vary_by_origin(home, key, s3, bucket):
         assert "Origin" in send_signed(home, key, "GET", f"/{bucket}/k", **headers).headers["Vary"], headers
 
 
-def test_expected_owner_is_compared(s3, bucket):
+def test_expected_bucket_owner_is_checked(s3, bucket):
     owner = s3.get_bucket_acl(Bucket=bucket)["Owner"]["ID"]
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", ExpectedBucketOwner=owner)
     with refused("AccessDenied", 403):
@@ -360,7 +360,7 @@ def proxied():
         home.end()
 
 
-def test_bucket_in_an_unknown_host_is_not_mistaken_for_a_key(home, key, s3, name):
+def test_unknown_virtual_host_is_not_mistaken_for_path_style(home, key, s3, name):
     other = f"{name}-photos"
     for bucket in (name, other):
         s3.create_bucket(Bucket=bucket)
@@ -377,7 +377,7 @@ def test_new_bucket_does_not_make_the_host_ambiguous(home, key, s3, name):
     assert send_signed(home, key, "GET", f"/{name}", Host="nas.lan:3900").status == 200
 
 
-def test_bucket_is_found_in_the_host(proxied, name):
+def test_bucket_name_is_taken_from_the_host_header(proxied, name):
     key = Key(proxied.ready["access_key"], proxied.ready["secret_key"])
     proxied.s3.create_bucket(Bucket=name)
     for host in (f"{name}.s3.example.org", f"{name}.localhost"):
@@ -407,7 +407,7 @@ def test_trusted_proxy_supplies_client_address_and_scheme(proxied, home, key, s3
             node.s3.delete_bucket_policy(Bucket=name)
 
 
-def test_location_has_the_scheme_of_the_client(proxied, name):
+def test_location_uses_the_clients_scheme(proxied, name):
     key = Key(proxied.ready["access_key"], proxied.ready["secret_key"])
     proxied.s3.create_bucket(Bucket=name)
     headers = {"Host": f"{name}.s3.example.org", "X_Forwarded_Proto": "https"}

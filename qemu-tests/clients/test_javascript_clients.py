@@ -18,7 +18,7 @@ PROGRAMS = REPOSITORY / "qemu-tests/javascript"
 
 @pytest.mark.parametrize("client", ["aws_sdk", "minio"])
 def test_javascript_client_uses_the_store(run, home, bucket, big, client):
-    """The program of that name contains the assertions."""
+    """The assertions are in the JavaScript file named after the client."""
     run("node", PROGRAMS / f"{client}.js", home.url, bucket, big)
 
 

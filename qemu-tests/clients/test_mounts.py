@@ -73,12 +73,12 @@ def test_files_are_written_read_renamed_and_removed(mounted, s3, bucket, tree, b
     shutil.copytree(tree, mounted / "tree")
     assert_same(tree, mounted / "tree")
     shutil.copy(big, mounted / "big")
-    wait_until(lambda: read_object("big") == big.read_bytes(), 60, "the large file is an object")
+    wait_until(lambda: read_object("big") == big.read_bytes(), 60, "the large file is uploaded")
     wait_until(
-        lambda: read_object("tree/names/a b") == (tree / "names/a b").read_bytes(), 60, "the small file is an object"
+        lambda: read_object("tree/names/a b") == (tree / "names/a b").read_bytes(), 60, "the small file is uploaded"
     )
     s3.put_object(Bucket=bucket, Key="from outside", Body=b"seen")
-    wait_until(lambda: "from outside" in os.listdir(mounted), 60, "an object is a file")
+    wait_until(lambda: "from outside" in os.listdir(mounted), 60, "the object appears as a file")
     assert (mounted / "from outside").read_bytes() == b"seen"
     (mounted / "from outside").rename(mounted / "renamed")
     wait_until(lambda: read_object("renamed") == b"seen" and read_object("from outside") is None, 60, "it was renamed")

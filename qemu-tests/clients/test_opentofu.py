@@ -74,7 +74,7 @@ resource "aws_s3_object" "page" {
 
 @pytest.mark.long
 def test_apply_and_destroy(home, s3, tmp_path):
-    # With only a mirror, OpenTofu contacts no registry.
+    # A local mirror is the only provider source, so OpenTofu contacts no registry.
     (tmp_path / "tofurc").write_text(f"""
 provider_installation {{
   filesystem_mirror {{ path = "{CONDA.resolve()}/plugins" }}

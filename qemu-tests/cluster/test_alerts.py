@@ -74,7 +74,7 @@ def cluster(outside, hooks, mail, relays, discord):
 def test_one_nodes_webhook_receives_events_from_all_nodes(cluster, hooks):
     _, orders = hooks
     buckets = [f"events-{number}" for number in range(4)]  # in different shards
-    wait_until(lambda: accepts_webhook(cluster[0], "events-0"), 60, "the first node knows the webhook of the last one")
+    wait_until(lambda: accepts_webhook(cluster[0], "events-0"), 60, "the first node accepts the last node's webhook")
     for bucket in buckets[1:]:
         assert accepts_webhook(cluster[0], bucket)
     for number, bucket in enumerate(buckets):

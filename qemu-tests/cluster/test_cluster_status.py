@@ -15,7 +15,7 @@ RECOVERY_TIMEOUT = 90
 WRITE_DURATION_S = 40
 """Seconds: longer than the interval between two sweeps."""
 LEADER_MOVE_TIMEOUT = 300
-"""Seconds: a new leader stays for half a minute, and the weight of earlier requests decays slowly
+"""Seconds. A new leader keeps its shard for half a minute, and past requests lose their weight slowly
 (services/store/metadata/src/cluster/voter_changes.rs)."""
 
 
@@ -34,8 +34,7 @@ def is_healthy(home):
 
 
 def has_stable_leaders(home):
-    """The first node of a new cluster hands over the leadership of shards, and each is briefly
-    without a leader."""
+    """The first node of a new cluster hands shards over to other leaders, so each is briefly leaderless."""
     def leaders():
         return {node["node"]: sorted(node["leads"]) for node in cluster_status(home)["nodes"]}
 
@@ -144,10 +143,9 @@ def test_writes_raise_no_alarm_and_node_loss_advice_works(pause):
 @pytest.mark.parametrize("writers", [pytest.param([2], id="once"), long([2, 1], id="twice")])
 def test_shard_leaders_move_to_the_zone_that_writes(writers, report):
     with Cluster.of(3) as cluster:
-        # The shards of the second to the seventh bucket of a store
-        # (services/store/metadata/src/proposer.rs, `shard_of`), whether or not `home` was the first
-        # bucket. Shard 0 holds one of these buckets but is excluded, because it also gets other
-        # requests. The leadership of unused shards rotates.
+        # These shards hold a store's second to seventh buckets (`shard_of` in services/store/metadata/src/proposer.rs),
+        # so they are used whether or not `home` was created first. Shard 0 holds one of these buckets but is excluded,
+        # because it also gets other requests. The leadership of unused shards rotates.
         buckets, shards = [f"used-{number}" for number in range(7)], {1, 2, 3, 5, 6}
         for bucket in buckets:
             cluster[0].s3.create_bucket(Bucket=bucket)
@@ -185,7 +183,7 @@ def test_with_two_copies_a_second_loss_loses_data():
         assert {zone["zone"] for zone in preview["zones"]} == {"z0", "z1", "z2"}
         assert preview["usable_bytes_before"] > 0
         assert first.trousseau("layout", "apply").returncode == 0
-        wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "two copies in three nodes")
+        wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "three nodes keep two copies")
         status = cluster_status(first)
         assert status["copies"] == 2 and all(len(shard["voters"]) == 2 for shard in status["shards"])
         assert "No single failure would lose data" in status["summary"] and "would stop the store" in status["summary"]
@@ -263,7 +261,7 @@ def test_layout_shows_the_progress_of_a_move():
             progress = {item["node"]: item for item in layout["moving"].get("progress", [])}
             if newcomer.name in progress and progress[newcomer.name]["blocks"] is not None:
                 reports.append(progress[newcomer.name])
-                time.sleep(0.2)  # Only the first report must not be missed.
+                time.sleep(0.2)  # Polls often enough to catch the first report.
         assert "moving" not in first.run_json("layout"), "the move has finished"
         assert reports and reports[0]["blocks"] > 0, "the remaining work is shown from the start"
         assert reports[0]["blocks"] >= reports[-1]["blocks"], "the remaining work decreases"

@@ -12,7 +12,7 @@ from variants import LONGER_PAUSES
 
 SWEEP_TIMEOUT = 300
 SWEEP_INTERVAL = 30
-"""Seconds: the sweep ignores garbage for one minute, and runs twice a minute
+"""Seconds. The sweep runs twice a minute, and skips garbage that is less than a minute old
 (services/store/metadata/src/garbage/sweep/shared.rs)."""
 REPLICATION_TIMEOUT = 120
 CATCH_UP_TIMEOUT = 90
@@ -26,7 +26,7 @@ def blocks(home):
 
 
 def wait_until_swept(homes, is_free, what):
-    """Waits until `is_free` is true. These nodes sweep repeatedly, instead of twice a minute."""
+    """Waits until `is_free` is true. Triggers sweeps on these nodes instead of waiting for the scheduled ones."""
     def swept():
         for home in homes:
             result = home.trousseau("sweep")
@@ -106,7 +106,7 @@ def test_returning_disk_drops_deleted_blocks():
         assert blocks(restarted) >= garbage
 
         def is_clean():
-            """The regular sweep has to do this. Meanwhile `status` must not report garbage as data
+            """The scheduled sweep must remove the garbage. Meanwhile `status` must not report garbage as data
             at risk."""
             status = cluster[0].run_json("status")["cluster"]
             assert status["state"] in ("safe", "degraded", "not known yet"), status

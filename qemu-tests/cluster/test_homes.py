@@ -19,7 +19,7 @@ def homes():
 
 
 def members_of(home):
-    """Name → the entry in `members` of this node."""
+    """This node's `members` output, keyed by node name."""
     return {item["name"]: item for item in home.run_json("members")}
 
 

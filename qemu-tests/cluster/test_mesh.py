@@ -37,7 +37,7 @@ def test_mesh_address_rejects_connections_without_a_key(user):
         assert not alarms
         missing = [what for what in home.run_json("status")["limits_missing"] if "kernel TLS" in what]
         in_kernel = "with TLS in the kernel" in home.log()
-        assert in_kernel or len(missing) == 1, "the node reports which side encrypts the records"
+        assert in_kernel or len(missing) == 1, "the node reports whether the kernel or the relay encrypts"
 
 
 def test_single_node_has_no_mesh_listener_and_no_relay():

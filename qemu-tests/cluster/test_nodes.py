@@ -118,7 +118,7 @@ def test_usage_errors_are_refused_with_a_reason(args, message):
             args = [word.replace("TOKEN-", token[:-1]).replace("TOKEN", token) for word in args]
         result = home.trousseau("up", *args)
         assert result.returncode == 2 and message in result.stderr.splitlines()[0], result.stderr
-        assert len(result.stderr.splitlines()) == 2, "no help text buries the error"
+        assert len(result.stderr.splitlines()) == 2, "the error is not followed by the help text"
 
 
 def test_founding_node_ignores_an_invitation():

@@ -15,10 +15,10 @@ from samples import bytes_of
 from variants import PAUSES
 
 MOVE_TIMEOUT = 30
-"""Seconds until a dead node's service runs elsewhere: the lease expires (11 s on the leader), shard
-0 elects a new leader (5 s), which waits for the same lease time, and the service starts."""
+"""Seconds until a dead node's service runs elsewhere: the lease expires (11 s on the leader), shard 0 elects a new
+leader (5 s), that leader waits out another lease, and the service starts."""
 LEASE_TIMEOUT = 14
-"""Seconds until an isolated node has stopped its services: the lease of 10 s, on a busy machine."""
+"""Seconds until an isolated node has stopped its services: the 10 s lease, plus a margin for a busy machine."""
 NAME = f"one-{random.randrange(10**6)}"
 """The name of the service: no other test on this machine has processes with this name."""
 
@@ -96,7 +96,7 @@ def test_service_with_a_count_of_one_runs_on_one_node(cluster):
     for home in cluster:
         assert home.services()[NAME]["runs_on"] == [f"n{index}"]
         assert home.services()["metadata"]["runs_on"] == []
-        assert home.run_json("status")["ready"], "a service on another node is not missing"
+        assert home.run_json("status")["ready"], "a service on another node does not count as missing"
 
 
 def test_service_of_a_dead_node_moves_and_never_runs_twice(cluster):

@@ -114,7 +114,7 @@ def test_survivors_recover_from_lost_shards_and_partitions():
     with Cluster.of(3, copies=1) as cluster:
         lost, *survivors = cluster
         fill(lost, buckets)
-        # A third of them belong to the lost partitions.
+        # A third of these objects belong to the lost partitions.
         scattered = [f"scattered-{number}" for number in range(24)]
         for bucket, key in itertools.product(buckets, scattered):
             lost.put(key, bytes_of(70_000, key), bucket)

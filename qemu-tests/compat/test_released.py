@@ -1,5 +1,4 @@
-"""The current program opens all data of earlier releases: of a single node, of a cluster of three,
-and their backups."""
+"""The current program reads all data written by earlier releases: single nodes, three-node clusters and backups."""
 
 import pytest
 
@@ -22,7 +21,7 @@ from stored import (
 
 NAMES = sorted(path.stem for path in RELEASED.glob("*.json"))
 COUNTER_ADDRESS = "127.0.0.1:3976"
-"""The address of the server that is installed in the data of release 0.2."""
+"""The address of the `count` server in the saved data from release 0.2."""
 
 
 def clients(home, expected):
@@ -55,7 +54,7 @@ def test_data_of_a_released_program_is_fully_readable(name):
 
 
 def test_function_server_and_backup_from_release_0_2_work():
-    """The server `count` responds with its request count. Its backup was made after the third."""
+    """The server `count` responds with its request count. Its backup was made after the third request."""
     with released("ad8588a") as (home, _):
         home.web_port = free_port()
         home.arguments += ["--web", f"127.0.0.1:{home.web_port}"]

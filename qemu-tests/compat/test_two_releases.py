@@ -1,5 +1,5 @@
-"""Nodes of a released program and of the current one form one cluster. It is updated node by node
-while clients continue, and nodes of either release join nodes of the other.
+"""Nodes of a released program and of the current one form one cluster. It is updated node by node under client load,
+and a node of either release can join a cluster of the other.
 
 Run this after every change to the messages between nodes or to the data on their disks:
 
@@ -116,7 +116,7 @@ def test_cluster_is_updated_node_by_node_during_use(former, pause, report):
         cluster.wait_until_replicated(RECOVERY_TIMEOUT)
         expected.check()
         report(f"{len(expected.bodies)} objects exist, {len(expected.deleted)} were deleted")
-        # The nodes that were updated earlier also have the data of the last one.
+        # The nodes that were updated earlier have all data without the node that was updated last.
         cluster[2].kill_tree()
         for key, body in expected.bodies.items():
             assert cluster[0].get(key) == body, key

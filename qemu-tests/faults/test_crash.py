@@ -48,7 +48,7 @@ def kill(home, name):
         start = time.monotonic()
         home.run()
     else:
-        with suppress(ProcessLookupError):  # It was restarting, which is a random moment, too.
+        with suppress(ProcessLookupError):  # The process was already restarting, which is fine.
             home.kill(name)
     home.wait_until_serving(60)
     return time.monotonic() - start
@@ -87,7 +87,7 @@ def crash(home, kills, seed, budget_s=None, log=print):
     load.check()
     assert home.stop() == 0
     home.run()
-    load.check()  # Also after a normal stop and a start.
+    load.check()  # Checks again after a clean restart.
     assert seconds[-1] < RECOVERY_TIMEOUT, f"service returned after {seconds[-1]:.1f} s"
     return seconds
 
@@ -105,7 +105,7 @@ def test_node_survives_a_bus_crash_while_membership_hangs():
         membership = home.pid("membership")
         os.kill(membership, signal.SIGSTOP)
         home.kill("bus")
-        # It still has the UDP socket, so the next bus cannot open one.
+        # Membership still holds the UDP socket, so the next bus cannot open one.
         wait_until(lambda: "is in use by another program" in home.log(), 30, "the bus fails")
         os.kill(membership, signal.SIGCONT)
         home.wait_until_serving()

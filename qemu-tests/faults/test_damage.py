@@ -14,7 +14,7 @@ from home import Home, wait_until
 from samples import BLOCK_MAX, MIB, bytes_of, refused
 
 REPAIR_TIMEOUT = 20
-"""Seconds. The read itself writes the file; the counters are updated later."""
+"""Seconds. The read itself repairs the file; the counters are updated later."""
 
 
 def change_a_byte(path):
@@ -50,7 +50,7 @@ def test_damaged_block_is_read_and_repaired_from_a_replica(cluster, report):
         other.put(key, body)
         cluster.wait_until_replicas_match()
         [(name, path)] = new_blocks(home, before).items()
-        for _ in range(3):  # Then the frontend has it in its cache, too.
+        for _ in range(3):  # Repeated reads also put it in the frontend's cache.
             assert home.get(key) == body
         apply_damage(path)
         start = time.monotonic()
@@ -79,8 +79,7 @@ def all_found(home, samples):
 
 
 def test_damaged_packed_blocks_are_repaired(cluster):
-    """First one block is changed; then the file with all of them is deleted and the block-store
-    restarted."""
+    """First corrupts one block, then deletes the whole pack and restarts the block-store."""
     home, other = cluster[1], cluster[2]
     objects = {f"small/{number}": bytes_of(20_000, number) for number in range(20)}
     for key, body in objects.items():
@@ -179,7 +178,7 @@ def test_single_node_reports_a_lost_block_and_heals_on_upload(damage):
         assert home.restarts()["block-store"] == 0
 
 
-def test_missing_directory_of_blocks_is_repaired(cluster):
+def test_missing_block_directory_is_repaired(cluster):
     home = cluster[1]
     body = bytes_of(300_000, 99)
     before = cluster.wait_until_replicas_match()

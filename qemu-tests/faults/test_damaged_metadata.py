@@ -14,7 +14,7 @@ OBJECTS = 300
 
 
 def files(root):
-    """All files below a directory that are not empty."""
+    """All non-empty files below a directory."""
     return sorted(path.relative_to(root) for path in root.rglob("*") if path.is_file() and path.stat().st_size)
 
 

@@ -25,8 +25,7 @@ def home_on_a_small_disk(request):
 
 
 def put_until_refused(home, prefix, size, limit):
-    """Puts objects from eight threads until one is refused; returns the keys of the acknowledged
-    ones, and the refusals."""
+    """Puts objects from eight threads until one is refused; returns the acknowledged keys and the error responses."""
     stored, refusals = [], []
 
     def put(number):
@@ -90,8 +89,7 @@ def test_disk_without_free_inodes_is_a_full_disk():
 
 
 def test_small_objects_of_a_cluster_need_few_inodes():
-    """Three nodes share a file system with few inodes: with a file for each of the three copies of
-    an object, there would not be enough."""
+    """Three nodes share a file system that has too few inodes to store each copy of each object in its own file."""
     objects, inodes = 800, 2_560
     with small_disk(inodes=inodes) as disk, Cluster() as cluster:
         for number in range(3):
@@ -107,7 +105,7 @@ def test_small_objects_of_a_cluster_need_few_inodes():
         assert 3 * objects > before
         stored, refusals = put_until_refused(home, "small", 9_000, objects)
         assert refusals == [] and len(stored) == objects
-        # A pending copy has a marker, which is a file.
+        # Each pending copy temporarily uses an inode for its marker file.
         wait_until(lambda: before - free_inodes() < 100, 60, "three copies of each object take few files")
         for key, number in stored[::40]:
             assert cluster[1].get(key) == cluster[2].get(key) == bytes_of(9_000, number), key

@@ -1,5 +1,5 @@
-"""Random faults of three nodes: no acknowledged write is lost, no impossible result is seen, and
-`status` never says "safe" wrongly.
+"""Random faults in a three-node cluster: no acknowledged write is lost, clients see no impossible result, and `status`
+never wrongly reports "safe".
 
     pytest qemu-tests/faults/test_hour_of_faults.py
     SECONDS=3600 SEED=7 FAULTS=kill,stop,blocks pytest -s qemu-tests/faults/test_hour_of_faults.py
@@ -7,7 +7,7 @@
 The first command is a short run with a fixed seed; the second one runs for an hour with these kinds
 of faults (default: all).
 
-Faults come in rounds. Faults of processes, nodes and links happen all the time and in combination;
+Faults come in rounds. Process, node and link faults happen all the time and in combination;
 a round damages the disk of one node only. After that, the cluster has to report "safe" without
 intervention, and the test verifies that: it stops one node and checks that the others have all
 data.
@@ -38,8 +38,8 @@ FAULTS = os.environ.get("FAULTS", ",".join(KINDS + disk_faults.KINDS)).split(","
 ROUND_S = 45
 CLIENTS = 6
 RECOVERY_TIMEOUT = 300
-"""After a node was offline, an extra block on it may be one that was deleted in the meantime.
-`status` needs three minutes to decide that, and compares the nodes every 30 seconds."""
+"""A node that was offline may still have blocks that were deleted in the meantime. `status` needs three minutes to
+recognise them as garbage, and compares the nodes every 30 seconds."""
 DETECTION_TIMEOUT = 45
 """`status` has to report a node that is down within this time."""
 
@@ -128,7 +128,7 @@ class FaultRun:
             if disk_fault:
                 disk_fault.end()
             faults.end()
-            time.sleep(2)  # The clients also run after the repair.
+            time.sleep(2)  # Keep the clients running briefly after the repair.
         finally:
             for client in clients:
                 client.done.set()
@@ -166,7 +166,7 @@ class FaultRun:
         clients[0].read_all(clients[0].s3s[lost], RECOVERY_TIMEOUT)
         registers.check()
         self.report(
-            f"{registers.answered} responses, {registers.unanswered} writes without one, {len(registers.keys)} keys; "
+            f"{registers.answered} responses, {registers.unanswered} unanswered writes, {len(registers.keys)} keys; "
             f"all serve after {serving:.0f} s, report safe after {safe:.0f} s, and have everything without n{lost}"
         )
         assert registers.answered > 100

@@ -19,7 +19,7 @@ from small_disk import small_disk
 
 RECOVERY_TIMEOUT = 120
 LOG_ENTRIES_RETAINED = 2_048
-"""The entries of a shard's log that are kept for offline nodes
+"""The number of log entries that a shard keeps for offline nodes
 (services/store/libraries/metadata-raft/src/group.rs)."""
 
 
@@ -173,8 +173,8 @@ def test_node_with_a_destroyed_database_serves_nothing(rng):
 
 
 def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
-    """The copy is made while the node runs or is stopped, and a sweep may follow. Writes that only
-    this node and one other have acknowledged remain, whichever node fails next."""
+    """The copy is made while the node runs or is stopped, and a sweep may follow. Writes acknowledged only by the
+    rolled-back node and one other must survive, whichever node fails next."""
 
     def is_healthy():
         status = cluster[0].run_json("status")["cluster"]
@@ -224,7 +224,7 @@ def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
             assert "NoSuchKey" not in str(failure.value)
             start = time.monotonic()
             cluster.restart(0).wait_until_serving()
-            wait_until(is_healthy, RECOVERY_TIMEOUT, "it has its votes and its blocks again")
+            wait_until(is_healthy, RECOVERY_TIMEOUT, "the node is a voter again and has its blocks")
             report(f"{case}: healthy again after {time.monotonic() - start:.1f} s")
             first.kill_tree()
             assert all(old.get(key) == body for key, body in expected.items())
@@ -269,7 +269,7 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         report(f"{free_before >> 10} KiB are free on the full disk, {reserve >> 11} KiB are reserved for metadata")
         for home in cluster:
             assert all(home.get(key) == body for key, body in expected.items()), home.name
-        # Several readers at a time, which wait for space that others use.
+        # Concurrent readers must wait for each other's buffer space.
         large = [key for key, body in expected.items() if len(body) == 5 * MIB]
         with ThreadPoolExecutor(4) as threads:
             assert all(threads.map(lambda key: full.get(key) == expected[key], large))

@@ -82,7 +82,7 @@ pub enum LinkMessage {
     Relaying {
         /// The ticket of the request.
         ticket: Ticket,
-        /// Whether the sender expects the connection now.
+        /// Whether the relaying node has accepted the request and now expects the connection.
         is_accepted: bool,
     },
     /// An encrypted datagram for the receiver's membership service.

@@ -1,5 +1,5 @@
 //! The conversations of `reach`: whether a node's host names are reachable from the internet.
-//! [`Reach`] is for the services of the node, [`Visits`] for `reach` of other nodes.
+//! The node's own services use [`Reach`]; the `reach` services of other nodes use [`Visits`].
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -129,7 +129,7 @@ pub enum VisitsCall {
 /// An answer to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VisitsAnswer {
-    /// The callee.
+    /// The callee's addresses and domains.
     Home(Home),
     /// The error is a message.
     Addresses(Result<Vec<IpAddr>, String>),

@@ -26,7 +26,7 @@ impl Conversation for Sandboxes {
 
 /// Starts one process. It comes with three sockets: the start channel of the process, its log, and
 /// a control socket. The process is killed when the caller shuts the control socket down, or exits.
-/// The orchestrator writes the exit reason to it, and closes it.
+/// The orchestrator writes the exit reason to the control socket, and closes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartSandbox {
     /// [`MANIFEST`] for the orchestrator, or an installed runtime for app-spawner.

@@ -1,14 +1,14 @@
 //! The conversation between metadata and the local orchestrator, and the placement of services on
 //! nodes.
 //!
-//! Services whose manifest has a `[placement]` run on some nodes only. Shard 0 of metadata decides
-//! on which. A node runs such a service as long as it holds a *lease*. Each second, its metadata
+//! Services whose manifest has a `[placement]` run on some nodes only. Shard 0 of metadata chooses
+//! these nodes. A node runs such a service as long as it holds a *lease*. Each second, its metadata
 //! service requests a lease from the leader of shard 0. The lease lasts [`LEASE_MS`] from the
 //! moment of the *request*. Without a new lease, the orchestrator begins to stop the service
 //! [`STOP_GRACE_MS`] before the lease expires, and kills it at the expiry.
 //!
-//! The leader starts the service on another node when the first node has reported that it no longer
-//! runs there, or when the lease has expired by the leader's own clock. Clocks run at different
+//! The leader starts the service on another node when the first node has reported that the service
+//! has stopped, or when the lease has expired by the leader's own clock. Clocks run at different
 //! rates, so the leader adds [`MARGIN_PERCENT`] to the duration. So a service with `count = 1`
 //! never runs twice, whichever node is disconnected.
 //!
@@ -56,8 +56,9 @@ pub enum ScheduleCall {
     Run {
         /// The names of the services. Those that this node does not offer are ignored.
         services: Vec<String>,
-        /// Each placed service that does not run here, with its nodes. Shown to operators, and used
-        /// for the clients on this node. Includes services that this node does not offer.
+        /// Each placed service that does not run here, with the nodes that run it. Shown to
+        /// operators, and used to route this node's calls to it. Includes services that this node
+        /// does not offer.
         elsewhere: Vec<(String, Vec<String>)>,
         /// The expiry of the lease, in milliseconds since boot.
         until_ms: u64,
@@ -149,7 +150,7 @@ pub struct ServiceAssignment {
     /// The services that the node must run, for [`LEASE_MS`] from the moment at which it sent the
     /// report.
     pub services: Vec<String>,
-    /// The nodes of all other placed services.
+    /// Each other placed service, with the nodes that run it.
     pub elsewhere: Vec<(String, Vec<String>)>,
     /// See [`ScheduleCall::Restart`].
     pub restart: Option<u64>,

@@ -33,7 +33,7 @@ impl Conversation for Start {
 pub enum SupervisorMessage {
     /// The first message. It carries everything that this process gets, with the descriptors in
     /// the order of `grants`. When an operator changes the guests, the built-in services that must
-    /// not restart get it again, with their new settings. A guest gets it once.
+    /// not restart get this message again, with their new settings. A guest gets it only once.
     Packed(StartupGrants),
     /// The peer of one of the process's channels was restarted. The process must use the descriptor
     /// that comes with this message under that name from now on. Only `init` sends this, and only

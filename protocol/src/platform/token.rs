@@ -5,8 +5,8 @@
 //! the secret, the key of the inviting node, its mesh address as text, and the first four bytes of
 //! the BLAKE3 hash of all that. The hash detects a token that was truncated or mistyped.
 //!
-//! A token with further contacts has version 2, which nodes before release 0.3 do not read: the
-//! version, the [`Token`] in postcard, and the hash.
+//! A token with additional contacts has version 2, which nodes before release 0.3 cannot read. It
+//! encodes the version, the [`Token`] in postcard, and the hash.
 
 use crate::cluster::{ClusterId, NodeKey, address_of};
 use crate::paths::Contact;
@@ -38,7 +38,7 @@ pub struct Token {
     pub key: NodeKey,
     /// The address at which that node's bus accepts connections.
     pub mesh: SocketAddr,
-    /// Further addresses of that node or of other members. Each member can admit the new node.
+    /// Additional addresses of that node or of other members. Any member can admit the new node.
     pub others: Vec<Contact>,
 }
 

@@ -40,7 +40,7 @@ pub struct StoreBacklog {
     /// The same blocks, grouped by the other nodes that have them: bit N stands for entry N of
     /// `by_node`.
     pub by_holders: Vec<(u64, Amount)>,
-    /// Further blocks with pending replications, whose holders are unknown.
+    /// Additional blocks with pending replications, whose holders are unknown.
     pub unchecked_blocks: u64,
     /// Changes with each start of the store, and whenever it finds blocks damaged or missing.
     pub generation: u64,
@@ -62,7 +62,7 @@ pub struct OwedCopies {
     pub stalled_ms: u64,
 }
 
-/// The backlog of one node, as it reports it to others.
+/// The backlog that one node reports to the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeBacklog {
     /// The backlog of its block-store; `None` if the store does not respond.
@@ -78,7 +78,7 @@ pub struct LogProgress {
     pub shard: u16,
     /// The index of the last applied entry. No later one was acknowledged.
     pub applied: u64,
-    /// The number of each member, and the index of the last entry on its disk.
+    /// Each member's node number, and the index of the last entry on its disk.
     pub stored: Vec<(u64, u64)>,
 }
 
@@ -113,7 +113,7 @@ pub struct NodeLag {
     pub key: NodeKey,
     /// The blocks that other nodes have yet to replicate to it.
     pub owed: Amount,
-    /// How long it has been behind without accepting a block, or an entry of some shard, in
+    /// How long it has been behind without accepting a block or a shard's log entry, in
     /// milliseconds.
     pub stalled_ms: u64,
     /// See [`StoreBacklog::is_capped`].

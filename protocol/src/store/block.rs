@@ -3,7 +3,7 @@
 //!
 //! A large block travels as a file descriptor, so the process of the block-store never touches its
 //! bytes. A small block (at most [`PACKED_BYTES_MAX`]) travels in the message. *Acknowledged*
-//! always means on disk: data by fdatasync, names by fsync of their directory.
+//! always means on disk: the data has been flushed with fdatasync, and the directory with fsync.
 
 use crate::backlog::StoreBacklog;
 use crate::inventory::Inventory;
@@ -203,9 +203,9 @@ pub enum BlockCall {
         /// The block that the caller will open next, if known. If the store has room and must fetch
         /// it from another node, it starts now. This is a hint and has no answer.
         next: Option<BlockRef>,
-        /// The caller could not read the block to the end, or the store did not find it and
-        /// metadata has returned the same reference again. The store then verifies the block again,
-        /// ignoring cached results, and a block that no node has is [`BlockError::Damaged`].
+        /// Set if the caller could not read the block to the end, or if the store did not find it
+        /// and metadata has returned the same reference again. The store then verifies the block
+        /// again, ignoring cached results, and a block that no node has is [`BlockError::Damaged`].
         recheck: bool,
     },
     /// Releases one pin of this connection for each of these blocks, because they are referenced
@@ -230,9 +230,9 @@ pub enum BlockCall {
         recheck: Option<Vec<Epoch>>,
     },
     /// First step of a full sweep: condemns and returns the next blocks after `after` in the
-    /// store's own order (`None`: from the start), except pinned ones. A later Store, Commit or pin
-    /// of a block removes its mark. In a multi-node cluster, this call lists blocks and marks none:
-    /// see Condemn.
+    /// store's own order (`None`: from the start), except pinned ones. Condemning marks a block for
+    /// deletion; a later Store, Commit or pin clears the mark. In a multi-node cluster, this call
+    /// lists blocks and marks none: see Condemn.
     CondemnNext {
         /// The `next` of the previous answer.
         after: Option<BlockRef>,
@@ -247,15 +247,15 @@ pub enum BlockCall {
         /// At most [`LIST_MAX`].
         blocks: Vec<BlockRef>,
     },
-    /// Last step of the sweep: removes those of `blocks` that are still condemned, and were
-    /// condemned last by this connection. Returns the removed blocks. A restart of the store clears
-    /// every mark, so a late Delete removes nothing. Harmless to repeat.
+    /// Last step of the sweep: removes each listed block that is still condemned, provided that
+    /// this connection was the last to condemn it. Returns the removed blocks. A restart of the
+    /// store clears every mark, so a late Delete removes nothing. Harmless to repeat.
     Delete {
         /// At most [`LIST_MAX`].
         blocks: Vec<BlockRef>,
     },
-    /// Multi-node only: condemns some *strays*, as Condemn does. These are blocks whose placement
-    /// does not include this node and that exceed its read cache.
+    /// Multi-node only: condemns some *strays*, as Condemn does. These are blocks that are not
+    /// assigned to this node and do not fit in its read cache.
     CondemnStrays,
     /// Last step for strays: removes the blocks that are still condemned, after every node in their
     /// placement has confirmed its copy → [`BlockAnswer::Deleted`]. The others stay and can be
@@ -297,7 +297,7 @@ pub enum BlockCall {
     },
     /// From metadata: the blocks that were found damaged or missing here and that no reachable node
     /// has, at most [`LIST_MAX`]. The list may include blocks that are no longer referenced. The
-    /// store asks the other nodes again, for a fraction of a second. Read-only.
+    /// store first spends a fraction of a second asking the other nodes again. Read-only.
     Unreadable,
     /// From metadata: no shard references these unreadable blocks, so the store stops reporting
     /// them. Harmless to repeat.

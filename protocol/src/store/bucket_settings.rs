@@ -1,5 +1,5 @@
-//! The settings of buckets and the policies of keys. Metadata stores them as documents, and
-//! interprets only those that it acts on.
+//! The settings of buckets and the policies of keys. Metadata stores them as documents, and parses
+//! only the documents that it acts on.
 //!
 //! Each setting is one row in the registry, so a change raises the revision. A caller that relies
 //! on a cached setting sends the revision along, and the call is refused if the revision is out of
@@ -59,23 +59,23 @@ kinds! {
     /// The web site configuration: XML.
     Website = 7,
     /// Access control lists are enabled: the object ownership setting and the bucket's ACL. Nodes
-    /// of the first release do not know this kind.
+    /// of the first release do not support this kind.
     AccessLists = 8,
     /// Access logging: the access key that enabled it, and the XML. Nodes of the first release do
-    /// not know this kind.
+    /// not support this kind.
     Logging = 9,
     /// Requests to the bucket are left out of `logs --requests`; only its presence matters. Nodes
-    /// of the first release do not know this kind.
+    /// of the first release do not support this kind.
     Unlogged = 10,
     /// The operator allows functions: their limits and their access key, in JSON. Nodes of the
-    /// first release do not know this kind.
+    /// first release do not support this kind.
     Functions = 11,
-    /// Read-through to the store that the bucket is imported from is enabled: the name of the node
-    /// whose `importer` connects to that store. Since release 0.3.
+    /// Enables read-through during an import. The document is the name of the node whose `importer`
+    /// connects to the old store. Since release 0.3.
     ReadThrough = 12,
     /// The deploys of the web site. The document begins with a version number ([`VERSION_BYTES`]
-    /// long), and can replace only the preceding version; otherwise `PreconditionFailed`. Since
-    /// release 0.3.
+    /// long), and can replace only the preceding version; any other write fails with
+    /// `PreconditionFailed`. Since release 0.3.
     Site = 13,
     /// The hash of the web site's password. Since release 0.3.
     SitePassword = 14,

@@ -2,8 +2,8 @@
 //!
 //! A block is sent in parts, or whole in one frame ([`crate::stream`]). No call removes a block:
 //! each node decides about its own blocks, after it has asked which nodes have copies. A node that
-//! reports a block also reports its current epoch, and removes the mark of the block if a sweep has
-//! condemned it.
+//! reports a block also reports its current epoch, and clears the block's deletion mark if a sweep
+//! has condemned it.
 
 use crate::block::{BlockError, BlockId, BlockRef, Epoch, HashKey};
 use crate::stream::FRAME_BYTES_MAX;
@@ -42,7 +42,7 @@ impl Conversation for Copies {
 pub struct TransferId {
     /// The epoch of the sending store, which differs after each start.
     pub sender: Epoch,
-    /// Counts the transfers of that store.
+    /// The transfer's sequence number in that store.
     pub serial: u64,
 }
 

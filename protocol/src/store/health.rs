@@ -157,11 +157,10 @@ impl Health {
 pub struct Layout {
     /// The placement.
     pub placed: BlockPlacement,
-    /// For each partition, the reachable nodes of its placement that have all blocks that any
-    /// reachable node has, except for writes in progress and the [`Backlog`]. Indexes into
-    /// `holders`.
+    /// For each partition, its reachable replicas that are complete: they have every block that any
+    /// reachable node has, ignoring writes in progress and the [`Backlog`]. Indexes into `holders`.
     pub complete: Vec<Vec<u8>>,
-    /// For each partition, further reachable nodes whose state is still undecided. They have
+    /// For each partition, the other reachable nodes whose state is still undecided. They have
     /// differed from the others only briefly, so copies or deletions may still be in progress.
     pub undecided: Vec<Vec<u8>>,
     /// The reason why the staged changes cannot be applied, if any.
@@ -179,7 +178,8 @@ pub struct NodeReport {
     pub said: Option<LastReport>,
     /// The reason why it is currently unreachable; `None` if it is reachable.
     pub silent: Option<String>,
-    /// The number of blocks that its placement requires and that only other reachable nodes have.
+    /// The number of blocks that it should store but is missing, although other reachable nodes
+    /// have them.
     /// `None` if they cannot be compared.
     pub lacking_blocks: Option<u64>,
     /// The approximate size of these blocks in bytes. `None` if no block has been copied yet, so

@@ -12,8 +12,8 @@ pub const SERVICE: &str = "importer";
 pub const VAULT_PREFIX: &str = "import/";
 /// The prefix of the vault entries of unfinished imports, one for each bucket.
 pub const UNFINISHED_PREFIX: &str = "import/unfinished/";
-/// The `User-Agent` of requests to the old store. If its address points back to this store, the
-/// frontends recognise it and break the loop.
+/// The `User-Agent` of requests to the old store. If the old store's address points back to this
+/// store, the frontends recognise the header and break the loop.
 pub const USER_AGENT: &str = "trousseau-import";
 /// The maximum number of bytes in one [`SourceAnswer::Bytes`].
 pub const READ_BYTES_MAX: usize = 120 * 1024;
@@ -24,8 +24,9 @@ pub const READ_BYTES_MAX: usize = 120 * 1024;
 pub enum ImportStep {
     /// From now on, the bucket records the [`Origin`] of each key that changes.
     Begin,
-    /// Adds or replaces a version, with its time. Content in parts needs an upload in progress that
-    /// has exactly these parts. `PreconditionFailed` if it would undo a client's change.
+    /// Adds or replaces a version, keeping its timestamp. Multipart content needs an upload in
+    /// progress that has exactly these parts. `PreconditionFailed` if it would undo a client's
+    /// change.
     Put(StoredVersion),
     /// Removes a version that the old store no longer has. `PreconditionFailed` if a client has
     /// changed the key.

@@ -2,8 +2,8 @@
 //! forwarded to the leader, and the lease on the registry.
 //!
 //! Only members of the cluster use it, over connections that the buses have authenticated. The
-//! connection identifies the caller, never the message. Raft messages travel as bytes, because only
-//! metadata knows their form.
+//! caller's identity comes from the connection, never from a message. Raft messages travel as
+//! bytes, because only metadata knows their form.
 
 use crate::backlog::NodeBacklog;
 use crate::block::{BlockRef, Epoch};
@@ -84,8 +84,8 @@ pub enum PeersCall {
         change: Vec<u8>,
     },
     /// Asks which of these blocks the shard references → [`PeersAnswer::Referenced`] or
-    /// [`PeersAnswer::NotLeader`]. The answer is as of now, or as of a moment at which the shard
-    /// already refused writes of earlier epochs. A read.
+    /// [`PeersAnswer::NotLeader`]. The answer reflects either the current state, or a state in
+    /// which the shard was already refusing writes from earlier epochs. A read.
     Referenced {
         /// The shard.
         shard: u16,
@@ -223,7 +223,7 @@ pub enum SnapshotPart {
     Rows {
         /// Counted from 0. The receiver ignores a part that it already has.
         number: u32,
-        /// Chunks, in order.
+        /// The chunks, in order.
         chunks: Vec<Chunk>,
     },
     /// The last part. The receiver replaces its state with the snapshot.

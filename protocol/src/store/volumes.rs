@@ -17,7 +17,7 @@ pub const RECORD_PREFIX: &str = "applications/records/";
 pub const VOLUME_PREFIX: &str = "applications/volumes/";
 
 /// The prefix of trust lists, followed by a node's key. The value is the signed list of the nodes
-/// that it trusts.
+/// that this node trusts.
 pub const TRUST_PREFIX: &str = "applications/trust/";
 
 /// The object in a volume's bucket whose ETag names the current writer and its epoch.

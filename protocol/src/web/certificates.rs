@@ -23,8 +23,8 @@ impl Conversation for Certificates {
 /// A request from `https`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificatesCall {
-    /// Returns the certificate for a host, which is a lowercase name or an address. May take as
-    /// long as an order from a CA → [`CertificatesAnswer::Certificate`].
+    /// Returns the certificate for a host, which is a lowercase name or an address. May block until
+    /// a CA has issued it → [`CertificatesAnswer::Certificate`].
     Find {
         /// The host.
         host: String,

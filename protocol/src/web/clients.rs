@@ -47,8 +47,8 @@ pub struct Taken {
     pub has_room_for_http2: bool,
 }
 
-/// Marker of the conversation in which `http3` asks `web` to advertise it (RFC 7838). The request
-/// stays in effect until the connection ends.
+/// Marker of the conversation in which `http3` asks `web` to advertise HTTP/3 (RFC 7838). The
+/// request stays in effect until the connection ends.
 pub enum AltSvc {}
 
 impl Conversation for AltSvc {

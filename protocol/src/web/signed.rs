@@ -1,7 +1,7 @@
 //! Commands that an access key has signed. `pages` passes them on and the `console` service
 //! verifies them, so `pages` needs no privileges of its own.
 //!
-//! Without arguments, `signed` returns a challenge. `signed SIGNATURE ADDRESS` has a
+//! Without arguments, `signed` returns a challenge. `signed SIGNATURE ADDRESS` takes a
 //! [`SignedCommand`] in JSON as its input. The signature is the hex-encoded HMAC-SHA256 of this
 //! input, keyed with [`KEY_PREFIX`] followed by the secret key. The answer is a [`SignedAnswer`] in
 //! JSON.

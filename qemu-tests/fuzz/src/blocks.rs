@@ -2,8 +2,8 @@
 
 use block_store::fuzz;
 
-/// The first byte selects one of the three. The checksums are fixed up, because no mutation would
-/// produce valid ones.
+/// The first byte selects one of the three formats. The checksums are fixed up, because no mutation
+/// would produce valid ones.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     match bytes {
         [0, footer @ ..] => fuzz::footer(footer),

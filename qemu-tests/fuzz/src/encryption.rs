@@ -1,4 +1,4 @@
-//! Sealed chunks and wrapped keys, as they may be read back from a disk.
+//! Fuzzes sealed chunks and wrapped keys, as they may be read back from a disk.
 
 use object_encryption::{CHUNK_BYTES, Opener, PLAIN_BYTES, Sealer, Secret, unwrap, wrap};
 
@@ -7,8 +7,8 @@ const SALT: [u8; 32] = [2; 32];
 /// The size of the last chunk of the streams that are read.
 const LAST_BYTES: u64 = 100;
 
-/// A chunk of a stream of two chunks, or a wrapped key. Anything that decrypts must equal the
-/// original plaintext.
+/// The input is one chunk of a two-chunk stream, or a wrapped key. Anything that decrypts must
+/// equal the original plaintext.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     if let Ok(key) = unwrap(&SECRET, &SALT, 5, b"", bytes) {
         assert_eq!(key, Secret([3; 32]), "only one key was ever wrapped");

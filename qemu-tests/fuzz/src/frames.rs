@@ -13,7 +13,7 @@ pub(crate) fn split_frames(bytes: &[u8]) -> Vec<&[u8]> {
     datagrams
 }
 
-/// One of them, as [`split_frames`] reads it.
+/// Encodes one datagram in the format that [`split_frames`] reads.
 pub(crate) fn frame(datagram: &[u8]) -> Vec<u8> {
     let length = u16::try_from(datagram.len()).unwrap_or(u16::MAX);
     [&length.to_le_bytes(), datagram].concat()

@@ -3,8 +3,8 @@
 //!
 //! `qemu-tests/fuzz/run` builds the binary with coverage counters and runs libFuzzer on each. A
 //! target panics when an invariant is violated: not only on a crash, but also if a decoded value
-//! does not round-trip, if a stream gives a different result in pieces than as a whole, or if a
-//! refused command has changed the state.
+//! does not round-trip, if decoding a stream in pieces gives a different result than decoding it at
+//! once, or if a refused command has changed the state.
 #![forbid(unsafe_code)]
 
 mod blocks;

@@ -9,7 +9,7 @@ const SEGMENT_BYTES: u64 = 4 << 10;
 const NAMES: [&str; 3] = ["000000000001", "000000000002", "marks"];
 
 /// The input is the files concatenated; each but the last is one segment long. A log that opens
-/// must be readable and accept appends; one that does not must be reported as damaged.
+/// must be readable and accept appends; a log that fails to open must be reported as damaged.
 pub(crate) fn run(bytes: &[u8]) -> bool {
     let disk = Disk::default();
     let mut rest = bytes;

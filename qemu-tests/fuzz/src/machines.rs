@@ -13,8 +13,8 @@ pub(crate) fn dhcp_seeds() -> Vec<Vec<u8>> {
     conversations.iter().map(joined).collect()
 }
 
-/// Any text parses as a node configuration or gives an error with its line. Salvaging a valid
-/// configuration must keep all of it.
+/// Any text parses as a node configuration or gives an error with a valid line number. Salvaging a
+/// valid configuration must keep all of it.
 pub(crate) fn node_toml(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let saved = NodeConfig::salvage(&text);

@@ -36,6 +36,6 @@ fn choose() {
         }
         std::process::exit(0);
     }
-    // The hook that libfuzzer-sys has set aborts at a panic; this only remembers the target.
+    // libfuzzer-sys has already set a panic hook that aborts, so only the target must be stored.
     let _ = CHOSEN.set(target);
 }

@@ -1,5 +1,5 @@
-//! Manifests: any text parses as a manifest or gives an error with one of its lines, and a policy
-//! answers any query about any manifest.
+//! Manifests: any text parses as a manifest or gives an error with a valid line number, and a
+//! policy answers any query about any manifest.
 
 use manifests::{Manifest, Policy, testing};
 

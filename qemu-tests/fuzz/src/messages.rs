@@ -53,7 +53,7 @@ pub(crate) fn run(packet: &[u8]) -> bool {
     .contains(&true)
 }
 
-/// Both sides of a conversation, with and without a number in front.
+/// Decodes the packet as a call and as an answer, each with and without a call id.
 fn decode_any<C: Conversation>(packet: &[u8]) -> bool {
     [
         round_trips::<C, C::Call>(packet),
@@ -276,8 +276,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             operation,
         }))
     }));
-    // Every message here is far below the bound; one that is not would be missed by the test of the
-    // seeds.
+    // Every message here is far below the size limit. One that exceeded it would become an empty
+    // seed, which fails `every_seed_is_accepted`.
     seeds.into_iter().map(Result::unwrap_or_default).collect()
 }
 

@@ -241,8 +241,8 @@ requests!(
         /// name is taken, or if the key was rotated meanwhile.
         #[reply(Vec<KmsKey>)]
         PutKmsKey(KmsKey),
-        /// Takes a snapshot of a bucket. `Refused` if the name is taken, or if the bucket has
-        /// [`SNAPSHOTS_MAX`](super::SNAPSHOTS_MAX).
+        /// Takes a snapshot of a bucket. `Refused` if the name is taken, or if the bucket already
+        /// has [`SNAPSHOTS_MAX`](super::SNAPSHOTS_MAX) snapshots.
         #[reply(Snapshot)]
         TakeSnapshot {
             /// The bucket.
@@ -260,10 +260,10 @@ requests!(
             /// The number of the snapshot.
             snapshot: u64,
         },
-        /// Adds a version from a backup, with its id and time. Content in parts needs an upload in
-        /// progress that has exactly these parts. `PreconditionFailed` if the bucket has this
-        /// version already, or, without versions, an object with this key: data newer than the
-        /// backup is never overwritten.
+        /// Adds a version from a backup, keeping its id and timestamp. Multipart content needs an
+        /// upload in progress that has exactly these parts. `PreconditionFailed` if the bucket has
+        /// this version already, or is unversioned and has an object with this key: data newer than
+        /// the backup is never overwritten.
         #[reply(())]
         RestoreVersion {
             /// The bucket.

@@ -14,7 +14,7 @@ pub struct ClockReport {
     pub expected_ms: u64,
     /// Whether the other nodes confirm `expected_ms`.
     pub is_confirmed: bool,
-    /// The time of the node's first start, until another node has confirmed its time.
+    /// When the node first started; `None` once another node has confirmed its clock.
     pub unconfirmed_since_ms: Option<u64>,
     /// Whether a long downtime can explain why the clock is ahead.
     pub may_be_downtime: bool,

@@ -64,8 +64,8 @@ pub struct KmsUse {
     /// The encryption context, as the client sent it; empty for none. Authenticated together with
     /// the data key. At most [`KMS_CONTEXT_BYTES_MAX`].
     pub context: String,
-    /// The client asked for a bucket key. Stored only to be echoed to the client, because it only
-    /// affects costs on AWS.
+    /// The client asked for a bucket key. The flag is just echoed to the client: its only effect on
+    /// AWS is lower cost.
     pub bucket_key: bool,
 }
 
@@ -107,7 +107,7 @@ impl KmsKey {
         format!("arn:aws:kms:{region}:000000000000:key/{}", self.id)
     }
 
-    /// Whether a client refers to this key: by its id, its name, its alias, or the ARN of one of
+    /// Whether `text` refers to this key by its id, its name, its alias, or the ARN of one of
     /// them.
     pub fn has_name(&self, text: &str) -> bool {
         let text = match text.strip_prefix("arn:") {

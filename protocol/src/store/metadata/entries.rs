@@ -124,7 +124,7 @@ impl Entries {
         })
     }
 
-    /// Copies of all entries that own their text.
+    /// Owned copies of all entries.
     ///
     /// # Errors
     /// As [`Entries::iter`].

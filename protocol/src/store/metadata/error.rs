@@ -21,7 +21,7 @@ pub enum MetadataError {
     /// The bucket does not exist, or no longer exists.
     #[error("no such bucket")]
     NoSuchBucket,
-    /// The name belongs to a bucket of `owner`.
+    /// A bucket with this name already exists, and belongs to `owner`.
     #[error("a bucket with this name already exists")]
     BucketExists {
         /// Its owner's access key.
@@ -39,7 +39,7 @@ pub enum MetadataError {
     /// The part is missing or differs from the one that the caller named.
     #[error("part {number} is missing or does not match")]
     InvalidPart {
-        /// The part number; 0 if the parts do not match the whole.
+        /// The part number; 0 if the parts' ETags do not match the object's ETag.
         number: u16,
     },
     /// The part is too small. Only the last part may be smaller.

@@ -148,7 +148,7 @@ pub struct Notification {
 pub struct EventId {
     /// The shard of the bucket.
     pub shard: u32,
-    /// Increases by one for each event of a shard and a webhook.
+    /// The sequence number, counted separately for each shard and webhook.
     pub number: u64,
 }
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The stored header with the storage class of an object. Absent for the default class.
 pub const STORAGE_CLASS: &str = "x-amz-storage-class";
-/// The stored header with the access control list of an object. Absent for full control by the
-/// owner of the bucket. Clients never see it.
+/// The stored header with the access control list of an object. Absent if the only grant is full
+/// control for the bucket owner. Clients never see it.
 pub const ACCESS_LIST: &str = "x-trousseau-access-list";
 /// The longest access control list in bytes: enough for 100 grants to typical access keys.
 pub const ACCESS_LIST_BYTES_MAX: usize = 6 * 1024;

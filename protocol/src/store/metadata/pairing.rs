@@ -2,7 +2,7 @@
 //!
 //! The enums are the wire format, and the service matches on them. For the callers, two macros
 //! repeat each variant as a struct with the same name and fields. The macros take plain Rust in
-//! parentheses, which rustfmt formats.
+//! parentheses, so that rustfmt formats their input.
 
 use super::{MetadataError, Operation, Reply};
 

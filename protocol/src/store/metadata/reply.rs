@@ -200,7 +200,7 @@ replies!(
         InClasses {
             /// [`Reply::Page`] or [`Reply::Versions`].
             page: Box<Reply>,
-            /// The storage classes by the index of the entry, in order.
+            /// Pairs of entry index and storage class, in index order.
             classes: Vec<(u32, String)>,
         },
         /// All keys of SSE-KMS.
@@ -282,7 +282,7 @@ replies!(
     }
 );
 
-/// A page of a listing, and the storage classes by the index of the entry, in order.
+/// A page of a listing, and pairs of entry index and storage class, in index order.
 pub type WithClasses<T> = (T, Vec<(u32, String)>);
 
 impl<T: FromReply> FromReply for WithClasses<T> {

@@ -222,7 +222,7 @@ requests!(
             /// The bucket.
             bucket: BucketId,
         },
-        /// The events that are queued for a webhook, from each shard the oldest first. Read.
+        /// The events that are queued for a webhook, oldest first within each shard. Read.
         #[reply(reply::Events)]
         NextEvents {
             /// The webhook's name.
@@ -420,7 +420,7 @@ requests!(
         #[reply(Box<health::Safety>)]
         Safety,
         /// Continues from the surviving nodes after a majority is lost permanently. `Refused` if a
-        /// lost node responds, if a survivor does not, or if every shard has a quorum. Never
+        /// lost node responds, if a survivor is unreachable, or if every shard has a quorum. Never
         /// forwarded. Harmless to repeat, which also completes an interrupted recovery.
         #[reply(Box<RecoveryPlan>)]
         Recover {
@@ -435,7 +435,7 @@ requests!(
         Contact {
             /// The key of the member.
             key: NodeKey,
-            /// `ip:port` of its gossip.
+            /// Its gossip address, as `ip:port`.
             address: String,
         },
         /// The multipart uploads in progress in a bucket. Read. Since release 0.3.

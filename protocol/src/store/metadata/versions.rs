@@ -30,8 +30,8 @@ pub enum VersionId {
     /// The version that was written while versioning was off or suspended. Each key has at most
     /// one.
     Null,
-    /// Increases with each version of the bucket and is never reused. Its upper 48 bits are the
-    /// time at which the version was created, or a later one, in milliseconds since 1970.
+    /// Increases with each version of the bucket and is never reused. Its upper 48 bits are a
+    /// timestamp in milliseconds since 1970, no earlier than the creation of the version.
     Number(u64),
 }
 
@@ -118,7 +118,7 @@ pub enum AttributeChange {
     /// Sets or clears the legal hold.
     LegalHold(bool),
     /// Replaces the header [`ACCESS_LIST`](super::ACCESS_LIST). Nodes of the first release do not
-    /// know this change.
+    /// support this change.
     AccessList(String),
 }
 

@@ -1,4 +1,4 @@
-//! The bytes of S3: requests, `aws-chunked` bodies, XML, and the small texts of headers.
+//! Fuzzes the S3 wire formats: requests, `aws-chunked` bodies, XML, and header values.
 
 mod documents;
 
@@ -125,8 +125,8 @@ fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((line, rest.get(1..)?))
 }
 
-/// Flags, the length of the data (two bytes), the length of a piece, the body: decoding in pieces
-/// must give the same result as decoding at once.
+/// The input is a flags byte, the data length (two bytes), the piece length, and the body. Decoding
+/// in pieces must give the same result as decoding at once.
 fn chunks(bytes: &[u8]) -> bool {
     let [flags, low, high, piece, body @ ..] = bytes else {
         return false;
@@ -165,7 +165,7 @@ fn decode(mut decoder: Decoder, body: &[u8], piece: usize) -> Decoded {
     Ok((data, checksum))
 }
 
-/// The chain of signatures of a fixed request.
+/// The chunk signing context of a fixed request.
 fn chunk_context() -> ChunkContext {
     let mut headers = HeaderMap::new();
     headers.insert("host", HeaderValue::from_static("s3.home"));
