@@ -10,7 +10,7 @@
 //! rows or into a command for the shard. A shard is a Raft group (the crate `metadata-raft`) around
 //! a pure state machine (the crate `metadata-state`).
 //!
-//! The `mod.rs` of each folder lists its files and the questions that they answer:
+//! The `mod.rs` of each folder says what each of its files covers:
 //! - `serving`: calls of this node's services and of other nodes
 //! - `cluster`: members, voters, the placement of blocks and services, the state of all nodes
 //! - `clock`: timestamps, and protection against clock jumps
@@ -106,7 +106,7 @@ pub fn run(given: Given, settings: Settings) -> Result<(), Error> {
     run_in(given, settings, Path::new(DATA_DIR), Rc::new(clock))
 }
 
-/// As [`run`], with the data directory `data_dir` and the time of `clock`, for tests.
+/// Like [`run`], but with a given data directory and clock, for tests.
 pub fn run_in(
     mut given: Given,
     settings: Settings,
@@ -188,8 +188,8 @@ struct Parts {
 }
 
 impl Parts {
-    /// Opens the database in `data_dir` and builds the service. Also returns the receiver of
-    /// requested sweeps.
+    /// Opens the database in `data_dir` and builds the service. Also returns the receiver for sweep
+    /// requests.
     async fn open(
         shards: u32,
         context: NodeContext,

@@ -147,8 +147,8 @@ impl Proposer {
         self.peer_links.roster()
     }
 
-    /// The release that all members understand ([`protocol::release`]). The service uses later
-    /// commands and messages only when every node is upgraded.
+    /// The newest release that all members support ([`protocol::release`]). The service uses newer
+    /// commands and messages only after every node is upgraded.
     pub(crate) fn release(&self) -> u32 {
         self.peer_links.lowest_peer_release(self.store.raft_id())
     }
@@ -156,8 +156,8 @@ impl Proposer {
     /// Whether every member supports `release`. An offline member is judged by its last known
     /// release.
     pub(crate) fn all_support(&self, release: u32) -> bool {
-        let knows_members = self.roster().borrow().is_some() || self.is_alone();
-        knows_members && self.peers_supporting(release).len() == self.others().len()
+        let is_membership_known = self.roster().borrow().is_some() || self.is_alone();
+        is_membership_known && self.peers_supporting(release).len() == self.others().len()
     }
 
     /// Stores the releases of the members for the next start.
@@ -174,7 +174,7 @@ impl Proposer {
         self.other_members().into_iter().map(|one| one.1).collect()
     }
 
-    /// The names of the other members that know the messages of `release`.
+    /// The names of the other members that support `release`.
     pub(crate) fn peers_supporting(&self, release: u32) -> Vec<String> {
         let others = self.other_members().into_iter();
         let supporting =
@@ -219,8 +219,8 @@ impl Proposer {
         Ok(group.read().await?)
     }
 
-    /// Commits a change of a shard that this node leads, stamped with the time.
-    /// [`MetadataError::Unavailable`]: the change may have taken effect.
+    /// Timestamps a change and commits it to a shard that this node leads. After
+    /// [`MetadataError::Unavailable`], the change may have taken effect.
     pub(crate) async fn propose_locally(
         &self,
         group: &Rc<Group>,
@@ -237,7 +237,7 @@ impl Proposer {
         Ok(group.propose(Command { at_ms, change }).await??)
     }
 
-    /// Makes the shard total the bucket's uploads in progress, unless its total is up to date.
+    /// Makes the shard recount the bucket's in-progress uploads, unless its count is up to date.
     async fn count_uploads(&self, group: &Rc<Group>, bucket: BucketId) -> Result<(), Failure> {
         let roster_version = self.roster().borrow().as_ref().map_or(0, |one| one.version);
         if !metadata_state::has_upload_count(group.rows(), bucket, roster_version)? {
@@ -251,8 +251,8 @@ impl Proposer {
         Ok(())
     }
 
-    /// Commits a change of a shard, whichever node leads it. [`MetadataError::Unavailable`]: the
-    /// change may have taken effect.
+    /// Commits a change to a shard, whichever node leads it. After [`MetadataError::Unavailable`],
+    /// the change may have taken effect.
     pub(crate) async fn propose(&self, group: &Rc<Group>, change: impl Into<AnyChange>) -> Outcome {
         let change = change.into();
         if group.is_alone() {
@@ -302,8 +302,8 @@ impl Proposer {
         Ok(())
     }
 
-    /// Sends a call to the leader of a shard, and searches for the leader until `until`. A call
-    /// with `is_idempotent` is sent again if its response was lost.
+    /// Sends a call to the leader of a shard, and searches for the leader until `until`. If
+    /// `is_idempotent` is set, the call is sent again after a lost response.
     ///
     /// # Errors
     /// [`MetadataError::Unavailable`]: no leader was found before `until`, and the call had no

@@ -1,4 +1,4 @@
-//! The roster, through the service's door: a founder creates its cluster once, and sends every
+//! End-to-end tests of the roster: a founder creates its cluster once, and sends every
 //! change to membership.
 #![allow(
     clippy::unwrap_used,
@@ -94,7 +94,7 @@ fn joining_node_or_node_with_lost_rows_creates_no_cluster() {
         assert_eq!(members.roster(), expected);
         test_node.stop();
     }
-    // A cluster of this node alone keeps its identity.
+    // A single-node cluster keeps its cluster ID.
     let directory = tempfile::tempdir().unwrap();
     let members = FakeMembership::of(node(1), Some(alone.clone()));
     let test_node = start(directory.path(), &members, true);

@@ -20,7 +20,7 @@ use protocol::metadata::{
 };
 use std::path::Path;
 
-/// A search through files finds these bytes anywhere.
+/// A distinctive value that is easy to search for in files.
 const KEY: [u8; 32] = *b"the data key that is never seen.";
 
 fn managed_encryption() -> Encryption {
@@ -30,7 +30,7 @@ fn managed_encryption() -> Encryption {
     }
 }
 
-/// An object of three bytes, with their tag.
+/// A three-byte object plus its 16-byte authentication tag.
 fn put(bucket: BucketId, encryption: Encryption) -> Change {
     Change::PutObject {
         bucket,

@@ -1,5 +1,5 @@
-//! Events, as the notifier receives them from the whole service: they stay until they are removed,
-//! also across a restart, and only the notifier receives them.
+//! End-to-end tests of events: they stay queued until removed, even across a restart, and only the
+//! notifier receives them.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

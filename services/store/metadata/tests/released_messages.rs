@@ -5,7 +5,7 @@
 //! `released/*.txt` has messages of each release, enough for every variant of every type in them.
 //! Each line has the kind, the bytes and the decoded value. A failure means that a field was added
 //! or removed, or that a variant was not added after the others. Nodes would then misunderstand
-//! each other during an upgrade. If only a name has changed, change it in the file, too.
+//! each other during an upgrade. If a field or variant was only renamed, rename it in the file too.
 //!
 //! `RECORD=FILE cargo test -p metadata --test released_messages` writes such a file for a new
 //! release.

@@ -1,4 +1,4 @@
-//! The guarantees of the whole service to its callers, over its channels.
+//! End-to-end tests of the service's guarantees to its callers.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -202,11 +202,11 @@ fn no_write_takes_effect_after_its_key_is_deleted() {
             writer.send(known, put(bucket, &format!("{round}-{number}"), &[]));
         }
         operator.call(Change::DeleteKey { access_key: id }).unwrap();
-        let behind = keys(&mut operator, bucket).len();
+        let after = keys(&mut operator, bucket).len();
         let written = (0..60)
             .filter(|_| writer.receive().1.result.is_ok())
             .count();
-        assert_eq!(behind - before, written, "round {round}");
+        assert_eq!(after - before, written, "round {round}");
     }
     test_node.stop();
 }
@@ -292,8 +292,8 @@ fn interrupted_deletion_is_finished_at_the_next_start() {
     let kept = client.create_bucket("kept", "");
     let closed = client.create_bucket("closed", "");
     test_node.stop();
-    // The crash: one bucket is closed and still has its name, and another exists in its shard but
-    // never got its name.
+    // Simulate a crash: one bucket is closed and still has its name, and another exists in its
+    // shard but never got its name.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -303,7 +303,7 @@ fn interrupted_deletion_is_finished_at_the_next_start() {
             .await
             .unwrap();
         for group in store.groups() {
-            // Only the shard of the bucket has something to close.
+            // This has an effect only in the bucket's own shard.
             let change = AnyChange::CloseBucket { id: closed };
             let _ = group.propose(Command { at_ms: 1, change }).await.unwrap();
         }
@@ -387,7 +387,7 @@ fn sweep_keeps_the_blocks_of_every_version() {
     client.call(delete(bucket, "k")).unwrap();
     test_node.advance_clock(3 * 60 * 60 * 1_000);
     assert_eq!(run_sweep(&mut client, 0), (3, 0));
-    // The deletion of a named version is permanent.
+    // Deleting a specific version is permanent.
     let remove = Change::DeleteObject {
         bucket,
         key: "k".into(),
@@ -442,7 +442,7 @@ fn frontends_learn_at_once_that_a_bucket_has_versions() {
 }
 
 #[test]
-fn blocks_of_removed_objects_are_deleted_after_their_grace() {
+fn blocks_of_removed_objects_are_deleted_after_grace_period() {
     let directory = tempfile::tempdir().unwrap();
     let test_node = TestNode::start(directory.path());
     let mut client = test_node.connect();
@@ -453,7 +453,7 @@ fn blocks_of_removed_objects_are_deleted_after_their_grace() {
     client.call(delete(bucket, "k")).unwrap();
     assert_eq!(run_sweep(&mut client, u64::MAX / 4).1, 0);
     test_node.advance_clock(61_000);
-    // The service does this without a request.
+    // The service deletes the block on its own, without a sweep request.
     test_node.blocks.wait(|state| state.blocks.len() == 1);
     assert_eq!(test_node.blocks.numbers(), [2]);
     // If the store is nearly full, it does so at once.
@@ -464,7 +464,7 @@ fn blocks_of_removed_objects_are_deleted_after_their_grace() {
 }
 
 #[test]
-fn put_waits_for_a_deletion_and_never_shows_a_lost_block() {
+fn put_waits_for_a_deletion_and_never_references_a_lost_block() {
     let directory = tempfile::tempdir().unwrap();
     let test_node = TestNode::start(directory.path());
     let (mut client, mut operator) = (test_node.connect(), test_node.connect());
@@ -473,8 +473,8 @@ fn put_waits_for_a_deletion_and_never_shows_a_lost_block() {
     test_node.blocks.change(|state| state.hold_deletes = true);
     operator.send(0, Operation::Sweep { grace_ms: 0 });
     test_node.blocks.wait(|state| state.deletes_held > 0);
-    // The sweep is deleting both blocks. The writer of one still runs and commits its block again.
-    // The writer of the other is gone.
+    // The sweep is deleting both blocks. One block's writer is still running and commits it again.
+    // The other block's writer is gone.
     client.send(0, put(bucket, "lost", &[lost]));
     client.send(0, put(bucket, "kept", &[kept]));
     let other = client.send(0, put(bucket, "other", &[block(3)]));
@@ -490,7 +490,7 @@ fn put_waits_for_a_deletion_and_never_shows_a_lost_block() {
     assert!(outcomes[1].1.result.is_ok());
     assert_eq!(keys(&mut client, bucket), ["kept", "other"]);
     // The same applies later: the block was deleted recently, so the service checks that it exists.
-    // It does once it is committed again.
+    // The put succeeds once the block is committed again.
     let late = client.call(put(bucket, "lost", &[lost]));
     assert!(matches!(late, Err(MetadataError::Unavailable(_))));
     test_node.blocks.commit(1);
@@ -519,7 +519,7 @@ fn sweep_reports_how_many_blocks_wait_and_until_when() {
 }
 
 #[test]
-fn sweep_fails_without_block_store_and_works_again_after() {
+fn sweep_fails_without_block_store_and_then_recovers() {
     let directory = tempfile::tempdir().unwrap();
     let blocks = Arc::new(FakeBlocks::default());
     let test_node = TestNode::start_with(directory.path(), blocks.clone());

@@ -23,7 +23,7 @@ pub(crate) struct Findings {
     node: String,
     /// The state of the stored data. It says nothing about other findings.
     summary: String,
-    /// The most serious one first.
+    /// Sorted by severity, most serious first.
     pub(crate) findings: Vec<Finding>,
 }
 

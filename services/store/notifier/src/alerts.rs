@@ -144,8 +144,8 @@ impl Alerts {
                 }
                 true
             }
-            // Another process sends the alerts. But only this one can resolve the findings that it
-            // reported while the duty was unassigned.
+            // Another process sends the alerts. But findings that this process reported while the
+            // duty was unassigned can be reported as resolved only by this process.
             Ok(None) => {
                 let must_resolve = self.failing_since.is_some() && !self.reported.is_empty();
                 if !must_resolve {

@@ -121,7 +121,7 @@ impl Delivery {
         if !self.has_duty().await? {
             return Ok(false);
         }
-        // Remove accepted events first, so that accepted events are not read again.
+        // Remove accepted events first, so that they are not read again.
         self.remove_accepted().await?;
         let events = self.pending_events().await?;
         let has_events = !events.is_empty();
@@ -162,7 +162,7 @@ impl Delivery {
     async fn pending_events(&mut self) -> Result<Vec<(EventId, Event)>, RetryLater> {
         let webhook = self.webhook.name.clone();
         let reply::Events { events, lost } = self.call(NextEvents { webhook }).await?;
-        // Logged even on the first read, because an earlier process's message is not in this log.
+        // Logged even on the first read, because the previous process's log messages are gone.
         if lost > self.lost {
             runtime::error!(
                 "webhook {}: queue full; dropped {}",
@@ -187,7 +187,7 @@ impl Delivery {
         Ok(())
     }
 
-    /// Calls metadata. Both requests that it is used for are idempotent, so retries are safe.
+    /// Calls metadata. Both requests sent this way are idempotent, so retries are safe.
     async fn call<R: Request>(&mut self, request: R) -> Result<R::Reply, RetryLater> {
         let call = Call::from(request);
         let result = self.metadata.repeat(&call).await;

@@ -8,13 +8,13 @@ use serde_json::json;
 const CONTENT_UNITS_MAX: usize = 2_000;
 /// The message flag that turns off link previews.
 const SUPPRESS_EMBEDS: u32 = 1 << 2;
-/// The characters of Markdown, mentions, emoji and links.
+/// Characters that must be escaped: they start Markdown, mentions, emoji or links.
 const MARKUP: &str = "\\*_~`|<>[]#-@:";
 /// Webhook ids are snowflakes, which have had at least this many digits since 2015.
 const ID_DIGITS_MIN: usize = 17;
 
-/// Whether a path is `/api[/vN]/webhooks/ID/TOKEN`. Discord has several host names. With the suffix
-/// `/slack`, it accepts the usual alert.
+/// Whether a path is `/api[/vN]/webhooks/ID/TOKEN`. Discord has several host names. Its `/slack`
+/// endpoint accepts our default alert format, so that path does not match.
 pub(crate) fn is_webhook(path: &str) -> bool {
     match path.trim_matches('/').split('/').collect::<Vec<_>>()[..] {
         ["api", "webhooks", id, _] | ["api", _, "webhooks", id, _] => {

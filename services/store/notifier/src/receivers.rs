@@ -20,7 +20,7 @@ pub struct ReceiverSettings {
     pub name: String,
     /// The host of its URL, with the port if the URL has one.
     pub host: String,
-    /// What is sent there.
+    /// The protocol and the protocol-specific settings.
     pub target: Target,
     /// `USER:PASSWORD` in base64 (RFC 7617).
     pub credentials: Option<String>,
@@ -39,7 +39,7 @@ pub enum Target {
         from: String,
         /// The recipients.
         to: Vec<String>,
-        /// Whether TLS starts with the STARTTLS command, instead of with the connection.
+        /// Whether TLS starts with the STARTTLS command, instead of immediately after connecting.
         uses_starttls: bool,
     },
 }

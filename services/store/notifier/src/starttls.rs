@@ -1,4 +1,5 @@
-//! Upgrades an SMTP connection to TLS (RFC 3207). Nothing but EHLO and STARTTLS is sent before.
+//! Upgrades an SMTP connection to TLS (RFC 3207). Nothing but EHLO and STARTTLS is sent in
+//! plaintext.
 //!
 //! lettre upgrades only the connections that it has opened itself.
 
@@ -67,7 +68,7 @@ async fn exchange(
 }
 
 /// The connection after the handshake. lettre waits for a greeting, which the relay does not
-/// repeat, so reading starts with a local one.
+/// repeat, so this wrapper supplies a fake greeting first.
 #[derive(Debug)]
 pub(crate) struct Upgraded {
     greeting: &'static [u8],
@@ -166,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn success_needs_an_offer(replies in "((220|250|454)[ -]?(STARTTLS|\\PC{0,5})\r?\n){0,8}") {
+        fn success_requires_that_starttls_was_offered(replies in "((220|250|454)[ -]?(STARTTLS|\\PC{0,5})\r?\n){0,8}") {
             let (result, commands, _) = run(&replies);
             prop_assert!("EHLO STARTTLS".starts_with(&commands));
             prop_assert!(result.is_err() || replies.contains("STARTTLS"));

@@ -177,7 +177,7 @@ fn a_hanging_webhook_delays_no_other() {
 }
 
 #[test]
-fn a_slow_response_counts() {
+fn a_slow_response_counts_as_delivered() {
     check(async |fixture| {
         let hook = WebhookServer::start(|_| Behaviour::Delayed(Duration::from_millis(100))).await;
         fixture.add_webhook("hook", hook.address, 1, 4);

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 /// The maximum time for which a line is buffered.
 const DELIVERY_DELAY: Duration = Duration::from_secs(300);
-/// A log of this size is delivered at once, in bytes.
+/// A log that reaches this size, in bytes, is delivered at once.
 const OBJECT_BYTES: usize = 1 << 20;
 /// The maximum number of buffered bytes across all logs. Further lines are lost, and counted.
 const BUFFER_BYTES_MAX: usize = 8 << 20;
@@ -100,7 +100,7 @@ impl AccessLog {
         due
     }
 
-    /// Delivers the logs that are due in a background task.
+    /// Starts a background task that delivers the logs that are due.
     pub(crate) fn tick(&'static self, worker: &Rc<Worker>) {
         let due = self.take(false);
         if !due.is_empty() {
@@ -198,7 +198,7 @@ pub(crate) async fn add(
         status: response.status().as_u16(),
         error: error.map(|code| code.as_str()),
         object_bytes: object_bytes(operation, response, &head.headers),
-        // For an upload, it would include the client's transfer time.
+        // Omitted for uploads, where it would include the client's transfer time.
         turn_around_ms: (!is_upload).then(|| elapsed_ms(started_at)),
         referer: header(REFERER),
         user_agent: header(USER_AGENT),

@@ -100,8 +100,8 @@ impl Space {
                 before_full = u64::MAX;
             }
             // The whole state is an upper bound for the size of a merge, and avoids counting rows.
-            let slow = proposer.store().wants_merge(proposer.store().state_bytes());
-            if !full && !slow && checks != 0 {
+            let wants_merge = proposer.store().wants_merge(proposer.store().state_bytes());
+            if !full && !wants_merge && checks != 0 {
                 continue;
             }
             let live = match live_bytes(proposer).await {
@@ -128,7 +128,7 @@ impl Space {
             if (full || waste) && is_worthwhile && fits {
                 *before = now;
                 proposer.store().merge();
-            } else if slow && fits {
+            } else if wants_merge && fits {
                 proposer.store().merge();
             }
         }

@@ -87,7 +87,8 @@ impl Buckets {
         let registered = self.register(register).await;
         if registered.is_err() && self.proposer.is_alone() {
             // Registration failed, so remove the bucket. If that fails, the repair does it. In a
-            // cluster only the repair may, because another leader may have reused the ID.
+            // cluster, only the repair may remove it, because another leader may have reused the
+            // ID.
             self.remove(group, id).await?;
         }
         registered
@@ -130,12 +131,12 @@ impl Buckets {
         found.ok_or(MetadataError::NoSuchBucket)
     }
 
-    /// Commits a change of a shard, whichever node leads it.
+    /// Commits a change to a shard, whichever node leads it.
     async fn commit(&self, group: &Rc<Group>, change: AnyChange) -> Outcome {
         self.proposer.propose(group, change).await
     }
 
-    /// Commits a change of shard 0, which this node must lead.
+    /// Commits a change to shard 0, which this node must lead.
     async fn register(&self, change: AnyChange) -> Outcome {
         let registry = self.proposer.registry();
         Ok(self.proposer.propose_locally(registry, change).await?)

@@ -78,7 +78,7 @@ pub(crate) async fn next(proposer: &Proposer, webhook: &str) -> Outcome {
 
 /// Fills a page from the queues, and keeps the order of each queue. Each round takes one event from
 /// each queue, so a long queue does not delay a short one. Within a round the oldest events are
-/// first, so no queue waits forever if there are more queues than fit a page.
+/// first, so no queue waits forever if there are more queues than fit in a page.
 fn interleave(queues: Vec<Vec<(EventId, Event)>>) -> Vec<(EventId, Event)> {
     let mut budget = PageBudget::for_page(EVENTS_PAGE_MAX);
     let mut page = Vec::new();
@@ -105,7 +105,7 @@ fn text_bytes(event: &Event) -> usize {
 }
 
 /// See [`protocol::metadata::Operation::ForgetEvents`]. If it is interrupted, some events are
-/// delivered once more.
+/// delivered again.
 pub(crate) async fn forget(proposer: &Proposer, webhook: &str, events: &[EventId]) -> Outcome {
     let mut last: BTreeMap<u32, u64> = BTreeMap::new();
     for EventId { shard, number } in events {

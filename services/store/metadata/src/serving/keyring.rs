@@ -110,7 +110,7 @@ impl Keyring {
     /// Wraps the data key of a change before the change enters the log.
     ///
     /// # Errors
-    /// None in practice, because all lengths fit.
+    /// Does not fail in practice, because all inputs are within the length limits.
     pub(crate) fn wrap(&self, change: &mut Change) -> Result<(), MetadataError> {
         let (bucket, encryption) = match change {
             Change::PutVaultEntry(entry) => return self.seal(entry),
@@ -174,7 +174,7 @@ impl Keyring {
     /// Decrypts the vault secret in a reply.
     ///
     /// # Errors
-    /// As [`Keyring::unwrap`].
+    /// The same as for [`Keyring::unwrap`].
     pub(crate) fn reveal(&self, reply: &mut Reply) -> Result<(), MetadataError> {
         let Reply::VaultEntry(Some(entry)) = reply else {
             return Ok(());

@@ -1,8 +1,8 @@
-//! Answers the calls of this node's services and of other nodes. Which file to read:
+//! Handles calls from this node's services and from other nodes. Which file to read:
 //!
 //! - `service.rs`: how a call is checked and carried out on this node
 //! - `routing.rs`: how a call reaches the node that leads its shard
-//! - `peer_service.rs`: the calls of other nodes
+//! - `peer_service.rs`: calls from other nodes
 //! - `registry_lease.rs`: when a node may use its own copy of keys, permissions and bucket names
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
 //! - `events.rs`: the events for the notifier

@@ -1,8 +1,8 @@
-//! Answers the calls of metadata on other nodes: Raft messages, forwarded calls, and the calls of
-//! the registry lease.
+//! Handles calls from metadata on other nodes: Raft messages, forwarded calls, and registry lease
+//! requests.
 //!
-//! It answers only members of the cluster, whose keys the bus has verified. It checks everything
-//! else that they send.
+//! It answers only members of the cluster, whose keys the bus has verified. Everything that they
+//! send is still validated.
 
 use crate::cluster::damage;
 use crate::cluster::recovery;

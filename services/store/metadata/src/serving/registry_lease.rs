@@ -21,7 +21,7 @@
 //!    that, every write that was in a log has taken effect, or never will.
 //! 5. The leader acknowledges the change.
 //!
-//! A write that has not reached a log by step 4 finds no lease: its node checks
+//! A write that has not reached a log by step 4 fails for lack of a lease: its node checks
 //! [`RegistryLease::is_held`] again at the last moment, and a group that has lost its leader
 //! accepts nothing.
 //!
@@ -128,7 +128,7 @@ impl RegistryLease {
     }
 
     /// Waits up to [`WAIT_TIMEOUT`] for the lease, and for a revision that the caller has seen on
-    /// another node. The caller checks afterwards whether both have arrived.
+    /// another node. The caller must check both again afterwards.
     pub(crate) async fn wait_for_revision(&self, revision: u64) {
         let registry = self.proposer.registry();
         let ready = async {
@@ -192,7 +192,8 @@ impl RegistryLease {
         match answer {
             PeersAnswer::Leased => true,
             PeersAnswer::Behind { revision } => {
-                // The missing rows are being replicated. With them, the next attempt succeeds.
+                // The missing rows are being replicated. Once they arrive, the next attempt
+                // succeeds.
                 let _ = timeout(RETRY_DELAY, self.wait_until_applied(registry, revision)).await;
                 false
             }
@@ -262,7 +263,7 @@ impl RegistryLease {
         }
     }
 
-    /// On a holder: answers when this node's copy has `revision`, and every write that it admitted
+    /// On a holder: responds once this node's copy has `revision`, and every write that it admitted
     /// under an older one has ended.
     pub(crate) async fn confirm(&self, revision: u64) -> PeersAnswer {
         let applied = self.wait_until_applied(self.proposer.registry(), revision);

@@ -65,7 +65,7 @@ impl Service {
             return Ok(self.call_leader(scope, group, &call, None).await);
         }
         // The barriers that have refused this write. The list grows over all attempts, because a
-        // store that the next witness leaves out is not in the next refusal.
+        // refusal lists only the stores that the refused witness named.
         let mut barriers: Option<Vec<Epoch>> = None;
         for _ in 0..WITNESS_ATTEMPTS_MAX {
             let witness = self.sweep.witness(blocks, barriers.as_deref()).await?;
@@ -86,8 +86,8 @@ impl Service {
         if metadata_state::has_kms_keys(registry.rows()).unwrap_or(false) {
             return Ok(());
         }
-        // Every node reads the vault at its start. That must leave no row in the registry, because
-        // a node of the first release that joins later could not read it.
+        // Every node reads the vault at startup. That read must not create a row in the registry,
+        // because a node of the first release that joins later could not read it.
         let reads_vault = matches!(
             operation,
             Operation::ListVault { .. } | Operation::VaultEntry { .. }
@@ -174,8 +174,7 @@ impl Service {
         Answer { revision, ..answer }
     }
 
-    /// Carries out a call that the node with the Raft ID `sender` has sent to the leader of a
-    /// shard.
+    /// Carries out a call that another node (Raft ID `sender`) has forwarded to the shard's leader.
     pub(crate) async fn answer_forwarded(
         &self,
         sender: u64,
@@ -295,7 +294,7 @@ fn is_poll(operation: &Operation) -> bool {
     }
 }
 
-/// Whether nodes of the first release cannot read the operation, or what it stores.
+/// Whether the operation, or the data that it stores, is unreadable for release 0.1 nodes.
 fn needs_release_0_2(operation: &Operation) -> bool {
     let change = match operation {
         Operation::KmsKeys

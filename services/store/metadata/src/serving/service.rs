@@ -298,8 +298,8 @@ impl Service {
                 let listed =
                     Box::pin(rows.spawn_read(move |rows| metadata_raft::read(rows, &operation)))
                         .await;
-                // Checked again, because the list may be newer than the revision by which the
-                // caller was admitted.
+                // Checked again, because the listing may be newer than the revision that the caller
+                // was checked against.
                 self.admit(revision)?;
                 listed
             }
@@ -325,7 +325,7 @@ impl Service {
         Ok(reply)
     }
 
-    /// Commits a change of objects or uploads.
+    /// Commits a change to objects or uploads.
     async fn write(
         &self,
         bucket: BucketId,
@@ -353,10 +353,10 @@ impl Service {
         let now_ms = self.proposer.clock().since_boot_ms();
         let (entry, recently_swept) = self.fence.enter(blocks, now_ms).await;
         self.check_blocks_exist(&recently_swept).await?;
-        // Checked at the last moment, because the steps before took time.
+        // Checked at the last moment, because the previous steps took time.
         self.check_lease(revision)?;
         if !self.is_alone() {
-            // From now on, the fence of this node does not suffice.
+            // In a cluster, the local fence is no longer enough.
             let why = "this node has just joined a cluster; try again";
             return Err(unavailable(why).into());
         }
@@ -383,7 +383,7 @@ impl Service {
         }
     }
 
-    /// Checks that blocks that the sweep has deleted recently exist again.
+    /// Checks that recently swept blocks have been stored again.
     pub(crate) async fn check_blocks_exist(
         &self,
         recently_swept: &[BlockRef],
@@ -455,7 +455,8 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
 }
 
 /// Whether an operation adds data. All other operations still work on a full disk. `FirstKey` is
-/// one of them, although it can create a key: each start requests it, and a full node must start.
+/// one of them, although it can create a key: it is requested at every startup, and a full node
+/// must be able to start.
 fn adds_data(operation: &Operation) -> bool {
     match operation {
         Operation::CreateBucket { .. } | Operation::RevertBucket { .. } => true,

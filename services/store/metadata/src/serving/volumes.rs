@@ -91,7 +91,8 @@ async fn read<R: Request>(service: &Service, request: R) -> Result<R::Reply, Met
     answer.result.and_then(R::unpack)
 }
 
-/// Whether the service with the bucket `own` may make this call, which is in its scope.
+/// Whether the volume service that owns the bucket `own` may make this call. The scope has already
+/// been checked.
 fn is_allowed(operation: &Operation, own: BucketId) -> bool {
     let Operation::Change(change) = operation else {
         return matches!(read_target(operation), Some(ReadTarget::Bucket(bucket)) if bucket == own);
@@ -109,9 +110,9 @@ fn is_allowed(operation: &Operation, own: BucketId) -> bool {
 }
 
 impl Service {
-    /// Keeps a restore out of a volume that this cluster has opened. A restore adds missing objects,
-    /// which would bring back log records and chunks that the volume has deleted. The owner object
-    /// is never restored, so an interrupted restore into a new bucket can be repeated.
+    /// Refuses a restore into a volume that this cluster has opened. A restore adds missing
+    /// objects, which would bring back log records and chunks that the volume has deleted. The
+    /// owner object is never restored, so an interrupted restore into a new bucket can be repeated.
     pub(crate) async fn check_restore(&self, bucket: BucketId, key: &str) -> Result<(), Failure> {
         let rows = self.proposer.read(self.proposer.shard(bucket)).await?;
         let owner = request::GetObject {

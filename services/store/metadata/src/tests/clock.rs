@@ -79,7 +79,7 @@ impl ExpiringItems {
         let bucket = self.bucket;
         for node in world.names() {
             world.call(&node, Operation::RunLifecycle).await.unwrap();
-            // It fails after the snapshots, because there is no block-store.
+            // The sweep expires snapshots first, and then fails because there is no block-store.
             let _ = world.call(&node, Operation::Sweep { grace_ms: 0 }).await;
         }
         let delete = Change::DeleteObject {
@@ -158,7 +158,7 @@ fn jump_into_the_future_and_back_deletes_nothing() {
 }
 
 #[test]
-fn objects_of_2010_age_from_the_correction_of_the_clock() {
+fn objects_dated_2010_start_ageing_when_the_clock_is_fixed() {
     World::run(2, 1, |world| async move {
         world.set_clock("n1", TO_2010);
         world.create_cluster(1).await;
@@ -167,7 +167,7 @@ fn objects_of_2010_age_from_the_correction_of_the_clock() {
         let stored = ExpiringItems::store(&world, "n1").await;
         restart(&world, 0).await;
         assert_eq!(stored.count_remaining(&world).await, 4);
-        // Not even the wrong option deletes them.
+        // They survive even if the operator wrongly declares the jump to be downtime.
         accept(&world, "n1", true).await.unwrap();
         assert_eq!(stored.count_remaining(&world).await, 4);
         restart(&world, 9 * DAY).await;
@@ -177,7 +177,7 @@ fn objects_of_2010_age_from_the_correction_of_the_clock() {
 }
 
 #[test]
-fn timestamps_never_go_behind_the_stored_time() {
+fn timestamps_are_never_earlier_than_the_stored_time() {
     World::run(3, 1, |world| async move {
         world.create_cluster(1).await;
         let before_ms = clock_of(&world, "n1").await.clock_ms;
@@ -208,7 +208,7 @@ fn short_downtimes_need_no_operator() {
 }
 
 #[test]
-fn one_command_ends_a_month_of_downtime_on_all_nodes() {
+fn one_command_accepts_a_month_of_downtime_on_all_nodes() {
     World::run(5, 1, |world| async move {
         world.create_cluster(3).await;
         let stored = ExpiringItems::store(&world, "n1").await;

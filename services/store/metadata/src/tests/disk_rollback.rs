@@ -1,5 +1,5 @@
-//! A node whose disk is an earlier copy of itself, and a node that has just started: neither may
-//! contribute to a majority that the other nodes do not have.
+//! Tests that a node whose disk was rolled back, or that has just restarted, never helps to form a
+//! majority that would lose a write or allow a stale read.
 
 use super::*;
 use metadata_raft::PromiseState;
@@ -27,7 +27,7 @@ fn intact_shards(world: &World, name: &str) -> usize {
     intact_shards.count()
 }
 
-/// How often the nodes have reset shards because they had lost their Raft state.
+/// How many times the nodes have reset shards because they had lost their Raft state.
 fn rejoin_count(world: &World) -> u32 {
     let rejoins = |name: &String| {
         let node = world.node(name);
@@ -73,7 +73,7 @@ async fn restore_disk(world: &World, bucket: BucketId, is_running: bool, restart
     wait_until_idle().await;
     assert_eq!(rejoin_count(world), 0, "a restart forgets nothing");
     world.kill("n2");
-    // Another node may have been the leader.
+    // Retry, because the killed node may have been the leader.
     while world
         .call("n1", put(bucket, "k", 2, Precondition::None))
         .await
@@ -256,7 +256,7 @@ fn restored_node_of_two_follows_the_other() {
 }
 
 #[test]
-fn node_without_rows_gets_its_rows_and_votes_back() {
+fn node_that_lost_its_database_regains_its_rows_and_votes() {
     World::run(8, 4, |world| async move {
         world.create_cluster(3).await;
         let bucket = world.bucket("n1", "home").await;
@@ -296,7 +296,7 @@ fn leader_lease_survives_the_restart_of_a_voter() {
             world.cut(&leader, cut_off);
             world.cut(cut_off, &leader);
             tokio::time::sleep(Duration::from_secs(4)).await;
-            // From here on, the leader receives no message, and its lease is valid for a moment.
+            // From here on, the leader receives no message, but its lease stays valid briefly.
             world.kill(between);
             world.isolate(&leader);
             world.start(between).await;

@@ -49,7 +49,7 @@ impl History {
     }
 }
 
-/// One operation at a node.
+/// Runs one random operation through a node, and records the result.
 async fn run_operation(world: &World, history: &History, bucket: BucketId, node: &str) {
     let number = world.net.roll(KEYS);
     let key = format!("key-{number}");
@@ -90,7 +90,7 @@ async fn run_operation(world: &World, history: &History, bucket: BucketId, node:
     history.record(number, from, observation);
 }
 
-/// A random fault, or the end of one.
+/// Injects a random fault, or repairs one.
 async fn inject_fault(world: &World, nodes: u64) {
     let name = |number: u64| format!("n{}", number + 1);
     let (one, other) = (name(world.net.roll(nodes)), name(world.net.roll(nodes)));
@@ -153,7 +153,7 @@ async fn run_with_faults(world: Rc<World>, nodes: u8) {
     for client in clients {
         client.await.unwrap();
     }
-    // Without faults, every read is answered, and belongs to the same history.
+    // With the faults repaired, every read must succeed. These reads are added to the history.
     for key in 0..KEYS {
         for number in 1..=nodes {
             let from = history.next_timestamp();

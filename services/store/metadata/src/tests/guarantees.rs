@@ -118,18 +118,18 @@ fn polling_gateway_does_not_attract_the_leadership() {
 #[test]
 fn handover_requires_another_voter_that_can_lead() {
     World::run(35, 1, |world| async move {
-        let room = || {
+        let can_hand_over = || {
             let node = world.node("n1");
             let service = &node.parts.service;
             service.health.can_hand_over(service.proposer.registry())
         };
         world.join("n1", "zone-1", 1).await;
-        assert!(!room(), "no other node");
+        assert!(!can_hand_over(), "no other node");
         // One zone needs only one voter. A node without a vote cannot lead, even if it has space.
         world.join("n2", "zone-1", 1).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert!(world.voters_are(1));
-        assert!(!room(), "one voter");
+        assert!(!can_hand_over(), "one voter");
         world.join("n3", "zone-3", 1).await;
         world.join("n4", "zone-4", 1).await;
         world
@@ -137,7 +137,7 @@ fn handover_requires_another_voter_that_can_lead() {
             .await;
         let led_here = || world.leader(0).as_deref() == Some("n1");
         world.wait_until("n1 leads", led_here).await;
-        world.wait_until("another voter can lead", room).await;
+        world.wait_until("another voter can lead", can_hand_over).await;
     });
 }
 
@@ -147,8 +147,8 @@ fn renamed_node_is_still_found() {
         world.create_cluster(3).await;
         let bucket = world.bucket("n2", "home").await;
         let leader = world.leader(1).unwrap();
-        // The network of this test knows only the old names of the nodes, so a call to the new name
-        // does not arrive.
+        // The simulated network routes only by the original node names, so calls to the new name
+        // are lost.
         world.edit(&leader, |node| node.name = "attic".into());
         tokio::time::sleep(Duration::from_secs(2)).await;
         for name in world.names() {
@@ -225,7 +225,7 @@ fn new_nodes_get_all_rows_votes_and_a_share_of_leaderships() {
         let began = Instant::now();
         world.join("n2", "zone-2", 1).await;
         world.join("n3", "zone-3", 1).await;
-        // The clients of the founder notice nothing.
+        // The founder's clients see no errors.
         for number in 0_u64.. {
             if world.voters_are(3) {
                 break;
@@ -528,7 +528,7 @@ fn node_without_capacity_loses_its_votes_and_still_serves() {
 }
 
 #[test]
-fn no_block_is_unreferenced_until_every_shard_has_answered() {
+fn block_is_unreferenced_only_if_every_shard_confirms_it() {
     World::run(16, 4, |world| async move {
         world.create_cluster(3).await;
         let bucket = world.bucket("n1", "home").await;

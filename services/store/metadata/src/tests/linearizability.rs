@@ -1,6 +1,6 @@
 //! Checks whether the observations of all clients of one register are linearizable: searches for an
-//! order of the operations that respects time (Wing and Gong 1993, with Lowe's cache of visited
-//! states).
+//! order of the operations that is consistent with real time (Wing and Gong 1993, with Lowe's cache
+//! of visited states).
 
 use std::collections::HashSet;
 
@@ -17,11 +17,11 @@ pub(crate) enum Observation {
     AlreadyExists,
     /// It removed the value.
     Removed,
-    /// It wrote this value without a response, so the write may never have taken effect.
+    /// It sent this value but got no response, so the write may never have taken effect.
     MayHaveWritten(u64),
     /// The same, on the condition that there was no value.
     MayHaveWrittenIfAbsent(u64),
-    /// It removed the value without a response.
+    /// It requested a removal but got no response.
     MayHaveRemoved,
 }
 
@@ -59,7 +59,7 @@ impl Operation {
     }
 }
 
-/// Whether such an order exists.
+/// Whether the history is linearizable.
 pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
     let mut history = history.to_vec();
     history.sort_by_key(|operation| operation.from);

@@ -2,7 +2,7 @@
 //! blocks messages. A seed determines all faults.
 //!
 //! Each node has its real database on disk, and tasks of its own. So a test can kill a node at any
-//! point and start it again. Virtual time stands still while a disk works.
+//! point and start it again. Virtual time is paused during disk I/O.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -280,7 +280,7 @@ impl World {
             .as_ref()
             .is_some_and(|killed_nodes| killed_nodes.strong_count() > 0)
         {
-            // Without a timer, because virtual time may stand still.
+            // Yield instead of sleeping, because virtual time may be paused.
             tokio::task::yield_now().await;
         }
         let set = LocalSet::new();
@@ -444,7 +444,7 @@ impl World {
         self.names().into_iter().find(|one| one != name).unwrap()
     }
 
-    /// Changes a node's clock: from now on, it is ahead of the right time by this much, or behind.
+    /// Sets a node's clock offset from the true time. A negative value sets the clock back.
     pub(crate) fn set_clock(&self, name: &str, ahead_ms: i64) {
         self.net.ahead_ms.borrow_mut().insert(name.into(), ahead_ms);
     }
@@ -528,7 +528,7 @@ impl World {
 }
 
 /// A directory for the disk of a node. It is in memory if there is room: a killed node keeps its
-/// page cache, so these tests cannot observe the syncs that they would otherwise wait for.
+/// page cache, so real disk syncs would only slow these tests down.
 fn new_disk() -> TempDir {
     const MEMORY: &str = "/dev/shm";
     let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|fs| fs.f_bavail * fs.f_frsize > 8 << 30);

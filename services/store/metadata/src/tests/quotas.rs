@@ -1,4 +1,4 @@
-//! Uploads count towards quotas only when every member knows the commands for it.
+//! Uploads count towards quotas only when every member supports the necessary commands.
 
 use super::*;
 use protocol::metadata::Quota;

@@ -56,7 +56,7 @@ impl World {
         Ok(())
     }
 
-    /// Revokes the nodes that do not run, and waits until all others vote in every shard.
+    /// Revokes the nodes that are not running, and waits until all others vote in every shard.
     async fn finish_recovery(&self) {
         let (names, roster) = (self.names(), self.roster.borrow().clone().unwrap());
         for lost in roster.members().filter(|node| !names.contains(&node.name)) {
@@ -102,7 +102,7 @@ fn survivors_continue_from_the_most_advanced_replica() {
             world.heal();
             assert!(world.load(&survivors[0], bucket).await.is_err());
 
-            // Two operators at once. One of them may be asked to repeat the command.
+            // Two recoveries run concurrently. One of them may fail and ask for a retry.
             let both = survivors.iter().map(|name| world.restore_quorums(name));
             let results = futures_util::future::join_all(both).await;
             assert!(results.iter().any(Result::is_ok), "{results:?}");

@@ -61,7 +61,7 @@ fn deleted_key_is_invalid_on_every_node_once_confirmed() {
 }
 
 #[test]
-fn unreachable_node_loses_a_permission_with_its_lease() {
+fn unreachable_node_loses_a_permission_when_its_lease_ends() {
     World::run(10, 2, |world| async move {
         world.create_cluster(3).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -150,8 +150,8 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
             world.isolate(&data);
             let revocation = world.call(&registry, drop_key("k")).await;
             revocation.unwrap();
-            // Any node counts: a write that has taken effect is on one of them, even if others are
-            // behind.
+            // Check all nodes: a write that has taken effect is on at least one, even if the others
+            // lag.
             let took_effect = world.names().iter().any(|name| {
                 let group = world.node(name).parts.store.groups()[shard].clone();
                 let read = metadata_state::read(group.rows(), &get(bucket, "x"));

@@ -86,7 +86,7 @@ fn barrier_refuses_writes_with_an_earlier_epoch() {
 }
 
 #[test]
-fn references_are_read_only_behind_the_barrier() {
+fn reference_check_requires_a_committed_barrier() {
     World::run(32, 4, |world| async move {
         world.create_cluster(3).await;
         world.bucket("n1", "home").await;
@@ -104,7 +104,8 @@ fn references_are_read_only_behind_the_barrier() {
         raise(&world, "n2", epoch(5)).await.unwrap();
         let found = unreferenced(&world, "n2", vec![block(1)], epoch(5)).await;
         assert_eq!(found, Ok(vec![block(1)]));
-        // With a restored disk, this node would remove blocks because of outdated knowledge.
+        // An older epoch means a restored disk, so the node would delete blocks based on stale
+        // data.
         let late = raise(&world, "n2", epoch(4)).await.unwrap_err().to_string();
         assert!(
             late.contains("collection is postponed") && late.contains("disk is older"),

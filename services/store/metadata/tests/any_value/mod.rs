@@ -1,5 +1,5 @@
-//! Arbitrary values of any type, created by the type's own `Deserialize`, until each variant of
-//! each enum has occurred.
+//! Generates arbitrary values of any type through the type's own `Deserialize`, and tracks which
+//! enum variants have occurred.
 
 use serde::de::value::U32Deserializer;
 use serde::de::{
@@ -8,11 +8,11 @@ use serde::de::{
 };
 use std::collections::BTreeSet;
 
-/// Not random, so that a file that is written twice is the same.
+/// A value generator. It is deterministic, so regenerating a file gives the same content.
 #[derive(Default)]
 pub struct Values {
     state: u64,
-    /// Each enum, by the address of its list of variants, and the variant.
+    /// The variants seen so far: (address of the enum's variant list, variant index).
     seen: BTreeSet<(usize, u32)>,
     new: bool,
     begun: bool,
@@ -170,7 +170,7 @@ impl<'de> Deserializer<'de> for &mut Values {
     }
 }
 
-/// A list with this many elements left.
+/// A sequence being generated, with `left` elements to go.
 struct Elements<'a> {
     values: &'a mut Values,
     left: usize,

@@ -1,5 +1,5 @@
-//! A fake `membership` service that returns the test's answers and records the rosters that it
-//! receives.
+//! A fake `membership` service that returns responses set by the test and records the rosters that
+//! it receives.
 
 use super::receive;
 use protocol::Channel;
@@ -39,7 +39,7 @@ struct State {
 }
 
 impl FakeMembership {
-    /// The membership of this node, with the roster that it has stored.
+    /// Creates the fake for the node `own`, with `roster` as its stored roster.
     pub fn of(own: NodeEntry, roster: Option<Roster>) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State { own, roster }),

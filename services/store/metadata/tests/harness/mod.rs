@@ -1,4 +1,4 @@
-//! The whole service in a thread. The test provides its supervisor, bus and block-store.
+//! Runs the whole service in a thread. The test provides its supervisor, bus and block-store.
 
 pub mod membership;
 
@@ -135,7 +135,7 @@ impl TestNode {
         self.connect_in(Metadata::NAME)
     }
 
-    /// Connects with the scope that manifests grant by this name.
+    /// Connects with the given scope, named as in manifests.
     pub fn connect_in(&self, granted: &str) -> Client {
         let (ours, theirs) = Channel::pair().unwrap();
         let accept = Accept {
@@ -259,17 +259,17 @@ fn serve_bus(bus: &Channel, store: &Arc<FakeBlocks>, members: &Arc<FakeMembershi
             }
             continue;
         }
-        let of_members = (service.as_str(), conversation.as_str()) == ("membership", "roster");
+        let is_membership = (service.as_str(), conversation.as_str()) == ("membership", "roster");
         assert!(
-            of_members || (service.as_str(), conversation.as_str()) == ("block-store", "upkeep")
+            is_membership || (service.as_str(), conversation.as_str()) == ("block-store", "upkeep")
         );
         let (ours, theirs) = Channel::pair().unwrap();
-        let offline = store.state.lock().unwrap().offline && !of_members;
+        let offline = store.state.lock().unwrap().offline && !is_membership;
         let (body, descriptors): (<Connect as Conversation>::Answer, _) = match offline {
             true => (Err(BusError::Unavailable), Vec::new()),
             false => (Ok(ConnectAnswer::Opened), vec![theirs.as_fd()]),
         };
-        if of_members {
+        if is_membership {
             let members = members.clone();
             std::thread::spawn(move || members.serve(&ours));
         } else if !offline {
@@ -298,7 +298,7 @@ pub struct FakeState {
     /// Every block, and whether it is condemned.
     pub blocks: BTreeMap<BlockRef, bool>,
     pub pinned: BTreeSet<BlockRef>,
-    /// Deletes wait until this is false. Meanwhile they are counted.
+    /// While this is true, deletes block and are counted in `deletes_held`.
     pub hold_deletes: bool,
     pub deletes_held: usize,
     pub nearly_full: bool,
@@ -388,12 +388,12 @@ impl FakeBlocks {
                 since: None,
             }),
             BlockCall::CondemnNext { after, limit } => {
-                let behind = |block: &BlockRef| after.is_none_or(|after| *block > after);
+                let is_after = |block: &BlockRef| after.is_none_or(|after| *block > after);
                 let page: Vec<BlockRef> = state
                     .blocks
                     .keys()
                     .copied()
-                    .filter(behind)
+                    .filter(is_after)
                     .take(limit as usize)
                     .collect();
                 let next = page

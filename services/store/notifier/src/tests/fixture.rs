@@ -23,7 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-/// No test may depend on these speeds; a test shortens only the timeout that it tests.
+/// No test may depend on these values; a test shortens only the timeout that it tests.
 pub(super) fn timing() -> Timing {
     Timing {
         poll_interval: Duration::from_millis(5),
@@ -42,8 +42,8 @@ pub(super) struct Fixture {
     waiting: RefCell<BTreeMap<String, BTreeMap<EventId, Event>>>,
     /// How many ForgetEvents calls metadata has received.
     pub(super) removals: Cell<u32>,
-    /// For this many calls metadata executes the call, then closes the connection instead of
-    /// answering.
+    /// The number of upcoming calls that metadata executes but does not respond to: it closes the
+    /// connection instead.
     pub(super) hang_ups: Cell<u32>,
     addresses: RefCell<BTreeMap<String, SocketAddr>>,
     /// Another notifier has the duty to deliver.
@@ -168,7 +168,7 @@ impl Fixture {
     }
 }
 
-/// Serves a conversation; closes the connection where `answer` returns `None`.
+/// Serves a conversation; closes the connection when `answer` returns `None`.
 fn serve<C: Conversation>(
     answer: impl Fn(C::Call) -> (Option<C::Answer>, Option<OwnedFd>) + 'static,
 ) -> Channel {

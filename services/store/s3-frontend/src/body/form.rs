@@ -18,7 +18,7 @@ pub(crate) struct FormUpload<'a> {
     left: u64,
 }
 
-/// The part of a form before the bytes of the file.
+/// The part of a form that precedes the file content.
 pub(crate) struct FormHead {
     /// All fields but the file.
     pub(crate) fields: Fields,

@@ -1,5 +1,5 @@
 //! Makes the buckets in the shards match the registry after a disaster recovery, in which each
-//! shard may have continued from a different moment.
+//! shard may have resumed from a different point in time.
 
 use super::Buckets;
 use crate::error::unavailable;
@@ -10,8 +10,8 @@ use protocol::peers::ShardBucket;
 use std::collections::BTreeMap;
 
 impl Buckets {
-    /// Creates the registered buckets that their shards lack, and registers the buckets with
-    /// objects that the registry lacks. This node must lead shard 0. Idempotent.
+    /// Recreates registered buckets that are missing from their shards, and registers non-empty
+    /// buckets that are missing from the registry. This node must lead shard 0. Idempotent.
     pub(crate) async fn reconcile_with_registry(&self) -> Result<(), MetadataError> {
         let _guard = self.lock.lock().await;
         let registry = self.proposer.read(self.proposer.registry()).await?;
@@ -44,7 +44,7 @@ impl Buckets {
                 self.proposer.propose(shard, enable).await?;
             }
         }
-        // In ascending order, because the registry accepts no lower number than its last one.
+        // In ascending order, because the registry accepts only increasing bucket IDs.
         for bucket in stored.split_off(&next.0).into_values() {
             let shard = self.proposer.shard(bucket.bucket);
             if !self.remove_if_empty(shard, bucket.bucket).await? {
@@ -54,8 +54,8 @@ impl Buckets {
         Ok(())
     }
 
-    /// Registers a bucket without an owner. Otherwise its objects would be unreachable, and its
-    /// number would block the creation of buckets.
+    /// Registers a bucket without an owner. Otherwise its objects would be unreachable, and its ID
+    /// would block the creation of buckets.
     async fn adopt(&self, bucket: ShardBucket) -> Result<(), MetadataError> {
         let BucketId(number) = bucket.bucket;
         let rows = self.proposer.registry().rows();

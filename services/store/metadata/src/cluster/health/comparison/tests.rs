@@ -241,8 +241,8 @@ fn busy_cluster_is_complete_and_a_lost_block_is_detected() {
                     pending.push((swept, node, name, false));
                 }
             }
-            pending.retain(|(at, node, name, comes)| {
-                match (*at > second, comes) {
+            pending.retain(|(at, node, name, is_added)| {
+                match (*at > second, is_added) {
                     (true, _) => {}
                     (false, true) => drop(nodes[*node].insert(*name)),
                     (false, false) => drop(nodes[*node].remove(name)),
