@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""As `cargo test --workspace`, with lints, and with two programs at a time, because many wait."""
+"""Like `cargo test --workspace`, plus lints. Runs two test programs at once, as many mostly wait."""
 
 import json
 import subprocess
@@ -11,8 +11,8 @@ from pathlib import Path
 def passes(built):
     crate = Path(built["manifest_path"]).parent
     done = subprocess.run([built["executable"], "--quiet"], cwd=crate, capture_output=True, errors="replace")
-    told = done.stderr + done.stdout if done.returncode else done.stdout.strip().rpartition("\n")[2]
-    print(f"{crate.name} {built['target']['name']}: {told}", flush=True)
+    output = done.stderr + done.stdout if done.returncode else done.stdout.strip().rpartition("\n")[2]
+    print(f"{crate.name} {built['target']['name']}: {output}", flush=True)
     return done.returncode == 0
 
 

@@ -1,5 +1,5 @@
-"""Multipart uploads: the object appears completely at its completion, and consists of the listed
-parts only."""
+"""Multipart uploads: the object appears atomically when the upload is completed, and consists
+only of the listed parts."""
 
 import hashlib
 import threading
@@ -14,7 +14,7 @@ def create_upload(s3, bucket, key="k", **kwargs):
 
 
 def upload_part(s3, bucket, upload, number, body, key="k"):
-    """Uploads a part and returns its entry in the list for the completion."""
+    """Uploads a part and returns its entry for the part list of CompleteMultipartUpload."""
     part = s3.upload_part(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, Body=body)
     assert part["ETag"] == f'"{hashlib.md5(body).hexdigest()}"'
     return {"PartNumber": number, "ETag": part["ETag"]}
@@ -34,7 +34,7 @@ def etag_of_parts(bodies):
 def test_parts_become_one_object(s3, bucket):
     bodies = [bytes_of(PART_MIN), bytes_of(9 * MIB + 1, 1), bytes_of(100, 2)]
     upload = create_upload(s3, bucket, ContentType="text/x", Metadata={"a": "b"})
-    # In any order, with gaps between the numbers, and one of them twice.
+    # Upload the parts out of order, with gaps between their numbers, and one part twice.
     upload_part(s3, bucket, upload, 7, b"to be replaced")
     parts = {
         number: upload_part(s3, bucket, upload, number, body)
@@ -82,7 +82,7 @@ def test_object_has_only_the_listed_parts(s3, bucket):
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"only this"
 
 
-def test_wrong_completions_are_refused_and_change_nothing(s3, bucket):
+def test_invalid_completions_are_refused_and_change_nothing(s3, bucket):
     upload = create_upload(s3, bucket)
     one = upload_part(s3, bucket, upload, 1, bytes_of(PART_MIN))
     two = upload_part(s3, bucket, upload, 2, bytes_of(PART_MIN, 1))
@@ -219,7 +219,7 @@ def test_parts_can_be_copied_from_objects(s3, bucket):
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"".join(expected for _, _, expected in sources)
 
 
-def test_wrong_part_copies_are_refused(s3, bucket):
+def test_invalid_part_copies_are_refused(s3, bucket):
     s3.put_object(Bucket=bucket, Key="source", Body=b"12345")
     upload = create_upload(s3, bucket)
     copy = {"Bucket": bucket, "Key": "k", "UploadId": upload, "PartNumber": 1}
@@ -237,7 +237,7 @@ def test_wrong_part_copies_are_refused(s3, bucket):
 
 
 def test_overwrite_during_a_read_mixes_no_versions(s3, bucket):
-    """A reader gets one version or the other, never a mixture, also across parts."""
+    """A reader gets one version or the other, never a mixture, even across parts."""
     def put(seed):
         upload = create_upload(s3, bucket)
         bodies = [bytes_of(PART_MIN, seed), bytes_of(PART_MIN, seed + 1000)]

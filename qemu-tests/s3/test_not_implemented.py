@@ -26,7 +26,7 @@ OTHER_CODES = {
     "x-amz-grant-full-control": {"AccessControlListNotSupported"},
     "x-amz-expected-bucket-owner": {"AccessDenied"},
 }
-"""Headers for which AWS has an error that fits as well as NotImplemented."""
+"""Header → other AWS error codes that are also acceptable."""
 
 
 @pytest.mark.parametrize("header", UNSUPPORTED_HEADERS)
@@ -119,7 +119,7 @@ def test_object_settings_are_not_mistaken_for_other_calls(home, s3, bucket, key,
 
 
 def test_version_ids_of_an_object_are_not_ignored(s3, bucket):
-    """The deletion of version X must never delete the current object."""
+    """Deleting a specific version must never delete the current object."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"body")
     for call in (s3.get_object, s3.head_object, s3.delete_object):
         with pytest.raises(s3.exceptions.ClientError) as caught:

@@ -1,5 +1,5 @@
-"""Event notifications as boto3 configures them: a stored configuration is returned, an invalid one
-is refused, and it is deleted with the bucket."""
+"""Event notification settings, with boto3: a stored configuration is returned, an invalid one is
+refused, and deleting a bucket deletes its configuration."""
 
 import pytest
 

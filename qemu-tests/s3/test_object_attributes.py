@@ -8,8 +8,8 @@ ALL = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
 
 
 def upload_parts(s3, bucket, key, bodies, **kwargs):
-    """Creates a multipart object from `bodies`; returns the responses to its completion and to its
-    parts."""
+    """Creates a multipart object from `bodies`; returns the CompleteMultipartUpload response and
+    the UploadPart responses."""
     upload = s3.create_multipart_upload(Bucket=bucket, Key=key, **kwargs)["UploadId"]
     algorithm = {"ChecksumAlgorithm": kwargs["ChecksumAlgorithm"]} if "ChecksumAlgorithm" in kwargs else {}
     responses, parts = [], []
@@ -78,7 +78,7 @@ def test_only_requested_attributes_are_returned(s3, bucket):
         s3.get_object_attributes(Bucket=bucket, Key="missing", ObjectAttributes=ALL)
 
 
-def test_pages_of_parts_contain_only_the_listed_ones(s3, bucket):
+def test_part_pages_omit_parts_left_out_of_the_object(s3, bucket):
     upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
     etags = {
         number: s3.upload_part(

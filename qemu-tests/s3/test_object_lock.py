@@ -1,5 +1,5 @@
-"""Object lock: a version with a retention or a legal hold cannot be deleted, by any user and in any
-way."""
+"""Object lock: no user can delete a version that is under retention or legal hold, by any
+means."""
 
 import time
 from datetime import UTC, datetime, timedelta
@@ -80,7 +80,7 @@ def test_default_retention_applies_to_every_kind_of_write(s3, locked):
         assert from_now(days=2) < head["ObjectLockRetainUntilDate"] <= from_now(days=3, minutes=1)
         with refused("AccessDenied", 403):
             s3.delete_object(Bucket=locked, Key=key, VersionId=head["VersionId"])
-        # A delete marker does not delete it.
+        # Adding a delete marker is allowed, because it keeps the version.
         assert s3.delete_object(Bucket=locked, Key=key)["DeleteMarker"] is True
     explicit = from_now(hours=1)
     put(s3, locked, "explicit", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=explicit)

@@ -1,5 +1,5 @@
-"""Objects with boto3: they are returned as they were stored, in full, by range, or
-conditionally."""
+"""Object operations with boto3: full, range and conditional reads return exactly what was
+stored."""
 
 import hashlib
 from datetime import UTC, datetime, timedelta
@@ -182,7 +182,7 @@ def test_metadata_is_at_most_2_kib(s3, bucket):
         s3.head_object(Bucket=bucket, Key="too-much")
 
 
-def test_response_headers_can_be_chosen(s3, bucket):
+def test_response_headers_can_be_overridden(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", ContentType="text/plain")
     response = s3.get_object(
         Bucket=bucket, Key="k", ResponseContentType="image/png", ResponseCacheControl="no-cache",

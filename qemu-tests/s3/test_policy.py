@@ -1,4 +1,4 @@
-"""Policies of buckets and of keys, with the common conditions, and how they combine with rights."""
+"""Bucket and key policies, the common conditions, and how policies combine with a key's rights."""
 
 import json
 import urllib.error
@@ -166,7 +166,7 @@ def test_public_access_block_overrides_public_policies(s3, bucket, put, anonymou
 
 # Keys.
 
-def test_bucket_policy_can_name_a_key_or_its_id(home, s3, bucket, put, app):
+def test_bucket_policy_can_refer_to_a_key_by_name_or_id(home, s3, bucket, put, app):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     client = home.client(app)
     for principal in (app["access_key"], f"arn:aws:iam:::user/{app['name']}"):
@@ -285,7 +285,7 @@ def test_conditions_on_user_time_and_address(home, s3, bucket, put, app, conditi
             client.get_object(Bucket=bucket, Key="k")
 
 
-# Policies of keys.
+# Key policies.
 
 @pytest.fixture
 def set_key_policy(home, tmp_path):

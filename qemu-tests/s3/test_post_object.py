@@ -1,4 +1,4 @@
-"""Uploads by HTML forms: signed with a policy, or anonymous if the bucket's policy allows it."""
+"""HTML form uploads: signed with a policy, or anonymous if the bucket's policy allows it."""
 
 import http.client
 import json
@@ -11,7 +11,7 @@ from samples import MIB, bytes_of
 
 
 def post(home, bucket, fields, body, filename="my file.txt", after=()):
-    """Uploads this file by a form; returns status, headers and body of the response."""
+    """Uploads a file through a form; returns the response's status, headers and body."""
     boundary = secrets.token_hex(16)
     parts = [
         f'--{boundary}\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n'.encode()

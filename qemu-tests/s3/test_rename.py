@@ -1,4 +1,4 @@
-"""RenameObject: an atomic change of the key, with conditions, and safe to repeat."""
+"""RenameObject: changes the key atomically, supports conditions, and is safe to repeat."""
 
 import threading
 

@@ -94,11 +94,11 @@ def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
             return False
 
         for home in cluster:
-            wait_until(lambda: is_counted(home), 60, "the parts count")
+            wait_until(lambda: is_counted(home), 60, "the parts count towards the quota")
             wait_until(lambda: unfinished(home, "home") == (1, 2048), 60, "`bucket info` shows them")
 
 
-def test_release_0_2_opens_the_data_until_uploads_are_counted(release_0_2):
+def test_downgrade_to_0_2_works_until_uploads_are_counted(release_0_2):
     def switch(home, built, await_ready=True):
         assert home.stop() == 0
         home.program = built

@@ -1,4 +1,4 @@
-"""Tags of objects: by request, by header, on copies and uploads, and separate for each version."""
+"""Object tags: set by request or by header, on copies and uploads, and per version."""
 
 import pytest
 
@@ -75,7 +75,7 @@ def test_each_version_has_its_own_tags(s3, bucket):
     assert tags_of(s3, bucket, "k") == [{"Key": "n", "Value": "2"}]
     assert s3.delete_object_tagging(Bucket=bucket, Key="k", VersionId=second)["VersionId"] == second
     assert (tags_of(s3, bucket, "k"), tags_of(s3, bucket, "k", VersionId=first)) == ([], TAGS)
-    assert len(s3.list_object_versions(Bucket=bucket)["Versions"]) == 2, "tagging makes no version"
+    assert len(s3.list_object_versions(Bucket=bucket)["Versions"]) == 2, "tagging creates no version"
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
     with refused("NoSuchKey", 404):
         tags_of(s3, bucket, "k")

@@ -206,7 +206,7 @@ def test_listing_of_versions_has_the_object_attributes(s3, bucket):
 
 
 def test_1200_versions_of_one_key_are_listed(s3, versioned):
-    """They are more than a page, and more than metadata reads at once."""
+    """1200 versions exceed both one page and the number that metadata reads at once."""
     versions = []
     lock = threading.Lock()
 
@@ -294,7 +294,7 @@ def test_conditions_apply_to_the_current_version(s3, versioned):
     with refused("PreconditionFailed", 412):
         s3.delete_object(Bucket=versioned, Key="k", IfMatch='"00000000000000000000000000000000"')
     assert s3.delete_object(Bucket=versioned, Key="k", IfMatch=etag)["DeleteMarker"] is True
-    # After the deletion, a first write succeeds, and there is nothing to match.
+    # After the deletion, If-Match finds no object and If-None-Match succeeds.
     with refused("NoSuchKey", 404):
         s3.put_object(Bucket=versioned, Key="k", Body=b"2", IfMatch=etag)
     s3.put_object(Bucket=versioned, Key="k", Body=b"3", IfNoneMatch="*")

@@ -31,7 +31,7 @@ CALLS = sorted(name for name, call in ATTEMPTS.items() if call)
 ABUSES = sorted(name for name, call in ATTEMPTS.items() if not call)
 PROFILES = ["block-store", "metadata", "s3-frontend", "console", "membership", "notifier"]
 BATCH_SIZE = 16
-"""Hostile services in one node; each makes one attempt after every start."""
+"""The number of hostile services per node; each makes one attempt after every start."""
 BATCHES = [CALLS[begin:begin + BATCH_SIZE] for begin in range(0, len(CALLS), BATCH_SIZE)]
 
 
@@ -40,8 +40,8 @@ def manifest(home, number, attempt, profile, **settings):
 
 
 def start_with(home, manifests, *more):
-    """Starts the node again with these services. They may keep it from reporting ready, but it must
-    serve requests."""
+    """Restarts the node with these services. They may keep it from reporting ready, but it must
+    still serve requests."""
     home.log_path.write_text("")
     home.arguments = [word for path in manifests for word in ("--service", str(path))] + list(more)
     home.run(await_ready=False)
@@ -131,8 +131,8 @@ def test_service_without_dials_cannot_connect_outside(home):
 
 
 def test_service_without_across_cannot_reach_other_nodes(home):
-    """A service whose manifest has no call `across` requests a conversation that metadata serves to
-    other nodes, and one that it does not."""
+    """A service whose manifest has no `across` call requests two conversations: one that metadata
+    serves to other nodes, and one that it serves only locally."""
     start_with(home, [manifest(home, 0, "open-on-another-node", "s3-frontend")])
     wait_until(lambda: "attempt open-on-another-node: EACCES" in home.log(), 60, "it is refused")
     assert "hostile-0 asked for peers of metadata on another node: denied by the manifests" in home.log()
@@ -173,19 +173,19 @@ WRONG_MANIFESTS = {
     "a missing program": ("/hostile", "/nothing-here", "nothing-here"),
     "a name with a slash": ('name = "hostile-0"', 'name = "../hostile"', "name"),
     "a name that is taken": ('name = "hostile-0"', 'name = "metadata"', "metadata"),
-    "a call that no service offers it": (
+    "a call that the server does not permit": (
         "[[grant]]",
         '[[calls]]\nservice = "metadata"\nconversation = "objects"\nwhy = "x"\n[[grant]]',
         "metadata",
     ),
-    "another's data": ("rank = 100", 'rank = 100\nroot = "metadata"', "metadata"),
+    "another service's data": ("rank = 100", 'rank = 100\nroot = "metadata"', "metadata"),
     "a path outside the data directory": ("rank = 100", 'rank = 100\nroot = "../.."', '"../.."'),
     "no TOML": ("[limits]", "[limits", "hostile-0.toml:"),
 }
 
 
 @pytest.mark.parametrize("what", WRONG_MANIFESTS)
-def test_wrong_manifest_is_refused_by_file_and_key(what):
+def test_invalid_manifest_error_names_the_file_and_key(what):
     old, new, named = WRONG_MANIFESTS[what]
     with Home() as home:
         path = manifest(home, 0, "open", "console")

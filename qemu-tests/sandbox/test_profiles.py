@@ -39,7 +39,7 @@ from variants import long
 from webhook import Receiver, notification_to
 
 LOADS = [pytest.param(1, 0.5, id="light-load"), long(5, 0, id="full-load")]
-"""Seconds of mixed load between two kills, and between the requests of each client."""
+"""Seconds of mixed load between two kills, and each client's pause between requests, in seconds."""
 PRIORITY = ["nice", "-n", "-3"]
 """These nodes are so slow that they lose their quorum if other tests take the CPUs."""
 SERVICES = [
@@ -129,11 +129,11 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
 
 
 def exercise_orchestrator(home):
-    """strace records the orchestrator: its supervisor cannot report the calls, since its children
-    have their own supervisors. That slows down every call of every service, so this runs while the
-    node is idle."""
+    """Records the orchestrator's calls with strace. Its supervisor cannot report them, because the
+    orchestrator's children have their own supervisors. Tracing slows down every call of every
+    service, so this runs while the node is idle."""
     with traced(home.pid("orchestrator"), home.own / "calls"):
-        # A client of the orchestrator hangs up: metadata may not have connected yet.
+        # Make a client of the orchestrator hang up. Kill two, as metadata may not be connected yet.
         for name in "console", "metadata":
             home.kill(name)
             home.wait_until_serving(120)
@@ -153,8 +153,8 @@ def exercise_orchestrator(home):
 
 
 def exercise_second_node(home, learner):
-    """The traffic between nodes: another node joins, stores and returns copies, and loses each
-    process that communicates with the first node. Returns its log."""
+    """Exercises traffic between nodes: a second node joins, then stores and returns copies. Each of
+    its processes that communicates with the first node is killed. Returns the second node's log."""
     with Home(built=learner / "trousseau", inside=PRIORITY) as other:
         other.arguments += [
             "--name",
@@ -175,8 +175,8 @@ def exercise_second_node(home, learner):
         for name in ("relay", "bus", "block-store", "metadata", "membership"):
             for number, size in enumerate((100, 40_000, MIB, 9 * MIB)):
                 key, body = f"other/{name}/{number}", bytes_of(size)
-                wait_until(lambda: try_put(home, key, body), 120, f"{key} is kept")
-                wait_until(lambda: try_put(other, f"{key}/there", body), 120, f"{key} is kept there")
+                wait_until(lambda: try_put(home, key, body), 120, f"{key} is stored")
+                wait_until(lambda: try_put(other, f"{key}/there", body), 120, f"{key} is stored there")
                 wait_until(
                     lambda: can_read(other, key, body) and can_read(home, f"{key}/there", body), 120, f"{key} is read"
                 )
@@ -314,7 +314,7 @@ def exercise_objects(home):
 
 def exercise_pages(home):
     """Requests pages of every size class, from several browsers at once: whole, in ranges, missing,
-    and for a page of another site."""
+    and cross-origin."""
     home.run_json("bucket", "website", "home", "--public", "--error", "o/100/0")
     sizes = [0, 100, 8 * KIB + 1, 40_000, 300_000, MIB, 9 * MIB]
     with ThreadPoolExecutor(8) as threads:
@@ -348,8 +348,8 @@ def exercise_https(port, authority):
 
 
 def exercise_events(home, hook):
-    """Sends events to a webhook that listens, that is down, and that listens again. From then on it
-    gets the events of all other steps."""
+    """Sends events to a webhook while it is up, while it is down, and after it comes back. From
+    then on it gets the events of all other steps."""
     home.s3.put_bucket_notification_configuration(
         Bucket="home", NotificationConfiguration=notification_to("hook", "s3:ObjectCreated:*")
     )

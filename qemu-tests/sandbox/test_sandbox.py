@@ -61,8 +61,8 @@ def home(request, tmp_path_factory):
 
 
 def pid_of(home, name):
-    """As `home.pid`, but it queries the node again only if the process has exited. These tests need
-    a thousand pids, and for each query the node examines all its processes."""
+    """Like `home.pid`, but queries the node again only if the process has exited. These tests need
+    a thousand pids, and each query makes the node examine all its processes."""
     if (home, name) not in PIDS or not is_alive(PIDS[home, name]):
         PIDS[home, name] = home.pid(name)
     return PIDS[home, name]
@@ -232,8 +232,8 @@ def test_services_have_no_child_processes(home):
 
 def test_caps_show_declared_and_actual_descriptors(home):
     def matches():
-        """Descriptors come and go with connections: they are compared until they match at one
-        moment.
+        """Descriptors come and go with connections, so the comparison is repeated until they
+        match.
 
         Only the `console` service has one extra descriptor while it responds: the connection of the
         request.

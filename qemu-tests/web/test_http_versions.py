@@ -333,8 +333,8 @@ def test_chromium_loads_a_site_s3_and_a_websocket(node, tmp_path, protocol):
     rule = {"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}
     node.s3.put_bucket_cors(Bucket="home", CORSConfiguration={"CORSRules": [rule]})
     options = ["--host-resolver-rules=MAP *.example.org 127.0.0.1, MAP * ~NOTFOUND", "--no-proxy-server"]
-    # Chromium accepts a private CA for QUIC only for the hosts in this option. The port is
-    # another one, so that it has to follow Alt-Svc.
+    # Chromium accepts a private CA for QUIC only for the hosts in this option. The option
+    # names a different port, so Chromium still has to follow Alt-Svc.
     options.append(f"--origin-to-force-quic-on={SITE}:1,{APP}:1" if protocol == "h3" else "--disable-quic")
     with sync_playwright() as playwright:
         program, environment = shutil.which("chromium"), {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin"}

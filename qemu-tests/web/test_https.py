@@ -31,7 +31,7 @@ CIPHERS = {
 
 
 class HttpsHome(Home):
-    """A node with https, and the connections of its clients."""
+    """A node with https, with methods to connect to it as a client."""
 
     def __init__(self, *args, options=(), ports=None, **more):
         self.https_port, self.http_port = ports or (free_port(), free_port())
@@ -140,7 +140,7 @@ def test_every_version_and_cipher_works(home, root):
                     assert client.recv(1 << 16).startswith(b"HTTP/1.1 403")
 
 
-def test_request_in_single_bytes_ends_with_close_notify(home, root):
+def test_bytewise_request_is_served_and_gets_close_notify(home, root):
     context = ssl.create_default_context(cafile=str(root))
     with home.connect("localhost", context) as client:
         for byte in b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n":
@@ -152,7 +152,7 @@ def test_request_in_single_bytes_ends_with_close_notify(home, root):
         assert response.endswith(b"</Error>")
 
 
-def test_store_knows_that_the_client_uses_tls(home, s3, root):
+def test_policy_can_require_tls(home, s3, root):
     s3.create_bucket(Bucket="secure")
     statement = {
         "Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::secure/*",
@@ -212,7 +212,7 @@ def test_unknown_authority_and_unknown_host_are_refused(home):
         home.connect("nothing.example.org", trusting)
 
 
-def test_own_certificate_is_read_again_when_its_file_changes(tmp_path):
+def test_custom_certificate_is_reloaded_when_its_file_changes(tmp_path):
     host = f"s3.{DOMAIN}"
     with Outside() as first, Outside() as second:
         chain, key = tmp_path / "chain.pem", tmp_path / "key.pem"
@@ -437,7 +437,7 @@ def test_certificate_expires_while_the_ca_is_unreachable():
         wait_until(lambda: not home.run_json("certificate", "show", host)["problem"], 60, home.log)
 
 
-def test_nodes_share_certificates_and_answer_for_each_other():
+def test_nodes_share_certificates_and_acme_challenges():
     with Outside() as outside:
         reached = (free_port(), free_port())
         with Authority(outside, http=reached[1], https=reached[0]) as authority:

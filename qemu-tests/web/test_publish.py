@@ -25,7 +25,7 @@ def wait_until_reachable(home):
 
 
 def assert_diagnosis(home, what, remedy):
-    """After a test, `status` names the cause and the next step, and does not say reachable."""
+    """After `reach`, `status` must name the cause and the remedy, and must not say "reachable"."""
     home.run_json("reach")
     status = home.trousseau("status").stdout
     assert what in status and remedy in status and "is reachable" not in status, status
@@ -119,7 +119,7 @@ def test_public_name_of_an_application_survives_the_loss_of_its_home(tmp_path):
 
 
 def read_with_clients(homes, url):
-    """aws-cli, rclone with the bucket in the host's name, and Chromium accept the certificates."""
+    """aws-cli, rclone with the bucket in the host name, and Chromium accept the certificates."""
     client, root, key = homes.internet.client, homes.authority.root, homes[0].ready
     login = [f"AWS_ACCESS_KEY_ID={key['access_key']}", f"AWS_SECRET_ACCESS_KEY={key['secret_key']}"]
     endpoint, aws = f"https://s3.club.{DOMAIN}", Path(sys.executable).with_name("aws")

@@ -192,7 +192,7 @@ def test_upnp_works_with_the_quirks_of_consumer_routers(internet):
     [({"low_ports": False}, "9.9.0.7"), ({"port_control": False, "upnp": False}, "9.9.0.66")],
     ids=["refused", "unknown-address"],
 )
-def test_a_record_survives_without_a_mapping(internet, tmp_path, kind, record):
+def test_dns_a_record_survives_without_a_port_mapping(internet, tmp_path, kind, record):
     """The node corrects the record if the router reports its address, and keeps it otherwise."""
     internet.set_records("*.a", "9.9.0.66")
     (tmp_path / "node.toml").write_text(RFC_2136)

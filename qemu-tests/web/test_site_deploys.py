@@ -186,7 +186,7 @@ def test_text_is_served_compressed(home, site):
     assert site.visit(Accept_Encoding="gzip", Range="bytes=3-13")[::2] == (206, b"A paragraph")
 
 
-def test_existing_buckets_change_only_by_a_deploy(home, s3, site):
+def test_existing_bucket_is_served_unchanged_until_a_deploy(home, s3, site):
     s3.create_bucket(Bucket=site.name)
     s3.put_object(Bucket=site.name, Key="about.html", Body=b"synced")
     site.write({"about.html": "deployed"})

@@ -57,7 +57,8 @@ pub(crate) fn profiles(
     ))
 }
 
-/// A descriptor number too high for any service to use, so its own `sendmsg` calls are all trapped.
+/// A descriptor number too high for any service to use, so all of a service's `sendmsg` calls are
+/// trapped.
 const LEARNING_REPORT_FD: u64 = 900;
 
 fn instructions(program: &BpfProgram) -> String {

@@ -1,6 +1,6 @@
 //! The file format of a profile, and its rules.
 //!
-//! A rule has the format of seccompiler (`syscall`, `args`, `comment`), but the comment is
+//! A rule uses seccompiler's format (`syscall`, `args`, `comment`), but the comment is
 //! mandatory.
 
 use serde::{Deserialize, Serialize};
@@ -76,8 +76,8 @@ pub(crate) struct Rule {
     pub(crate) args: Vec<Condition>,
     /// The error returned to the caller, EPERM by default. Valid only in `tolerate`.
     pub(crate) errno: Option<String>,
-    /// Needed on other machines or in other builds only: learning mode does not report it as
-    /// unused.
+    /// The rule is needed only on other machines or in other builds, so learning mode does not
+    /// report it as unused.
     #[serde(default)]
     pub(crate) elsewhere: bool,
     /// The include that defines this rule; empty for the profile's own rules.
@@ -217,7 +217,7 @@ impl Profile {
             profile.start.extend(shared.start);
         }
         if !profile.children.is_empty() {
-            // These calls would fail in its children, too, and some need them.
+            // Tolerated calls would also fail in its children, and some children need them.
             profile.tolerate.clear();
         }
         // A call that is always allowed needs no rule in `start`.
@@ -289,7 +289,7 @@ impl Profile {
         self.check_spawner()
     }
 
-    /// The spawner itself makes a few calls under the filter, between its installation and exec.
+    /// Checks the few calls that the spawner itself makes between installing the filter and exec.
     fn check_spawner(&self) -> Result<(), String> {
         let mut needed = vec!["sendmsg", "exit_group"];
         match self.default {
@@ -362,7 +362,7 @@ fn check_list(list: &str, rules: &[Rule], calls: &Names) -> Result<(), String> {
             others.push(&rule.args);
         }
     }
-    // seccompiler drops the unconditional one of such a pair, silently.
+    // If a call has both kinds of rule, seccompiler silently drops the unconditional one.
     match conditional
         .keys()
         .find(|call| unconditional.contains(*call))

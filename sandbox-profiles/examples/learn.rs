@@ -11,8 +11,8 @@
 //! A bare profile name (`learn clock`) means that no such process ran, so its unused rules are not
 //! reported.
 //!
-//! Exit status 1 if a rule of any profile is missing or unused, so that a test run can use it as a
-//! final check.
+//! Exits with status 1 if a rule of any profile is missing or unused, so that a test run can use it
+//! as a final check.
 
 #![allow(clippy::print_stdout, reason = "the program prints its results")]
 
@@ -24,9 +24,10 @@ use std::process::ExitCode;
 /// The summary of one profile.
 #[derive(Default)]
 struct Usage {
-    /// List and number of each rule that matched a call.
+    /// The list name and index of each rule that matched a call.
     used: BTreeSet<(String, usize)>,
-    /// Calls without a rule: name with the reported arguments, and the phases in which they came.
+    /// Calls without a rule: maps each call's name and reported arguments to the phases in which it
+    /// occurred.
     missing: BTreeMap<String, BTreeSet<String>>,
     /// The `allow` rules that were used after Ready. The others could be `start` rules.
     steady: BTreeSet<usize>,
@@ -169,8 +170,7 @@ fn lists(profile: &Profile) -> [(&'static str, &'static [Rule]); 3] {
     ]
 }
 
-/// A rule that several profiles include is needed if one of them needs it, whichever list it is in
-/// there.
+/// A rule that several profiles include is needed if one of them needs it, in any of its lists.
 fn needed_by_another(rule: &Rule, all: &BTreeMap<String, Usage>) -> bool {
     let uses = |profile: &Profile| {
         let Some(learned) = all.get(profile.name) else {

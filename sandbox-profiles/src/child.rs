@@ -125,7 +125,8 @@ fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
         move_into_link_name_space(network, Some(LinkNameSpaceType::Network)).at(Step::Network)?;
     }
     // Opened now, because the new root has no /proc; written when there is a user namespace. A
-    // capability applies to the host only outside the process's own user namespace.
+    // process that keeps capabilities over the host gets no user namespace, which would remove
+    // them.
     let keeps_capabilities = !plan.profile.capabilities.is_empty() && !plan.has_id_range();
     let own_proc = if plan.separate && !keeps_capabilities {
         Some(open_own_proc()?)
@@ -196,8 +197,9 @@ fn detach_from_supervisor() -> StepResult {
     Ok(())
 }
 
-/// Enters version 1 cgroups; clone3 has entered the version 2 cgroup. The child has one thread, and
-/// moving it by `cgroup.procs` would wait a few milliseconds for a system-wide lock.
+/// Joins the v1 cgroups; clone3 has already joined the v2 cgroup. Writing to `tasks` is enough,
+/// because the child has one thread; `cgroup.procs` would wait a few milliseconds for a system-wide
+/// lock.
 fn join_cgroups(cgroups: &[BorrowedFd<'_>]) -> StepResult {
     for cgroup in cgroups {
         let file = openat(
@@ -265,7 +267,7 @@ fn change_root(plan: &Plan<'_>) -> StepResult {
     inner.map_or(Ok(()), Mounts::attach).at(Step::RootAttach)
 }
 
-/// A detached copy of a directory's mount, without set-user-ID and devices, and with these flags.
+/// A detached copy of a directory's mount, with nosuid, nodev and these flags.
 fn copy_mount(directory: BorrowedFd<'_>, attributes: u64) -> StepResult<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
@@ -394,8 +396,8 @@ fn write_file(own_proc: &OwnedFd, file: &CStr, content: &[u8]) -> Result<(), Err
     rustix::io::write(&file, content).map(|_| ())
 }
 
-/// Drops all capabilities except these, which become effective. `through_exec`: the process is not
-/// uid 0, so exec keeps inheritable and ambient capabilities only (capabilities(7)).
+/// Drops all capabilities except these, which become effective. Set `through_exec` if the process
+/// is not uid 0: exec then keeps only inheritable and ambient capabilities (capabilities(7)).
 fn drop_capabilities(kept: CapabilitySet, through_exec: bool) -> StepResult {
     let permitted = capabilities(None).at(Step::Capabilities)?.permitted & kept;
     let sets = CapabilitySets {

@@ -79,7 +79,7 @@ pub enum Step {
     Cgroup,
     /// Joining the network namespace.
     Network,
-    /// Opening its own entry of /proc.
+    /// Opening its own /proc entry.
     Proc,
     /// Copying the mount of the root directory.
     RootTree,

@@ -19,7 +19,7 @@ const USER_NOTIF: u32 = 0x7fc0_0000;
 const TRACE: u32 = 0x7ff0_0000;
 const ALLOW: u32 = 0x7fff_0000;
 
-/// Interprets one filter for a call (`struct seccomp_data`; seccomp(2)) and gives its return value.
+/// Interprets one filter for a call (`struct seccomp_data`; seccomp(2)) and returns its result.
 fn run(filter: &[libc::sock_filter], arch: u32, number: u32, args: &[u64; 6]) -> u32 {
     let load = |offset: u32| match offset {
         0 => number,
@@ -249,7 +249,7 @@ fn parent_filter_allows_the_calls_of_children() {
 
 /// System calls that no profile may allow.
 #[test]
-fn no_service_has_the_calls_of_its_supervisor() {
+fn no_service_may_make_supervisor_calls() {
     let forbidden = [
         "bind",
         "bpf",

@@ -18,8 +18,8 @@ const SCOPE_ABI_MIN: u32 = 6;
 /// Creates the ruleset for a process with this root, and adds to `missing` what the kernel's
 /// Landlock does not support.
 ///
-/// `confined_network`: the process has the empty network namespace, so TCP is refused too.
-/// None for an inherited root, which is not restricted.
+/// `confined_network` means that the process has the empty network namespace, so TCP is refused
+/// too. Returns None for an inherited root, which is not restricted.
 pub(crate) fn create(
     root: &Root<'_>,
     confined_network: bool,

@@ -24,7 +24,7 @@ pub struct Profile {
     pub start: &'static [Rule],
     /// The io_uring rings that the supervisor creates for the service.
     pub ring: Option<Ring>,
-    /// BPF, in the order of installation; the last may have a listener.
+    /// The BPF filters in installation order; the last may have a listener.
     #[cfg_attr(
         feature = "learn",
         allow(dead_code, reason = "learning mode has its own filter")
@@ -42,7 +42,8 @@ pub enum DefaultAction {
     /// filter of a chain can have a listener, and an action stricter than USER_NOTIF would kill
     /// those children without reporting the call.
     Refuse,
-    /// The call fails with ENOSYS, and the supervisor learns its name. For unmodified programs.
+    /// The call fails with ENOSYS, and its name is reported to the supervisor. For unmodified
+    /// programs.
     Report,
 }
 
@@ -53,14 +54,14 @@ pub struct Rule {
     pub syscall: &'static str,
     /// Its number.
     pub number: u32,
-    /// All of these must hold; none means any arguments.
+    /// All of these conditions must hold; an empty list matches any arguments.
     pub args: &'static [Condition],
     /// The error that a tolerated call returns.
     pub errno: Option<u16>,
     /// The include that defines this rule (`includes/<name>.json`); empty for the profile's own
     /// rules.
     pub include: &'static str,
-    /// Needed on other machines or in other builds only, so that it may be unused on this one.
+    /// The rule is needed only on other machines or in other builds, so it may be unused here.
     pub elsewhere: bool,
     /// The caller and the reason for the rule.
     pub reason: &'static str,
@@ -246,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_kernel_headers() {
+    fn names_match_the_kernel_headers() {
         for (number, name) in [
             (libc::SYS_read, "read"),
             (libc::SYS_io_uring_setup, "io_uring_setup"),

@@ -2,7 +2,7 @@
 //!
 //! The report names a descriptor by its number in the child, and the spawner fetches it with
 //! pidfd_getfd. SCM_RIGHTS is not used: the kernel counts descriptors in flight per user, so a
-//! service that floods its channel with them could prevent the start of others of the same user.
+//! service that floods its channel with them could keep that user's other services from starting.
 
 use crate::error::{MissingSet, Step};
 use rustix::io::Errno;
@@ -92,7 +92,7 @@ pub(crate) fn send_and_wait(channel: BorrowedFd<'_>, report: Report) -> Result<(
     }
 }
 
-/// Waits for the next report. None: the other end is closed, by exec or exit.
+/// Waits for the next report. Returns None if exec or exit has closed the other end.
 pub(crate) fn receive(channel: BorrowedFd<'_>) -> Result<Option<Report>, Errno> {
     let mut bytes = [0; PACKET_BYTES];
     let received = loop {

@@ -30,8 +30,8 @@ pub const SERVER_VOLUME: &CStr = c"/volume";
 /// The size of a containerized application's uid and gid range.
 pub const IDS_PER_RANGE: u32 = 1 << 16;
 
-/// The address of a server's interface. Without one besides 127.0.0.1, getaddrinfo(3) finds no IPv4
-/// address for callers that pass `AI_ADDRCONFIG`.
+/// The address of a server's interface. If 127.0.0.1 is the only address, getaddrinfo(3) finds no
+/// IPv4 address for callers that pass `AI_ADDRCONFIG`.
 const OWN_ADDRESS: [u8; 4] = [10, 88, 0, 1];
 const LOOPBACK_INDEX: u32 = 1;
 /// Higher than the indexes of the tunnel interfaces that some kernels add to each namespace.
@@ -43,7 +43,8 @@ pub(crate) struct Mounts([OwnedFd; 9], [Option<OwnedFd>; 2]);
 
 impl Mounts {
     /// Creates the mounts. Must run before the root changes: the kernel mounts a new /proc only for
-    /// a process that can see one. For the same reason, the init of containers gets all of /proc.
+    /// a process that can see one. For the same reason, a containerized application's init gets all
+    /// of /proc.
     pub(crate) fn make(
         data: OwnedFd,
         optional: [Option<OwnedFd>; 2],
@@ -146,8 +147,8 @@ fn enable(interface: &str) -> Result<(), Errno> {
     sys::namespaces::enable_interface(socket.as_fd(), interface)
 }
 
-/// As `ip link add type veth`, with both ends in this network namespace. It carries no traffic, but
-/// programs such as coturn refuse to start with only a loopback interface.
+/// Like `ip link add type veth`, with both ends in this network namespace. It carries no traffic,
+/// but programs such as coturn refuse to start with only a loopback interface.
 fn add_ethernet() -> Result<(), Errno> {
     // ifinfomsg, with only the index.
     let [a, b, c, d] = ETHERNET_INDEX.to_ne_bytes();
@@ -162,7 +163,7 @@ fn add_ethernet() -> Result<(), Errno> {
     enable("veth0").and_then(|()| enable("veth1"))
 }
 
-/// As `ip address add OWN_ADDRESS/32 dev INTERFACE`.
+/// Like `ip address add OWN_ADDRESS/32 dev INTERFACE`.
 fn add_own_address(interface: u32) -> Result<(), Errno> {
     // ifaddrmsg: the prefix length, no flags, the global scope, and the interface.
     let [a, b, c, d] = interface.to_ne_bytes();
@@ -179,7 +180,7 @@ fn add_own_address(interface: u32) -> Result<(), Errno> {
     create(libc::RTM_NEWADDR, &address, libc::IFA_LOCAL, &OWN_ADDRESS)
 }
 
-/// As `ip route add local default dev lo`.
+/// Like `ip route add local default dev lo`.
 fn add_local_default_route(family: u8) -> Result<(), Errno> {
     // rtmsg, with a prefix of length 0 and without flags.
     let (table, protocol) = (libc::RT_TABLE_LOCAL, libc::RTPROT_BOOT);

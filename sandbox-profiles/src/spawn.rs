@@ -86,7 +86,8 @@ pub struct Spawn<'a> {
     pub program: BorrowedFd<'a>,
     /// Its root directory.
     pub root: Root<'a>,
-    /// The network namespace to join, usually [`crate::empty_network`]; None is the supervisor's.
+    /// The network namespace to join, usually [`crate::empty_network`]; None keeps the
+    /// supervisor's.
     pub network: Option<BorrowedFd<'a>>,
     /// Whether it gets its own user, mount, PID, IPC, UTS and cgroup namespaces.
     pub separate: bool,
@@ -94,7 +95,7 @@ pub struct Spawn<'a> {
     pub user: Option<u32>,
     /// A cgroup directory of the unified hierarchy, entered by clone3.
     pub cgroup: Option<BorrowedFd<'a>>,
-    /// Cgroup directories of version 1, entered before anything else.
+    /// Cgroup v1 directories, entered before anything else.
     pub cgroups_v1: &'a [BorrowedFd<'a>],
     /// Resource limits.
     pub limits: Limits,
@@ -275,7 +276,7 @@ fn reap(pidfd: BorrowedFd<'_>) -> Result<(), Error> {
 /// Creates an empty network namespace: none of its interfaces is up, so that no address can be
 /// reached.
 ///
-/// All services share one, because the creation takes a millisecond. A helper process creates it
+/// All services share one, because creating one takes a millisecond. A helper process creates it
 /// and exits; the descriptor keeps it alive.
 ///
 /// Needs CAP_SYS_ADMIN and `/proc`. Errors: the host has no network namespaces, or refuses one.

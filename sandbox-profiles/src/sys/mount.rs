@@ -5,7 +5,8 @@ use rustix::io::Errno;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Forbids set-user-ID and device files on `tree`, and sets the flags `extra_flags`. `noexec` is
-/// cleared unless they contain it, because an appliance mounts its whole disk with `noexec`.
+/// cleared unless `extra_flags` contains it, because an appliance mounts its whole disk with
+/// `noexec`.
 ///
 /// Source: mount_setattr(2).
 pub(crate) fn restrict(tree: BorrowedFd<'_>, extra_flags: u64) -> Result<(), Errno> {

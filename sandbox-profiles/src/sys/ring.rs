@@ -30,7 +30,7 @@ struct Restriction {
 /// Creates a ring of `entries` that accepts these operations only. Registrations and submission
 /// flags are forbidden too, so that the restriction is permanent.
 ///
-/// The returned parameters are those that the ring's user needs to map it. They omit the R_DISABLED
+/// The process that uses the ring needs the returned parameters to map it. They omit the R_DISABLED
 /// flag, which that process did not request.
 pub(crate) fn create_restricted(
     entries: u32,

@@ -53,7 +53,7 @@ pub(crate) const ALL: &[(&str, fn())] = &[
     ("an_unsealed_program_is_refused", unsealed_program),
 ];
 
-/// The service's own user, where more than one is available.
+/// A dedicated user for the service, if this user namespace maps more than one user.
 pub(crate) fn service_user() -> Option<u32> {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap();
     let all = map.split_whitespace().last() == Some("4294967295");
@@ -281,7 +281,7 @@ fn many_descriptors() {
     drop(many);
 }
 
-/// On hosts that have the hierarchy and let us write to it.
+/// Tests each cgroup hierarchy that exists on this host and is writable.
 fn cgroups_entered() {
     let name = format!("sandbox-profiles-test-{}", std::process::id());
     for (hierarchy, version) in [
@@ -416,7 +416,7 @@ fn descriptors_listed() {
     );
 }
 
-/// The other process of the next case.
+/// The supervisor process that `die_with_supervisor` kills.
 pub(crate) fn supervise_until_killed() -> ! {
     let options = Options {
         user: service_user(),
@@ -478,7 +478,7 @@ fn nested_supervisor() {
     assert_eq!(status(&running, "CapEff"), status(&running, "CapBnd"));
 }
 
-/// Namespace limits apply per user namespace, so only the run inside one tries this.
+/// Namespace limits apply per user namespace, so this case runs only inside one.
 fn refused_isolation() {
     if service_user().is_some() {
         return;
@@ -511,7 +511,7 @@ fn refused_isolation() {
 }
 
 fn failed_step() {
-    // Not a directory that can be a root.
+    // Not a directory, so it cannot be a root.
     let file = open("/dev/null", OFlags::RDONLY, Mode::empty()).unwrap();
     let options = Options {
         root: Some(Root::Directory(file.as_fd())),

@@ -1,8 +1,8 @@
 //! Starts real processes under real profiles, as root and as an ordinary user.
 //!
-//! Has its own main function: started under a payload's name it is that payload (`payload.rs`);
-//! otherwise it runs the cases, and when it is root, once more inside the user namespace of an
-//! ordinary user, as `trousseau up` does without root.
+//! This test has its own main function. When started under a payload's name, it acts as that
+//! payload (`payload.rs`). Otherwise it runs the cases. As root, it then runs them again inside an
+//! ordinary user's user namespace, as `trousseau up` does without root.
 
 #![allow(
     clippy::unwrap_used,
@@ -61,8 +61,8 @@ fn run_cases(only: Option<&String>) -> bool {
     failed
 }
 
-/// Runs this program again as the launcher's child of an ordinary user: uid 0 of a user namespace
-/// in which there is no other user, with PID and mount namespaces.
+/// Runs this program again the way the launcher runs its child for an ordinary user: as uid 0 of a
+/// user namespace that has no other user, with new PID and mount namespaces.
 fn run_as_ordinary_user(only: Option<&String>) -> bool {
     for tool in ["/usr/bin/setpriv", "/usr/bin/unshare"] {
         if !Path::new(tool).exists() {
@@ -70,7 +70,7 @@ fn run_as_ordinary_user(only: Option<&String>) -> bool {
             return true;
         }
     }
-    // The build directory need not be open to other users.
+    // Copy the program, because other users may have no access to the build directory.
     let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("spawn");
     std::fs::copy("/proc/self/exe", &program).unwrap();

@@ -1,6 +1,6 @@
 //! The programs that the cases start: small imitations of services.
 //!
-//! Each has descriptor 3 and nothing else, talks text on it, and runs under a real profile.
+//! Each has descriptor 3 and nothing else, exchanges text over it, and runs under a real profile.
 
 use crate::cases::service_user;
 use crate::supervisor::{Options, Running};
@@ -32,8 +32,8 @@ pub(crate) fn find(name: &str) -> Option<Payload> {
         .map(|(_, payload)| *payload)
 }
 
-/// The start channel: in these tests a stream to the case, read and written as a file, because
-/// not every profile has the calls of a socket.
+/// The start channel: in these tests, a stream to the test case. It is read and written as a file,
+/// because not every profile allows socket calls.
 fn channel() -> File {
     // SAFETY: descriptor 3 is the start channel, and each payload takes it once.
     unsafe { File::from_raw_fd(3) }
@@ -43,7 +43,7 @@ fn report(mut channel: &File, value: impl Debug) {
     writeln!(channel, "{value:?}").unwrap();
 }
 
-/// Waits for the case, with the call that every profile allows.
+/// Waits for the test case, using a call that every profile allows.
 fn wait_for_test(channel: &File) {
     let mut byte = [0];
     let mut parts = [IoSliceMut::new(&mut byte)];
@@ -61,7 +61,7 @@ fn idle() {
     wait_for_test(&channel);
 }
 
-/// Reports the environment of a program at its start.
+/// Reports the program's initial descriptors, arguments and environment.
 fn initial_state() {
     let channel = channel();
     let open: Vec<i32> = (0..64).filter(|number| is_open(*number)).collect();
@@ -119,7 +119,7 @@ fn files() {
     wait_for_test(&channel);
 }
 
-/// tokio-uring as any program uses it.
+/// Uses tokio-uring as an ordinary program would.
 fn ring() {
     let channel = channel();
     let write = OFlags::CREATE | OFlags::RDWR | OFlags::CLOEXEC;
@@ -140,7 +140,7 @@ fn ring() {
     });
 }
 
-/// A worker thread before Ready, and locks between threads.
+/// Starts a worker thread before Ready, which also needs locks between threads.
 fn threads() {
     let channel = channel();
     let worker = std::thread::Builder::new().name("worker".into());
@@ -149,7 +149,7 @@ fn threads() {
     wait_for_test(&channel);
 }
 
-/// A start call after Ready.
+/// Makes a `start` call after Ready.
 fn late_start_call() {
     let channel = channel();
     report(&channel, ("before", rustix::thread::set_name(c"early")));
@@ -167,7 +167,7 @@ fn second_ring() {
     }
 }
 
-/// The same call with another argument.
+/// Calls mmap twice: first for data, then with PROT_EXEC.
 fn executable_memory() {
     let channel = channel();
     for (name, protection) in [("data", 3), ("code", 7)] {

@@ -17,9 +17,9 @@ const POLL_TIMEOUT: Timespec = Timespec {
     tv_nsec: 0,
 };
 
-/// The options of a start.
+/// Options for starting a payload.
 pub(crate) struct Options<'a> {
-    /// None: an empty directory, made for it.
+    /// None creates an empty directory as the root.
     pub(crate) root: Option<Root<'a>>,
     pub(crate) network: Option<&'a OwnedFd>,
     pub(crate) separate: bool,
@@ -48,7 +48,7 @@ impl Default for Options<'_> {
     }
 }
 
-/// An empty directory, made with the few calls that the orchestrator has, too.
+/// An empty directory, created using only calls that the orchestrator's profile allows.
 struct EmptyDirectory {
     path: String,
     descriptor: OwnedFd,
@@ -80,7 +80,7 @@ pub(crate) struct Running {
     channel: UnixStream,
     /// The lines of its output.
     pub(crate) output: Vec<String>,
-    /// The answers of its watch.
+    /// The verdicts on its trapped calls.
     pub(crate) verdicts: Vec<Verdict>,
     partial: String,
 }
@@ -154,7 +154,7 @@ impl Running {
         }
     }
 
-    /// Answers calls until the payload ends or violates its profile, which it must.
+    /// Answers calls until the payload violates its profile. Panics if it exits first.
     pub(crate) fn wait_for_violation(&mut self) -> &'static str {
         loop {
             assert!(self.handle_event(), "no violation: {:?}", self.output);
@@ -172,7 +172,7 @@ impl Running {
         self.channel.write_all(b".").unwrap();
     }
 
-    /// One event; false at the end of the channel.
+    /// Handles one event. Returns false once the channel is closed.
     fn handle_event(&mut self) -> bool {
         let watch = self.child.watch.as_mut();
         let ready = {

@@ -1,4 +1,4 @@
-// Serves the `fetch` handler of a module on descriptor 3. The argument is its file.
+// Serves the `fetch` handler of a module on descriptor 3. The argument is the module's file.
 "use strict";
 
 const fs = require("node:fs");
@@ -9,7 +9,7 @@ const { pipeline } = require("node:stream/promises");
 const vm = require("node:vm");
 
 const LISTENER = 3;
-/** A `Response` with one of these must not have a body. */
+/** A `Response` with one of these statuses must not have a body. */
 const WITHOUT_BODY = [204, 205, 304];
 
 /**

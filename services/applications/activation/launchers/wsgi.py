@@ -1,7 +1,7 @@
 """Serves a WSGI application (PEP 3333) on descriptor 3. Arguments: its file and its name.
 
-wsgiref is not used, because a runtime often has no compiled library, and importing wsgiref then
-takes longer than everything else together. The node has already validated each request.
+wsgiref is not used, because a runtime often has no precompiled standard library, and importing
+wsgiref then takes longer than the rest of startup. The node has already validated each request.
 """
 # ruff: noqa: PLC0415 - modules that are slow to import are imported when they are needed
 

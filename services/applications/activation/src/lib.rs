@@ -1,6 +1,6 @@
-//! activation: starts a program or a script that finds its listener on descriptor 3, as systemd
-//! passes it (sd_listen_fds(3)). It runs inside the sandbox of that program, so it has no more
-//! privileges than the program.
+//! activation: starts a program or a script with its listener on descriptor 3, as systemd does
+//! (sd_listen_fds(3)). It runs inside the sandbox of that program, so it has no more privileges
+//! than the program.
 #![forbid(unsafe_code)]
 
 mod script;

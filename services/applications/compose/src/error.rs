@@ -9,7 +9,7 @@ const MESSAGE_CHARACTERS_MAX: usize = 600;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct Error {
-    /// At least one.
+    /// Never empty.
     pub problems: Vec<Problem>,
 }
 

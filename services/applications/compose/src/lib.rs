@@ -56,8 +56,8 @@ pub struct Project {
     pub web_port: Option<u16>,
     /// The memory limits of the services that have one, in bytes.
     pub memory_bytes: BTreeMap<String, u64>,
-    /// Files that the Compose file itself contains, by their [`container_spec::Source::Project`]
-    /// path.
+    /// Files that the Compose file itself contains, keyed by their
+    /// [`container_spec::Source::Project`] path.
     pub inline_files: BTreeMap<String, String>,
     /// The values of unset password variables, newly generated or [reused](ProjectContext::kept).
     pub generated: BTreeMap<String, String>,
@@ -67,7 +67,8 @@ pub struct Project {
 
 /// Reads the Compose file `text`.
 ///
-/// # Errors The file is invalid, or requests something that applications are not allowed.
+/// # Errors
+/// The file is invalid, or requests something that applications are not allowed to do.
 pub fn parse(text: &str, context: &impl ProjectContext) -> Result<Project, Error> {
     let root = yaml::parse(text).map_err(|reason| Error {
         problems: vec![Problem::new("", "", reason)],

@@ -179,7 +179,7 @@ pub(crate) fn umbrel_proxy(reader: &mut Reader<'_>, environment: &Value) -> Outc
     Ok(())
 }
 
-/// Chooses the web port, and warns of ports that two services declare.
+/// Chooses the web port, and warns about ports that two services declare.
 pub(crate) fn finish(reader: &mut Reader<'_>) {
     let web_ports = &reader.variables.web_ports;
     reader.project.web_port = reader.project.web_port.or(web_ports.first().copied());

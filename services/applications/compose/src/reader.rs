@@ -31,7 +31,7 @@ pub(crate) struct Service {
     pub(crate) container: Container,
     /// The dependencies that may be absent.
     pub(crate) optional: BTreeSet<String>,
-    /// Aliases for other services, by alias.
+    /// Maps each alias to the service that it refers to.
     pub(crate) links: BTreeMap<String, String>,
     /// The services whose mounts it shares, and whether they are read-only.
     pub(crate) volumes_from: BTreeMap<String, bool>,

@@ -27,7 +27,7 @@ pub(crate) struct Variables<'a> {
     pub(crate) unset: BTreeSet<String>,
     /// The most recent unset variable, which can explain an invalid value.
     pub(crate) last_unset: Option<String>,
-    /// The ports in the names of `SERVICE_URL_*` and `SERVICE_FQDN_*`, in the order of their use.
+    /// The ports in `SERVICE_URL_*` and `SERVICE_FQDN_*` variable names, in order of use.
     pub(crate) web_ports: Vec<u16>,
     pub(crate) has_used_default_url: bool,
     /// Interpolation continues after a problem, so that one run reports all missing variables.

@@ -1,8 +1,7 @@
-//! The definition of a container, independent of its source: a service of a Compose file, or one
-//! image.
+//! The definition of a container, independent of its source: a Compose service or a single image.
 //!
-//! Types only. They are stored with each installed application and in its backups, so a new field
-//! needs a default, and no field changes its meaning.
+//! This crate contains only types. They are stored with each installed application and in its
+//! backups, so a new field needs a default, and no field changes its meaning.
 #![forbid(unsafe_code)]
 
 use serde::{Deserialize, Serialize};
@@ -40,7 +39,7 @@ pub struct Container {
     pub shm_bytes: Option<u64>,
     /// Its soft limit on open files.
     pub open_files: Option<u64>,
-    /// Whether a small init is its PID 1, which reaps orphans and forwards signals.
+    /// Whether its PID 1 is a small init that reaps orphans and forwards signals.
     pub has_init: bool,
     /// The ports on which it listens.
     pub ports: BTreeSet<Port>,

@@ -82,8 +82,8 @@ impl Child {
         exited.ok().and_then(|status| *status).unwrap_or(u8::MAX)
     }
 
-    /// Kills the process and its process group. For the first process of a container, the kernel
-    /// kills all others.
+    /// Kills the process and its process group. If it is a container's first process, the kernel
+    /// also kills the rest of the container.
     pub(crate) fn kill(&self) {
         if self.is_running() {
             let _ = kill_process_group(self.pid, Signal::KILL);
@@ -151,7 +151,8 @@ pub(crate) fn run_in_thread<T: Send + 'static>(
 
 /// Creates a pipe whose lines are logged with `prefix`.
 ///
-/// # Errors The process has run out of descriptors or threads.
+/// # Errors
+/// The process has run out of descriptors or threads.
 pub fn log_lines(prefix: String) -> io::Result<PipeWriter> {
     let (output, input) = io::pipe()?;
     // Lets a program running as any user reopen the pipe as /dev/stdout.

@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 const INTERVAL_MS: u64 = 30_000;
 const TIMEOUT_MS: u64 = 30_000;
 const RETRIES: u32 = 3;
-/// The interval until the first success, so that dependents do not wait for a whole interval.
+/// The check interval used until the first success, so that dependents do not wait for a whole
+/// interval.
 const START_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// This much of the output of a failed check is shown.
+/// The maximum amount of a failed check's output that is shown.
 const OUTPUT_BYTES_MAX: usize = 512;
 
 /// Whether the health check has a command.

@@ -22,7 +22,7 @@ pub const LAUNCH: &str = "container";
 /// The exit status that shells use for a command that cannot be run.
 const CANNOT_RUN: u8 = 127;
 
-/// The task of the new process, passed as its only argument in JSON.
+/// The task of the new process, passed as JSON in its only argument.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Launch {
     /// Starts the container with this name. The standard input is a pipe for an error message,

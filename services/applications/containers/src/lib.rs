@@ -13,7 +13,7 @@
 //! | `/data/volumes` | everything that persists |
 //! | `/volume/volumes` | the same, for a replicated application |
 //! | `/data/scratch` | the writable layers, emptied at each start |
-//! | `/data/control.sock` | for the [`requests`] of the command line |
+//! | `/data/control.sock` | the socket for CLI [`requests`] |
 //!
 //! No container sees `/data` itself.
 #![forbid(unsafe_code)]
@@ -76,7 +76,7 @@ pub struct Installed {
     /// The container with the image's defaults applied: `command` is the whole command line, and
     /// `entrypoint` is unused.
     pub container: Container,
-    /// The number of its directory in [`IMAGES`].
+    /// The number that names its image's directory in [`IMAGES`].
     pub image: usize,
     /// Its user.
     pub account: Account,

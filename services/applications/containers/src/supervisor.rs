@@ -1,4 +1,4 @@
-//! Starts the containers of an application in the order of their dependencies, restarts them, and
+//! Starts the containers of an application in dependency order, restarts them, and
 //! stops them in the reverse order.
 
 use crate::child::{Child, is_alive};
@@ -97,7 +97,7 @@ impl Supervisor {
     }
 
     /// Returns when all containers have started. A version on trial must also be healthy.
-    /// `has_port`: the caller then waits for a port.
+    /// `has_port` means that the caller will also wait for a port to open.
     ///
     /// # Errors
     /// A container of a version on trial is unhealthy.
@@ -138,7 +138,7 @@ impl Supervisor {
         self.is_on_trial.set(false);
     }
 
-    /// Stops each container after those that depend on it. The future of [`Supervisor::run`] must
+    /// Stops each container after its dependents. The future returned by [`Supervisor::run`] must
     /// have been dropped.
     pub async fn stop(&self) {
         let children = self.children.borrow().clone();
@@ -266,7 +266,7 @@ async fn stop_container(container: &Container, child: &Child) {
     child.wait().await;
 }
 
-/// Copies the messages of syslog(3) to the log.
+/// Copies syslog(3) messages to the log.
 fn read_syslog() -> io::Result<impl Future<Output = ()>> {
     let socket = tokio::net::UnixDatagram::bind(SYSLOG)?;
     std::fs::set_permissions(SYSLOG, std::fs::Permissions::from_mode(0o666))?;

@@ -18,7 +18,8 @@ const ORIGINALS: &str = ".originals";
 /// A new volume is filled here, so that it can be renamed into place atomically.
 const STAGING: &str = "unfinished";
 
-/// The file system that persists: the replicated volume if the root filesystem has its mount point.
+/// The file system that persists: the replicated volume if its mount point exists, otherwise
+/// `/data`.
 fn storage() -> PathBuf {
     let volume = PathBuf::from(sandbox_profiles::SERVER_VOLUME.to_string_lossy().as_ref());
     if volume.is_dir() {

@@ -1,8 +1,8 @@
-//! Parses the header `WWW-Authenticate`. Source: RFC 9110, 11.6.1.
+//! Parses the `WWW-Authenticate` header. Source: RFC 9110, 11.6.1.
 
 use std::collections::BTreeMap;
 
-/// The parameters of the challenge with this scheme, under lowercase names; `None` if the header
+/// The parameters of the challenge with this scheme, keyed by lowercase name; `None` if the header
 /// has no such challenge.
 pub(crate) fn parameters(header: &str, scheme: &str) -> Option<BTreeMap<String, String>> {
     let mut found = None;

@@ -13,8 +13,8 @@ const CONFIG_BYTES_MAX: usize = 1 << 20;
 pub struct Credentials(BTreeMap<String, String>);
 
 impl Credentials {
-    /// Reads `auths` of Docker's `config.json`. Entries without a password are skipped: Docker
-    /// writes them for credentials stored in a credential helper.
+    /// Reads the `auths` field of Docker's `config.json`. Entries without a password are skipped:
+    /// Docker writes them for credentials stored in a credential helper.
     pub fn from_docker_config(json: &str) -> Result<Self, Error> {
         let json = json.trim_start_matches('\u{feff}');
         if json.len() > CONFIG_BYTES_MAX {
@@ -43,7 +43,7 @@ impl Credentials {
                 );
                 return Err(Error::DockerConfig(why));
             }
-            // A key can be a URL, as Docker Hub's is. A plain host takes precedence.
+            // A key can be a URL, like the key for Docker Hub. A plain host takes precedence.
             let address = key.split_once("://").map_or(key.as_str(), |(_, rest)| rest);
             let registry = normalise_registry(address.split('/').next().unwrap_or_default());
             if *key == registry || !logins.contains_key(&registry) {

@@ -1,4 +1,4 @@
-//! Digests, manifests and indexes, in the formats of OCI and of Docker. Source: the OCI image
+//! Digests, manifests and indexes, in the OCI and Docker formats. Source: the OCI image
 //! specification.
 
 use crate::error::{Error, printable};
@@ -13,7 +13,7 @@ const LAYERS_MAX: usize = 256;
 const IMAGE_BYTES_MAX: u64 = 64 << 30;
 
 pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-/// The header `Accept` for manifests.
+/// The `Accept` header for manifests.
 pub(crate) const MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
@@ -118,7 +118,7 @@ struct Fields {
 }
 
 impl Manifest {
-    /// The content determines the kind, because no digest covers the header `Content-Type`.
+    /// The content determines the kind, because no digest covers the `Content-Type` header.
     pub(crate) fn parse(content: &[u8]) -> Result<Self, Error> {
         let fields: Fields = from_json("manifest", content)?;
         match (fields.manifests, fields.config, fields.layers) {

@@ -216,7 +216,7 @@ impl<'a> Puller<'a> {
         Ok(())
     }
 
-    /// Checks the result of [`Cache::get`], and warns of anything but a hit or a miss.
+    /// Checks the result of [`Cache::get`], and warns about anything other than a hit or a miss.
     fn is_hit(&mut self, digest: &Digest, found: Result<bool, String>, is_intact: bool) -> bool {
         let warning = match found {
             Ok(false) => return false,

@@ -1,4 +1,4 @@
-//! Names of images: `[HOST[:PORT]/]PATH[:TAG][@DIGEST]`, with Docker's defaults.
+//! Image references: `[HOST[:PORT]/]PATH[:TAG][@DIGEST]`, with Docker's defaults.
 
 use crate::error::{Error, printable};
 use crate::manifest::Digest;
@@ -135,7 +135,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn references_get_the_defaults_of_docker() {
+    fn references_use_docker_defaults() {
         let check = |text: &str, normalised: &str, short_name| {
             let digest = format!("sha256:{}", "0f".repeat(32));
             let reference: Reference = text.replace('#', &digest).parse().unwrap();

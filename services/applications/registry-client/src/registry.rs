@@ -1,4 +1,5 @@
-//! Requests to one repository: the choice of HTTPS, authentication, redirects and error statuses.
+//! Requests to one repository: choosing HTTPS or HTTP, authentication, redirects and error
+//! statuses.
 
 use crate::error::{Error, printable};
 use crate::manifest::{DOCUMENT_BYTES_MAX, MEDIA_TYPES};

@@ -14,7 +14,7 @@ const HOST: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
 const WEB: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 2);
 /// Another installed server.
 const SERVER: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 3);
-/// The first byte of the substitutes that are derived from a client's address.
+/// The first byte of each substitute address that is derived from a client's address.
 const SUBSTITUTE_PREFIX: u8 = 241;
 
 /// Which clients a program sees at a loopback address.
@@ -89,7 +89,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn only_the_chosen_clients_come_from_loopback() {
+    fn only_the_chosen_clients_appear_as_loopback() {
         let at = |text: &str| Client::At(text.parse().unwrap());
         for (client, none, host) in [
             (at("192.0.2.7"), "192.0.2.7", "192.0.2.7"),

@@ -87,7 +87,7 @@ impl LiveRights {
         self.0.borrow().allows(right)
     }
 
-    /// As [`LiveRights::allow`], but waits while the file cannot be read.
+    /// Like [`LiveRights::allow`], but waits while the file cannot be read.
     pub(crate) async fn allow_when_readable(&self, right: &Right) -> bool {
         let mut rights = self.0.subscribe();
         let readable = rights.wait_for(|all| *all != Rights::Unreadable).await;

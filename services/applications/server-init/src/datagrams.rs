@@ -21,7 +21,7 @@ const CLIENTS_MAX: usize = 1_024;
 /// A session expires after this time without a packet in either direction (RFC 4787, 4.3).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const PACKET_BYTES_MAX: usize = 1 << 16;
-/// A batch for a tunnel ends with the packet that exceeds this size.
+/// A batch for a tunnel is complete once it exceeds this size.
 const BATCH_BYTES: usize = 128 << 10;
 
 thread_local! {
@@ -172,7 +172,7 @@ impl Flow {
         ))
     }
 
-    /// The packets that have arrived, at least one, encoded for a tunnel.
+    /// Waits for at least one packet, and returns the available packets encoded for a tunnel.
     pub(crate) async fn read_batch(&self) -> io::Result<Vec<u8>> {
         let mut batch = Vec::new();
         loop {

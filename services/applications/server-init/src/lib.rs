@@ -6,12 +6,17 @@
 //! and the profile has no ptrace(2). Unlike other services it uses paths and addresses, because the
 //! server has its own file system and network.
 //!
-//! Modules: [`workload`] starts and stops the [`program`] or the containers, [`network`] finds the
-//! other end of each connection and [`datagrams`] of each UDP packet, [`name_server`] answers DNS,
-//! [`hosts`] assigns addresses to names and [`clients`] to clients, [`splice`] moves the bytes and
-//! [`tls`] encrypts them, [`idle`] detects inactivity, and [`control`] reads the operator's changes
-//! at run time. For a replicated server that runs on another node, this process is only a [`proxy`]
-//! to the [`tunnel_server`] there.
+//! Modules:
+//! - [`workload`] starts and stops the [`program`] or the containers.
+//! - [`network`] routes TCP connections, and [`datagrams`] routes UDP packets.
+//! - [`name_server`] answers DNS queries with the addresses that [`hosts`] assigns to names.
+//! - [`clients`] chooses each client's source address.
+//! - [`splice`] moves the bytes, and [`tls`] encrypts them.
+//! - [`idle`] detects inactivity.
+//! - [`control`] reads the operator's changes at run time.
+//!
+//! For a replicated server that runs on another node, this process is only a [`proxy`] to the
+//! [`tunnel_server`] there.
 #![deny(unsafe_code)]
 
 mod clients;
@@ -86,7 +91,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     };
     let has_ipv6_clients =
         loopback_clients != LoopbackClients::All && listeners.iter().any(is_ipv6);
-    // Checks the setting, because packages could also contain an application file.
+    // The setting decides, not the file's existence, because a package could contain that file.
     let application = match given.parsed("containers")? {
         true => containers::Application::read()?,
         false => None,

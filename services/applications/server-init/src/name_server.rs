@@ -20,11 +20,12 @@ use tokio::task::spawn_local;
 pub(crate) const DNS_PORT: u16 = 53;
 /// The maximum UDP message size, unless the client advertises a larger one (RFC 1035, 4.2.1).
 const DATAGRAM_BYTES: usize = 512;
-/// The maximum number of queries in progress, for each of UDP and TCP. Further queries wait.
+/// The maximum number of queries in progress, counted separately for UDP and TCP. Further queries
+/// wait.
 const QUERIES_MAX: usize = 64;
 /// The maximum number of lookups in progress, because all services of the node share the resolver.
 const LOOKUPS_MAX: usize = 8;
-/// The time limit of a TCP connection.
+/// The maximum lifetime of a TCP connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One query.

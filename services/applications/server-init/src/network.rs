@@ -330,9 +330,9 @@ impl Network {
         self.slots.clone().acquire_owned().await.ok()
     }
 
-    /// Serves each connection of a listener. Dropping this future closes them. Only clients take a
-    /// slot, so that they cannot block the program's connections to its database. The bus limits
-    /// outgoing connections.
+    /// Serves each connection of a listener. Dropping this future closes them. Only incoming
+    /// connections take a slot, so that clients cannot block the program's connections to its
+    /// database. The bus limits outgoing connections.
     async fn accept(
         self: &Rc<Self>,
         listener: &TcpListener,
@@ -424,7 +424,7 @@ impl Network {
         Err("it keeps exiting".into())
     }
 
-    /// Whether the program may connect to any port of this host outside of the cluster.
+    /// Whether the program may connect to at least one port of this external host.
     fn may_reach(&self, name: &str) -> bool {
         let is_public = name.contains('.');
         let covers = |entry: &&String| match port_of_any_host(entry) {

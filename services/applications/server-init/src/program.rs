@@ -33,11 +33,11 @@ pub struct Start {
     pub command: Vec<String>,
     /// Its complete environment.
     pub environment: BTreeMap<String, String>,
-    /// Its working directory; `None`: `/`.
+    /// Its working directory. The default is `/`.
     pub directory: Option<PathBuf>,
     /// Persistent directories, relative to `/`. Each is a symlink to the same path below `/data`.
     pub kept: Vec<PathBuf>,
-    /// The signal that stops it; `None`: SIGTERM.
+    /// The signal that stops it. The default is SIGTERM.
     pub stop: Option<i32>,
     /// Whether it gets its listener through `LISTEN_FDS` (sd_listen_fds(3)).
     #[serde(default)]
@@ -110,7 +110,8 @@ impl Program {
         Ok(())
     }
 
-    /// Reaps all processes, as PID 1 must, until the program exits. Returns a message.
+    /// Reaps all processes, as PID 1 must, until the program exits. Returns a message that
+    /// describes the exit.
     pub(crate) async fn wait_exit(&self) -> String {
         let mut ended = None;
         loop {

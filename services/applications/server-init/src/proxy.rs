@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 /// How long a client waits for the application, which covers a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// A stream can have a read, a write and its close in progress, and a connection carries a limited
-/// number of calls.
+/// A connection carries a limited number of concurrent calls, and each stream can have three in
+/// progress: a read, a write and a close.
 const STREAMS_PER_LINK_MAX: usize = CALLS_MAX / 3;
 
 pub(crate) struct Proxy {
@@ -37,7 +37,7 @@ struct Link {
     channel: AsyncChannel,
 }
 
-/// An open stream. Dropping it closes it.
+/// An open stream, which is closed on drop.
 struct Stream {
     link: Rc<Link>,
     number: u64,
@@ -134,8 +134,8 @@ impl Proxy {
 
 impl Stream {
     async fn forward_stream(mut self, socket: &Socket) {
-        // A node that has lost the application may never respond. A node that hands it over gets
-        // time to finish its responses.
+        // Hang up once another node runs the application, because the old node may never respond.
+        // Until then, the old node can finish its responses.
         let has_moved = self
             .node
             .wait_for(|node| !node.is_empty() && *node != self.link.node);

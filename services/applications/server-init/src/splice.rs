@@ -84,7 +84,7 @@ pub(crate) async fn join(accepted: TcpStream, opened: TcpStream) {
 async fn copy_stream(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
     to.set_nodelay(true)?;
     rustix::net::sockopt::set_socket_keepalive(from, true)?;
-    // Only a large transfer keeps its pipe while it waits, so that an idle connection has none.
+    // Only a large transfer keeps its pipe while it waits, so an idle connection holds no pipe.
     let mut large: Option<Pipe> = None;
     loop {
         let fill = || {

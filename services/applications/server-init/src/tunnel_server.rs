@@ -23,7 +23,7 @@ pub(crate) struct Streams {
 struct Stream {
     socket: Socket,
     is_closed: watch::Sender<bool>,
-    /// Counts it as a client.
+    /// Counts the stream towards the limit on clients.
     _slot: Option<OwnedSemaphorePermit>,
 }
 

@@ -107,8 +107,8 @@ fn package(file: impl Read, options: UnpackOptions<'_>) -> io::Result<()> {
     layer(package_data(file)?, None, options)
 }
 
-/// The member `data.tar` of an ar archive. deb(5) allows no tables of long names, so nothing is
-/// allocated; the crate `ar` would allocate whatever size such a table claims.
+/// The `data.tar` member of an ar archive. deb(5) does not allow a long-name table, so this parser
+/// allocates nothing; the `ar` crate would allocate whatever size such a table claims.
 fn package_data<R: Read>(mut file: R) -> io::Result<io::Take<R>> {
     let damaged = || Error::other("the package is damaged, or has no data.tar");
     let (mut magic, mut header) = ([0; 8], [0; 60]);
@@ -172,7 +172,7 @@ fn layer(input: impl Read, digest: Option<Digest>, options: UnpackOptions<'_>) -
     input.finish()
 }
 
-/// The innermost error, because the crate `tar` hides the operating system's error behind its own.
+/// The innermost error, because the `tar` crate hides the operating system's error behind its own.
 fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
@@ -268,7 +268,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_header_of_a_package_is_trusted(
+        fn package_headers_are_not_trusted(
             name in "//|/[0-9]{1,9}|#1/[0-9]{1,10}|[ -c]{0,16}",
             size in "[0-9]{1,10}|[ -~]{0,10}",
         ) {

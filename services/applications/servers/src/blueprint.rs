@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 /// The extra shutdown time for a server's init, on top of its containers' stop timeouts.
 const STOP_MARGIN_S: u64 = 2;
 
-/// A Compose file, or the options for one image.
+/// The container definitions from a Compose file, or from the options for a single image.
 pub struct Blueprint {
     project: compose::Project,
     /// The directory of the Compose file.
@@ -73,7 +73,7 @@ impl Blueprint {
         Ok(Self { project, directory })
     }
 
-    /// One sentence for each part of the Compose file that has a limited effect.
+    /// One warning for each part of the Compose file that has no effect or a limited one.
     pub fn warnings(&self) -> &[String] {
         &self.project.warnings
     }
@@ -132,8 +132,8 @@ impl Blueprint {
         }
     }
 
-    /// Builds the root filesystem of `server`. `unpack` runs each job in a separate process, after
-    /// filling in the image's files. Returns whether a container has a health check.
+    /// Builds the root filesystem of `server`. `unpack` must set each job's image files, and then
+    /// run the job in a separate process. Returns whether a container has a health check.
     ///
     /// # Errors
     /// A file cannot be copied or unpacked, or the main port is ambiguous.

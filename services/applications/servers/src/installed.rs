@@ -5,8 +5,8 @@
 //! | `servers.d/NAME.json` | the [`Server`] with its version, replaced atomically |
 //! | `servers.d/NAME.VERSION` | its tree |
 //! | `server:NAME:VERSION` | its data |
-//! | `scratch:NAME:VERSION` | with a replicated volume instead: the data that does not persist |
-//! | `servers.d/change` | a [`Server`] that overrides it, but only while this file is locked |
+//! | `scratch:NAME:VERSION` | its non-persistent data, if it has a replicated volume |
+//! | `servers.d/change` | a [`Server`] that overrides `NAME.json`, only while this file is locked |
 //!
 //! If power fails during a change, the previous version and its data stay intact.
 
@@ -47,7 +47,7 @@ impl<'a> Catalog<'a> {
         errors.into_iter().next().map_or(Ok(all), Err)
     }
 
-    /// The servers whose file can be read, and an error message for each of the others.
+    /// The servers whose files can be read, and an error message for each unreadable file.
     pub fn readable(self) -> (Vec<Server>, Vec<String>) {
         let (mut all, mut errors) = (Vec::new(), Vec::new());
         for path in paths_in(&self.0.join(DIRECTORY)) {
@@ -135,8 +135,8 @@ impl Change<'_> {
         self.data.join(DIRECTORY).join("downloads")
     }
 
-    /// Makes this server effective from the node's next reload, until this value is dropped.
-    /// `None` undoes that.
+    /// Makes the node run this version from its next reload until this `Change` is dropped. `None`
+    /// withdraws the proposal.
     pub fn propose(&self, server: Option<&Server>) -> Result<(), String> {
         let written = self.lock.set_len(0).and_then(|()| {
             server.map_or(Ok(()), |server| {
@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_files_follow_no_link_of_the_tree() {
+    fn control_file_writes_do_not_follow_symlinks() {
         for (link, target) in [(CONTROL_DIR, ""), (".orders/rights.new", "file")] {
             let (data, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
             let (change, server) = (Catalog(data.path()).change().unwrap(), Server::default());
@@ -351,7 +351,7 @@ mod tests {
         assert_eq!(
             installed.all(),
             Ok(vec![version(1)]),
-            "also during the next change"
+            "even during the next change"
         );
         for (server, stays) in [(version(1), true), (version(2), false)] {
             fs::create_dir(change.data(&server)).unwrap();

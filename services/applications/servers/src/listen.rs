@@ -12,7 +12,8 @@ use std::str::FromStr;
 pub struct Listen {
     /// Where clients connect.
     pub endpoint: Endpoint,
-    /// Where the program listens. `None`: its main port for TCP, and the same port for UDP.
+    /// Where the program listens. The default is its main port for TCP, and the endpoint's port for
+    /// UDP.
     inner: Option<u16>,
     /// Whether the node terminates TLS.
     pub has_tls: bool,
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn record_with_one_address_has_the_form_of_release_0_2() {
+    fn single_address_is_stored_in_the_0_2_format() {
         let one = "127.0.0.1:80";
         for (count, stored) in [
             (0, serde_json::json!(null)),

@@ -1,5 +1,5 @@
-//! The manifests of the installed servers. They are regenerated each time the node reads its
-//! guests, because the manifests of both ends must declare a connection.
+//! The manifests of the installed servers. They are regenerated each time the node reloads its
+//! guests, because a connection must be declared in the manifests of both ends.
 
 use crate::installed::{data_of, tree_of};
 use crate::{Secrets, Server, State, script_runtime};

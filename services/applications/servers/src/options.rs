@@ -1,4 +1,4 @@
-//! The options of `trousseau install`, and the version of a server that they describe.
+//! The options of `trousseau install`, and the server version that results from them.
 
 use crate::server::{Chosen, Containers};
 use crate::{Listen, REPLICATED_USERS, Server, State, StorageOptions};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The kernel truncates process names to this length, and `caps` looks up manifests by that name.
 const NAME_BYTES_MAX: usize = 15;
-/// The first user number for servers, above those that ranks and built-in services use.
+/// The first user number for servers, above the numbers that ranks and built-in services use.
 const FIRST_USER: u16 = 1_000;
 /// The default memory limit for one program or container.
 pub(crate) const MEMORY_MB: u32 = 512;
@@ -135,8 +135,8 @@ pub struct Installation {
 }
 
 impl Installation {
-    /// Decides whether the server consists of containers. `has_image`: one of its sources is an
-    /// image. Returns a warning if the node cannot run the image as a container.
+    /// Decides whether the server consists of containers. `has_image` means that one of its sources
+    /// is an image. Returns a warning if the node cannot run the image as a container.
     ///
     /// # Errors
     /// The sources or options are incompatible with the server's data or this node.

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroUsize;
 
-/// Where a backup was made. Backups of release 0.2 have none.
+/// Where a backup was made. Backups made by release 0.2 have no origin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The key of the node. A replacement node can reuse the name, but not the key.
@@ -23,7 +23,7 @@ pub struct Origin {
 pub struct Retention {
     /// The number of backups to keep, including the new one.
     pub keep: NonZeroUsize,
-    /// Whether the backups of former members and of release 0.2 count too.
+    /// Whether backups made by former members or by release 0.2 count too.
     pub former_nodes: bool,
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use server_init::Start;
 use std::path::Path;
 
-/// The per-function limits, which match those of static executables.
+/// The per-function limits, which are the same as for static executables.
 const THREADS: u32 = 32;
 const OPEN_FILES: u32 = 256;
 

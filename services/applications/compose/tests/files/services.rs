@@ -1,4 +1,4 @@
-//! The keys of services.
+//! Tests of the keys in a service definition.
 
 use crate::{assert_contains, container, file, problems, project, with_files};
 use container_spec::{Condition, HealthCheck, Restart, Source};
@@ -62,7 +62,7 @@ fn commands_are_split_as_by_a_shell() {
 }
 
 #[test]
-fn health_checks_have_all_forms() {
+fn all_health_check_forms_are_supported() {
     let check = |keys| container(&format!("healthcheck: {{{keys}}}")).health_check;
     assert_eq!(check("test: a b").command, args(&["/bin/sh", "-c", "a b"]));
     assert_eq!(check("test: [CMD-SHELL, a b]"), check("test: a b"));
@@ -101,7 +101,7 @@ fn ports_are_published_only_with_a_host_port() {
 }
 
 #[test]
-fn volumes_have_all_sources() {
+fn all_volume_sources_are_supported() {
     let app = container(
         "tmpfs: '/h:size=1k,mode=1777', volumes: [/b/, 'db:/a:ro,z', ./x/./y/:/c, /folder:/d, \
          '${DATA}/db:/e', $PWD/f:/f, /etc/localtime:/etc/localtime:ro, \
@@ -202,7 +202,7 @@ services:\r
 }
 
 #[test]
-fn umbrel_proxy_names_the_port_and_the_aliases() {
+fn umbrel_proxy_sets_the_web_port_and_aliases() {
     let proxy = "  app_proxy: {environment: {APP_HOST: notes_app_1, APP_PORT: 8080}}";
     let project = project(&(file("volumes: ['${APP_DATA_DIR}/a.conf:/a']") + proxy));
     let source = &project.containers["app"].mounts[0].source;

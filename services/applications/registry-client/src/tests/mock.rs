@@ -81,7 +81,7 @@ impl Server {
     }
 }
 
-/// `None` for a TLS handshake.
+/// Reads a request. Returns `None` for a TLS handshake.
 fn receive(stream: &TcpStream) -> Option<Request> {
     let mut reader = BufReader::new(stream);
     if reader.fill_buf().ok()?.first() != Some(&b'G') {
@@ -117,13 +117,13 @@ fn send(mut stream: &TcpStream, reply: &Reply) -> io::Result<()> {
 pub(super) struct Repository(pub(super) BTreeMap<String, Vec<u8>>);
 
 impl Repository {
-    /// Returns the descriptor.
+    /// Adds a blob, and returns its descriptor.
     pub(super) fn add(&mut self, content: &[u8]) -> Value {
         self.0.insert(digest(content), content.into());
         json!({"digest": digest(content), "size": content.len()})
     }
 
-    /// Also moves the tag `1` to it.
+    /// Adds a manifest, and points the tag `1` at it.
     pub(super) fn add_manifest(&mut self, manifest: &Value) -> Value {
         self.0.insert("1".into(), manifest.to_string().into());
         self.add(manifest.to_string().as_bytes())

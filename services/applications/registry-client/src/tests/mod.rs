@@ -1,4 +1,4 @@
-//! Whole pulls from a mock registry on loopback.
+//! End-to-end tests of pulls from a mock registry on loopback.
 
 mod mock;
 
@@ -18,7 +18,7 @@ struct Client {
     cache: MemoryCache,
     credentials: Credentials,
     settings: Settings,
-    /// The archive members of the last pull. The events are from the last pull, too.
+    /// The archive members from the last pull. `events` also covers only the last pull.
     members: BTreeMap<String, Vec<u8>>,
     events: Vec<Event>,
 }
@@ -130,7 +130,7 @@ fn archive_has_the_amd64_image_and_each_layer_once() {
 }
 
 #[test]
-fn other_platforms_are_named_before_any_layer_is_pulled() {
+fn wrong_platform_is_reported_before_any_layer_is_pulled() {
     let mut repository = Repository::default();
     let entries = ["arm64", "s390x"].map(|name| repository.add_image(name, &[&layer()]));
     repository.add_manifest(&json!({"manifests": entries}));

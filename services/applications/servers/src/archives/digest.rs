@@ -24,8 +24,8 @@ impl Digest {
         parse().ok_or_else(|| Error::other(format!("{text:?} is not a SHA-256 or SHA-512 digest")))
     }
 
-    /// The digest in the name of a member, if it has one: `blobs/ALGORITHM/HEX`, and from `docker
-    /// save` and similar tools `HEX.json`, `HEX.tar.gz` or `ALGORITHM:HEX`.
+    /// The digest in an archive member's name, if any. The OCI form is `blobs/ALGORITHM/HEX`;
+    /// `docker save` and similar tools write `HEX.json`, `HEX.tar.gz` or `ALGORITHM:HEX`.
     pub(super) fn in_name(name: &str) -> io::Result<Option<Self>> {
         let name = name.trim_start_matches("./");
         if let Some(blob) = name.strip_prefix("blobs/") {

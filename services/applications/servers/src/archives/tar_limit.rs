@@ -1,5 +1,5 @@
-//! Limits what the crate `tar` reads between two entries. It keeps pax headers, long names and maps
-//! of sparse files in memory, whatever their size.
+//! Limits how much the `tar` crate reads between two entries. That crate keeps pax headers, long
+//! names and sparse file maps in memory, whatever their size.
 
 use std::cell::Cell;
 use std::io::{self, Error, ErrorKind, Read, Seek, SeekFrom};
