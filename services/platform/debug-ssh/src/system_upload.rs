@@ -1,5 +1,5 @@
 //! `install` and `server upload`: sends the client's standard input to the `console` service in
-//! chunks. Every chunk is a command, so this process needs no extra permission.
+//! chunks. Each chunk is sent as a command, so this process needs no extra permission.
 
 use crate::command_line::CommandLine;
 use crate::console::{Console, failure};

@@ -1,4 +1,4 @@
-//! Logins that OpenSSH's client does not try, made with russh's client: passwords,
+//! Uses russh's client to test logins that OpenSSH's client does not try: passwords,
 //! keyboard-interactive, and too many keys. `qemu-tests/operations/test_debug_ssh.py` has all other
 //! tests.
 
@@ -44,7 +44,7 @@ fn key(seed: u8) -> PrivateKeyWithHashAlg {
     PrivateKeyWithHashAlg::new(Arc::new(key), None)
 }
 
-/// A client that is connected to a node. The key of seed 1 may log in as admin.
+/// A client that is connected to a node. The key generated from seed 1 may log in as admin.
 async fn connect() -> client::Handle<TestClient> {
     let known = PrivateKey::from(Ed25519Keypair::from_seed(&[1; 32]));
     let line = format!("admin {}", known.public_key().to_openssh().unwrap());

@@ -1,4 +1,4 @@
-//! The encoding of foca's messages, and the checks of their content: only updates from members
+//! Encodes foca's messages and checks their content: only updates from members
 //! about members are accepted.
 //!
 //! foca adds every node that a message mentions. To keep non-members out, the codec replaces each

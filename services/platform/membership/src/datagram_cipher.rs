@@ -17,10 +17,10 @@ use protocol::cluster::{ClusterId, GossipKey, NodeKey, Roster};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The largest datagram without headers. It fits every internet path that carries IPv6 (RFC 8200:
-/// 1,280 bytes).
+/// The maximum datagram size, excluding IP and UDP headers. It fits every internet path that
+/// carries IPv6 (RFC 8200: 1,280 bytes).
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 1_200;
-/// The size that encryption adds to a message.
+/// The number of bytes that encryption adds to a message.
 const OVERHEAD_BYTES: usize = SENDER_BYTES + NONCE_BYTES + TAG_BYTES;
 /// The longest message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - OVERHEAD_BYTES;
@@ -30,7 +30,7 @@ const TAG_BYTES: usize = 16;
 /// The context string for BLAKE3's key derivation.
 const CONTEXT: &str = "trousseau 2026 gossip datagram";
 
-/// The keys for the datagrams of this node.
+/// The keys with which this node encrypts and decrypts datagrams.
 pub(crate) struct DatagramCipher {
     own: NodeKey,
     secret: [u8; 32],
@@ -110,8 +110,8 @@ impl DatagramCipher {
             .map(|sealed| [&sender[..], &nonce, &sealed].concat()))
     }
 
-    /// Decrypts a datagram: the sender and the message. `None` unless a peer has encrypted it for
-    /// this node.
+    /// Decrypts a datagram and returns the sender and the message. `None` unless a peer has
+    /// encrypted it for this node.
     pub(crate) fn open(&self, datagram: &[u8]) -> Option<(NodeKey, Vec<u8>)> {
         if datagram.len() > DATAGRAM_BYTES_MAX {
             return None;
@@ -128,7 +128,8 @@ impl DatagramCipher {
     }
 }
 
-/// The nonces of the last datagrams. A datagram is sent by UDP and on a link, and often both arrive.
+/// The nonces of recent datagrams. Each datagram is sent both by UDP and over a link, so it often
+/// arrives twice.
 #[derive(Default)]
 pub(crate) struct Duplicates(VecDeque<[u8; NONCE_BYTES]>);
 

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 /// The direct probe timeout, after which other members probe indirectly: twice the longest round
 /// trip between two sites.
 const PROBE_RTT: Duration = Duration::from_secs(1);
-/// The interval of probes. Each probes one member.
+/// The interval between probes. Each probe targets one member.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The time within which a suspected member may refute the suspicion.
 const SUSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,8 +42,8 @@ pub(crate) struct Gossip {
     others: Vec<(NodeKey, Option<SocketAddr>)>,
     /// The time of the next announcement, and the interval after it.
     announce: Option<(Instant, Duration)>,
-    /// The members that were suspected at the last check: incarnation, and the time of the first
-    /// check that found them suspected.
+    /// The members that were suspect at the last check, each with its incarnation and the time it
+    /// was first seen as suspect.
     suspects: Vec<(NodeId, u16, Instant)>,
 }
 
@@ -163,9 +163,9 @@ impl Gossip {
         self.set_timers();
     }
 
-    /// Declares members dead that stay suspected for too long. Normally the member whose probe has
-    /// failed does this, but it forgets the suspicion when its own generation changes. If such a
-    /// member is alive, it learns this with its next message and starts a new generation.
+    /// Declares a member dead if it stays suspect for too long. Normally the member whose probe has
+    /// failed does this, but it forgets the suspicion when its own generation changes. If the
+    /// suspect is actually alive, it finds out with its next message and starts a new generation.
     fn expire_suspects(&mut self) {
         let all = self.foca.iter_membership_state();
         let suspects = all.filter(|member| member.state() == State::Suspect);
@@ -216,7 +216,7 @@ impl Gossip {
         [self.timers.next(), announce].into_iter().flatten().min()
     }
 
-    /// The next message: its receiver and the receiver's address.
+    /// The next outgoing message, with its recipient and the recipient's address.
     pub(crate) fn take_message(&mut self) -> Option<(NodeKey, Option<SocketAddr>, Vec<u8>)> {
         self.runtime
             .to_send()

@@ -7,7 +7,7 @@ use protocol::membership::{SERVICES_BYTES_MAX, VERSION_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// The number of low bits in a generation's number that count changes during one process lifetime:
+/// The number of low bits in the generation number that count changes during one process lifetime:
 /// renewals and new addresses.
 const RENEWAL_BITS: u32 = 20;
 
@@ -28,8 +28,8 @@ pub(crate) struct NodeId {
 }
 
 impl NodeId {
-    /// The first generation of process start number `starts`. It is newer than all generations from
-    /// earlier starts. Version and services are truncated to their limits.
+    /// The first generation for the `starts`-th start of the process. It is newer than all
+    /// generations from earlier starts. Version and services are truncated to their limits.
     pub(crate) fn new(key: NodeKey, starts: u64, version: &str, services: &str) -> Self {
         let truncate_words = |text: &str, bytes_max: usize| {
             let mut short = String::new();

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The maximum number of writes per interval, because members can report any number of addresses.
-/// A change that is left out is saved with the next report after the interval.
+/// A skipped change is saved with the next report after the interval.
 const SAVES_MAX: u32 = 20;
 const SAVES_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -61,7 +61,7 @@ impl KnownPaths {
         self.current.routes.contains_key(key)
     }
 
-    /// Whether a datagram to `address` may reach the member. A datagram to a private address on
+    /// Whether the member could be at `address`. A datagram to a private address on
     /// another LAN would reach an unrelated device on this one.
     pub(crate) fn may_be_at(&self, key: &NodeKey, address: SocketAddr) -> bool {
         match self.current.routes.get(key).map(|route| route.path) {
@@ -78,7 +78,8 @@ impl KnownPaths {
     }
 
     /// Replaces the paths. Returns whether a member has become reachable. A member that the bus
-    /// does not mention keeps its saved addresses, because a new bus has not loaded them yet.
+    /// does not mention keeps its saved addresses, because a restarted bus may not have loaded them
+    /// yet.
     pub(crate) fn update(&mut self, paths: Paths, roster: Option<&Roster>) -> bool {
         let mut content = self.saved().clone();
         content.members.extend(paths.addresses.clone());

@@ -75,7 +75,7 @@ pub enum Error {
     /// poll(2) failed.
     #[error("poll: {0}")]
     Poll(Errno),
-    /// The cluster has refused the node: the reason.
+    /// The cluster has refused the node. The field says why.
     #[error("{0}")]
     NotAdmitted(String),
 }
@@ -195,7 +195,7 @@ struct Node {
     for_bus: Vec<MembershipAnswer>,
     /// The socket for datagrams, and its bound address.
     socket: Option<(OwnedFd, SocketAddr)>,
-    /// The number of datagrams that were not valid gossip of a member.
+    /// The number of datagrams that were not valid gossip from a member.
     rejected: u64,
 }
 
@@ -353,8 +353,8 @@ impl Node {
         self.gossip.set_addresses(gossip, mesh);
     }
 
-    /// Answers the bus: the roster if it or an address in it has changed, or a request to connect
-    /// to the inviting node.
+    /// Replies to the bus with a request to connect to the inviting node, or with the roster if the
+    /// roster or one of its addresses has changed.
     fn answer_bus(&mut self, newer_than: u64) -> MembershipAnswer {
         if let Some(joining) = &mut self.joining
             && let Some(request) = joining.connection_request(Instant::now())

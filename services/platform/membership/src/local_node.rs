@@ -91,7 +91,7 @@ impl LocalNode {
     }
 }
 
-/// The roster with the newer addresses from gossip, for the members that respond.
+/// Returns the roster with the addresses of responsive members updated from gossip.
 pub(crate) fn with_addresses(roster: &Roster, gossip: &Gossip) -> Roster {
     let mut roster = roster.clone();
     for node in &mut roster.nodes {

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-/// The size of each slot. The largest possible roster takes two thirds of it.
+/// The size of each slot. The largest possible roster fills two thirds of it.
 pub(crate) const SLOT_BYTES: usize = 32 * 1024;
 
 /// The content of a pair of slots.
@@ -141,7 +141,7 @@ pub(crate) fn encode<R: Record>(sequence: u64, content: &R) -> Option<Vec<u8>> {
     (bytes.len() <= SLOT_BYTES).then_some(bytes)
 }
 
-/// Decodes a slot: the sequence number and the content. Accepts arbitrary bytes.
+/// Decodes a slot into its sequence number and content. Accepts arbitrary bytes.
 pub(crate) fn decode<R: Record>(bytes: &[u8]) -> Option<(u64, R)> {
     let (magic, rest) = bytes.split_first_chunk::<8>()?;
     let (sequence, rest) = rest.split_first_chunk::<8>()?;

@@ -40,7 +40,7 @@ pub(crate) fn entry(number: u8) -> NodeEntry {
     }
 }
 
-/// A roster of these nodes in version 1.
+/// Version 1 of a roster with these nodes.
 pub(crate) fn roster(nodes: impl IntoIterator<Item = NodeEntry>) -> Roster {
     Roster {
         cluster: ClusterId([7; 16]),
@@ -70,7 +70,7 @@ impl Service {
         Self::start_as(1, &tempfile::tempfile().unwrap().into(), None)
     }
 
-    /// The node with this number, with this file for its roster.
+    /// Starts node `number`, which stores its roster in `file`.
     fn start_as(number: u8, file: &OwnedFd, invitation: Option<Token>) -> Self {
         let (supervisor, start) = Channel::pair().unwrap();
         let (door, theirs) = Channel::pair().unwrap();
@@ -187,7 +187,7 @@ fn members(connection: &Channel) -> Vec<Member> {
 fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let limit = Instant::now() + Duration::from_secs(60);
     while !condition() {
-        assert!(Instant::now() < limit, "never: {what}");
+        assert!(Instant::now() < limit, "timed out: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -581,7 +581,7 @@ fn flood_of_datagrams_delays_neither_calls_nor_heartbeats() {
         }
     });
     let client = connect(&service.door, "members");
-    // Both continue during the flood.
+    // Calls and heartbeats both continue during the flood.
     let (mut calls, mut heartbeats) = (0, 0);
     let limit = Instant::now() + Duration::from_secs(60);
     while calls < 100 || heartbeats < 3 {

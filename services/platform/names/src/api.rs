@@ -48,8 +48,8 @@ impl RecordSet {
         name.ok_or_else(|| format!("{} is not in the zone {zone}", self.name))
     }
 
-    /// Compares the provider's records, given as id and value. Returns the values to create, and
-    /// the ids to delete.
+    /// Compares this set with the provider's records, given as (id, value) pairs. Returns the
+    /// values to create, and the ids to delete.
     pub(crate) fn changes<Id>(&self, existing: Vec<(Id, String)>) -> (Vec<&String>, Vec<Id>) {
         let (mut missing, mut stale) = (Vec::from_iter(&self.values), Vec::new());
         for (id, value) in existing {

@@ -13,7 +13,8 @@ pub(crate) struct DuckDns {
 
 impl DuckDns {
     /// Sets the first address of each family. Without any, the provider uses the source address.
-    /// The record of a missing family stays, because the API can only clear both.
+    /// If one family has no address, its old record stays, because the API can only clear both at
+    /// once.
     pub(crate) async fn set_addresses(
         &self,
         zone: &str,

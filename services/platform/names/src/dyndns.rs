@@ -48,8 +48,8 @@ impl Dyndns {
     }
 }
 
-/// The end of the query. Only some providers accept a list in `myip`, but all ignore a parameter
-/// that they do not know.
+/// The address parameters of the query string. Only some providers accept a list in `myip`, but all
+/// ignore unknown parameters.
 fn address_parameters(addresses: &[IpAddr], ipv6_parameter: &str) -> String {
     match first_of_each_family(addresses) {
         [None, None] => String::new(),
@@ -60,7 +60,7 @@ fn address_parameters(addresses: &[IpAddr], ipv6_parameter: &str) -> String {
 }
 
 /// The responses that forbid further updates. Providers block clients that repeat a refused update,
-/// so a fatal response lasts until the operator restarts this service.
+/// so a fatal response stays in effect until the operator restarts this service.
 #[derive(Default)]
 struct Refusals {
     account: Option<String>,
@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn refusal_stops_or_pauses_updates() {
-        // Whether these may be updated: the same domain, another one, and the same one later.
+        // `expected`: whether updates are allowed for the same domain now, another domain now, and
+        // the same domain after the pause.
         let check = |status, body: &str, expected: [bool; 3]| {
             let (mut refusals, now) = (Refusals::default(), Instant::now());
             assert!(refusals.record("a", status, body, now).is_err(), "{body}");

@@ -21,7 +21,7 @@ pub(crate) struct Endpoint {
     bus: Bus,
 }
 
-/// The requests of one change. They share a connection if the provider keeps it open.
+/// The requests that make up one DNS change. They share a connection if the provider keeps it open.
 pub(crate) struct Session<'a> {
     endpoint: &'a Endpoint,
     idle: Option<SendRequest<Full<Bytes>>>,

@@ -38,7 +38,7 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The timeout for one DNS update.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for one update through an API that needs many requests for it.
+/// The timeout for one update through an API that needs several requests per update.
 const API_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The service's part of the node configuration.

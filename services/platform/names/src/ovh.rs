@@ -69,14 +69,14 @@ impl Ovh {
             let path = format!("record/{id}");
             let _: IgnoredAny = zone.call(Method::DELETE, &path, "").await?;
         }
-        // Even without changes: an earlier attempt may have failed before this step.
+        // Refresh even if nothing changed: an earlier attempt may have failed before this step.
         let _: IgnoredAny = zone.call(Method::POST, "refresh", "").await?;
         Ok(())
     }
 }
 
 impl Zone<'_> {
-    /// Returns the ids of the records that are not in the set.
+    /// Creates the missing records. Returns the ids of existing records that are not in the set.
     async fn create_missing(&mut self, set: &RecordSet) -> Result<Vec<u64>, String> {
         let name = set.name_in(self.name)?;
         let path = format!(

@@ -249,7 +249,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// The request has the form of a response, so mutations of it cover the whole parser.
+        /// A request has the same format as a response, so mutated requests cover the whole parser.
         #[test]
         fn response_without_the_key_is_rejected(changed in vec((0_usize..180, any::<u8>()), 0..6), length in 0_usize..400) {
             let key = Key::parse("hmac-sha256:home:c2VjcmV0").unwrap();

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 /// The maximum number of bans; the full list fits in one message.
 const BANS_MAX: usize = 4_096;
-/// The maximum number of operator addresses. The one with the oldest login is dropped.
+/// The maximum number of operator addresses. Beyond that, the address with the oldest login is
+/// dropped.
 const OPERATORS_MAX: usize = 256;
 /// The longest ban that a service can request.
 const REPORTED_S_MAX: u32 = 3_600;

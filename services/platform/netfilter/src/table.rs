@@ -46,11 +46,11 @@ const V6: Family = Family {
     bytes: 8,
 };
 
-/// The netfilter socket through which the table is changed. Errors are messages.
+/// The netfilter socket through which the table is changed. Errors are human-readable strings.
 pub(crate) struct Table(OwnedFd);
 
 impl Table {
-    /// Replaces the table with one without bans.
+    /// Replaces the table with an empty one.
     pub(crate) fn replace(socket: OwnedFd) -> Result<Self, String> {
         let table = || TableMessage {
             attributes: vec![TableAttribute::Name(TABLE.into())],

@@ -49,7 +49,7 @@ pub fn seeds() -> Vec<Vec<Vec<u8>>> {
     kinds.map(conversation).into()
 }
 
-/// Runs the client, and answers each request with the result of `respond` for the next item.
+/// Runs the client, and answers each request by calling `respond` with the next item.
 fn run_client<'a, T: 'a>(
     items: impl Iterator<Item = &'a T>,
     mut respond: impl FnMut(&'a T, &[u8]) -> Vec<u8>,

@@ -1,5 +1,5 @@
 //! The DHCP client of one interface, from server discovery to lease renewal (RFC 2131, 4.4).
-//! Without I/O: time, randomness and datagrams are arguments.
+//! It performs no I/O: time, randomness and datagrams are arguments.
 //!
 //! An interface has one address at a time. The old one is removed before the new one is added,
 //! because Linux makes a second address of the same network a *secondary* one, which is removed
@@ -36,7 +36,7 @@ pub(crate) enum Action {
     /// Request the result of the probe. If another host has answered, the caller must call
     /// [`Client::handle_conflict`].
     CheckProbe(Ipv4Addr),
-    /// Configure the interface with this lease. It has no other address.
+    /// Configure the interface with this lease. Any other address has already been removed.
     Configure(Lease),
     /// Remove this address.
     Withdraw(HeldAddress),
@@ -84,8 +84,8 @@ pub(crate) struct Client {
     mac: [u8; 6],
     host: String,
     state: State,
-    /// The configured address, in any state. It is used until its lease expires or a server revokes
-    /// it.
+    /// The address on the interface, regardless of `state`. It is used until its lease expires or a
+    /// server revokes it.
     held: Option<HeldAddress>,
     xid: u32,
     started: Instant,

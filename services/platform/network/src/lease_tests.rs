@@ -35,7 +35,7 @@ fn until_sent(client: &mut Client) -> (Vec<Action>, Instant) {
     }
 }
 
-/// Completes the check for address conflicts after an acknowledgement, without a conflict.
+/// Runs the address conflict check that follows an ACK; no conflict is found.
 fn finish_conflict_check(
     client: &mut Client,
     ip: Ipv4Addr,
@@ -76,7 +76,7 @@ fn offer_is_requested_and_its_acknowledgement_configured() {
 }
 
 #[test]
-fn search_continues_with_growing_intervals() {
+fn discovery_continues_with_growing_intervals() {
     let start = Instant::now();
     let mut client = client(start);
     let mut now = start;
@@ -116,7 +116,7 @@ fn lease_is_renewed_then_rebound_then_expires() {
 }
 
 #[test]
-fn refused_lease_is_removed_and_the_search_restarts() {
+fn refused_lease_is_removed_and_discovery_restarts() {
     let (mut client, since, lease) = bound_client();
     let now = client.deadline();
     let requested = client.tick(now);
@@ -142,7 +142,7 @@ fn old_address_is_removed_before_the_new_one_is_added() {
     let (mut client, since, lease) = bound_client();
     let reconnected_at = since + Duration::from_secs(100);
     client.link_restored(reconnected_at);
-    // The former server is unreachable or has lost its state, and another one grants another
+    // The former server is unreachable or has lost its state, and a new server grants a different
     // address.
     let requested = sent(&client.tick(reconnected_at)).0.to_vec();
     assert_eq!(

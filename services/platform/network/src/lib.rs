@@ -62,7 +62,7 @@ pub enum Error {
 /// The service's part of the node configuration.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
-    /// The node's name, which the DHCP server gets as the host name.
+    /// The node's name, which is sent to the DHCP server as the host name.
     pub node: String,
     /// Fixed addresses with their prefix lengths. Empty for DHCP.
     pub addresses: Vec<(IpAddr, u8)>,

@@ -1,4 +1,4 @@
-//! The encoding of DHCP messages (RFC 2131, RFC 2132): requests of the client, and the relevant
+//! The encoding of DHCP messages (RFC 2131, RFC 2132): the client's requests, and the relevant
 //! parts of the responses.
 //!
 //! This is our own implementation, because the codec crate would add a whole DNS library to a
@@ -33,7 +33,7 @@ pub(crate) mod option {
     pub(crate) const END: u8 = 255;
 }
 
-/// A message of the client.
+/// A message from the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClientMessage {
     /// Searches for servers.
@@ -48,7 +48,7 @@ pub(crate) enum ClientMessage {
     Decline { ip: Ipv4Addr, server: Ipv4Addr },
 }
 
-/// A message of the server.
+/// A message from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ServerMessage {
     Offer(Lease),
@@ -69,7 +69,7 @@ pub(crate) struct Lease {
     pub(crate) rebind_seconds: u32,
 }
 
-/// Encodes a message of the client. `mac` is the address of the interface. The response must echo
+/// Encodes a client message. `mac` is the address of the interface. The response must echo
 /// `xid`.
 pub(crate) fn encode(
     message: &ClientMessage,
@@ -252,8 +252,8 @@ mod tests {
             ([0, 0].as_slice(), ip.octets().as_slice())
         );
         assert_eq!(value(&renewal[OPTIONS_AT..], option::SERVER), None);
-        // RFC 2131, table 4: without a server and without the client's own address, because the
-        // client does not know whether it may use it.
+        // RFC 2131, table 4: the request has no server identifier and no `ciaddr`, because the
+        // client does not know whether it may still use its address.
         let reboot = encode(&ClientMessage::Reboot { ip }, MAC, 7, 0, "attic");
         let options = &reboot[OPTIONS_AT..];
         assert_eq!(value(options, option::KIND), Some([3].as_slice()));

@@ -1,4 +1,4 @@
-//! Interfaces, addresses and routes of the kernel, over a route socket (rtnetlink(7)).
+//! Manages the kernel's interfaces, addresses and routes over a route socket (rtnetlink(7)).
 
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer,
@@ -96,7 +96,7 @@ impl Routes {
         self.send(RouteNetlinkMessage::NewNeighbour(message), flags)
     }
 
-    /// Requests the result of a probe. There is an event if another host has answered.
+    /// Requests the result of a probe. An event follows if another host has answered.
     pub(crate) fn request_neighbour(&mut self, index: u32, ip: Ipv4Addr) -> Result<(), Errno> {
         let message = neighbour(index, ip);
         self.send(RouteNetlinkMessage::GetNeighbour(message), 0)

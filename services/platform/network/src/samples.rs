@@ -1,4 +1,4 @@
-//! Responses of a DHCP server, for tests.
+//! Sample DHCP server responses, for tests.
 
 #![allow(clippy::indexing_slicing, reason = "the requests come from this crate")]
 
@@ -11,7 +11,7 @@ pub(crate) fn answer(query: &[u8], kind: u8, lease: u32) -> Vec<u8> {
     answer_with_ip(query, kind, lease, [10, 0, 2, 15])
 }
 
-/// As `answer`, for another address.
+/// Like `answer`, but grants the given address.
 pub(crate) fn answer_with_ip(query: &[u8], kind: u8, lease: u32, ip: [u8; 4]) -> Vec<u8> {
     let options: [(u8, &[u8]); 5] = [
         (option::KIND, &[kind]),

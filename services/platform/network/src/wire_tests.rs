@@ -37,7 +37,7 @@ fn ip(args: &str) -> String {
 struct SentKind(u8);
 
 /// The other end of the cable: a server that first offers an address in use, then `FIRST`, and
-/// `OTHER` after the cable was reconnected.
+/// `OTHER` after the cable is reconnected.
 fn serve(network: File, output: &std::sync::mpsc::Sender<SentKind>) {
     ip("link set lo up");
     let far = |address: [u8; 4]| format!("address add {}/24 dev far", Ipv4Addr::from(address));

@@ -81,9 +81,9 @@ impl Assignment {
         found.map(|(_, program)| program.as_fd())
     }
 
-    /// The settings of a service: its encoded struct if it has one, and those of its manifest. A
-    /// value `$name` is replaced by the node's setting of that name, and [`MANIFESTS`] by the
-    /// operator's manifests.
+    /// The settings of a service: its encoded `Settings` struct if it has one, plus the settings in
+    /// its manifest. A value `$name` is replaced by the node's setting of that name, and
+    /// [`MANIFESTS`] by the operator's manifests.
     fn settings_of(&self, manifest: &Manifest) -> Result<Vec<(String, String)>, Error> {
         let encoded = self.services.get(&manifest.name).cloned().flatten();
         let mut settings = Vec::from_iter(encoded.map(|text| (ENCODED_SETTINGS.into(), text)));

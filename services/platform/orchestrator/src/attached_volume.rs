@@ -145,7 +145,7 @@ impl AttachedVolume {
             .pop()
     }
 
-    /// Grows the file system if `server` has a larger volume now.
+    /// Grows the file system if `server`'s manifest now specifies a larger volume.
     pub(crate) fn grow(&mut self, server: &Manifest) {
         let bytes = size_of_volume(server);
         if bytes > self.wanted_bytes {
@@ -159,7 +159,7 @@ impl AttachedVolume {
         self.bytes < self.wanted_bytes
     }
 
-    /// Reads the result of a resize. Returns whether it needs an unmount.
+    /// Reads the result of a resize. Returns true if the resize failed and needs an unmount.
     pub(crate) fn has_failed_to_grow(&mut self, buffer: &mut ReceiveBuffer) -> bool {
         let Some(Ok(Some((result, _)))) = self
             .results()
@@ -176,7 +176,7 @@ impl AttachedVolume {
         Some(&self.mounts).filter(|_| self.stage == Stage::InUse && self.is_growing())
     }
 
-    /// The caller has killed the application.
+    /// Abandons the volume without a flush. The caller must already have killed the application.
     pub(crate) fn abort(&mut self) {
         if !matches!(self.stage, Stage::Aborting(_)) {
             self.stage = Stage::Aborting(Instant::now() + KILL_TIMEOUT);
@@ -206,7 +206,7 @@ impl AttachedVolume {
         failure
     }
 
-    /// Takes the next shutdown step. Returns whether it is complete.
+    /// Takes the next shutdown step. Returns whether the shutdown is complete.
     pub(crate) fn advance(&mut self, is_in_use: bool) -> bool {
         match self.stage {
             Stage::InUse if !is_in_use => {

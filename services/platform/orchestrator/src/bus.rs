@@ -1,5 +1,5 @@
-//! The orchestrator's calls to the bus: the descriptors for a service's start, and the nodes on
-//! which placed services run.
+//! The orchestrator's calls to the bus: it requests the descriptors for starting a service, and
+//! reports the nodes on which placed services run.
 
 use crate::Error;
 use protocol::Channel;

@@ -12,7 +12,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// service's remaining allowance.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 const FILES_PER_ITERATION: usize = 200;
-/// An empty file counts this much, because it takes an inode.
+/// Every file counts as at least this size, because even an empty one uses an inode.
 const FILE_BYTES_MIN: u64 = 4_096;
 /// Deeper nesting counts as exceeding the limit.
 const DEPTH_MAX: usize = 256;

@@ -70,7 +70,7 @@ pub enum Error {
 /// The service's part of the node configuration.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
-    /// The services that this process starts, the built-in ones with their encoded settings.
+    /// The services that this process starts. Built-in services map to their encoded settings.
     pub services: BTreeMap<String, Option<String>>,
     /// The values of the `$NAME` references in their manifests.
     pub variables: BTreeMap<String, String>,

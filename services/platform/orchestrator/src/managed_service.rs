@@ -180,8 +180,8 @@ impl ManagedService {
         }
     }
 
-    /// Stops the service when its lease is about to expire, early enough that it has exited by
-    /// then.
+    /// Stops the service when its lease is about to expire, early enough for it to exit before the
+    /// expiry.
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if let Some(left) = self.lease.as_mut().and_then(|lease| lease.expire(now_ms)) {
             let name = &self.definition.manifest.name;
@@ -261,7 +261,7 @@ impl ManagedService {
         }
     }
 
-    /// The names and kinds of the grants `names`.
+    /// Pairs each grant name in `names` with its kind.
     pub(crate) fn kinds_of<'a>(
         &self,
         names: impl Iterator<Item = &'a String>,

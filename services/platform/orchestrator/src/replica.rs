@@ -79,7 +79,7 @@ impl Replica {
         self.is_assigned || self.volume.is_some()
     }
 
-    /// Records that the volume cannot be attached.
+    /// Records that the volume is unusable, and kills the process if it is running.
     pub(crate) fn fail(&mut self, process: &mut SupervisedProcess, why: String) {
         runtime::error!("cannot use the volume of {}: {why}", process.name());
         self.failed_at = Some(Instant::now());

@@ -123,8 +123,8 @@ impl ServiceLoop<'_> {
         });
     }
 
-    /// Applies the assignment of replicated applications. Their leases are renewed during shutdown,
-    /// too, so that they can flush their volumes.
+    /// Applies the assignment of replicated applications. Their leases are renewed even during
+    /// shutdown, so that they can flush their volumes.
     fn serve_applications(&mut self, buffer: &mut ReceiveBuffer, stopping: bool) {
         let services = &mut self.services.all;
         self.server.answer::<Applications>(buffer, |_, call, _| {

@@ -2,12 +2,12 @@
 //! keeps it active.
 //!
 //! Given: `door` (the `console` service queries the open ports), `bus` (restricted to sockets to
-//! the router) and `nonce` (a file for the secret of PCP). Serves: `protocol::port_forwarding`. It
-//! is a separate process because the router's responses are untrusted. It speaks PCP, NAT-PMP and
-//! UPnP, in this order. The protocols are implemented here, because the existing libraries all open
-//! their own sockets. IPv6 firewall control over UPnP is not supported, because it accepts calls
-//! only over IPv6. Mappings are not removed at shutdown: a restarting node needs them again, and
-//! the router expires them automatically.
+//! the router) and `nonce` (a file that stores the PCP secret). Serves:
+//! `protocol::port_forwarding`. It is a separate process because the router's responses are
+//! untrusted. It speaks PCP, NAT-PMP and UPnP, in this order. The protocols are implemented here,
+//! because the existing libraries all open their own sockets. IPv6 firewall control over UPnP is
+//! not supported, because it accepts calls only over IPv6. Mappings are not removed at shutdown: a
+//! restarting node needs them again, and the router expires them automatically.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -168,7 +168,7 @@ struct State {
     history: Mutex<History>,
     /// The result of the last request for each https port.
     last: RefCell<Vec<PortMapping>>,
-    /// The result of the last request for each port of the mesh and of HTTP/3.
+    /// The result of the last request for each mesh or HTTP/3 port.
     optional_results: RefCell<BTreeMap<Port, PortMapping>>,
 }
 

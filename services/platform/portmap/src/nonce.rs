@@ -1,4 +1,4 @@
-//! The nonce of PCP requests. A router refuses to renew a mapping for another nonce until the
+//! The nonce of PCP requests. A router refuses to renew a mapping with a different nonce until the
 //! mapping has expired (RFC 6887, 11.3), so the nonce must outlive the process.
 
 use std::fs::File;
@@ -16,7 +16,7 @@ impl Secret {
         let mut bytes = [0; 32];
         let file = file.as_ref().ok_or(io::ErrorKind::NotFound);
         let is_read = file.is_ok_and(|file| file.read_exact_at(&mut bytes, 0).is_ok());
-        // After a power failure, a new file can have its length but contain only zeros.
+        // After a power failure, a new file can have the right length but contain only zeros.
         if is_read && bytes != [0; 32] {
             return Ok(Self(bytes));
         }

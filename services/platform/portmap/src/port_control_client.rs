@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The names of the router's servers: for its NAT, and for its IPv6 firewall.
+/// The names under which the bus dials the router, for its NAT and for its IPv6 firewall.
 pub(crate) const IPV4: &str = "port-control";
 pub(crate) const IPV6: &str = "port-control:6";
 /// The response timeout, which doubles with each retry (RFC 6886, 3.1).
@@ -26,7 +26,7 @@ pub(crate) struct PortControlClient {
     pub(crate) public: Option<IpAddr>,
     /// The router's epoch in the last PCP response.
     pub(crate) epoch_s: Option<u32>,
-    /// The router has responded to neither protocol, so further requests would only take time.
+    /// The router has responded to neither protocol, so further requests would only waste time.
     is_unresponsive: bool,
 }
 
@@ -66,7 +66,7 @@ impl PortControlClient {
             result => result,
         };
         self.is_unresponsive = external == Err(Failure::NoResponse) && self.public.is_none();
-        // Browsers and other nodes would not find another port.
+        // Browsers and other nodes only try the requested port, so any other is useless.
         match external? == port.external {
             true => Ok(()),
             false => Err(Failure::Unavailable),
@@ -108,7 +108,8 @@ impl PortControlClient {
         read: impl Fn(&[u8]) -> Option<Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let mut datagram = [0; DATAGRAM_BYTES_MAX];
-        // A late duplicate of an earlier response must not answer this request.
+        // A late duplicate of an earlier response must not be mistaken for the response to this
+        // request.
         while self.socket.try_recv(&mut datagram).is_ok() {}
         for attempt in 0..ATTEMPTS {
             // If the router's port is closed, the ICMP rejection surfaces as a socket error.

@@ -1,4 +1,4 @@
-//! Detects that the router has lost its port mappings, usually by a restart. No I/O.
+//! Detects that the router has lost its port mappings, usually because it restarted. No I/O.
 
 use crate::Port;
 use crate::upnp_client::Entry;
@@ -12,7 +12,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(3_600);
 pub(crate) struct Resets {
     /// The last epoch of the router, and when it arrived.
     epoch: Option<(u32, Instant)>,
-    /// The ports that are open by UPnP, which has no epoch.
+    /// The ports opened through UPnP, which has no epoch.
     upnp_ports: BTreeSet<Port>,
     last: Option<Instant>,
 }

@@ -89,8 +89,9 @@ impl<'a> Router<'a> {
         result
     }
 
-    /// No protocol has an error code for this, so this function tries a low and a high external
-    /// port. The target is the socket for PCP, which accepts datagrams only from the router.
+    /// Whether the router forbids low ports. No protocol has an error code for that, so this tries
+    /// to map one low and one high external port. Both point to the PCP socket, which accepts
+    /// datagrams only from the router.
     async fn forbids_low_ports(&mut self) -> bool {
         self.history
             .probe

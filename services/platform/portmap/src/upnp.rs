@@ -45,7 +45,7 @@ impl Url {
     }
 }
 
-/// Reads the response to a search: the address of the description.
+/// Extracts the URL of the device description from the response to a search.
 pub(crate) fn read_search(answer: &str) -> Option<Url> {
     let headers = answer.lines().filter_map(|line| line.split_once(':'));
     let mut locations = headers.filter(|(name, _)| name.trim().eq_ignore_ascii_case("location"));
@@ -89,7 +89,7 @@ impl Control {
         found.into_iter().filter_map(control).collect()
     }
 
-    /// The header `SOAPAction` and the body of a call.
+    /// The `SOAPAction` header and the body of a call.
     pub(crate) fn call(&self, action: &str, arguments: &str) -> (String, String) {
         let service = escape(&self.service);
         let body = format!(
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_descriptions_are_read() {
+    fn description_urls_are_parsed() {
         let found = |location: &str| {
             read_search(&format!("HTTP/1.1 200 OK\r\nLOCATION:{location}\r\n\r\n"))
         };

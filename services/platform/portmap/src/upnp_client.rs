@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// The names of the router's services.
+/// The names under which the bus dials the router's UPnP services.
 const SEARCH: &str = "search";
 const HTTP: &str = "http:";
 /// The search lets a router delay its response by one second.
@@ -22,7 +22,7 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of an HTTP response.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
 
-/// The client of one WAN connection of the router, for one round of requests.
+/// A client for one of the router's WAN connections. It lasts for one round of requests.
 pub(crate) struct UpnpClient {
     bus: Bus,
     control: Control,
@@ -45,7 +45,7 @@ pub(crate) enum Entry {
 }
 
 impl UpnpClient {
-    /// Chooses the best WAN connection. Routers also list those that are unused, such as PPP on a
+    /// Chooses the best WAN connection. Routers also list unused connections, such as PPP on a
     /// cable line.
     pub(crate) async fn discover(bus: &Bus, own: IpAddr) -> Result<Self, Failure> {
         let at = search(bus).await?;

@@ -53,7 +53,8 @@ impl Homes {
         })
     }
 
-    /// Whether this node updates a domain's records: the candidate whose name sorts first does.
+    /// Whether this node updates a domain's records: of all candidates, only the one whose name
+    /// sorts first does.
     pub(crate) fn is_updater(&self, domain: &String) -> bool {
         let candidates = self
             .all()
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_ipv4_address_differs_from_a_closed_one() {
+    fn unknown_ipv4_address_differs_from_an_unreachable_one() {
         let is_ipv4_unknown = |nodes| {
             let (homes, domain) = (homes(nodes), "a".to_owned());
             homes.is_ipv4_unknown(&domain, &homes.records(&domain))
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_of_the_majority_changes_the_records() {
+    fn only_one_node_in_the_majority_updates_the_records() {
         let (mut homes, domain) = (homes(&["a", "a"]), "a".to_owned());
         assert!(homes.is_updater(&domain));
         assert!(

@@ -24,7 +24,7 @@ const HOME_TIMEOUT: Duration = Duration::from_secs(4);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of nodes that probe one address. A single node may have trouble with its own
 /// internet connection.
-const VISITORS_MAX: usize = 2;
+const PROBERS_MAX: usize = 2;
 /// The maximum number of nodes that take part, so that the bus has connections left for the tests.
 const NODES_MAX: usize = 32;
 
@@ -97,7 +97,7 @@ impl Members {
         if let Ok(address) = host.parse() {
             return (Ok(vec![address]), true);
         }
-        for node in homes.outside_of(&homes.own).take(VISITORS_MAX) {
+        for node in homes.outside_of(&homes.own).take(PROBERS_MAX) {
             let answer = self.ask(&node.name, VisitsCall::Resolve(host.into())).await;
             if let Some(VisitsAnswer::Addresses(Ok(found))) = answer {
                 return (Ok(found), true);
@@ -116,7 +116,7 @@ impl Members {
         let owner = homes.owner(address).unwrap_or(&homes.own);
         let mut visitors: Vec<&Node> = homes.outside_of(owner).collect();
         visitors.sort_by_key(|node| !node.has_family_of(address));
-        let visits = visitors.into_iter().take(VISITORS_MAX).map(async |node| {
+        let visits = visitors.into_iter().take(PROBERS_MAX).map(async |node| {
             let call = VisitsCall::Visit(host.into(), address);
             let answer = match node.name == homes.own.name {
                 true => self.answer(&(), call, Vec::new()).await.0,

@@ -164,7 +164,8 @@ impl Watch {
         if !current.iter().all(|address| is_public_address(*address)) {
             return Err(format!("{host} has a private address in this network"));
         }
-        // If a node knows its address and it is missing from `addresses`, then its port is closed.
+        // Drop addresses that belong to a known node: they were left out of `addresses` because
+        // their port is closed.
         current.retain(|address| homes.owner(*address).is_none());
         Ok(current)
     }
@@ -237,8 +238,8 @@ impl Watch {
         tests
     }
 
-    /// Probes the host's addresses and this node's own, even if the host does not currently resolve
-    /// to them.
+    /// Probes the host's addresses and this node's own addresses, even if the host does not
+    /// currently resolve to the latter.
     async fn test(&self, homes: &Homes, host: String) -> Test {
         let at_ms = runtime::since_boot_ms();
         let (found, is_from_outside) = self.members.resolve(homes, &host).await;

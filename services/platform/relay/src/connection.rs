@@ -43,7 +43,7 @@ enum Stage {
     Closed,
 }
 
-/// A TCP connection and the socket pair end that belongs to it.
+/// A TCP connection and the corresponding end of the service's socket pair.
 pub(crate) struct Connection {
     /// Its description for the log.
     pub(crate) about: String,

@@ -293,7 +293,7 @@ fn slow_reader_slows_its_writer_and_loses_nothing() {
 }
 
 #[test]
-fn last_bytes_and_close_notify_of_a_closing_service_arrive() {
+fn closing_service_delivers_last_bytes_and_close_notify() {
     let relay = TestRelay::start();
     let (mut service, mut peer) = relay.connect();
     peer.write_all(b"never read");
@@ -306,7 +306,7 @@ fn last_bytes_and_close_notify_of_a_closing_service_arrive() {
     assert!(matches!(ended, Ok(0)), "{ended:?}");
 }
 
-/// The data that a service receives when the other node does this.
+/// Runs `peer_action` as the other node, and returns the data that the service receives.
 fn service_reads(peer_action: impl FnOnce(&mut Peer)) -> Vec<u8> {
     let relay = TestRelay::start();
     let (mut service, mut peer) = relay.connect();

@@ -1,4 +1,4 @@
-//! resolver: looks up the addresses of hosts, and other records for installed servers, by DNS.
+//! resolver: resolves host names by DNS, and looks up other record types for installed servers.
 //!
 //! Given: `door` (for queries) and `bus` (restricted to sockets to the configured name servers).
 //! Serves: `protocol::resolver`. It is a separate process because DNS responses are untrusted and
@@ -41,7 +41,8 @@ const NO_RESPONSE: &str = "does not respond";
 /// The service's part of the node configuration.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
-    /// The name servers in the order in which they are asked: the name for the bus, and the address.
+    /// The name servers in query order, each as the name under which the bus dials it and its
+    /// address.
     pub servers: Vec<(String, SocketAddr)>,
     /// The entries of the host's `/etc/hosts`.
     pub hosts: Vec<(String, IpAddr)>,
@@ -251,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_family_is_enough() {
+    fn one_address_family_is_enough() {
         let v4: IpAddr = [10, 0, 0, 5].into();
         let both = |first, second| combine([(0, first), (0, second)].into_iter());
         assert_eq!(both(Some(Ok(vec![v4])), None), Ok(vec![v4]));

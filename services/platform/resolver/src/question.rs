@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(
             query.addresses(&query.encode().unwrap()),
             None,
-            "a question"
+            "a query is not a response"
         );
     }
 

@@ -2,9 +2,9 @@
 //!
 //! Given: `backup`, a listening socket that only the node's owner can reach, and `bus`. Serves: the
 //! owner. It passes two connections on to each client, reads none of their messages, and shuts them
-//! down when the client disconnects. It is a separate process, so that no other process that
-//! operators or the network can reach has access to all objects. It holds no data, opens no file
-//! and knows no address.
+//! down when the client disconnects. It is a separate process because it can access all objects,
+//! which no other process that operators or the network can reach may do. It holds no data, opens
+//! no file and knows no address.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]

@@ -6,8 +6,8 @@
 //! - `named/<8 hex>`: packs of a clustered node; the index stores each record's location
 //! - `names/<first>-<last>`: the index of the records in `named/`
 //! - `writing/<number>`: files that are not blocks yet; each start removes them
-//! - `damaged/<64 hex>`: quarantined files of damaged blocks; `.lacking` at the end: not repaired
-//!   yet
+//! - `damaged/<64 hex>`: quarantined files of damaged blocks; the suffix `.lacking` means not
+//!   repaired yet
 //! - `owed/<64 hex>`: markers for blocks with missing copies on other nodes
 //! - `placement`: which nodes store which blocks
 //! - `scrubbed`: time of the last complete scrub
@@ -236,8 +236,8 @@ impl DataDir {
         }
     }
 
-    /// The size of a block's file; 0 if there is none, or if the store has no capacity. Ignores the
-    /// allocated space, which some file systems change later.
+    /// The size of a block's file; 0 if there is none, or if the store has no capacity limit.
+    /// Ignores the allocated space, which some file systems change later.
     pub(crate) fn block_usage(&self, id: &BlockId) -> i64 {
         let stat = self.occupancy.as_ref().map(|_| self.stat_block(id));
         let stat = stat.and_then(Result::ok).flatten();
@@ -281,7 +281,8 @@ impl DataDir {
     pub(crate) fn remove_block(&self, id: &BlockId) -> Result<bool, Errno> {
         let bytes = self.block_usage(id);
         let existed = match self.remove(&block_name(id)) {
-            // This store did not create the directory, so its contents are kept.
+            // A directory has the block's name. This store did not create it, so it is quarantined
+            // instead of deleted.
             Err(Errno::ISDIR) => self.quarantine(&block_name(id), &format!("{id:?}.directory")),
             other => other,
         }?;
@@ -327,8 +328,8 @@ impl DataDir {
         Ok(ids)
     }
 
-    /// Renames the quarantined file of a repaired block, which is kept for the operator only. There
-    /// may be none.
+    /// Renames the quarantined file of a repaired block, if there is one. From now on the file is
+    /// kept only for the operator to inspect.
     pub(crate) fn mark_repaired(&self, id: &BlockId) {
         let name = format!("{DAMAGED}/{}", unrepaired_name(id));
         if let Err(errno) = self.quarantine(&name, &format!("{id:?}")) {
@@ -383,7 +384,8 @@ impl DataDir {
     }
 
     /// Begins a new incarnation, whose number is above all earlier ones. The store keeps its
-    /// identity; the first incarnation uses `new_identity`. It is on disk when this returns.
+    /// identity; only the first incarnation uses `new_identity`. The incarnation is on disk when
+    /// this returns.
     pub(crate) fn begin_incarnation(&self, new_identity: u64) -> Result<Incarnation, Errno> {
         let (incarnation, previous) = self.create_incarnation(new_identity, false)?;
         rustix::fs::fsync(self.open_incarnations_directory()?)?;

@@ -36,8 +36,8 @@ pub enum SyncMode {
 
 /// One open file. Offsets are absolute; the descriptor's own offset never moves.
 pub trait DiskFile: AsFd + 'static {
-    /// Reads at most `length` bytes from `offset` into `buffer`, and replaces its contents. Fewer
-    /// bytes mean the end of the file.
+    /// Reads at most `length` bytes from `offset` into `buffer`, and replaces its contents. A short
+    /// read means end of file.
     fn read_at(
         &self,
         buffer: Vec<u8>,

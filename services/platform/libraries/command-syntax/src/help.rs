@@ -11,7 +11,7 @@ const COLUMN: usize = 34;
 /// A synopsis with more optional options than this shows them as `[OPTIONS]`.
 const OPTIONS_MAX: usize = 7;
 
-/// Whether `command` can run itself, rather than only grouping subcommands.
+/// Whether `command` is runnable, as opposed to a mere group of subcommands.
 pub fn is_runnable(command: &Command) -> bool {
     !command.has_subcommands() || command.get::<Declaration>().is_some()
 }

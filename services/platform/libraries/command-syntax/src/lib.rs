@@ -1,7 +1,7 @@
 //! Code shared by all operator commands: roles, parsing, usage errors and help.
 //!
 //! A command is a variant of a clap enum next to its implementation. Its doc comment is its help,
-//! and its attribute `add` gives its role and an example:
+//! and its `add` attribute gives its role and an example:
 //!
 //! ```text
 //! /// Delete an access key.
@@ -90,7 +90,7 @@ pub fn admin(examples: &'static str) -> Declaration {
     Declaration { access, examples }
 }
 
-/// Puts the commands of `S` in front of those of `base`. On a name clash, `S` wins.
+/// Lists `S`'s commands first, followed by `base`'s. On a name clash, `S` wins.
 pub fn extend<S: Subcommand>(base: &Command) -> Command {
     let commands = S::augment_subcommands(Command::new(""));
     let is_kept = |command: &&Command| !S::has_subcommand(command.get_name());

@@ -35,7 +35,8 @@ struct Single;
 impl ArgExt for Single {}
 
 /// Parses `args` as one of the commands of `root`, whose name is the program name or empty. Help
-/// lists the commands of `role` only. The caller must check [`Parsed::access`] against `role`.
+/// lists only the commands that `role` may run. The caller must check [`Parsed::access`] against
+/// `role`.
 pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Rejection> {
     if let Some(("help", topic)) = args.split_first().map(|(first, rest)| (&**first, rest)) {
         return Err(match (locate(root, topic), topic.first()) {
@@ -137,7 +138,7 @@ fn check_repeats(option: &Arg, matches: &ArgMatches) -> Result<(), String> {
     Ok(())
 }
 
-/// One line about clap's error. It quotes a value only if the value's parser does: the value can be
+/// Summarizes clap's error in one line. Quotes a value only if its parser does, because it may be
 /// a token or a password.
 fn describe(error: &clap::Error, command: &str) -> String {
     let context = |kind| match error.get(kind) {

@@ -35,7 +35,7 @@ fn run(line: &str, role: Role) -> Result<Parsed, Rejection> {
 }
 
 #[test]
-fn command_without_a_declaration_needs_the_role_admin() {
+fn undeclared_command_needs_the_admin_role() {
     let access = |line| run(line, Role::Inspect).unwrap().access;
     assert_eq!(
         (access("status"), access("key create a")),
@@ -88,7 +88,7 @@ fn usage_error_names_the_cause_and_the_usage() {
 }
 
 #[test]
-fn help_lists_only_the_commands_of_the_role() {
+fn help_lists_only_commands_that_the_role_may_run() {
     for (role, has_keys) in [(Role::Inspect, false), (Role::Admin, true)] {
         let Err(Rejection::Help(text)) = run("help", role) else {
             panic!("no help");

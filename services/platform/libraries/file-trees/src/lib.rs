@@ -1,4 +1,4 @@
-//! Reads and writes whole directories, for copies and backups of programs that are not trusted.
+//! Reads and writes whole directories, to copy and back up the data of untrusted programs.
 //!
 //! Preserves links, holes, permissions and file times, and optionally [`Owners`]. Drops set-user-ID
 //! bits, devices and sockets. Never follows symlinks (unless a directory is modified concurrently)
@@ -25,12 +25,12 @@ const RANGE_IDS: u32 = 1 << 16;
 pub enum Owners {
     /// Everything belongs to the user who writes it.
     Ignored,
-    /// Each id keeps its offset in a range of 65,536 ids. New files get the range that begins with
-    /// this multiple of 65,536, so that no entry can choose an id outside of it.
+    /// Each id keeps its offset in a range of 65,536 ids. New files use the range that starts at
+    /// this id, a multiple of 65,536, so no entry can choose an id outside it.
     InRange(u32),
 }
 
-/// One directory entry in a tree. Backups store it, so its format must never change.
+/// One directory entry in a tree. Entries are stored in backups, so the format must never change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// Relative to the root; empty for the root.
@@ -179,7 +179,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Adds an entry. For a file, `content` writes it.
+    /// Adds an entry. For a regular file, `content` is called to write the data.
     pub fn add(&mut self, entry: &Entry, content: impl FnOnce(&File) -> Result<()>) -> Result<()> {
         // The root must not be a link, which could redirect readers to any path.
         let is_root =

@@ -2,8 +2,8 @@
 //! together are the [`Policy`] of a node.
 //!
 //! This crate parses and checks text, without I/O. The bus checks the policy before it connects two
-//! processes, the orchestrator starts the services that it lists, and `trousseau caps --can A B`
-//! answers from it alone.
+//! processes. The orchestrator starts the services that the policy lists.
+//! `trousseau caps --can A B` needs only the policy.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

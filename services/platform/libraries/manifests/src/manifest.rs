@@ -34,8 +34,8 @@ pub struct Manifest {
     pub about: String,
     /// A process calls only services of a lower rank.
     pub rank: u8,
-    /// The unique offset of its uid; defaults to the rank. Built-in services that were added later
-    /// use offsets above all ranks, so that operators' existing manifests stay valid.
+    /// Its uid offset, which must be unique; defaults to the rank. Built-in services that were
+    /// added later use offsets above all ranks, so that operators' existing manifests stay valid.
     #[serde(default)]
     pub user: Option<u16>,
     /// Its seccomp profile in `sandbox-profiles/`.
@@ -51,8 +51,8 @@ pub struct Manifest {
     /// daemons by name.
     #[serde(default)]
     pub daemon: bool,
-    /// Any number of instances are started on demand ([`protocol::sandboxes`]). An instance
-    /// receives its connection from the service that it calls. Only for built-in manifests and,
+    /// Any number of instances are started on demand ([`protocol::sandboxes`]). An instance gets
+    /// its connection from the service it calls, not from the bus. Only for built-in manifests and,
     /// with `tree`, for script runtimes.
     #[serde(default)]
     pub on_demand: bool,
@@ -66,7 +66,8 @@ pub struct Manifest {
     /// Required node settings. The service does not run on a node where any of them is empty.
     #[serde(default)]
     pub needs: Vec<String>,
-    /// The static program of a service that is not built in: a path relative to the manifest.
+    /// The statically linked executable, if the service is not built in: a path relative to the
+    /// manifest.
     #[serde(default)]
     pub program: Option<String>,
     /// The files of an installed server: a path relative to the node's data directory. Only
@@ -141,10 +142,12 @@ pub struct Limits {
     pub disk_mb: Option<NonZeroU32>,
     /// The disk bandwidth limit in MiB per second, for reads and for writes separately (cgroup).
     pub disk_mb_per_s: Option<NonZeroU32>,
-    /// Its share of a busy disk, as `cpu_weight`, where the disk's scheduler has weights.
+    /// Its share of a busy disk, on the same scale as `cpu_weight`. Applies only if the I/O
+    /// scheduler supports weights.
     #[serde(default = "one_share")]
     pub disk_weight: u32,
-    /// The process is killed this many seconds after it is asked to stop. Defaults to 5.
+    /// The process is killed if it is still running this many seconds after a stop request.
+    /// Defaults to 5.
     pub stop_timeout_s: Option<u8>,
 }
 
@@ -165,14 +168,14 @@ pub struct Grant {
     pub name: String,
     /// Its kind.
     pub kind: Kind,
-    /// For a listener: the node's setting with the address, or a literal address, such as
-    /// `127.0.0.1:8080`.
+    /// For a listener: the name of the node setting that holds the address, or a literal address,
+    /// such as `127.0.0.1:8080`.
     #[serde(default)]
     pub listen: Option<String>,
     /// For a listener: the service runs even if the operator has configured no address.
     #[serde(default)]
     pub optional: bool,
-    /// For an edge: the process with the other end.
+    /// For an edge: the process that holds the other end.
     #[serde(default)]
     pub peer: Option<String>,
     /// The human-readable reason.
@@ -263,8 +266,8 @@ pub struct Serve {
     /// These services may also open it from other nodes of the cluster.
     #[serde(default)]
     pub across: bool,
-    /// Nodes outside of the cluster may open it, without authentication. Services may not, so `to`
-    /// is empty.
+    /// Nodes outside of the cluster may open it, without authentication. Services may not open it,
+    /// so `to` must be empty.
     #[serde(default)]
     pub strangers: bool,
     /// A client can use the calls of this conversation, but gains no access to anything else that
@@ -283,8 +286,8 @@ pub struct Call {
     pub service: String,
     /// One of its conversations.
     pub conversation: String,
-    /// The callee may also be on another node. A call to itself and a call to a service with a
-    /// placement need this; the bus finds the nodes on which a placed service runs.
+    /// The callee may also be on another node. Required if a service calls itself or a placed
+    /// service; the bus finds the nodes on which a placed service runs.
     #[serde(default)]
     pub across: bool,
     /// The human-readable reason.
@@ -292,8 +295,8 @@ pub struct Call {
 }
 
 /// Addresses outside of the cluster to which the bus may connect a service. The manifest names
-/// their kind, and the operator configures the addresses before the node starts. Without any, the
-/// service does not run, unless they are `optional`.
+/// their kind, and the operator configures the addresses before the node starts. If none is
+/// configured, the service does not run, unless the dial is `optional`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Dial {
@@ -368,9 +371,9 @@ impl Manifest {
         needed.filter_map(|grant| grant.listen.as_deref())
     }
 
-    /// Whether it runs on a node. It does not if the operator has configured no address for one of
-    /// its listeners or dials, or if one of its `needs` is empty. `has` tells whether a setting of
-    /// the node has a value.
+    /// Whether the service is enabled on a node. It is disabled if the operator has configured no
+    /// address for one of its listeners or dials, or if one of its `needs` is empty. `has` tells
+    /// whether a setting of the node has a value.
     pub fn is_enabled_by(&self, has: impl Fn(&str) -> bool) -> bool {
         let needed = self.dials.iter().filter(|dial| !dial.optional);
         let outside = needed.map(|dial| dial.kind.setting());
@@ -400,7 +403,7 @@ impl Manifest {
         self.profile == CONTAINER_PROFILE
     }
 
-    /// Its user id on a host where the user number 0 has the id `first_user`.
+    /// Its uid on the host. `first_user` is the uid for user number 0.
     pub fn host_user(&self, first_user: u32) -> u32 {
         match self.has_containers() {
             true => first_container_id(self.user_number()),

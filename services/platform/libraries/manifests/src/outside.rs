@@ -22,7 +22,7 @@ pub enum Outside {
     S3,
     /// The server that changes the DNS records of the operator's domains: `[dns]` in node.toml.
     DnsProvider,
-    /// The ports [`WEB_PORTS`] of any public address.
+    /// The [`WEB_PORTS`] on any public address.
     PublicWeb,
     /// The same ports on any host name that resolves to a public address outside the members' home
     /// networks.
@@ -44,7 +44,7 @@ pub fn port_of(destination: &str) -> Option<u16> {
     port_of_any_host(destination).or_else(|| Some(Destination::parse(destination)?.port()))
 }
 
-/// The name of the only address of the kind [`Outside::S3`].
+/// The name under which services dial [`Outside::S3`], which has only one address.
 pub const OWN_S3: &str = "node";
 
 /// One address outside of the cluster, as the operator has configured it.

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 /// The built-in manifests as (name, text) pairs, from the program's role table.
 pub type BuiltIn<'a> = &'a [(&'a str, &'a str)];
 
-/// The bus and the orchestrator get each manifest that is not built in as a setting whose name
-/// begins with this.
+/// Manifests that are not built in are passed to the bus and the orchestrator as settings with this
+/// name prefix.
 pub const SETTING_PREFIX: &str = "manifest:";
 
 /// The setting in which a built-in service gets its encoded `Settings` struct.
@@ -30,7 +30,7 @@ pub const APP_SPAWNER: &str = "app-spawner";
 /// The helper that mounts a volume.
 pub const VOLUME_MOUNT: &str = "volume-mount";
 
-/// A volume service has the user number of its server plus this.
+/// Added to a server's user number to get the user number of its volume service.
 const VOLUME_USER_OFFSET: u16 = 10_000;
 
 /// The bus creates every door and holds its other end, so that it can reach a service without a
@@ -47,7 +47,7 @@ pub const ELSEWHERE: &str = "elsewhere:";
 /// and manifests with `daemon = true`.
 pub const SERVICE_RANK_MIN: u8 = 4;
 
-/// All manifests of a node. While the node runs, only those of guests change, and only by an
+/// All manifests of a node. While the node runs, only guest manifests change, and only by an
 /// operator's command.
 #[derive(Debug, Clone)]
 pub struct Policy {
@@ -119,8 +119,8 @@ impl Policy {
         }
     }
 
-    /// Lets a command give a built-in service the addresses that it may reach: the same manifest
-    /// with `dials` replaces the one without.
+    /// Removes a built-in manifest if `manifest` is the same apart from added `dials`. This lets a
+    /// command tell a built-in service which addresses it may reach.
     fn remove_template(&mut self, manifest: &Manifest) {
         let template = Manifest {
             dials: Vec::new(),
@@ -132,7 +132,7 @@ impl Policy {
         }
     }
 
-    /// The built-in services that do not run, because the operator's services have their names.
+    /// The built-in services that do not run because an operator's service has the same name.
     pub fn replaced(&self) -> &[String] {
         &self.replaced
     }
@@ -259,7 +259,8 @@ impl Policy {
         // A service may call itself on other nodes. Ranks cannot order these calls: the service
         // itself must avoid deadlocks. An installed server never waits for `web`.
         let is_site = callee.site.is_some() && caller.is_built_in();
-        // Between built-in services of one rank there is no cycle if the callee calls only lower ranks.
+        // A call between built-in services of equal rank cannot form a cycle if the callee calls
+        // only lower ranks.
         let is_lower = |call: &Call| {
             self.get(&call.service)
                 .is_some_and(|one| one.rank < callee.rank)

@@ -11,10 +11,11 @@ use tokio::net::UdpSocket;
 pub struct OutsideDatagrams(UdpSocket);
 
 impl OutsideDatagrams {
-    /// A socket that exchanges datagrams with the address of this name only. `kind` is the `kind`
+    /// Opens a socket that can exchange datagrams only with the named address. `kind` is the `kind`
     /// in the manifest's `dials` section.
     ///
-    /// # Errors The bus refuses, or the system has run out of sockets.
+    /// # Errors
+    /// The bus refuses, or the system has run out of sockets.
     pub async fn connect(bus: &Bus, kind: &str, name: &str) -> Result<Self, CallError> {
         let socket = bus.dial(kind, name).await?;
         let lost = |_: io::Error| CallError::Lost;

@@ -1,5 +1,6 @@
-//! Connections to servers outside the cluster, and parsing of their documents. The bus, which knows
-//! the configured addresses, opens the connections, and TLS certificates authenticate the servers.
+//! Connections to servers outside the cluster, and parsing of their XML responses. The bus, which
+//! knows the configured addresses, opens the connections, and TLS certificates authenticate the
+//! servers.
 //!
 //! This crate creates no sockets, knows no addresses, and does not choose which server to contact.
 #![forbid(unsafe_code)]

@@ -1,5 +1,5 @@
 //! A service that reads one public object from its node's S3 endpoint and logs the response. Its
-//! manifest has a grant `bus`, a dial of the kind `s3`, and the setting `object = "BUCKET/KEY"`.
+//! manifest has a `bus` grant, an `s3` dial, and the setting `object = "BUCKET/KEY"`.
 
 use runtime::Given;
 use std::error::Error;

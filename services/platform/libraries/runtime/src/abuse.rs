@@ -21,7 +21,8 @@ const BAN_S: u32 = 600;
 pub struct AbuseReports(Option<Sender<BansCall>>);
 
 impl AbuseReports {
-    /// Reports in the scope that the manifest grants. Needs a context that allows local tasks.
+    /// Creates a reporter that uses `scope`, which the manifest must grant. Needs a context that
+    /// allows local tasks.
     pub fn new(has_netfilter: bool, bus: &Bus, scope: &'static str) -> Self {
         Self(has_netfilter.then(|| {
             let (sender, events) = channel(QUEUE_MAX);

@@ -105,7 +105,7 @@ impl AsyncChannel {
         self.receive_with(copy).await
     }
 
-    /// As [`AsyncChannel::receive`], but `read` gets the bytes in the receive buffer.
+    /// Like [`AsyncChannel::receive`], but `read` borrows the bytes from the receive buffer.
     async fn receive_with<T>(
         &self,
         read: impl Fn(&[u8], Vec<OwnedFd>) -> T,

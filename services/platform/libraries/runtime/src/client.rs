@@ -70,7 +70,7 @@ impl<C: Conversation> Client<C> {
 
     /// Creates a client over a connection from the bus ([`Bus::open`], [`Bus::open_on`]). If it
     /// goes to another node, calls cannot carry descriptors ([`CallError::Descriptors`]). Needs a
-    /// tokio context, as [`Client::new`].
+    /// tokio context, like [`Client::new`].
     pub fn over(channel: AsyncChannel) -> Self {
         let shared = Rc::new(Shared {
             channel,
@@ -353,7 +353,7 @@ impl<C: Conversation> Link<C> {
         }
     }
 
-    /// As [`Link::new`], for a grant of one scope only.
+    /// Like [`Link::new`], for a client that is granted only one scope.
     pub fn in_scope(bus: Bus, service: &'static str, scope: &'static str) -> Self {
         Self {
             granted: scope,

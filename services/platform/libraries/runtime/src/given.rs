@@ -42,7 +42,7 @@ pub enum Error {
     /// The manifest grants something that the service does not use.
     #[error("granted but not used: {}", .0.join(", "))]
     Unused(Vec<String>),
-    /// The service does not accept the value of a setting: its name and value.
+    /// A setting has an invalid value. The fields are its name and value.
     #[error("invalid setting {0} = {1:?}")]
     Setting(String, String),
     /// The root directory could not be opened.
@@ -60,7 +60,8 @@ impl Given {
         Self::over(Channel::from(start))
     }
 
-    /// As [`Given::receive`], over a given channel. For tests, which act as the supervisor.
+    /// Like [`Given::receive`], but uses the channel `supervisor`. For tests, which act as the
+    /// supervisor.
     pub fn over(supervisor: Channel) -> Result<Self, Error> {
         let mut buffer = ReceiveBuffer::new();
         let (order, descriptors) = supervisor
@@ -132,7 +133,7 @@ impl Given {
         Ok(listener)
     }
 
-    /// As [`Given::listener`], for a grant that is `optional` in the manifest: `None` if the
+    /// Like [`Given::listener`], for a grant that is `optional` in the manifest: `None` if the
     /// operator has configured no address for it.
     pub fn optional_listener(&mut self, name: &str) -> Result<Option<TcpListener>, Error> {
         let is_given = self.descriptors.contains_key(name);
@@ -142,8 +143,8 @@ impl Given {
     /// The root directory of the process, which is the only part of the file system that it can
     /// reach.
     ///
-    /// The process opens it itself. A descriptor that was opened outside would allow it to leave
-    /// the directory with `..`.
+    /// The process opens it itself. A descriptor that was opened outside would let the process
+    /// escape the directory with `..`.
     pub fn root(&mut self) -> Result<OwnedFd, Error> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         rustix::fs::openat(rustix::fs::CWD, "/", flags, Mode::empty()).map_err(Error::Root)
@@ -173,7 +174,7 @@ impl Given {
         self.parsed_with(name, str::parse)
     }
 
-    /// As [`Given::parsed`], with a custom parser.
+    /// Like [`Given::parsed`], with a custom parser.
     pub fn parsed_with<T, E>(
         &mut self,
         name: &str,
@@ -243,7 +244,7 @@ impl Supervisor {
         self.send(&ProcessMessage::Renew { number }, SendFlags::empty())
     }
 
-    /// The next message of the supervisor, or `Ok(None)` if there is none. Does not wait. Handles
+    /// The next message from the supervisor, or `Ok(None)` if there is none. Does not wait. Handles
     /// [`SupervisorMessage::Trace`] itself, for all services. Errors with [`Error::HungUp`] when
     /// the supervisor has died: the process must then exit.
     pub fn order(

@@ -13,7 +13,8 @@ pub use sys::{Allocator, keep_freed, release, trim};
 
 use std::alloc::Layout;
 
-/// A limit that suits a busy thread, in KiB: the buffers of 16 small blocks and their messages.
+/// A suitable cache limit for a busy thread, in KiB: enough to buffer 16 small storage blocks and
+/// their messages.
 pub const USUAL_KIB: usize = 3 * 1024;
 /// The smallest block, in bytes. A cached block contains its layout and the address of the next
 /// one.
@@ -21,8 +22,8 @@ const BYTES_MIN: usize = 24;
 /// Up to this size, the classes match glibc's: 24, 40, 56 and so on.
 const SMALL_BYTES_MAX: usize = 1_032;
 const SMALL_CLASSES: usize = SMALL_BYTES_MAX / 16;
-/// Above that, the number of size classes per power of two, so a block is at most a sixteenth too
-/// large.
+/// The number of size classes per power of two for larger blocks. At most 1/16 of a block is
+/// wasted.
 const STEPS: usize = 16;
 /// The largest block that is cached, in bytes.
 const BYTES_MAX: usize = 256 << 10;
@@ -32,8 +33,8 @@ const SIZES: usize = SMALL_CLASSES + STEPS * (BYTES_MAX / 1_024).ilog2() as usiz
 const ALIGNMENTS: [usize; 2] = [16, 128];
 const CLASSES: usize = SIZES * ALIGNMENTS.len();
 
-/// The size class of a block, if such blocks are cached, and the layout in which the C library
-/// allocates it. That layout satisfies `wanted`, and is the same for a whole class.
+/// Returns a block's size class (`None` if it is never cached) and the layout to request from the C
+/// library. That layout satisfies `wanted`, and is the same for a whole class.
 #[inline(always)]
 fn class_of(wanted: Layout) -> (Option<usize>, Layout) {
     let bytes = wanted.size().max(BYTES_MIN);

@@ -8,7 +8,7 @@ use protocol::wire::{self, Numbered};
 const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Runs one command on its own connection, so that a slow command does not block others. `granted`
-/// is the conversation or its scope; `take` gets each chunk of the response.
+/// names the conversation or scope; `take` is called with each chunk of the response.
 pub async fn ask_console(
     bus: &Bus,
     granted: &str,

@@ -11,8 +11,8 @@ use protocol::{Channel, wire};
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The maximum number of calls of one connection per loop iteration, so that every client is
-/// served.
+/// The maximum number of calls handled per connection in one loop iteration, so that no client is
+/// starved.
 const CALLS_PER_ITERATION_MAX: usize = 16;
 
 /// A door and its connections in conversation `C`.
@@ -100,7 +100,7 @@ impl<C: Conversation> PollServer<C> {
         }
     }
 
-    /// Answers pending calls of another conversation `D` on the same door. [`PollServer::turn`]
+    /// Answers pending calls for a second conversation, `D`, on the same door. [`PollServer::turn`]
     /// accepts the connections.
     pub fn answer<D: Conversation>(
         &mut self,

@@ -20,11 +20,11 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::LocalSet;
 
-/// The maximum number of calls of one connection that are processed at the same time. Further calls
+/// The maximum number of concurrent calls per connection. Further calls
 /// wait in the socket.
 pub const CALLS_MAX: usize = 256;
 
-/// The maximum number of calls of all connections that are processed at the same time.
+/// The maximum number of concurrent calls across all connections.
 const CALLS_TOTAL_MAX: u32 = 1 << 16;
 /// The maximum number of threads for blocking work. A job often starts just before a thread is idle
 /// again, so an unbounded pool would hit the service's process limit.
@@ -121,7 +121,7 @@ pub async fn serve<C: Conversation, S: Serve<C>>(
     serve_all(door, supervisor, Conversations::of::<C, S>(service)).await
 }
 
-/// As [`serve`], for several conversations.
+/// Like [`serve`], for several conversations.
 pub async fn serve_all(
     door: Channel,
     supervisor: Supervisor,
@@ -233,7 +233,7 @@ pub async fn supervise(
     supervise_with_updates(supervisor, is_healthy, |_| Ok(())).await
 }
 
-/// As [`supervise`], for a built-in service that takes new settings while it runs. An error from
+/// Like [`supervise`], for a built-in service that takes new settings while it runs. An error from
 /// `update` stops the service, which then restarts with those settings.
 pub async fn supervise_with_updates(
     supervisor: &Supervisor,

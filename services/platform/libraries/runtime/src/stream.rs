@@ -59,7 +59,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Creates an end over `socket`, which must be connected and of type `SOCK_STREAM`. Dropping it
+    /// Wraps `socket`, which must be connected and of type `SOCK_STREAM`. Dropping it
     /// shuts the socket down, because the bus holds a duplicate.
     pub fn new(socket: OwnedFd) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl Stream {
         received.transpose().map_err(MessageError::Decode)
     }
 
-    /// Passes the next frame to `take`. Otherwise as [`Stream::receive_message`].
+    /// Passes the next frame to `take`. Otherwise behaves like [`Stream::receive_message`].
     pub(crate) fn receive_with<T>(
         &self,
         take: impl FnOnce(&[u8]) -> T,
@@ -145,8 +145,8 @@ impl Stream {
     ///
     /// # Errors
     ///
-    /// `EAGAIN` if the previous frame is not sent completely. Nothing of this message was sent
-    /// then.
+    /// `EAGAIN` if the previous frame has not been sent completely. In that case no part of this
+    /// message is sent.
     pub fn send_message<C: Conversation>(
         &self,
         message: &impl Serialize,

@@ -1,6 +1,6 @@
 //! The unsafe code of this crate, which handles raw descriptors: the start channel that the spawner
 //! passes as descriptor 3, the registration with tokio, the control records of kernel TLS, and a
-//! socket option that no library has.
+//! socket option that no crate wraps.
 #![allow(
     unsafe_code,
     reason = "a number becomes an owned descriptor exactly once, here; and no library sends a record's type"
@@ -20,7 +20,7 @@ use tokio::io::unix::AsyncFd;
 
 static TAKEN: AtomicBool = AtomicBool::new(false);
 
-/// Takes descriptor 3. Returns `None` from the second call on.
+/// Takes descriptor 3. Returns `None` after the first call.
 pub(crate) fn start_channel() -> Option<OwnedFd> {
     if TAKEN.swap(true, Ordering::SeqCst) {
         return None;
@@ -64,7 +64,7 @@ impl<T: AsFd> AsRawFd for Watchable<T> {
     }
 }
 
-/// Registers a connection with the current runtime: for reading, and a stream also for writing.
+/// Registers a connection with the current runtime for reading and, if it is a stream, for writing.
 pub(crate) fn watch(transport: Transport) -> std::io::Result<AsyncFd<Watchable>> {
     let interest = match transport {
         Transport::Packets(_) => Interest::READABLE,

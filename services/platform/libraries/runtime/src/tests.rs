@@ -403,7 +403,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn invalid_bytes_close_only_the_sender(
+    fn invalid_bytes_disconnect_only_the_sender(
         bytes in proptest::collection::vec(any::<u8>(), 1..400),
         framed: bool,
     ) {

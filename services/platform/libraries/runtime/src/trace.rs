@@ -24,8 +24,8 @@ struct Counts {
 /// A call in progress, which is counted when it ends. `None` if there is no trace.
 pub struct CallInProgress(Option<(Instant, Row)>);
 
-/// Records the start of a call: the side of this process, and the call's kind, which is the first
-/// word of its `Debug` form.
+/// Records the start of a call: whether this process is client or server, and the call's kind,
+/// which is the first word of its `Debug` form.
 pub fn begin(side: Side, conversation: &str, kind: &dyn fmt::Debug) -> CallInProgress {
     if !ENABLED.load(Ordering::Relaxed) {
         return CallInProgress(None);

@@ -22,7 +22,7 @@ pub fn wait<'a>(
     )
 }
 
-/// As [`wait`], for events other than readability.
+/// Like [`wait`], for events other than readability.
 ///
 /// # Errors
 ///
@@ -35,7 +35,7 @@ pub fn wait_for<'a>(
     wait_on(&mut set, until)
 }
 
-/// As [`wait_for`], for callers that need the events of each descriptor afterwards.
+/// Like [`wait_for`], for callers that need the events of each descriptor afterwards.
 ///
 /// # Errors
 ///

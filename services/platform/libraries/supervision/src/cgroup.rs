@@ -1,5 +1,5 @@
-//! Limits on memory, processes, CPU share and the disk: cgroup v2, or the v1 controllers of an
-//! older host (cgroups(7)).
+//! Limits memory, processes, CPU share and disk I/O with cgroup v2, or with the v1 controllers on
+//! older hosts (cgroups(7)).
 
 use manifests::Limits;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
@@ -25,7 +25,7 @@ pub struct Cgroups {
 pub(crate) struct Cgroup {
     /// v2: for CLONE_INTO_CGROUP.
     unified: Option<OwnedFd>,
-    /// v1: the child is written into the `tasks` of each.
+    /// v1: the child is added to the `tasks` file in each of these directories.
     controllers: Vec<OwnedFd>,
     /// The directory and file name of the OOM kill counter.
     oom_counter: Option<(OwnedFd, &'static str)>,

@@ -1,8 +1,8 @@
 //! Starts one process in its sandbox, watches it, and restarts it with back-off. Log lines,
 //! heartbeats and exits are all handled here.
 //!
-//! `init` supervises the daemons with this crate, and `orchestrator` the services. Each owns its
-//! [`SupervisedProcess`]es and the poll loop that drives them:
+//! `init` uses this crate for the daemons, and `orchestrator` uses it for the services. Each owns
+//! its [`SupervisedProcess`]es and the poll loop that drives them:
 //!
 //! 1. [`SupervisedProcess::due`]: the back-off is over, so the supervisor calls
 //!    [`SupervisedProcess::start`] with its [`StartOptions`].

@@ -65,7 +65,7 @@ impl SupervisedProcess {
         self.running.as_ref().is_some_and(Running::is_ready)
     }
 
-    /// Whether it has exited and will not be started again, without having been stopped.
+    /// Whether it has exited for good although the supervisor did not stop it.
     pub fn has_failed(&self) -> bool {
         self.stays_down() && !self.is_idle()
     }
@@ -189,8 +189,8 @@ impl SupervisedProcess {
         StartError::NotStarted(why)
     }
 
-    /// Sends a message to the running process, for example a new end of a socket pair. Does nothing
-    /// if no process runs: the next start message carries the same information.
+    /// Sends a message to the running process, for example one end of a new socket pair. Does
+    /// nothing if no process runs: the next start message carries the same information.
     pub fn order(&self, order: &SupervisorMessage, descriptors: &[BorrowedFd<'_>]) {
         if let Some(running) = &self.running {
             let _ = running.send(order, descriptors);
@@ -216,7 +216,8 @@ impl SupervisedProcess {
         }
     }
 
-    /// Stops the process, without a restart. It is killed after `timeout`.
+    /// Stops the process and does not restart it. It is killed if it is still running after
+    /// `timeout`.
     pub fn stop(&mut self, timeout: Duration) {
         self.starts.stop();
         if let Some(running) = &mut self.running {
@@ -229,7 +230,7 @@ impl SupervisedProcess {
         self.starts.resume(Instant::now(), self.is_running());
     }
 
-    /// Stops the process and starts it again. It is killed after `timeout`.
+    /// Stops the process and starts it again. It is killed if it is still running after `timeout`.
     pub fn restart(&mut self, timeout: Duration) {
         if let Some(running) = &mut self.running {
             running.restart(Instant::now() + timeout);
@@ -244,8 +245,8 @@ impl SupervisedProcess {
         }
     }
 
-    /// Counts the calls of the process from now on, for `span`; a restart does not end the trace.
-    /// `false` if no process runs.
+    /// Counts the process's calls for the next `span`; a restart does not end the trace.
+    /// Returns `false` if no process is running.
     pub fn begin_trace(&mut self, now: Instant, span: Duration) -> bool {
         if !self.is_running() {
             return false;

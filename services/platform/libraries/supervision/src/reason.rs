@@ -32,7 +32,7 @@ pub enum Reason {
     Failed(String),
     /// It sent an invalid message.
     InvalidMessage(String),
-    /// It was killed, because it has lost its replicated volume for this reason.
+    /// It was killed because it lost its replicated volume. The field says why.
     VolumeLost(String),
     /// It could not be spawned.
     NotStarted(String),
@@ -76,7 +76,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The names of signal(7); a number for the rest.
+/// The name from signal(7) for a common signal; otherwise its number.
 fn signal_name(signal: i32) -> String {
     let name = match signal {
         1 => "SIGHUP",

@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// A process that reports a failure has this long to exit before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of messages and trapped calls of one process per loop iteration, so that a
-/// flood from one process does not starve the others.
+/// The maximum number of messages and trapped calls handled per process in one loop iteration, so
+/// that a flood from one process does not starve the others.
 const EVENTS_PER_ITERATION_MAX: usize = 256;
 
 /// The maximum number of distinct denied system calls logged per process.
@@ -127,7 +127,7 @@ impl Running {
         let _ = self.send(&SupervisorMessage::Stop, &[]);
     }
 
-    /// Asks it to exit, and kills it at `kill_at`, or at the time that an earlier call has set.
+    /// Asks it to exit, and kills it at `kill_at` unless an earlier call already set a deadline.
     pub(crate) fn restart(&mut self, kill_at: Instant) {
         self.exit_reason.get_or_insert(Reason::Restarted);
         self.kill_at.get_or_insert(kill_at);

@@ -12,8 +12,8 @@ use rustix::process::{Signal, pidfd_send_signal};
 use sandbox_profiles::Child;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The user number of the first slot for scripts. Scripts need their own range, because the numbers
-/// after their runtime's belong to servers.
+/// The user number of the first slot for scripts. Scripts need their own range, because the user
+/// numbers that follow their runtime's number belong to servers.
 const FIRST_SCRIPT_USER: u16 = 65_000;
 
 /// A running on-demand process.

@@ -36,11 +36,11 @@ pub struct Spawner {
 pub enum Isolation {
     /// Its own namespaces and user, in the empty network namespace.
     Full,
-    /// As `Full`, but in the host's network namespace: for the bus, the only process that creates
+    /// Like `Full`, but in the host's network namespace: for the bus, the only process that creates
     /// sockets.
     HostNetwork,
-    /// The host's root, user and network: for the orchestrator, which needs them to isolate the
-    /// services. Its seccomp profile still applies.
+    /// Keeps the host's root directory, user and network. For the orchestrator, which needs them to
+    /// isolate the services. Its seccomp profile still applies.
     ProfileOnly,
 }
 
@@ -56,7 +56,7 @@ pub struct StartOptions<'a> {
     pub root: Option<BorrowedFd<'a>>,
     /// The files of an installed server. They are its `/`, and `root` is its `/data`.
     pub tree: Option<BorrowedFd<'a>>,
-    /// The directory of the host that an installed server may read.
+    /// The host directory that an installed server may read.
     pub folder: Option<BorrowedFd<'a>>,
     /// The mounted replicated volume of an installed server.
     pub volume: Option<BorrowedFd<'a>>,
@@ -72,8 +72,8 @@ pub enum StartError {
     /// The process does not exist. The next start follows after the back-off.
     #[error("failed to start: {0}")]
     NotStarted(String),
-    /// The process exists, but did not get its start message. It is killed when it is not ready in
-    /// time.
+    /// The process exists, but did not get its start message. It is killed once the readiness
+    /// timeout expires.
     #[error("did not receive its grants: {0}")]
     GrantsNotSent(MessageError),
 }

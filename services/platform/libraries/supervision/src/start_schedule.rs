@@ -51,7 +51,7 @@ impl StartSchedule {
         self.restarts
     }
 
-    /// Whether [`StartSchedule::stop`] was called last.
+    /// Whether [`StartSchedule::stop`] is in effect.
     pub(crate) fn is_stopped(&self) -> bool {
         self.stopped
     }
@@ -61,7 +61,7 @@ impl StartSchedule {
         self.next = self.next.map(|_| until);
     }
 
-    /// The process starts now.
+    /// Records a start.
     pub(crate) fn started(&mut self, now: Instant) {
         let is_first = self.recent.is_empty() && self.restarts == 0;
         self.restarts += u32::from(!std::mem::take(&mut self.is_waking) && !is_first);
@@ -72,8 +72,8 @@ impl StartSchedule {
         self.next = None;
     }
 
-    /// The process has exited after being ready for `uptime`: sets the next start, unless the
-    /// process was stopped.
+    /// Records an exit after the process was ready for `uptime`. Schedules the next start, unless
+    /// the process was stopped.
     pub(crate) fn ended(&mut self, now: Instant, uptime: Duration) {
         if self.stopped {
             self.next = None;
@@ -113,7 +113,7 @@ impl StartSchedule {
         (self.next, self.is_waking) = (Some(now), true);
     }
 
-    /// The process has exited, and stays down: it is idle, or a restart would not help.
+    /// Cancels the restart after an exit, because the process is idle or a restart would not help.
     pub(crate) fn cancel(&mut self) {
         self.next = None;
     }

@@ -49,7 +49,8 @@ impl Tracing {
         (!self.over && now < self.until).then(|| self.trace_message(now))
     }
 
-    /// Adds the counts that the process reports. The number of rows stays bounded for any report.
+    /// Adds the counts that the process reports. The number of rows stays bounded, whatever it
+    /// reports.
     pub(crate) fn add(&mut self, message: ProcessMessage) {
         let ProcessMessage::Traced {
             rows,

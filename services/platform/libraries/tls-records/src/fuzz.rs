@@ -12,8 +12,8 @@ const KEYS: RecordKeys = RecordKeys {
 /// The plaintext of the seeds.
 const PLAINTEXT: &[u8] = b"a plain message";
 
-/// Decrypts records until one is incomplete, invalid or the last. Returns whether one was valid.
-/// The input may or may not be encrypted with the real key.
+/// Decrypts records until it reaches close_notify or an incomplete or invalid record. Returns
+/// whether any record was valid. The input may or may not be encrypted with the real key.
 ///
 /// Panics if the result contains anything but the original plaintext, or more than a record may
 /// carry.

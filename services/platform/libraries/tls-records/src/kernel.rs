@@ -7,7 +7,7 @@ use protocol::tls::{Cipher, RecordKeys, SessionKeys, TlsVersion};
 use rustix::io::Errno;
 use std::os::fd::BorrowedFd;
 
-/// The step that the kernel does not support.
+/// A kTLS setup step that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{step}: {errno}")]
 pub struct KernelTlsError {

@@ -16,17 +16,17 @@ pub const PLAIN_BYTES_MAX: usize = 16 * 1024;
 /// The longest body: the plaintext and at most 2 KiB of overhead (RFC 5246, 6.2.3).
 const BODY_BYTES_MAX: usize = PLAIN_BYTES_MAX + 2_048;
 const TAG_BYTES: usize = 16;
-/// The part of a nonce that TLS 1.2 writes into each record with AES-GCM (RFC 5288, 3).
+/// The size of the explicit nonce in each TLS 1.2 AES-GCM record (RFC 5288, 3).
 const EXPLICIT_BYTES: usize = 8;
-/// The maximum number of full records that one key may encrypt, with a margin to its limit (RFC
-/// 8446, 5.5: 2^24.5). Smaller records are counted by their bytes.
+/// The maximum number of full records that one key may encrypt, safely below the cipher's limit
+/// (RFC 8446, 5.5: 2^24.5). Smaller records are counted by their bytes.
 const RECORDS_MAX: u64 = 1 << 24;
 
 /// The version in each header (RFC 8446, 5.2).
 const VERSION: [u8; 2] = [3, 3];
 const ALERT: u8 = 21;
 const DATA: u8 = 23;
-/// The level "warning", which is always sent, and the description close_notify (RFC 8446, 6.1).
+/// The close_notify alert: level "warning" (always) and description 0 (RFC 8446, 6.1).
 const CLOSE_NOTIFY: [u8; 2] = [1, 0];
 
 /// Why encryption or decryption failed.
@@ -39,7 +39,8 @@ pub enum Error {
     /// keys.
     #[error("a TLS record failed authentication")]
     BadTag,
-    /// The other end has aborted the connection: the description of the alert (RFC 8446, 6.2).
+    /// The other end has aborted the connection. The field is the alert's description (RFC 8446,
+    /// 6.2).
     #[error("the peer aborted the connection (TLS alert {0})")]
     Alert(u8),
     /// The key has reached its usage limit.
@@ -67,7 +68,7 @@ struct Direction {
 }
 
 impl Direction {
-    /// `None` if the library refuses the key, which does not happen.
+    /// `None` if the library refuses the key, which should never happen.
     fn new(keys: &RecordKeys) -> Option<Self> {
         let key = match &keys.cipher {
             Cipher::Aes128Gcm(key) => UnboundKey::new(&AES_128_GCM, key),

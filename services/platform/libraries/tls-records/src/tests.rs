@@ -1,4 +1,4 @@
-//! Tests of the record layer, and that it is compatible with rustls.
+//! Tests of the record layer, including its compatibility with rustls.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -20,7 +20,7 @@ use rustls::{
 use std::io::{Read, Write};
 use std::sync::Arc;
 
-/// Performs a handshake in memory. Returns the keys of the server, and the session of the client.
+/// Performs a handshake in memory. Returns the server's keys and the client's session.
 fn session(suite: SupportedCipherSuite) -> (SessionKeys, Connection) {
     let provider = Arc::new(CryptoProvider {
         cipher_suites: vec![suite],

@@ -42,12 +42,12 @@ fn node(number: u8) -> Gossip {
     gossip
 }
 
-/// Delivers the messages to a member: first each one as a datagram from the network, then all of
-/// them as messages of another member, one second apart, with the timers in between. Returns
-/// whether one was a valid SWIM message.
+/// Delivers each message to a member twice: as a raw datagram from the network, and as an
+/// authenticated message from another member. Advances the timers by one second after each. Returns
+/// whether any was a valid SWIM message.
 ///
-/// Panics if a datagram is accepted that no member has encrypted, if the member would send more
-/// than the largest datagram, or if it adds a node that is not in the roster.
+/// Panics if the member accepts a datagram that no member encrypted, sends an oversized datagram,
+/// or adds a node that is not in the roster.
 pub fn receive(messages: &[&[u8]]) -> bool {
     let mut gossip = node(1);
     let mut own = datagram_cipher(1);

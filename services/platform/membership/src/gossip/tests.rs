@@ -141,8 +141,8 @@ fn unresponsive_member_is_declared_dead_and_can_return() {
 
 #[test]
 fn restarted_member_is_recognized() {
-    // Restarts at once and after it was declared dead, several times, so that its earlier
-    // generations were renewed as well.
+    // Restarts the node several times, both immediately and after it is declared dead, so that some
+    // of its earlier generations are renewals.
     let mut cluster = Simulation::of(3, 8);
     cluster.run_for(60);
     for offline_seconds in [0, 120, 0, 0, 120, 120, 1] {
@@ -237,7 +237,7 @@ fn non_member_sends_nothing() {
         alone.tick(now + Duration::from_secs(seconds));
         assert_eq!(alone.take_message(), None);
     }
-    assert_eq!(alone.deadline(), None, "and sleeps");
+    assert_eq!(alone.deadline(), None, "no timer is set");
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn updates_about_unknown_nodes_are_ignored() {
         invented
     })));
     attacker.set_addresses(Some(address(1, false)), None);
-    // It is dead, so that the attacker contacts only the victim.
+    // The invented nodes are marked dead, so that the attacker contacts only the victim.
     let invented = (3..200).map(|number| Update::down(node_id(number, 1)));
     let all = invented.chain([Update::alive(victim.own().clone())]);
     attacker
@@ -294,7 +294,7 @@ fn updates_about_unknown_nodes_are_ignored() {
         accepted += usize::from(victim.receive(key(1), &message));
         assert!(
             !victim.receive(key(2), &message),
-            "another node has encrypted it"
+            "the sender does not match the header"
         );
         victim.tick(now);
         while let Some((to, ..)) = victim.take_message() {
@@ -305,7 +305,7 @@ fn updates_about_unknown_nodes_are_ignored() {
     assert_eq!(victim.foca.iter_membership_state().len(), 1, "the attacker");
 }
 
-/// Messages of real nodes.
+/// Valid messages, captured from a simulated cluster.
 fn real_messages() -> Vec<Vec<u8>> {
     let mut cluster = Simulation::of(4, 3);
     let mut all = Vec::new();

@@ -9,7 +9,7 @@ use protocol::schedule::COUNT_MAX;
 /// A violated rule: a quoted string that locates the offending line, and the message.
 type Violation<'a> = (&'a str, String);
 
-/// The listeners that every node has, or can have by its configuration.
+/// The node's own listeners, including those that exist only if configured.
 const LISTENERS: [&str; 10] = [
     "s3",
     "web",
@@ -142,8 +142,8 @@ impl Manifest {
     }
 
     fn check_program(&self) -> Option<String> {
-        // The profile lets a process connect sockets, so only the node's own program may hold
-        // grants under it.
+        // The profile lets a process connect sockets, so only the node's own executable may use it
+        // with grants.
         let is_server = self.tree.is_some()
             || self.folder.is_some()
             || self.site.is_some()
@@ -190,7 +190,7 @@ impl Manifest {
             let message = "`placement` requires a `program`: built-in services run on every node";
             return Some(message.into());
         }
-        // Its data would not move to another node with it.
+        // The data would stay behind when the service moves to another node.
         let has_root = self.root.is_some();
         has_root.then(|| "a service with a `placement` cannot have a `root`".into())
     }

@@ -159,7 +159,7 @@ fn errors_name_the_rule_and_the_line() {
 }
 
 #[test]
-fn udp_socket_of_the_node_is_only_for_built_in_services() {
+fn node_udp_socket_is_only_for_built_in_services() {
     let grant = "[[grant]]\nname = 'udp'\nkind = 'listener'\nlisten = 'http3'\nwhy = 'x'";
     assert!(Manifest::parse("store.toml", &format!("{GOOD}{grant}")).is_ok());
     let error = Manifest::parse("store.toml", &format!("program = 'x'{GOOD}{grant}")).unwrap_err();
@@ -167,7 +167,7 @@ fn udp_socket_of_the_node_is_only_for_built_in_services() {
 }
 
 #[test]
-fn placement_needs_a_program_without_data() {
+fn placement_needs_a_program_and_no_root() {
     let placed =
         |more: &str, placement: &str| format!("rank = 4\n{more}\nplacement = {{ {placement} }}");
     let own = "program = \"x\"";

@@ -20,7 +20,8 @@ impl Policy {
     /// Everything that `from` can reach in one step, each with the grant or call that allows it.
     ///
     /// Names in the graph:
-    /// - `<service>`: a service that can be called. Everything that it can reach follows from it.
+    /// - `<service>`: a service that can be called. The graph continues with everything it can
+    ///   reach.
     /// - `<service>:<conversation>`: one of its conversations. For a contained conversation this is
     ///   the only step.
     /// - `elsewhere:<service>`: a service on another node. All nodes have the same policy, so its

@@ -3,8 +3,8 @@
 use super::*;
 use crate::testing;
 
-/// A node with a placed service and its client. `calls` and `serves` are additional
-/// keys of the two sides.
+/// A node with a placed service and its client. `calls` and `serves` are extra TOML keys for the
+/// client's call and the service's `serves` entry.
 fn policy_with_placed_service(calls: &str, serves: &str) -> Result<Policy, String> {
     let text = |name: &str, rank: u8, more: &str| {
         format!(
@@ -34,7 +34,7 @@ fn calls_to_placed_services_must_be_across_nodes() {
     assert!(policy.allows("caller", "greeter", "greeting"));
     assert!(policy.allows_across("caller", "greeter", "greeting"));
     let Reach::Path(path) = policy.can("caller", "elsewhere:greeter") else {
-        panic!("it runs on some node, and is reached there");
+        panic!("the service must be reachable on any node");
     };
     assert_eq!(path.len(), 1, "{path:?}");
     let names_nodes = |step: &String| step.contains("on whichever nodes it runs");

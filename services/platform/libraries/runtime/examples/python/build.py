@@ -23,7 +23,7 @@ int main(void) {
     config.site_import = 0;
     config.module_search_paths_set = 1; // no module comes from a file
     PyConfig_SetString(&config, &config.home, L"/");
-    PyConfig_SetString(&config, &config.executable, L"/program"); // or it needs getcwd(2) to find itself
+    PyConfig_SetString(&config, &config.executable, L"/program"); // avoids a call to getcwd(2)
     PyConfig_SetString(&config, &config.stdio_encoding, L"utf-8");
     PyStatus status = Py_InitializeFromConfig(&config);
     if (PyStatus_Exception(status)) Py_ExitStatusException(status);

@@ -1,6 +1,6 @@
 //! The per-thread free lists. Every block comes from [`System`] in the layout of its class, so any
 //! thread can cache, reuse or free it.
-#![allow(unsafe_code, reason = "an allocator has no safe form")]
+#![allow(unsafe_code, reason = "an allocator needs unsafe code")]
 
 use super::{BYTES_MIN, CLASSES, class_of};
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use rustix::net::Shutdown;
 use tokio::task::{JoinHandle, spawn_local};
 
-/// As [`Echo`], in batches.
+/// Like [`Echo`], with batching enabled.
 pub(super) enum Batched {}
 
 impl Conversation for Batched {
@@ -117,7 +117,7 @@ fn server_stops_reading_while_its_batches_are_not_read() {
             calls += 2;
             assert!(
                 calls < 8 * crate::CALLS_MAX,
-                "the server keeps every answer"
+                "the server buffers without limit"
             );
         }
         let mut bytes = 0;
@@ -205,7 +205,7 @@ fn batch_with_too_many_messages_is_refused() {
 
 proptest! {
     #[test]
-    fn batch_gives_all_its_messages_or_none(
+    fn batch_decodes_completely_or_not_at_all(
         bodies in prop::collection::vec(any::<Vec<u8>>(), 1..9),
         rest in any::<Vec<u8>>(),
     ) {
