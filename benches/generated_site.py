@@ -134,16 +134,16 @@ def wait_for(server: Server) -> None:
     raise SystemExit(f"{server.name} accepts no connections")
 
 
-def family(pid: int) -> Iterator[int]:
+def process_tree(pid: int) -> Iterator[int]:
     yield pid
     for children in Path(f"/proc/{pid}/task").glob("*/children"):
         for child in children.read_text().split():
-            yield from family(int(child))
+            yield from process_tree(int(child))
 
 
 def cpu_seconds(pid: int) -> float:
-    """Of a process and its descendants. The clock ids are those of clock_getcpuclockid(3)."""
-    return sum(time.clock_gettime(~member << 3 | 2) for member in family(pid))
+    """The CPU time of a process and its descendants. The clock ids are computed as in clock_getcpuclockid(3)."""
+    return sum(time.clock_gettime(~member << 3 | 2) for member in process_tree(pid))
 
 
 def cpu_us_per_request(server: Server, paths: list[str], options: list[str]) -> float:
@@ -157,7 +157,7 @@ def cpu_us_per_request(server: Server, paths: list[str], options: list[str]) -> 
 
 
 async def delay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """One direction of a connection, in which each byte takes half a round trip."""
+    """Forwards one direction of a connection, and delays each byte by half a round trip."""
     loop = asyncio.get_running_loop()
     with suppress(ConnectionError):
         while piece := await reader.read(1 << 20):
@@ -166,8 +166,8 @@ async def delay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 
 def distant_port(port: int) -> int:
-    """Starts a proxy that adds a round trip to the TCP handshake and to all later exchanges. It
-    limits no bandwidth, and has no slow start."""
+    """Starts a proxy that adds a round trip to the TCP handshake and to all later exchanges.
+    It emulates neither a bandwidth limit nor slow start."""
 
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await asyncio.sleep(ROUND_TRIP)
@@ -193,7 +193,7 @@ def load(browser: Browser, port: int, page_path: str) -> tuple[float, list[str]]
 
 
 def row(title: str, servers: list[Server], measure: Callable[[Server], float]) -> None:
-    """The medians of several rounds, in which the servers take turns."""
+    """Prints the medians of several rounds, in which the servers take turns."""
     rounds = [[measure(server) for server in servers] for _ in range(ROUNDS)]
     medians = [statistics.median(values) for values in zip(*rounds, strict=True)]
     print(

@@ -19,7 +19,7 @@ KERNEL = {
     "files": re.compile("^(ext4_|xfs_|btrfs_|filemap_|blk_|do_fsync|do_sys_open|io_wq_|__do_sys_io_uring)"),
 }
 OTHER_KERNEL = "messages, wake-ups"
-# A function of the program is attributed to the first part that matches.
+# A user-space function is attributed to the first category that matches.
 PROGRAM = {
     "hashes": "md5|blake3|sha2|crc_fast|xxh",
     "database, Raft": "fjall|lsm_tree|byteview|skiplist|crossbeam|quick_cache|interval_heap|memcmp|openraft",
@@ -62,7 +62,7 @@ def samples(data):
 
 
 def classify(stack, name_of):
-    """The part to which a sample is attributed, and its function."""
+    """Returns the category of a sample, and the name of its function."""
     address, _ = stack[0]
     if len(address) < 16:
         name = name_of(int(address, 16))

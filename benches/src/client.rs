@@ -20,7 +20,7 @@ pub(crate) struct Request<'a> {
     pub(crate) method: &'a str,
     /// Percent-encoded.
     pub(crate) path: &'a str,
-    /// Percent-encoded, without `?`.
+    /// The query string, percent-encoded and without `?`.
     pub(crate) query: &'a str,
     /// Without `host`, `content-length` and the signature's headers.
     pub(crate) headers: &'a [(&'a str, String)],

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 /// The interval at which a slow connection sends one byte.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
-/// Requests per series on the busy connection. Only the best series is reported, to exclude noise
+/// Requests per series on the active connection. Only the best series is reported, to exclude noise
 /// from other work on the machine.
 const REQUESTS: usize = 2000;
 const SERIES: usize = 3;
@@ -24,7 +24,7 @@ const SERIES: usize = 3;
 const IDLE_WAIT: Duration = Duration::from_secs(15);
 /// The delay before measuring with slow connections; shorter, because a server may close them.
 const SLOW_WAIT: Duration = Duration::from_secs(3);
-/// The size of the object that the busy connection downloads.
+/// The size of the object that the active connection downloads.
 const BYTES: usize = 4 << 10;
 const PATH: &str = "/connections/object";
 /// Descriptors needed in addition to the measured connections.

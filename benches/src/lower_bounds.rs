@@ -1,5 +1,5 @@
-//! Lower bounds for any server, measured in the same run as the node: the hashes and a synced write
-//! of a PUT, nginx with the same bytes as static files for a GET, and a signed no-op request.
+//! Lower bounds for any server, measured in the same run as the node: for a PUT, its hashes and one
+//! synced write; for a GET, nginx serving the same bytes from a file; and a signed no-op request.
 //! nginx sends the same file repeatedly, so the node is also measured with one object.
 
 use crate::client::{Connection, Request};

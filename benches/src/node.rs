@@ -212,8 +212,8 @@ impl Node {
         }
     }
 
-    /// Stops a node that was started for this run and deletes its data; leaves a running server
-    /// alone.
+    /// Stops a node that was started for this run and deletes its data. Does nothing with
+    /// `--attach`.
     pub(crate) fn stop(&mut self) -> Result<(), Error> {
         let Some(mut process) = self.process.take() else {
             return Ok(());
@@ -316,8 +316,8 @@ pub(crate) fn first_line(child: &mut Child) -> Result<String, Error> {
         return Err(Error::Node("the node has no standard output".to_owned()));
     };
     let (sender, receiver) = mpsc::channel();
-    // The thread keeps the pipe open until the node ends, because writing to a closed one would
-    // fail.
+    // The thread keeps the pipe open until the node ends, because the node's writes to a closed
+    // pipe would fail.
     std::thread::spawn(move || {
         let mut lines = BufReader::new(output).lines();
         let _ = sender.send(lines.next());

@@ -29,7 +29,7 @@ const ROUNDS: usize = 10;
 /// A node with its bucket.
 struct Instance<'a> {
     node: &'a mut Node,
-    /// The number of objects in the middle of the measurement.
+    /// The number of stored objects halfway through the measurement.
     objects: usize,
     stored: usize,
     /// Total duration of the measured PUTs.

@@ -176,7 +176,8 @@ impl Options {
     }
 }
 
-/// `requires` is not enough: clap waives it if the required option conflicts with a present one.
+/// `requires` is not enough: clap waives it if the required option conflicts with an option that
+/// was given.
 fn modes_except(own: &str) -> impl Iterator<Item = &'static str> {
     MODES.into_iter().filter(move |mode| *mode != own)
 }

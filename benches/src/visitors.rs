@@ -279,8 +279,8 @@ impl<'a> Visitor<'a> {
             if let Some(at) = head.windows(4).position(|window| window == b"\r\n\r\n") {
                 break at + 4;
             }
-            // Small reads: body bytes that arrive with the headers are copied, all
-            // others are discarded.
+            // Keep reads small: body bytes that arrive with the headers have to be copied, while
+            // the rest can be discarded without copying.
             let space = self
                 .buffer
                 .get_mut(filled..filled + 1024)

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 pub(crate) const UPLINK_BITS_PER_S: u64 = 50_000_000;
 /// The object's size.
 pub(crate) const BYTES: usize = 64 << 20;
-/// Copies that leave the zone of the PUT: there are three, and one stays.
+/// The number of copies sent to other zones. The third copy stays in the zone of the PUT.
 pub(crate) const COPIES_SENT: usize = 2;
 const BUCKET: &str = "bandwidth";
 /// A transfer is complete when all zones together send fewer bytes than this within [`QUIET`].

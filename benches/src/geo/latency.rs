@@ -28,7 +28,7 @@ const WARM_UP: Duration = Duration::from_secs(5);
 /// The port of the echo server that measures the round trip.
 const ECHO_PORT: u16 = 4520;
 
-/// A measured operation with its goals in round trips.
+/// A measured operation with its latency targets, in round trips.
 pub(crate) struct Operation {
     pub(crate) name: &'static str,
     pub(crate) goal_leader_zone: Option<u32>,

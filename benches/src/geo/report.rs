@@ -28,7 +28,7 @@ pub(super) fn spread(values: &[f64]) -> Option<Spread> {
     Some(Spread { mean, min, max })
 }
 
-/// Whether the rounded number of round trips meets a goal. The fraction is the machine's own
+/// Whether the rounded number of round trips meets a goal. Rounding discards the machine's own
 /// processing time, which does not depend on the distance.
 fn meets(trips: f64, goal: u32) -> bool {
     trips.round() <= f64::from(goal)

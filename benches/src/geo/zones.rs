@@ -34,7 +34,7 @@ pub(crate) struct Zones {
 pub(crate) struct Traffic {
     /// Bytes sent by each zone, including IP headers.
     pub(crate) sent: Vec<u64>,
-    /// Packets dropped because the queue before a limited uplink was full.
+    /// Packets dropped because the queue of a rate-limited uplink was full.
     pub(crate) dropped: u64,
 }
 

@@ -1,4 +1,4 @@
-//! One connection's work: the request of each operation and the check of its response.
+//! One connection's work: sends the request for each operation and checks the response.
 
 use crate::client::{Connection, Request, Response};
 use crate::error::Error;

@@ -34,7 +34,8 @@ pub(crate) struct Identity {
     pub(crate) label: [u8; 11],
 }
 
-/// The bytes of a volume of `length` bytes with the entries `root`. `None`: they do not fit.
+/// The bytes of a volume of `length` bytes with the entries `root`. Returns `None` if they do not
+/// fit.
 pub(crate) fn volume(length: usize, identity: &Identity, root: &[Entry<'_>]) -> Option<Vec<u8>> {
     let sectors = length / SECTOR_BYTES;
     let mut volume = Volume {
@@ -61,8 +62,8 @@ impl Volume {
     /// Writes a directory that begins with the entries `first`, at the next free cluster.
     fn directory(&mut self, first: Vec<u8>, parent: u32, entries: &[Entry<'_>]) -> Option<u32> {
         let cluster = self.next;
-        // The directory's clusters are allocated before those of its entries, so its length must be
-        // known first. A long name takes two entries.
+        // The directory's clusters are allocated before its entries' clusters, so its length must
+        // be known first. A long name takes two entries.
         let slots = entries.iter().map(|entry| match entry {
             Entry::LongNamed(..) | Entry::LongNamedDirectory(..) => 2,
             Entry::File(..) | Entry::Directory(..) => 1,

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_archive_has_the_format_of_the_kernel() {
+    fn the_archive_has_the_format_that_the_kernel_expects() {
         let mut archive = Archive::default();
         archive.add("init", Kind::File(0o555), b"12345");
         let bytes = archive.finish();
