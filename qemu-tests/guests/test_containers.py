@@ -187,7 +187,7 @@ def test_compose_file_is_one_application(node, tmp_path):
     assert "was installed from a Compose file" in install(node, "shop", images[1], fails=True)
 
 
-def test_compose_file_gets_nothing_from_the_host(node, tmp_path):
+def test_compose_file_cannot_access_the_host(node, tmp_path):
     compose, file = tmp_path / "compose.yml", image(tmp_path / "a.tar", HTTPD, name="a:1")
     (tmp_path / "link").symlink_to(node.data)
     for service, options, error in [

@@ -118,7 +118,7 @@ def test_limits_kill_a_function_and_the_next_request_is_served(own_home):
     assert not home.run_json("caps", "--can", "functions", "spawn")["can"]
 
 
-def test_function_reaches_only_what_it_was_deployed_with(home, probe):
+def test_function_has_only_the_rights_granted_at_deployment(home, probe):
     def s3(method, path, header="a: b"):
         return call(home, "notes", "s3", f"{method} {path} HTTP/1.1\r\n{header}\r\ncontent-length: 0\r\n\r\n")
 
@@ -153,8 +153,8 @@ def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
     assert f":{home.web_port}/api" in owner("deploy", "api", probe)
     call(home, "api", "log", b"for the owner", bucket="club")
     wait_until(lambda: "for the owner" in owner("logs", "api"), 30, "the owner reads the log")
-    # Deploys through plain S3: more functions than a bucket may run at a time, with a timeout above
-    # its limit.
+    # Deploys through plain S3: more functions than the bucket may run at a time, each with a timeout above the bucket's
+    # limit.
     metadata = {"public": "true", "seconds": "600"}
     for number, content in enumerate([b"no program"] + [probe.read_bytes()] * 40):
         s3.put_object(Bucket="functions-club", Key=f"programs/f{number}", Body=content, Metadata=metadata)

@@ -115,7 +115,7 @@ def test_failing_service_gives_a_reason_and_the_store_serves(tmp_path):
 def test_service_in_python_speaks_the_start_protocol(tmp_path):
     shutil.copytree(EXAMPLES / "python", tmp_path, dirs_exist_ok=True)
     subprocess.run([DEBIANS_PYTHON, "build.py", "guestbook.py"], cwd=tmp_path, check=True)
-    manifest, title = tmp_path / "guestbook.toml", "Gäste" * 30  # its length takes two bytes
+    manifest, title = tmp_path / "guestbook.toml", "Gäste" * 30  # long enough for a two-byte length prefix
     port = at_free_port(manifest)
     text = manifest.read_text()
     with Home.start() as home:

@@ -99,7 +99,7 @@ def test_wordpress_with_mariadb_from_a_compose_file(node, tmp_path):
     uploaded = json.loads(curl(node, f"{url}/?rest_route=/wp/v2/media", *upload))["source_url"]
     assert exec_output(node, "blog", "--service", "db", "--", "stat", "-c", "%U", "/var/lib/mysql/blog") == "mysql\n"
 
-    # This needs both volumes and the generated password.
+    # After a restart, WordPress works only if both volumes and the generated password were kept.
     restart(node)
     assert "Hello world!" in eventually(lambda: curl(node, url))
     assert curl(node, uploaded) == "leeks"

@@ -1,5 +1,5 @@
-"""The data of an installed server is on one node: what `status` reports about it, and which of its
-backups a node may remove."""
+"""Installed servers whose data is on one node only: what `status` reports about them, and which of their backups a node
+may remove."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def nodes(tmp_path_factory):
 
 
 def wait_for_finding(node, text):
-    """The state of the cluster and the finding with this text, as soon as there is one."""
+    """Waits for a finding with this text; returns the cluster's state and the finding."""
 
     def found():
         cluster = node.run_json("status")["cluster"]

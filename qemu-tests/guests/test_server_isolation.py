@@ -1,5 +1,5 @@
 """What an installed server sees of its clients and of its host, and what its files can do there.
-The node runs in its own network namespace, which also has the addresses of the clients."""
+The node runs in its own network namespace, and the clients' addresses are in that namespace too."""
 
 import hashlib
 import io
@@ -33,7 +33,7 @@ def node(tmp_path_factory):
 
 
 def exchange(source, port, request=b"GET / HTTP/1.0\r\n\r\n"):
-    """The response to a client with this address."""
+    """Sends a request from this source address, and returns the response."""
     with socket.create_connection((source, port), 30, (source, 0)) as client:
         client.sendall(request)
         return client.recv(4096).decode()
@@ -170,7 +170,7 @@ def test_changed_and_hostile_images_are_refused(node, tmp_path):
         (docker_archive(pax.getvalue()), "headers of an entry"),
     ]:
         (tmp_path / "file").write_bytes(content)
-        # The volumes of a container are not in its tree, so only single-user mode has reserved
+        # A container's volumes are stored outside its root file system, so only single-user mode has reserved
         # paths.
         for options in [["--single-user"]] if "reserved" in error else [["--single-user"], []]:
             assert error in install(node, "bad", tmp_path / "file", *options, fails=True)

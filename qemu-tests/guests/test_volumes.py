@@ -181,7 +181,7 @@ def test_udp_is_forwarded_from_another_node_and_follows_a_move(cluster, tmp_path
             with suppress(TimeoutError):
                 return client.recv(65536) == packet + str(client.getsockname()[1]).encode()
 
-        # The nodes share one host address, which stays bound by the first node.
+        # The nodes share one host address, and the first node keeps it bound.
         for node in ("n1", "n2", "n0"):
             owner(cluster, "echo")
             first.run_json("move", "echo", node)

@@ -79,7 +79,7 @@ async def main():
 resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
 asyncio.run(main())
 """
-"""The node copies bytes and reads no frames, so this server sends none."""
+"""The node copies bytes without parsing WebSocket frames, so this server does not use framing."""
 
 
 @pytest.fixture(scope="module")
@@ -97,7 +97,7 @@ def node(tmp_path_factory):
 
 @contextmanager
 def request(node, path, headers="", early=b"", scheme="http", method="GET"):
-    """Sends a request, and `early` in the same segment. Yields the socket and a reader for it."""
+    """Sends a request, followed by the bytes `early` in the same TCP segment. Yields the socket and a reader for it."""
     if scheme == "https":
         connection = connect(node.https_port, HOST, node.tls)
     else:

@@ -63,7 +63,7 @@ class Authority:
         self.renew_now = 0
         """How many more times the CA will suggest an immediate renewal."""
         self.root = directory / "root.pem"
-        """The root of the chain of every issued certificate."""
+        """The root certificate to which every issued certificate chains."""
 
     def __enter__(self):
         with self._log.open("wb") as log:

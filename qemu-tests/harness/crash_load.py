@@ -31,7 +31,7 @@ SIZES = [
     (MIB, BLOCK_MAX),
     (BLOCK_MAX + 1, 20 * MIB),
 ]
-"""Empty, inline, packed, one file, several files."""
+"""Size ranges for each storage format: empty, inline, packed, one file, several files."""
 WEIGHTS = [1, 4, 6, 6, 4, 2, 1]
 
 

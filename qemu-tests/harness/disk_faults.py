@@ -1,7 +1,7 @@
 """Damages the disk of one node, so that its replica is wrong or cannot grow: damaged files, no free
 space, an old copy of the disk.
 
-One disk at a time: three replicas survive two losses only if the third one is rebuilt in between.
+Only one disk is damaged at a time: three replicas survive two losses only if the first is repaired in between.
 """
 
 import os

@@ -1,6 +1,6 @@
-"""Temporary faults of nodes, chosen at random from a seed. Processes, nodes and zones are killed or
+"""Temporary node faults, chosen at random from a seed. Processes, nodes and zones are killed or
 stopped, and return in any order; links between nodes are cut, slow or lossy. None of these faults
-damages a disk, so they can all be combined (see disk_faults.py for those)."""
+damages a disk, so they can all be combined. For disk damage, see disk_faults.py."""
 
 import os
 import signal

@@ -95,7 +95,7 @@ def needed(*names):
 
 
 def wheels(name):
-    """An archive with the PyPI packages that servers/NAME.txt lists, in /app."""
+    """An archive whose /app holds the PyPI packages listed in servers/NAME.txt."""
     listed = REPOSITORY / f"qemu-tests/servers/{name}.txt"
 
     def download(directory):

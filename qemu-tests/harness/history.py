@@ -1,4 +1,4 @@
-"""Clients of several nodes that write, read and list the same keys concurrently, and record each
+"""Clients that concurrently write, read and list the same keys through several nodes, and record each
 result for linearizable.py to check.
 
 An operation is one request: these clients do not retry, because a retried put may happen twice.
@@ -71,7 +71,7 @@ class Registers:
             return key
 
     def new_value(self, name, size):
-        """The bytes of a value that no other client writes; their ETag identifies the name."""
+        """Returns a body that no other client writes, and records its name under its ETag."""
         body = body_of(name, size)
         etag = hashlib.md5(body).hexdigest()
         with self.lock:

@@ -39,7 +39,7 @@ USERS = ["root", "nobody"] if os.geteuid() == 0 else ["self"]
 """The users that a test can run as: root can become an ordinary user, but not the reverse."""
 
 LOGS = os.environ.get("LOGS")
-"""A directory for the complete logs of nodes whose test failed."""
+"""A directory in which the nodes' complete logs are saved when a test fails."""
 
 START_TIMEOUT = 60
 STOP_TIMEOUT = 30
@@ -155,7 +155,7 @@ why = "A target."
 
 
 class Store:
-    """Puts and gets objects with its client `s3`."""
+    """A mixin that puts and gets objects through `self.s3`."""
 
     def put(self, key, body=b"", bucket="home", **kwargs):
         """Puts an object, by default into the bucket `home`."""
@@ -296,7 +296,7 @@ class Home(Store):
         return status
 
     def certificate_authority(self, within=30):
-        """The certificate of the local CA in PEM, as soon as it exists."""
+        """Waits until the local CA exists, and returns its certificate in PEM."""
         return wait_until(lambda: self.trousseau("certificate", "authority").stdout, within, self.log)
 
     def kill_tree(self):
@@ -334,8 +334,7 @@ class Home(Store):
         subprocess.run(["cp", "-a", self.data, to], check=True)
 
     def end(self):
-        """Kills the node if it runs, and removes its data. A test of the shutdown calls stop()
-        itself."""
+        """Kills the node if it is running, and removes its data. To test a clean shutdown, call stop() first."""
         if self.launcher and self.launcher.poll() is None:
             self.kill_tree()
         if self in Home.running:
@@ -408,7 +407,7 @@ class Home(Store):
         assert self.restarts() == before, f"a process was restarted during these tests: {self.services()}"
 
     def invitation(self, within=INVITE_TIMEOUT):
-        """A join token, as soon as the node has created its cluster."""
+        """Waits until the node has created its cluster, and returns a join token."""
         def token():
             result = self.trousseau("invite")
             assert result.returncode == 0 or "not made yet" in result.stderr or "not initialised" in result.stderr, (

@@ -54,7 +54,7 @@ def add(tar: tarfile.TarFile, name: str, value: bytes | Path | None, mode: int =
 
 
 def layer(name: str, fill: Callable[[tarfile.TarFile], None]) -> Path:
-    """A cached archive that `fill` fills. The name of the file is its digest."""
+    """A cached archive, written by `fill` and named after its digest."""
 
     def write(directory: Path) -> None:
         with tarfile.open(directory / "layer", "w", format=tarfile.GNU_FORMAT) as tar:
@@ -135,7 +135,7 @@ def conda(*specifications: str) -> Path:
 
 
 def copied(name: str, sources: dict[str, Path]) -> Path:
-    """A layer with files and directories of the host, by their paths in the image."""
+    """A layer with files and directories from the host. `sources` maps paths in the image to host paths."""
 
     def owned_by_root(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "root", "root"
@@ -150,7 +150,7 @@ def copied(name: str, sources: dict[str, Path]) -> Path:
 
 
 def own_files(name: str, users: dict[str, tuple[int, str]], directories: dict[str, str]) -> Path:
-    """A layer with guests/images/NAME, the users, and directories, keyed by owner name."""
+    """A layer with guests/images/NAME and the users. `directories` maps extra directories to their owners."""
     users = USERS | users
     files = {
         str(path.relative_to(FILES / name)): path.read_bytes() if path.is_file() else None

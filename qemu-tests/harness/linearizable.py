@@ -1,5 +1,5 @@
 """Checks whether the results of several clients on one register (an object key) are linearizable:
-one order, in which each operation takes effect at a single instant, explains all of them.
+they must all fit one sequence in which each operation takes effect at a single instant.
 
 It uses Wing and Gong's search with Lowe's cache of visited states ("Testing for linearizability",
 2017), as in porcupine for Go; PyPI has no maintained package for it. Linearizability is a property
@@ -114,7 +114,7 @@ def candidates(operations, applied, first, value):
 
 
 def describe_failure(operations, applied, value):
-    """Shows the remaining operations where no order can continue."""
+    """Describes the point at which no remaining operation can come next."""
     remaining = [operation for number, operation in enumerate(operations) if not applied >> number & 1]
     until = min(operation.end for operation in remaining)
     before = [operation for number, operation in enumerate(operations) if applied >> number & 1]

@@ -128,7 +128,7 @@ class Http2(Client):
 
 class HeadAwareConnection(H3Connection):
     def _check_content_length(self, stream):
-        """aioquic expects a body of that length even in the response to HEAD."""
+        """aioquic expects a body matching Content-Length even in a response to HEAD."""
         if stream.content_length:
             super()._check_content_length(stream)
 

@@ -35,7 +35,7 @@ def shell(address, script, host="localhost", timeout=60):
 
 
 def output(address, script, **options):
-    """The output of a script that is safe to repeat, as soon as the application responds."""
+    """Retries a script until the application responds, and returns its output. The script must be idempotent."""
     status, text = wait_until(lambda: shell(address, script, **options), FAILOVER_TIMEOUT, f"a response to {script}")
     assert status == 0, text
     return text

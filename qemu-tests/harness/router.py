@@ -3,7 +3,7 @@
     with Internet() as internet, Router(internet) as router:
         Home.start(inside=router.lan.inside, options=["--open-ports", …])
 
-The networks of the homes also reach each other without NAT, as over a VPN, for the mesh.
+For the mesh, the home networks also reach each other without NAT, as if over a VPN.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""A node with the real OpenSSH client, with keys made for one test run.
+"""A node that tests reach with the real OpenSSH client, using keys generated for the test run.
 
     with SshHome.start(keys=Keys(directory)) as home:
         assert home.ssh("status").returncode == 0

@@ -1,5 +1,5 @@
-//! Metadata's state: rows from another node's snapshot or from a bad disk, and sequences of
-//! operations.
+//! Fuzzes metadata's state machine with rows from another node's snapshot or a bad disk, and with
+//! sequences of operations.
 
 use metadata_state::{
     AnyChange, ClusterChange, Command, MemoryStore, apply, buckets_in_shard, check, garbage,
@@ -146,8 +146,8 @@ fn store_with_bucket() -> MemoryStore {
     store
 }
 
-/// The change that the service derives from an operation. For an operation with several commands,
-/// one of them.
+/// The change that the service derives from an operation. If the operation needs several commands,
+/// this returns only one of them.
 fn change_of(operation: Operation) -> Option<AnyChange> {
     match operation {
         Operation::PutVersioning { versioning, .. } => Some(AnyChange::PutVersioning {
@@ -273,7 +273,7 @@ fn writes() -> Vec<Operation> {
         create_buckets: true,
         created_ms: 0,
     };
-    // The MD5 of this part is sixteen zeros, so the ETag of the whole is the MD5 of those.
+    // This part's MD5 is sixteen zero bytes, so the object's ETag is the MD5 of those bytes.
     let part = Part {
         size: 9,
         etag: "00000000000000000000000000000000".into(),
