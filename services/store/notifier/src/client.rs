@@ -60,7 +60,8 @@ impl ReceiverClient {
     }
 
     /// Posts the message; returns once the webhook has answered 2xx.
-    /// Fails with a message for the log. The webhook may still have received the request.
+    /// # Errors
+    /// A message for the log. The webhook may still have received the request.
     pub(crate) async fn post(&mut self, webhook: &Webhook, message: Bytes) -> Result<(), String> {
         let limit = self.timing.response_timeout;
         let (connection, response) = with_timeout(limit, self.send(webhook, message)).await?;
@@ -80,7 +81,8 @@ impl ReceiverClient {
     }
 
     /// Sends a mail; returns once the relay has accepted it.
-    /// Fails with a message for the log. The relay may still have accepted the mail.
+    /// # Errors
+    /// A message for the log. The relay may still have accepted the mail.
     pub(crate) async fn mail(
         &self,
         relay: &MailRelay,

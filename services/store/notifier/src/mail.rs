@@ -15,7 +15,8 @@ use runtime::Bus;
 const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
 
 /// Sends one mail; returns once the relay has accepted it for every recipient.
-/// Fails with a message for the log.
+/// # Errors
+/// A message for the log.
 pub(crate) async fn send(
     bus: &Bus,
     tls: &Tls,
