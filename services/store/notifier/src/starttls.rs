@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn success_requires_that_starttls_was_offered(replies in "((220|250|454)[ -]?(STARTTLS|\\PC{0,5})\r?\n){0,8}") {
+        fn starttls_is_required(replies in "((220|250|454)[ -]?(STARTTLS|\\PC{0,5})\r?\n){0,8}") {
             let (result, commands, _) = run(&replies);
             prop_assert!("EHLO STARTTLS".starts_with(&commands));
             prop_assert!(result.is_err() || replies.contains("STARTTLS"));

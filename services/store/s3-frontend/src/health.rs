@@ -1,6 +1,7 @@
 //! The health check endpoints, for proxies and container runtimes. They need no key.
 //!
-//! `_health` is not a valid bucket name. `minio` is, so only unsigned requests get MinIO's paths.
+//! `_health` is not a valid bucket name. `minio` is a valid one, so MinIO's health paths are
+//! recognised only in unsigned requests.
 
 use http::{Method, StatusCode};
 use object_http::parsed_request::ParsedRequest;
@@ -22,7 +23,7 @@ pub(crate) enum Probe {
 }
 
 impl Probe {
-    /// The probe of a request, if it is one.
+    /// The kind of probe, or `None` if the request is not a health check.
     pub(crate) fn of(parsed: &ParsedRequest) -> Option<Self> {
         let head = &parsed.head;
         let probe = match head.uri.path() {

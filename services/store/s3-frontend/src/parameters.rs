@@ -15,7 +15,8 @@ use s3_wire::query::Query;
 ///
 /// The headers include the `x-amz-*` parameters of the query (see
 /// [`s3_wire::headers::with_parameters`]), and an operation has no access to the headers as they
-/// were sent. So every operation honours a presigned parameter exactly where it honours the header.
+/// were sent. So every operation treats a presigned parameter exactly like the corresponding
+/// header.
 #[derive(Clone, Copy)]
 pub(crate) struct Parameters<'a> {
     /// The headers, with the `x-amz-*` parameters of the query.

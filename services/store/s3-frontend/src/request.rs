@@ -87,7 +87,7 @@ impl Request<'_> {
         )
     }
 
-    /// The length of the body; the largest number if it is unknown.
+    /// The length of the body; `u64::MAX` if it is unknown.
     pub(crate) fn announced_bytes(&self) -> u64 {
         self.body.bytes_left().unwrap_or(u64::MAX)
     }

@@ -10,12 +10,12 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Memory for the archives that are being received or are waiting, in KiB.
 const ARCHIVES_KIB: u32 = (2 * ARCHIVE_BYTES_MAX / 1024) as u32;
-/// An archive counts as at least this size in KiB, which limits their number.
+/// Each archive is charged at least this many KiB, which limits the number of archives.
 const ARCHIVE_KIB_MIN: u64 = 1024;
 
 /// The handle of the thread.
 pub(crate) struct Deployer {
-    /// The budget limits their number. The channel of `std` would call sched_yield(2).
+    /// The job queue, whose length the budget limits. A `std` channel would call sched_yield(2).
     jobs: mpsc::UnboundedSender<Job>,
     budget: Budget,
 }
@@ -29,11 +29,12 @@ pub(crate) struct Job {
     pub(crate) random: u64,
     /// As in [`Request`].
     pub(crate) preview_ms: Option<u64>,
-    /// The deploy ends at its next call when the receiver is dropped.
+    /// If the receiver is dropped, the deploy ends at its next call.
     pub(crate) calls: mpsc::Sender<Call>,
 }
 
-/// A method of [`Store`], or the result. A call that fails ends the request, so it has no reply.
+/// A call to a [`Store`] method, or the deploy's final result. A failed call ends the request, so
+/// replies carry no errors.
 pub(crate) enum Call {
     State(oneshot::Sender<State>),
     ReplaceState(State, oneshot::Sender<bool>),

@@ -172,7 +172,7 @@ fn stale_revision_is_renewed_transparently() {
 }
 
 #[test]
-fn recreated_bucket_is_another_bucket() {
+fn bucket_can_be_recreated_while_a_client_has_it_cached() {
     let (harness, mut client) = start();
     client.call("DELETE", "/bucket/k", &[], b"").expect(204);
     let mut other = harness.client();

@@ -1,5 +1,5 @@
-//! More connections than the limits allow: which ones close to make room. This test has its own
-//! process, because the limits depend on the process's limit on open files.
+//! Tests which connections are closed to make room when the limit is exceeded. This test has its
+//! own process, because the limits depend on the process's limit on open files.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -137,7 +137,7 @@ fn damaged_block_is_an_error_or_closes_the_connection() {
             == body[..8 * MIB]
     );
     harness.blocks.lock().unwrap().damage(&blocks[0]);
-    // The block was opened twice, so it is cached for a moment.
+    // The block was opened twice, so it is cached briefly.
     std::thread::sleep(Duration::from_secs(CACHE_TTL_S + 1));
     client.get("/bucket/k").refused(500, "InternalError");
 }
@@ -198,12 +198,12 @@ fn swapped_encrypted_blocks_are_not_served() {
     let part = client.call("GET", "/bucket/k", &range, b"").expect(206);
     assert!(
         part.body == body[12 * MIB..12 * MIB + 88],
-        "it is in its place"
+        "the block that was not moved is still readable"
     );
 }
 
 #[test]
-fn put_during_enabling_encryption_is_not_stored_in_clear() {
+fn put_in_flight_when_encryption_is_enabled_is_refused() {
     let (harness, mut client) = start();
     let body = noise(5 * MIB, 9);
     let request = client.request("PUT", "/bucket/k", &[], &body);

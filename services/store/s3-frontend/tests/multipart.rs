@@ -84,7 +84,7 @@ fn multipart_upload_becomes_one_object() {
     harness.blocks.lock().unwrap().opened.clear();
     let got = client.get("/bucket/k").expect(200);
     assert!(got.body == whole);
-    // Each call names the following block, also across parts.
+    // Each call announces the next block, even across parts.
     let opened = harness.blocks.lock().unwrap().opened.clone();
     assert!(opened.len() >= 5, "{opened:?}");
     let after = opened.iter().skip(1).map(|(block, _)| Some(*block));

@@ -28,7 +28,7 @@ fn configuration(webhook: &str) -> String {
     )
 }
 
-const NOBODY: &str = "<NotificationConfiguration/>";
+const NO_RULES: &str = "<NotificationConfiguration/>";
 
 fn put(client: &mut Client, document: &str) -> Response {
     client.call("PUT", PATH, &[], document.as_bytes())
@@ -45,20 +45,20 @@ fn get(client: &mut Client) -> String {
 #[test]
 fn notification_configuration_round_trips() {
     let (_harness, mut client) = start();
-    let nobody = "<NotificationConfiguration></NotificationConfiguration>";
-    assert_eq!(get(&mut client), nobody);
+    let no_rules = "<NotificationConfiguration></NotificationConfiguration>";
+    assert_eq!(get(&mut client), no_rules);
     // The last webhook is registered on another node.
     for webhook in ["hook", "other.hook", "far"] {
         put(&mut client, &configuration(webhook)).expect(200);
         assert_eq!(get(&mut client), configuration(webhook));
     }
-    put(&mut client, NOBODY).expect(200);
-    assert_eq!(get(&mut client), nobody);
+    put(&mut client, NO_RULES).expect(200);
+    assert_eq!(get(&mut client), no_rules);
     put(&mut client, &configuration("hook")).expect(200);
     client.call("DELETE", "/bucket", &[], b"").expect(204);
     client.get(PATH).refused(404, "NoSuchBucket");
     client.put("/bucket", b"").expect(200);
-    assert_eq!(get(&mut client), nobody);
+    assert_eq!(get(&mut client), no_rules);
 }
 
 #[test]
@@ -121,9 +121,9 @@ fn only_owners_change_notifications() {
     allow(false);
     let mut guest = Client::new(harness.address, "AKGUEST", "guest");
     assert_eq!(get(&mut guest), configuration("hook"));
-    put(&mut guest, NOBODY).refused(403, "AccessDenied");
+    put(&mut guest, NO_RULES).refused(403, "AccessDenied");
     allow(true);
-    put(&mut guest, NOBODY).expect(200);
+    put(&mut guest, NO_RULES).expect(200);
 }
 
 #[test]

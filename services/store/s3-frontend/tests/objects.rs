@@ -1,4 +1,4 @@
-//! Objects through the whole front end: clients receive the bytes that they stored, for every kind
+//! End-to-end object tests: clients receive the bytes that they stored, for every kind
 //! of read.
 #![allow(
     clippy::unwrap_used,
@@ -121,7 +121,7 @@ fn ranges_are_exact_within_and_across_blocks_and_parts() {
         .call("HEAD", "/bucket/inline", &[("range", "bytes=100-")], b"")
         .expect(416);
     assert!(head.body.is_empty());
-    // Several ranges and invalid ranges return the whole object.
+    // A multi-range or invalid range header returns the whole object.
     let whole = client
         .call("GET", "/bucket/inline", &[("range", "bytes=0-1,3-4")], b"")
         .expect(200);
@@ -217,7 +217,7 @@ fn open_files() -> usize {
 }
 
 #[test]
-fn conditions_of_reads_are_exact() {
+fn conditional_reads_return_the_right_status() {
     let harness = Harness::start();
     let mut client = harness.client();
     client.put("/bucket", b"").expect(200);
@@ -365,7 +365,7 @@ fn delete_objects_reports_each_key() {
 #[test]
 fn pages_of_a_listing_contain_each_key_once() {
     let harness = Harness::start();
-    // The pages of metadata are short, so the front end must call several times.
+    // Metadata returns short pages, so the front end must call it several times.
     harness.metadata.lock().unwrap().page_max = 3;
     let mut client = harness.client();
     client.put("/bucket", b"").expect(200);
@@ -455,7 +455,7 @@ fn buckets_are_created_listed_and_deleted() {
         let made = client.put(&format!("/{name}"), b"").expect(200);
         assert_eq!(made.header("location"), Some(format!("/{name}").as_str()));
     }
-    // As in us-east-1, which is the region of the harness.
+    // Creating the bucket again succeeds, as in AWS's us-east-1, which the harness uses.
     client.put("/one", b"").expect(200);
     client.put("/no", b"").refused(400, "InvalidBucketName");
     let elsewhere = b"<CreateBucketConfiguration><LocationConstraint>eu-north-1\

@@ -238,7 +238,7 @@ fn missing_or_wrong_lengths_are_refused() {
     assert_eq!(
         stored.header("connection"),
         None,
-        "the connection continues"
+        "the connection stays open"
     );
     assert_eq!(client.get("/bucket/k").expect(200).body, b"abc");
 }
@@ -277,7 +277,7 @@ fn client_receives_an_error_while_it_sends() {
         client
             .call("PUT", "/bucket/k", &[("if-none-match", "*")], &body)
             .refused(412, "PreconditionFailed");
-        // The server drains a short remainder of the body, and the connection continues.
+        // The server drains a short remainder of the body, and the connection stays open.
         let refused = client.call("PUT", "/bucket/k", &[("if-none-match", "*")], &body[..9000]);
         assert_eq!(
             refused

@@ -26,7 +26,7 @@ impl Drop for Pinned {
     }
 }
 
-/// Returns when a majority has all blocks on disk.
+/// Writes `bytes` as blocks. Returns when a majority of replicas has all of them on disk.
 pub(crate) async fn write(
     client: Client<Blocks>,
     key: HashKey,
@@ -86,7 +86,7 @@ async fn write_block(
     }
 }
 
-/// The concatenated blocks. `recheck`: an earlier read has failed.
+/// The concatenated blocks. Set `recheck` if an earlier read has failed.
 pub(crate) async fn read(
     client: &Client<Blocks>,
     blocks: &[BlockRef],

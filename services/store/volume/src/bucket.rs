@@ -1,4 +1,4 @@
-//! The volume's bucket, for its one writer: objects are compressed, encrypted and fenced.
+//! The single writer's access to the volume's bucket: objects are compressed, encrypted and fenced.
 //!
 //! The ETag of the object [`OWNER_KEY`] is `EPOCH-HOLDER`, and metadata applies a write only if the
 //! write specifies that ETag. A new writer increments the epoch before it reads anything. A writer
@@ -55,8 +55,8 @@ impl Bucket {
         bucket
             .raise_epoch(previous.as_ref().map(|owner| owner.etag.as_str()))
             .await?;
-        // Checked again, because an update could still have been committed before its trial run was
-        // fenced.
+        // Checked again, because an update's trial run may have committed just before this process
+        // fenced it.
         let committed = open_current(&bucket.metadata, settings)
             .await?
             .header
@@ -158,7 +158,7 @@ impl Bucket {
         Err(error.into())
     }
 
-    /// Writes an object of a snapshot back, without copying its blocks.
+    /// Restores an object from a snapshot, without copying its blocks.
     pub(crate) async fn restore(&self, key: &str, object: &NewObject) -> Result<(), Error> {
         retry(async |_| {
             self.fenced(|owner| self.put_request(key, object.clone(), true, owner))
@@ -192,8 +192,8 @@ impl Bucket {
         Ok((objects.collect(), page.next.is_some()))
     }
 
-    /// The stored form: a salt, and the encrypted length and compressed bytes. The object's key is
-    /// authenticated with them.
+    /// Builds the stored form: a salt, followed by the length and the compressed bytes, both
+    /// encrypted. The object's key is authenticated as associated data.
     fn seal(&self, key: &str, salt: [u8; SALT_BYTES], plain: &[u8]) -> Option<Vec<u8>> {
         let compressed = zstd::bulk::compress(plain, COMPRESSION_LEVEL).ok()?;
         let framed = [&(plain.len() as u32).to_le_bytes(), &compressed[..]].concat();

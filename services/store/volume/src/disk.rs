@@ -27,13 +27,13 @@ pub(crate) const DATA_PREFIX: &str = "data/";
 const LOG_PREFIX: &str = "data/log/";
 const CHECKPOINT_KEY: &str = "data/checkpoint";
 
-/// Writes are sent without a flush when they reach this size or this age. Further writes wait when
-/// twice as many are pending.
+/// Pending writes are sent even without a flush once they reach this size or this age. Further
+/// writes wait while twice this size is pending.
 const BATCH_BYTES: usize = if cfg!(test) { 512 << 10 } else { 4 << 20 };
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 
-/// A checkpoint begins when the log reaches this size or this many records. They determine the time
-/// of a failover and the memory of the service. Writes wait when the log is [`LOG_FACTOR_MAX`]
+/// A checkpoint begins when the log reaches this size or this many records. These limits determine
+/// the failover time and the service's memory use. Writes wait when the log is [`LOG_FACTOR_MAX`]
 /// times as large.
 const LOG_BYTES: usize = if cfg!(test) { 1 << 20 } else { 24 << 20 };
 const LOG_RECORDS: u64 = if cfg!(test) { 8 } else { 2_048 };

@@ -37,8 +37,8 @@ impl Frames {
         self.body.size_hint().upper()
     }
 
-    /// The next bytes; `None` at the end. The first call sends "100 Continue", if the client waits
-    /// for that.
+    /// The next bytes; `None` at the end. The first call sends "100 Continue", if the client
+    /// expects it.
     ///
     /// # Errors
     /// `RequestTimeout`, `IncompleteBody`.

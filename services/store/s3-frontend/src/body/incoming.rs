@@ -16,7 +16,7 @@ use s3_wire::sigv4::{PayloadHash, Verified};
 /// expects it.
 pub(crate) struct Upload<'a> {
     body: &'a mut Frames,
-    /// This and `checks` are boxed, because an upload moves through several futures.
+    /// `decoder` and `checks` are boxed, because an upload moves through several futures.
     decoder: Option<Box<Decoder>>,
     /// The checksum that follows the data.
     trailer: Option<Checksum>,
@@ -29,9 +29,9 @@ pub(crate) struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    /// Reads the length of the body from the headers. `digests` are the client's declared digests,
-    /// `default` is the checksum to compute if the client chose none; `None` if the body is a
-    /// document and not object data.
+    /// Reads the length of the body from the headers. `digests` are the client's declared digests.
+    /// `default` is the checksum to compute if the client chose none; it is `None` if the body is a
+    /// document rather than object data.
     ///
     /// # Errors
     /// `MissingContentLength`, `MalformedTrailerError`, and `InvalidRequest` or `InvalidArgument`
@@ -123,7 +123,7 @@ impl<'a> Upload<'a> {
     /// Reads the whole body: a document of at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// `MaxMessageLengthExceeded`, and as [`Upload::next`] and [`Upload::finish`].
+    /// `MaxMessageLengthExceeded`, and the errors of [`Upload::next`] and [`Upload::finish`].
     pub(crate) async fn collect(mut self, bytes_max: usize) -> Result<Vec<u8>, S3Error> {
         if self.length > bytes_max as u64 {
             return Err(S3Error::new(ErrorCode::MaxMessageLengthExceeded)

@@ -1,4 +1,4 @@
-//! Lets the uploads of one thread compute their MD5 together ([`md5_lanes`]).
+//! Computes the MD5 digests of one thread's uploads in parallel ([`md5_lanes`]).
 //!
 //! Most uploads wait for the disk most of the time, so few have a new chunk at the same moment.
 //! Therefore an upload keeps its chunks as a *backlog*, and continues. The chunks are hashed when
@@ -153,7 +153,7 @@ mod tests {
         drop(dropped);
         assert!(!chunk.is_unique());
         upload(&budget, 1).await;
-        assert!(chunk.is_unique(), "no backlog has it");
+        assert!(chunk.is_unique(), "no backlog still holds the chunk");
         let mut expected = Md5::default();
         expected.update(&chunk);
         assert_eq!(idle.finish().await.finish(), expected.finish());

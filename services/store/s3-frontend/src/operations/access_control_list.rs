@@ -1,7 +1,7 @@
 //! Validates the access control lists (ACLs) in requests.
 //!
 //! Usually the owner of a bucket owns every object in it, and ACLs are disabled. In such a bucket,
-//! an ACL is accepted if it grants no more than the bucket's policy does already: applications such
+//! an ACL is accepted if it grants no more than the bucket's policy already does: applications such
 //! as Mastodon and PeerTube ask for `public-read` with every upload, and so work with a public
 //! bucket. A bucket with ACLs enabled stores them, and `object_http::access_lists` enforces them.
 //!
@@ -28,7 +28,7 @@ pub(super) enum Level {
 }
 
 /// Checks the ACL in the headers of an upload, and returns the header to store with the new object.
-/// `None`: the owner of the bucket has full control.
+/// `None` means the default ACL, in which the bucket owner has full control.
 ///
 /// # Errors
 /// The errors of [`acl::requested`] and [`check`]; `AccessControlListNotSupported`.
@@ -66,7 +66,7 @@ pub(super) async fn acl_for_new_object(
     Ok((!is_default).then(|| (ACCESS_LIST.to_owned(), list.to_text())))
 }
 
-/// Replaces the other IDs of the bucket's owner with the stored one.
+/// Replaces aliases of the bucket owner's ID with the stored ID.
 pub(super) fn with_stored_ids(
     admission: &Admission,
     mut grants: Vec<Grant>,

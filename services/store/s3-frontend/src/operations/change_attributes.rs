@@ -15,7 +15,7 @@ use s3_wire::error::S3Error;
 ///
 /// # Errors
 /// `NoSuchKey`, `NoSuchVersion`, `MethodNotAllowed` for a delete marker; `InvalidRequest` and
-/// `AccessDenied` of object lock.
+/// `AccessDenied` if object lock forbids the change.
 pub(super) async fn change_attributes(
     request: &Request<'_>,
     change: AttributeChange,

@@ -182,7 +182,7 @@ fn assemble(
     Ok((checksum::multipart_etag(&md5s), checksum))
 }
 
-/// The parser has checked that the number is from 1 to 10,000.
+/// The part number. The parser has checked that it is from 1 to 10,000.
 fn number_of(listed: &CompletedPart) -> u16 {
     u16::try_from(listed.number).unwrap_or(u16::MAX)
 }
@@ -213,8 +213,8 @@ fn claimed_etag(wanted: &CompleteMultipartUpload) -> Result<String, S3Error> {
 }
 
 /// The checksum of the object. If the upload was created without an algorithm, the object gets a
-/// full-object checksum, provided that all parts have the same algorithm and it can be combined, as
-/// with AWS.
+/// full-object checksum, provided that all parts use the same algorithm and its checksums can be
+/// combined, as with AWS.
 fn whole_checksum(upload: &Upload, parts: &[&Part]) -> Option<StoredChecksum> {
     let sums: Option<Vec<Checksum>> = parts.iter().map(|part| checksum_of(part)).collect();
     let sums = sums?;

@@ -75,8 +75,8 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Response,
     match request.admission.write(operation).await {
         Ok(bucket) => {
             if let Err(error) = store_settings(request, &bucket, settings).await {
-                // Roll back, because the client gets an error. If this fails, too, the client finds
-                // a bucket without its settings.
+                // Roll back, because the client gets an error. If the rollback fails too, the
+                // bucket remains without its settings.
                 let _ = request.admission.write(DeleteBucket { name }).await;
                 return Err(error);
             }

@@ -28,7 +28,7 @@ pub(super) async fn delete_bucket(request: &mut Request<'_>) -> Result<Response,
             Err(error) => return Err(error.into()),
         }
     }
-    // New uploads begin faster than they can be aborted.
+    // New uploads are being started faster than they can be aborted.
     Err(ErrorCode::BucketNotEmpty.into())
 }
 

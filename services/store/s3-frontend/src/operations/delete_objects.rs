@@ -91,8 +91,7 @@ pub(super) async fn delete_objects(request: &mut Request<'_>) -> Result<Response
     Ok(response)
 }
 
-/// The keys of a request for the access log, as an extension of the response: key, version and
-/// error.
+/// A response extension that passes each deletion (key, version, error) to the access log.
 #[derive(Clone)]
 pub(crate) struct Deletions(pub(crate) Vec<(String, Option<String>, Option<ErrorCode>)>);
 
@@ -105,7 +104,7 @@ fn check_digest(digests: &Expected) -> Result<(), S3Error> {
     Err(S3Error::with(ErrorCode::InvalidRequest, message))
 }
 
-/// Returns the version id of the delete marker that was created or deleted.
+/// Deletes one object. Returns the version id of the delete marker, if one was created or deleted.
 async fn delete_one(
     admission: &Admission,
     object: &DeleteObject,

@@ -58,8 +58,8 @@ pub(super) async fn set_abort_date(
     }
 }
 
-/// The rules of the bucket. `None` if it has none, or if metadata is unavailable: the operation
-/// itself has succeeded.
+/// The rules of the bucket. `None` if it has none, or if metadata is unavailable. That is not an
+/// error, because the operation itself has succeeded.
 async fn lifecycle(admission: &Admission) -> Option<Rc<Lifecycle>> {
     if !admission.has_setting(SettingKind::Lifecycle) {
         return None;

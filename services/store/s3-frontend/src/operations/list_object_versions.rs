@@ -90,8 +90,8 @@ fn after(input: &ListInput<'_>, key: &str, version: &str) -> Result<Option<After
 /// The entries, their storage classes by index, and the position after them.
 type VersionPage = (Vec<VersionEntry>, Vec<(u32, String)>, Option<AfterVersion>);
 
-/// Calls metadata until there are `max_keys` entries or no more. Its pages can be shorter than
-/// requested.
+/// Calls metadata until it has `max_keys` entries or the listing ends. Metadata may return shorter
+/// pages than requested.
 async fn fetch(
     request: &Request<'_>,
     input: &ListInput<'_>,

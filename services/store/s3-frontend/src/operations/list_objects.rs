@@ -45,8 +45,8 @@ impl<'a> ListInput<'a> {
         }
     }
 
-    /// Calls metadata until there are `max_keys` entries or no more. Its pages can be shorter than
-    /// requested.
+    /// Calls metadata until it has `max_keys` entries or the listing ends. Metadata may return
+    /// shorter pages than requested.
     async fn fetch(
         &self,
         request: &Request<'_>,

@@ -113,7 +113,7 @@ pub(super) async fn find_parts(
     }
 }
 
-/// The checksum of a part as a type of `s3-wire`.
+/// A part's checksum, converted to the `s3-wire` type.
 pub(super) fn checksum_of(part: &Part) -> Option<Checksum> {
     let stored = part.checksum.as_ref()?;
     Checksum::from_base64(Algorithm::from_name(&stored.algorithm)?, &stored.value)

@@ -59,7 +59,7 @@ pub(crate) use post_object::post_object;
 /// Runs `operation`.
 ///
 /// # Errors
-/// The error of the operation; `NotImplemented` for operations that this server does not have.
+/// The error of the operation; `NotImplemented` for operations that this server does not support.
 pub(crate) async fn dispatch(
     operation: Operation,
     request: &mut Request<'_>,

@@ -21,7 +21,7 @@ use std::rc::Rc;
 /// The checksum to compute if the client chose none, as with AWS.
 pub(super) const DEFAULT_ALGORITHM: Algorithm = Algorithm::Crc64Nvme;
 
-/// Converts the checksum of an object or part for metadata.
+/// Converts an object's or part's checksum to the form that metadata stores.
 pub(super) fn stored_checksum(checksum: &Checksum) -> StoredChecksum {
     StoredChecksum {
         algorithm: checksum.algorithm().name().to_owned(),
@@ -106,7 +106,8 @@ pub(super) async fn receive(
     Ok((placed, upload.finish().await?))
 }
 
-/// Stores the bytes `range` of the source in the request's bucket, as [`receive`] stores a body.
+/// Stores the bytes `range` of the source in the request's bucket, in the same way that [`receive`]
+/// stores a body.
 ///
 /// # Errors
 /// [`ReadFailure`]: the source may be gone.

@@ -10,7 +10,8 @@ use s3_wire::xml::Owner;
 
 /// The number of objects that a listing looks up at a time.
 const LOOKUPS_MAX: usize = 32;
-/// The longest access key that fits into an upload ID, in bytes. Metadata allows IDs of 128.
+/// The longest access key that fits into an upload ID, in bytes. Metadata allows upload IDs of up
+/// to 128 bytes.
 const INITIATOR_BYTES_MAX: usize = 47;
 
 /// The owner with this ID.
@@ -30,8 +31,8 @@ pub(super) fn shown_id<'a>(admission: &'a Admission, stored: &'a str) -> &'a str
     }
 }
 
-/// The owners of listed objects; empty if the bucket's owner owns all objects. The entries of a
-/// listing lack the ACL, so each object is looked up.
+/// The owners of listed objects; empty if the bucket's owner owns all objects. Listing entries do
+/// not include the ACL, so each object is looked up.
 ///
 /// # Errors
 /// A call to metadata failed.
@@ -44,7 +45,7 @@ pub(super) async fn of_objects(
     }
     let bucket = admission.bucket()?;
     let lookups = objects.map(async |(key, version)| {
-        // A delete marker has no ACL, nor has an object that was deleted in the meantime.
+        // There is no ACL for a delete marker, or for an object that was deleted in the meantime.
         let list = access_lists::find(admission.worker(), bucket, Some(key), version).await?;
         let stored = list.as_ref().map_or(&bucket.owner, |list| &list.owner);
         Ok(shown_id(admission, stored).to_owned())
@@ -56,8 +57,9 @@ pub(super) async fn of_objects(
 }
 
 /// The ID for a new multipart upload. It is random; otherwise anyone with write access could tamper
-/// with other users' uploads. Unless the bucket's owner is the caller, it ends with the caller's
-/// access key in hexadecimal, so that the rows of uploads keep the format of earlier releases.
+/// with other users' uploads. Unless the caller owns the bucket, the ID ends with the caller's
+/// access key in hexadecimal. This records the initiator without changing the row format of earlier
+/// releases.
 ///
 /// # Errors
 /// The errors of [`random`].
@@ -74,7 +76,7 @@ pub(super) fn new_upload_id(admission: &Admission) -> Result<String, S3Error> {
 
 /// The IDs that the listings of a multipart upload show.
 pub(super) struct UploadOwners {
-    /// The key that has created the upload.
+    /// The access key that created the upload.
     pub(super) initiator: String,
     /// The owner of the future object.
     pub(super) owner: String,

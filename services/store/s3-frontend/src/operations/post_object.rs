@@ -37,7 +37,7 @@ use s3_wire::tags::{OBJECT_TAGS_MAX, Tag};
 use s3_wire::xml::{Document, Tagging};
 use std::rc::Rc;
 
-/// Headers of an upload that can be fields of a form.
+/// Upload headers that may be sent as form fields.
 const HEADER_FIELDS: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -287,7 +287,7 @@ impl StoredObject<'_> {
     }
 }
 
-/// An invalid URL is ignored, as with AWS.
+/// Whether `url` is a valid HTTP(S) URL. An invalid redirect URL is ignored, as with AWS.
 fn is_web_address(url: &str) -> bool {
     let http = url.starts_with("http://") || url.starts_with("https://");
     http && url.bytes().all(|byte| byte.is_ascii_graphic())

@@ -18,7 +18,8 @@ use tokio::time::timeout;
 
 /// The length limit of a password's hash.
 const HASH_BYTES_MAX: usize = 256;
-/// The time in which an archive must arrive. It holds memory that others may be waiting for.
+/// The timeout for receiving an archive. The upload holds memory that other deploys may be waiting
+/// for.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// GetBucketSite: the deploys, and whether visitors can see them.
@@ -36,7 +37,8 @@ pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error>
     })
 }
 
-/// PutBucketSiteState: the atomic switch. `PreconditionFailed` if the state changed concurrently.
+/// PutBucketSiteState: atomically replaces the site's state, which selects the live deploy.
+/// `PreconditionFailed` if the state changed concurrently.
 pub(super) async fn put_state(request: &mut Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     let document = body_within(request, STATE_BYTES_MAX).await?;

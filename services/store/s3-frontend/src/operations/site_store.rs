@@ -139,7 +139,8 @@ async fn get(request: &Request<'_>, name: &str) -> Result<Option<Vec<u8>>, S3Err
     }
 }
 
-/// The names stay in this process, so the caller needs no right to list.
+/// Lists the deploys' objects. The names never leave this process, so the caller needs no list
+/// permission.
 async fn list(request: &Request<'_>) -> Result<Vec<String>, S3Error> {
     let (mut names, mut after) = (Vec::new(), None);
     while names.len() < OBJECTS_MAX {

@@ -101,7 +101,7 @@ pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Respon
         }
         let checksum = stored.filter(|_| chosen.is_some());
         let result = CopyPartResult {
-            // The reply does not contain the time.
+            // Metadata's reply does not include the modification time.
             modified_ms: runtime::unix_ms(),
             etag: &etag,
             checksum: checksum.and_then(|stored| Checksum::from_base64(algorithm, &stored.value)),

@@ -1,5 +1,5 @@
-//! A small correct block-store for tests: blocks are files in a temporary directory, verified when
-//! they are committed and opened.
+//! A minimal working block-store for tests: blocks are files in a temporary directory, verified
+//! when they are committed and opened.
 
 use super::{Faults, serve_channel};
 use protocol::Channel;
@@ -233,8 +233,8 @@ impl Session {
                 // A truncated file is handed out as it is: a real store verifies a block only when
                 // it is first used.
                 let bytes = fs::read(&path).unwrap();
-                let is_closed = bytes.len() != block.length as usize;
-                if !is_closed && hash(&key, &bytes) != block.id {
+                let is_truncated = bytes.len() != block.length as usize;
+                if !is_truncated && hash(&key, &bytes) != block.id {
                     return Err(BlockError::Damaged);
                 }
                 if block.place == BlockLocation::File {

@@ -1,4 +1,4 @@
-//! A small correct metadata service for tests, over ordered maps and without a disk.
+//! A minimal in-memory metadata service for tests.
 
 use super::{Faults, ROOT_KEY, ROOT_SECRET, serve_channel};
 use protocol::Channel;
@@ -565,7 +565,7 @@ impl MetadataState {
                 after,
                 limit,
             } => {
-                let is_behind = |key: &String, upload: &String| match &after {
+                let is_after = |key: &String, upload: &String| match &after {
                     None => true,
                     Some(AfterUpload::Prefix(shown)) => key > shown && !key.starts_with(shown),
                     Some(AfterUpload::Key(last)) => key > last,
@@ -574,7 +574,7 @@ impl MetadataState {
                 let (mut entries, mut more) = (Vec::new(), false);
                 for ((id, key, upload), (found, _)) in &self.uploads {
                     let is_match = *id == bucket && key.starts_with(&prefix);
-                    if !is_match || !is_behind(key, upload) {
+                    if !is_match || !is_after(key, upload) {
                         continue;
                     }
                     let common = key[prefix.len()..].find(&delimiter);

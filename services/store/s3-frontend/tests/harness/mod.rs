@@ -140,14 +140,14 @@ impl Harness {
 
     /// Waits for the next heartbeat.
     pub fn is_alive(&self) -> bool {
-        let said = self.supervisor.receive_message::<Start, ProcessMessage>(
+        let message = self.supervisor.receive_message::<Start, ProcessMessage>(
             &mut ReceiveBuffer::new(),
             RecvFlags::empty(),
         );
-        matches!(said, Ok(Some((ProcessMessage::Alive, _))))
+        matches!(message, Ok(Some((ProcessMessage::Alive, _))))
     }
 
-    /// Stops it as a supervisor does.
+    /// Stops the front end as a supervisor does.
     pub fn stop(mut self) -> Result<(), s3_frontend::Error> {
         self.supervisor
             .send_message::<Start>(&SupervisorMessage::Stop, &[], SendFlags::empty())
@@ -170,7 +170,7 @@ impl Harness {
             }
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
-        panic!("never: {what}");
+        panic!("timed out waiting until {what}");
     }
 }
 
@@ -192,7 +192,7 @@ fn run_fake_bus(bus: Channel, (metadata, blocks, faults): State) {
             let Numbered { id, body } =
                 wire::decode::<Connect, Numbered<ConnectCall>>(&packet.bytes).unwrap();
             let ConnectCall::Open { service, .. } = body else {
-                panic!("the frontend's listener is packed");
+                panic!("unexpected bus call: the frontend gets its listener at startup");
             };
             let (ours, theirs) = Channel::pair().unwrap();
             let known = match service.as_str() {

@@ -95,7 +95,7 @@ pub(crate) async fn get_ownership(request: &mut Request<'_>) -> Result<Response,
 }
 
 /// PutBucketOwnershipControls. `BucketOwnerEnforced` disables all ACLs. As with AWS, it is refused
-/// while the bucket's ACL grants to others, who would lose their access unnoticed.
+/// while the bucket's ACL grants access to other users, who would silently lose it.
 pub(crate) async fn put_ownership(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let document = body(request).await?;
     let OwnershipControls { ownership } = OwnershipControls::parse(&document)?;
@@ -132,7 +132,8 @@ pub(crate) async fn delete_ownership(request: &mut Request<'_>) -> Result<Respon
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// The setting from metadata, because the cache can miss a change made on another node.
+/// Reads the setting directly from metadata, because the cache can miss a change made on another
+/// node.
 async fn stored(request: &Request<'_>) -> Result<Option<String>, S3Error> {
     read(request, SettingKind::AccessLists)
         .await?

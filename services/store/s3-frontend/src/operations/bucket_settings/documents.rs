@@ -12,7 +12,7 @@ use s3_wire::settings::{
 use s3_wire::tags::BUCKET_TAGS_MAX;
 use s3_wire::xml::{TAGGING_BYTES_MAX, Tagging};
 
-/// Returns a stored document as it is, or the error `missing`.
+/// Returns a stored document unchanged. Fails with `missing` if there is none.
 pub(crate) async fn get(
     request: &Request<'_>,
     kind: SettingKind,

@@ -13,7 +13,7 @@ use s3_wire::settings::{RULES_BYTES_MAX, lifecycle_to_xml, parse_lifecycle};
 
 /// Transitions move objects of 128 KiB or more, whatever the storage class. The default.
 const ALL_CLASSES: &str = "all_storage_classes_128K";
-/// The smallest size depends on the storage class.
+/// The minimum size for transitions depends on the storage class.
 const VARIES: &str = "varies_by_storage_class";
 
 /// GetBucketLifecycleConfiguration: returns the rules for automatic deletion.

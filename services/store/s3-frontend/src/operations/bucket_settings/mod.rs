@@ -26,7 +26,7 @@ pub(super) async fn delete(request: &Request<'_>, kind: SettingKind) -> Result<R
 /// Reads the body of a request as a document.
 ///
 /// # Errors
-/// `MissingRequestBodyError`, and as [`Request::document`].
+/// `MissingRequestBodyError`, and the errors of [`Request::document`].
 async fn body(request: &mut Request<'_>) -> Result<Vec<u8>, S3Error> {
     body_within(request, SETTING_BYTES_MAX).await
 }

@@ -54,7 +54,8 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> 
     };
     match request.admission.write(change).await {
         Ok(()) => Ok(response::empty(StatusCode::OK)),
-        // The parser has checked all limits of metadata except the number of webhooks in use.
+        // The parser has already checked all of metadata's limits except the number of webhooks in
+        // use.
         Err(Failure::Metadata(MetadataError::Refused(why))) => {
             Err(S3Error::with(ErrorCode::InvalidArgument, why))
         }
