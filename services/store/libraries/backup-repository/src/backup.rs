@@ -310,7 +310,8 @@ async fn settings(node: &Node, bucket: &Bucket) -> Result<BucketCopy> {
     let usage = node.get(GetUsage { bucket: id }).await?;
     let notification = node.get(GetNotification { bucket: id }).await?;
     let mut settings = Vec::new();
-    // Reads only the settings that exist: a leader of an earlier release does not know all kinds.
+    // Reads only the settings that exist: a leader of an earlier release may not support every
+    // kind.
     let lookup = Authorize {
         access_key: None,
         bucket: Some(bucket.name.clone()),

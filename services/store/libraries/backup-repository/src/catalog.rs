@@ -52,7 +52,7 @@ pub(crate) fn unknown_backup_message(name: &str) -> String {
     format!("unknown backup {name:?}; see `trousseau backup list`")
 }
 
-/// The buckets that `backup` does not contain, each with the newest backup that does.
+/// The buckets that `backup` does not contain, each with the newest backup that contains it.
 pub(crate) fn absent_buckets(
     repository: &Repository,
     backup: &Backup,

@@ -42,9 +42,9 @@ impl DirectoryBackups {
         self.0.backups().into_iter().map(with_note).collect()
     }
 
-    /// Adds a backup named by its `time`, and then removes the `expired` ones. Returns the number
-    /// of bytes written and the removed backups. Nothing is removed while another command is
-    /// reading the repository.
+    /// Adds a backup named by its `time`, and then removes the `expired` backups. Returns the
+    /// number of bytes written and the names of the removed backups. Nothing is removed while
+    /// another command is reading the repository.
     pub fn add<'a>(
         mut self,
         time: &str,

@@ -27,7 +27,7 @@ const RETRIES_MAX: u32 = 60;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// After this many consecutive unreadable blocks, reads are retried without a delay.
 const READ_FAILURES_MAX: u64 = 40;
-/// The prefix of the vault entries that belong to this cluster. They are not backed up.
+/// The prefix of the vault entries that are specific to this cluster and are not backed up.
 pub(crate) const OWN_ENTRIES: &str = "backup/";
 const ORIGIN: &str = "backup/origin";
 

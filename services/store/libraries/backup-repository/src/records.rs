@@ -112,19 +112,19 @@ pub(crate) struct BucketCopy {
 )]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Record {
-    /// The multipart parts of the following `Version` record, in order.
+    /// The parts, in order, of the multipart object in the next `Version` record.
     Parts(Vec<(u16, Part)>),
     Version(StoredVersion),
 }
 
-/// An object version and its multipart parts.
+/// An object version, with its parts if it is a multipart object.
 pub(crate) struct VersionCopy {
     pub(crate) version: StoredVersion,
     pub(crate) parts: Vec<(u16, Part)>,
 }
 
 impl VersionCopy {
-    /// The versions that a chunk lists, the newest of each key first. `None` if the chunk is lost.
+    /// Reads the versions in a chunk, newest first within each key. `None` if the chunk is lost.
     pub(crate) fn read_chunk(repository: &mut Repository, chunk: &Id) -> Result<Option<Vec<Self>>> {
         let Some(bytes) = repository.find(chunk)? else {
             return Ok(None);

@@ -39,7 +39,8 @@ pub(crate) struct Repository {
     indexed: usize,
     /// Index files with no intact copy.
     unreadable_indexes: Vec<String>,
-    /// Packs with unknown pieces: they are in no index, and have no intact list.
+    /// Packs whose contents are unknown: no index lists them, and their own piece list is
+    /// unreadable.
     unknown_packs: Vec<String>,
     /// The packs being built: one for first copies, one for second copies.
     writers: [PackWriter; 2],

@@ -1,5 +1,5 @@
 //! `trousseau restore`: restores the data that is missing on a node. It never replaces an object,
-//! and changes the settings only of buckets and keys that it created.
+//! and changes settings only on buckets and keys that it created itself.
 //!
 //! Restore order: keys, buckets and their settings, rights, objects, and finally lifecycle rules
 //! and quotas, which must not apply to a partly restored bucket. [`progress`] lets a rerun resume

@@ -48,7 +48,7 @@ impl Interruption {
         Ok(Self(taken))
     }
 
-    /// `target` identifies the repository, whose lock the command holds.
+    /// Starts tracking snapshots for the repository `target`. The command must hold its lock.
     pub(crate) fn snapshots(self, target: &[u8]) -> Snapshots {
         Snapshots {
             prefix: format!("backup-{}-", hex::encode(target.get(..6).unwrap_or(target))),

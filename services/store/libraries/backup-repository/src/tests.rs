@@ -182,7 +182,7 @@ fn pieces_are_compressed_and_expand_within_a_limit() {
     assert_ne!(
         sealed,
         secret.seal(&id, &text).unwrap(),
-        "a nonce is used once"
+        "a nonce must not be reused"
     );
     assert_eq!(
         secret.open(Format::Second, &id, &sealed, 1_000_000),
@@ -267,7 +267,7 @@ fn pruning_keeps_live_pieces_and_unrelated_files() {
     for name in foreign {
         fs::write(home.join(name), "x").unwrap();
     }
-    // Keep all of the first pack, a few pieces of the second, and only the list of the third.
+    // Keep all of the first pack, a few pieces of the second, and only the list from the third.
     let needed = [&blocks[..36], &lists].concat();
     let ids: HashSet<Id> = needed.iter().map(|(id, _)| *id).collect();
     let mut repository = writer(home);
@@ -385,7 +385,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn damaged_index_of_the_first_format_is_salvaged(bit: usize) {
+    fn damaged_first_format_index_is_salvaged(bit: usize) {
         let home = tempfile::tempdir().unwrap();
         let (home, blocks) = (home.path(), pieces(0..6, 1_000));
         write_first_format(home, &blocks);

@@ -1,5 +1,5 @@
 //! Histograms in powers of two: the subset of the crate `base2histogram` that openraft uses. Each
-//! takes 0.5 KB.
+//! histogram takes 0.5 KB.
 //!
 //! The original builds 26 MB of tables for 16 bucket widths on first use. Here each bucket spans a
 //! power of two, so percentiles are accurate to a factor of two. That is enough, because Trousseau

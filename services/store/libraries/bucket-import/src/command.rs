@@ -26,14 +26,14 @@ use std::time::Duration;
 
 /// How long the command waits for a store that has stopped responding.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The same for its first request, when a wrong address is the likely cause.
+/// The timeout for the first request, where a failure usually means a wrong address.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for this node, which may be electing a leader.
+/// The timeout for requests to this node, which may be electing a leader.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(15);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest bundle of certificates that a record stores. A longer one is usually the system's,
-/// whose public authorities the service trusts anyway.
+/// The maximum size of a CA bundle stored in a record. A larger one is usually the system bundle,
+/// whose public CAs the service trusts anyway.
 const AUTHORITIES_BYTES_MAX: usize = 32 * 1024;
 
 /// What the command does.
@@ -41,11 +41,11 @@ const AUTHORITIES_BYTES_MAX: usize = 32 * 1024;
 pub enum Mode {
     /// Copies settings and objects.
     Copy,
-    /// Copies settings, and makes the buckets read through.
+    /// Copies settings, and enables read-through on the buckets.
     ReadThrough,
-    /// Compares.
+    /// Compares each bucket with the old one.
     Check,
-    /// Copies, compares, and ends the import of each bucket that is equal.
+    /// Copies, compares, and ends the import of each bucket that matches the old one.
     Finish,
     /// Ends the import.
     Abort,
@@ -53,19 +53,19 @@ pub enum Mode {
 
 /// The options of the command.
 pub struct Arguments {
-    /// What it does.
+    /// The operation to run.
     pub mode: Mode,
     /// The names of the buckets; empty for all.
     pub buckets: Vec<String>,
-    /// Also imports buckets whose import has finished.
+    /// Imports a bucket even if an earlier import of it has finished.
     pub again: bool,
-    /// Also imports into buckets that have objects.
+    /// Imports into a bucket even if it already has objects.
     pub merge: bool,
     /// Whether a comparison reads the bytes of all objects.
     pub reads_content: bool,
     /// The number of concurrent transfers.
     pub parallel: usize,
-    /// The limit for reading from the old store.
+    /// The rate limit for reads from the old store.
     pub bytes_per_s: Option<NonZeroU64>,
 }
 
@@ -75,9 +75,9 @@ pub trait Host {
     fn name(&self) -> &str;
     /// The URL and the region of the node's S3 endpoint.
     fn s3(&self) -> (String, String);
-    /// The old store, and the certificates of its authority in PEM.
+    /// The account at the old store, and the store's CA certificates in PEM.
     fn source(&self) -> Result<(Account, String)>;
-    /// Lets the node's `importer` reach exactly these addresses. Without any, it stops.
+    /// Lets the node's `importer` reach exactly these addresses. An empty set stops the service.
     fn allow(&self, addresses: &BTreeSet<String>) -> Result<()>;
     /// Called once a second.
     fn show_progress(&self, report: &Report);
@@ -105,7 +105,7 @@ pub fn run(socket: Channel, arguments: &Arguments, host: &dyn Host) -> Result<Re
     })
 }
 
-/// The addresses of the stores that buckets read through on this node.
+/// The addresses of the old stores that this node contacts for read-through buckets.
 async fn addresses(node: &Node, host: &dyn Host) -> Result<BTreeSet<String>> {
     let records = Record::all(node).await?.into_iter();
     let own = records.filter(|record| record.node.as_deref() == Some(host.name()));
@@ -137,7 +137,8 @@ async fn import(
         USER_AGENT,
         OUTAGE_TIMEOUT,
     )?);
-    // With the import's own agent, a root key gets the copies, although a bucket reads through.
+    // With the import's own User-Agent, a root key sees only the local copies, even in a
+    // read-through bucket.
     let agent = match arguments.mode {
         Mode::ReadThrough => "trousseau",
         _ => USER_AGENT,
@@ -185,7 +186,7 @@ async fn import(
     Ok(())
 }
 
-/// Fails if a node of the cluster does not know imports, so that nothing is stored then.
+/// Fails, before anything is stored, if any node in the cluster does not support imports.
 async fn check_releases(node: &Node) -> Result<()> {
     let probe = GetOrigins {
         bucket: BucketId(0),
@@ -195,7 +196,7 @@ async fn check_releases(node: &Node) -> Result<()> {
     node.get_once(probe).await.map(drop)
 }
 
-/// A root key at this node's S3 endpoint.
+/// Returns a root account for this node's S3 endpoint.
 async fn root_account(node: &Node, host: &dyn Host) -> Result<Account> {
     let root = node.keys().await?.into_iter().find(|(key, _)| key.root);
     let request = Authorize {
@@ -213,7 +214,7 @@ async fn root_account(node: &Node, host: &dyn Host) -> Result<Account> {
     })
 }
 
-/// What all buckets of one command share.
+/// The state shared by all bucket imports in one command.
 struct Session<'a> {
     node: &'a Node,
     arguments: &'a Arguments,
@@ -303,7 +304,7 @@ impl Session<'_> {
         let has_finished = records::is_finished(node, bucket.id).await?;
         if has_finished {
             if known.take().is_some() && !is_check {
-                // The command was interrupted while it ended the import.
+                // The command was interrupted while it was ending the import.
                 end(node, &bucket, self.progress).await?;
             }
             if !self.arguments.again {
@@ -412,7 +413,8 @@ async fn abort(node: &Node, names: &[String], progress: &Progress) -> Result<()>
     Ok(())
 }
 
-/// The record goes last, so that `status` shows the import until nothing of it remains.
+/// Ends an import. The record is deleted last, so that `status` shows the import until cleanup is
+/// complete.
 async fn end(node: &Node, bucket: &Bucket, progress: &Progress) -> Result<()> {
     set_read_through(node, bucket, None).await?;
     abort_uploads(node, bucket.id).await?;

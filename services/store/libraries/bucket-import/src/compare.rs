@@ -16,9 +16,10 @@ pub(crate) struct Comparison<'a> {
     pub(crate) old: &'a OldBucket<'a>,
     /// The new bucket.
     pub(crate) local: Source,
-    /// Whether it reads the bytes of all objects.
+    /// Whether to compare the contents of all objects too.
     pub(crate) reads_content: bool,
-    /// Whether it copies a key again that differs. No listing shows a change of tags or locks.
+    /// Whether to recopy keys that differ. A normal pass misses changes to tags and locks, because
+    /// listings do not show them.
     pub(crate) repairs: bool,
 }
 
@@ -55,7 +56,7 @@ impl Comparison<'_> {
         Ok(is_equal.get())
     }
 
-    /// The number of equal versions, or the first difference.
+    /// Compares one key. Returns the number of matching versions, or the first difference.
     async fn key(&self, pair: &Pair) -> Result<u64> {
         if self.old.origin(&pair.key).await? == Origin::Client && !pair.matches() {
             let is_new = !self.repairs && !pair.old.is_empty();
@@ -73,9 +74,9 @@ impl Comparison<'_> {
         let _transfer = self.old.progress.transfer().await;
         for (old, local) in pair.old.iter().zip(&pair.local) {
             if let Err(difference) = self.version(&pair.key, old, local).await {
-                // A client may have changed its tags or its lock here.
-                let is_clients = self.old.origin(&pair.key).await? == Origin::Client;
-                return if is_clients { Ok(0) } else { Err(difference) };
+                // A client may have changed the version's tags or lock here.
+                let is_changed_by_client = self.old.origin(&pair.key).await? == Origin::Client;
+                return if is_changed_by_client { Ok(0) } else { Err(difference) };
             }
         }
         Ok(pair.old.len() as u64)
@@ -112,7 +113,7 @@ impl Comparison<'_> {
     }
 }
 
-/// The headers, with the encoding that this store gives to metadata that is not ASCII.
+/// The headers as this store would return them, with non-ASCII metadata encoded.
 fn shown_headers(description: &Description) -> Vec<(&str, String)> {
     let headers = description.headers.iter();
     headers

@@ -1,4 +1,4 @@
-//! Copies the bytes of one version into blocks, with the parts that it has in the old store.
+//! Copies the bytes of one version into blocks, keeping the old store's part boundaries.
 
 use crate::copy::{CopyError, CopyResult};
 use crate::listing::Version;
@@ -15,11 +15,11 @@ use protocol::metadata::{
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The largest part, and the largest object in one piece (S3).
+/// S3's size limit for a part, and for a single-part object.
 const PART_BYTES_MAX: u64 = 5 << 30;
-/// The size of the parts of an object whose original parts are unknown.
+/// The part size to use when an object's original part sizes are unknown.
 const PART_BYTES: u64 = 64 << 20;
-/// The ids of the uploads in which imports collect parts begin with this.
+/// The ID prefix of the multipart uploads that imports create.
 const UPLOAD_PREFIX: &str = "import-";
 
 /// The version that is being copied.
@@ -35,7 +35,7 @@ struct Transfer<'a> {
     pinned: Vec<BlockRef>,
 }
 
-/// A range of the object, stored in [`Transfer::pinned`] except for its last bytes.
+/// A downloaded range. Its full blocks are in [`Transfer::pinned`]; `rest` is the unstored tail.
 struct Received {
     rest: Vec<u8>,
     md5: String,
@@ -99,7 +99,7 @@ impl OldBucket<'_> {
 }
 
 impl Transfer<'_> {
-    /// `None` for an object in one piece.
+    /// The sizes of the object's parts. `None` for a single-part object.
     async fn part_sizes(&self) -> Result<Option<Vec<u64>>> {
         let count = self
             .etag
@@ -125,7 +125,8 @@ impl Transfer<'_> {
         Ok((self.size > PART_BYTES_MAX).then(|| sizes.collect()))
     }
 
-    /// `is_plain`: the old store has not encrypted it, so an ETag without parts is its MD5.
+    /// Copies a single-part object. `is_plain` means that it is unencrypted in the old store, so a
+    /// single-part ETag is its MD5.
     async fn whole(&mut self, salt: Salt, is_plain: bool) -> CopyResult<Content> {
         let mut download = self.download(0..self.size);
         let Received { rest, md5 } = self.receive(&mut download, self.size, salt).await?;
@@ -142,7 +143,8 @@ impl Transfer<'_> {
         Ok(Content::Blocks(self.pinned.clone()))
     }
 
-    /// Collects the parts in an upload. After an error it stays, and the next attempt continues it.
+    /// Copies the parts into a multipart upload. The upload is kept after an error, so that the
+    /// next attempt can resume it.
     async fn parts(
         &mut self,
         sizes: Vec<u64>,
@@ -186,7 +188,8 @@ impl Transfer<'_> {
         Ok(Content::Parts { upload, parts })
     }
 
-    /// The id of an upload for these parts, and the numbers of those that it has.
+    /// Finds or creates an upload for these parts. Returns its ID and the numbers of the parts that
+    /// it already has.
     async fn open_upload(
         &self,
         parts: &[(u16, u64)],
@@ -213,11 +216,11 @@ impl Transfer<'_> {
                 let present = self.present_parts(&upload).await?;
                 return Ok((upload, present));
             }
-            // Its data key is unknown.
+            // An encrypted upload cannot be resumed, because its data key is unknown.
             Some(Upload { upload, key, .. }) => abort(node, bucket, key, upload).await?,
             None => {}
         }
-        // Ids are never reused: the parts of an ended upload are dropped later, by its id.
+        // Ids are never reused: after an upload ends, its parts are deleted later by upload ID.
         let id = format!("{stem}{}", hex::encode(random::<8>()?));
         let upload = Upload {
             upload: id.clone(),
@@ -306,7 +309,7 @@ impl Transfer<'_> {
     }
 }
 
-/// Drops the uploads that interrupted copies have left.
+/// Aborts the uploads left behind by interrupted copies.
 pub(crate) async fn abort_uploads(node: &Node, bucket: BucketId) -> Result<()> {
     let (mut after, mut own) = (None, Vec::new());
     loop {

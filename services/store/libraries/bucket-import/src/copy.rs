@@ -1,4 +1,4 @@
-//! Brings keys to the state that they have in the old store, unless a client has changed them here.
+//! Syncs keys from the old store, unless a client has changed them here.
 
 use crate::listing::Version;
 use crate::walk::Pair;
@@ -13,9 +13,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The attempts for a key, each with a new listing: it may change while it is copied.
+/// The maximum number of attempts per key. Each lists the key again, because it may change during
+/// the copy.
 const ATTEMPTS_MAX: u32 = 3;
-/// The most keys in one call. A message has room for them, however long they are.
+/// The maximum number of keys per call. This many fit in a message even at the maximum key length.
 const ORIGINS_MAX: usize = 100;
 /// How often a pass checks that the old bucket has not been replaced.
 const SOURCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,7 +25,7 @@ const SOURCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub struct OldBucket<'a> {
     /// The old bucket.
     pub source: Source,
-    /// This side.
+    /// The local node.
     pub(crate) node: &'a Node,
     /// The new bucket.
     pub(crate) bucket: Bucket,
@@ -39,7 +40,7 @@ pub struct OldBucket<'a> {
 
 /// Why a key was not copied.
 pub(crate) enum CopyError {
-    /// The reason concerns this key only.
+    /// The failure affects only this key.
     Key(Failure),
     /// Other keys would fail, too.
     Fatal(Failure),
@@ -75,7 +76,7 @@ impl CopyError {
 }
 
 impl<'a> OldBucket<'a> {
-    /// The two buckets of a record. `store` is the old one.
+    /// Opens the source and destination buckets named in `record`. `store` is the old store.
     pub async fn open(
         node: &'a Node,
         record: &Record,
@@ -144,8 +145,8 @@ impl<'a> OldBucket<'a> {
             .map_err(CopyError::into_failure)
     }
 
-    /// The current object of a key, if only the old store has it. Otherwise this side has the key's
-    /// current state when this returns.
+    /// The current object of a key, if only the old store has it. Otherwise returns `None`, after
+    /// bringing the local bucket up to date for this key.
     pub async fn find(&self, key: &str) -> Result<Option<Object>> {
         let mut attempts = 0;
         loop {
@@ -181,7 +182,7 @@ impl<'a> OldBucket<'a> {
         }
     }
 
-    /// `is_forced`: also replaces the versions that the listings show as equal.
+    /// Copies one key. With `is_forced`, replaces versions even if the listings show no difference.
     pub(crate) async fn copy(
         &self,
         key: &str,
@@ -211,7 +212,7 @@ impl<'a> OldBucket<'a> {
         if !local.is_empty() {
             self.check_source().await?;
         }
-        // The newest first, so that an older version is never the current one.
+        // Copy the newest first, so that an older version is never the current one.
         for version in old {
             let copy = local.iter().find(|copy| copy.id() == version.id());
             if copy
@@ -228,7 +229,7 @@ impl<'a> OldBucket<'a> {
             }
             self.put(key, version).await?;
         }
-        // The oldest first, for the same reason.
+        // Remove the oldest first, for the same reason.
         for copy in local.iter().rev() {
             if old.iter().all(|version| version.id() != copy.id())
                 && self.remove(key, copy.id()).await?
@@ -302,7 +303,7 @@ impl<'a> OldBucket<'a> {
         self.step(ImportStep::Remove { key, version }).await
     }
 
-    /// `false` if a client's change takes precedence.
+    /// Applies one import step. `false` if a client's change takes precedence.
     pub(crate) async fn step(&self, step: ImportStep) -> CopyResult<bool> {
         let bucket = self.bucket.id;
         match self.node.try_get(Import { bucket, step }).await? {

@@ -1,4 +1,4 @@
-//! Reads the bytes of an object, and continues where a broken connection has ended.
+//! Reads the bytes of an object, and resumes after a broken connection.
 
 use crate::source::{Source, check_etag, text};
 use crate::{Failure, Result};
@@ -8,7 +8,7 @@ use s3_client::streaming::{Request, Store, refusal};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// How often a download continues without having received anything since the last attempt.
+/// The maximum number of consecutive attempts that receive no data.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// A range of an object with a known ETag.
@@ -16,15 +16,15 @@ pub struct Download {
     store: Rc<Store>,
     request: Request,
     etag: String,
-    /// The bytes that have not been returned.
+    /// The byte range not yet returned to the caller.
     range: Range<u64>,
-    /// The first of them, if they have arrived.
+    /// Bytes at the start of `range` that have already arrived.
     buffered: Bytes,
     body: Option<Incoming>,
 }
 
 impl Download {
-    /// Connects with the first read. `version` is the id in the old store.
+    /// Does not connect until the first read. `version` is the version ID in the old store.
     pub fn new(
         source: &Source,
         key: &str,

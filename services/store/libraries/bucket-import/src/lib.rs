@@ -1,9 +1,9 @@
 //! Imports buckets from another S3 store. `trousseau import` runs [`run`] in the command-line
-//! process, and the service `importer` answers the frontends with [`OldBucket`].
+//! process, and the `importer` service uses [`OldBucket`] to serve the frontends.
 //!
 //! Code map: [`command`] runs the command's steps, [`plan`] chooses the buckets, [`records`] stores
 //! the state of each import, [`settings`] carries settings over, [`copy`] and [`content`] copy
-//! objects, [`compare`] proves equality, [`merge`] lists both stores together. [`source`],
+//! objects, [`compare`] verifies the copy, [`merge`] lists both stores together. [`source`],
 //! [`listing`] and [`download`] read a store, and [`walk`] pairs the keys of both.
 
 #![forbid(unsafe_code)]

@@ -1,19 +1,19 @@
-//! Parses the listings of another store: of buckets, objects and versions.
+//! Parses another store's bucket, object and version listings.
 
 use crate::{Failure, Result, with_context};
 use outside::xml::each_text;
 use protocol::metadata::VersionId;
 use s3_wire::dates::parse_iso8601;
 
-/// As in the version ids of metadata, whose upper 48 bits are a time in milliseconds.
+/// Matches the metadata service's version IDs, whose upper 48 bits are a time in milliseconds.
 const ORDERS_PER_MS: u64 = 1 << 16;
 
 /// A version of an object, or a delete marker, in either store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// Its id in the store that has listed it; `None` in a bucket without versions.
+    /// The version ID in the store that listed it; `None` in an unversioned bucket.
     pub(crate) name: Option<String>,
-    /// Its sort order on this side, from [`assign_orders`].
+    /// Its sort order in the local store, from [`assign_orders`].
     pub(crate) order: u64,
     pub(crate) modified_ms: u64,
     pub(crate) is_latest: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// Its id on this side.
+    /// Its version ID in the local store.
     pub(crate) fn id(&self) -> VersionId {
         match self.name.as_deref() {
             None | Some("null") => VersionId::Null,
@@ -30,7 +30,7 @@ impl Version {
         }
     }
 
-    /// Whether a listing shows no difference, except for the name.
+    /// Whether the two listing entries are equal, ignoring `name`.
     pub(crate) fn matches(&self, other: &Self) -> bool {
         (self.id(), self.modified_ms, &self.object)
             == (other.id(), other.modified_ms, &other.object)
@@ -88,7 +88,8 @@ impl Fields {
 }
 
 impl Page {
-    /// A damaged listing is an error: if it were taken as short, imported objects would be removed.
+    /// A damaged listing is an error: if it were treated as merely shorter, imported objects would
+    /// be removed.
     pub(crate) fn parse(xml: &[u8]) -> Result<Self> {
         let (mut page, mut fields, mut entries) = (Self::default(), Fields::default(), Vec::new());
         let (mut prefix, mut is_encoded, mut is_complete) = (String::new(), false, false);
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_listing_is_not_an_empty_one() {
+    fn damaged_listing_is_an_error() {
         for xml in [
             "",
             "<html>Welcome</html>",

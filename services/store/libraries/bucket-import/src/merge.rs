@@ -1,4 +1,4 @@
-//! Lists a bucket that reads through: the old store's keys, with the changes of clients on top.
+//! Lists a read-through bucket: the old store's keys, overlaid with clients' local changes.
 
 use crate::{Failure, OldBucket, Result, with_context};
 use protocol::import::Origin;
@@ -6,16 +6,16 @@ use protocol::metadata::request::ListObjects;
 use protocol::metadata::{After, Entries, Entry, PAGE_MAX};
 use std::collections::BTreeMap;
 
-/// The size of a page's entries, so that it fits into a message.
+/// The maximum total size of a page's entries, so that the page fits into a message.
 const PAGE_BYTES_MAX: usize = 100 * 1024;
-/// The page size of the search for a key that no client has deleted.
+/// The page size when searching for a key that no client has deleted.
 const SEARCH_PAGE: u32 = 100;
 
-/// The entry of each store under one name: the old one, and this one.
+/// Maps a name to its entry in the old store and its entry in this store.
 type Candidates = BTreeMap<String, (Option<Entry>, Option<Entry>)>;
 
 impl OldBucket<'_> {
-    /// A page as in [`ListObjects`]. It can be empty although more entries follow.
+    /// A page as in [`ListObjects`]. It can be empty even if more entries follow.
     pub async fn list(
         &self,
         (prefix, delimiter): (&str, &str),
@@ -56,8 +56,8 @@ impl OldBucket<'_> {
         Ok((entries, end))
     }
 
-    /// A page of each store, up to the position to which both are complete; the origins of the old
-    /// store's keys; and that position.
+    /// Fetches a page from each store. Returns the entries up to the last position that both pages
+    /// cover, the origins of the old store's keys, and that position.
     async fn candidates(
         &self,
         (prefix, delimiter): (&str, &str),
@@ -68,7 +68,8 @@ impl OldBucket<'_> {
             .source
             .objects((prefix, delimiter), after.as_ref(), limit)
             .await?;
-        // Before the local listing, or a key that a client writes in between would seem deleted.
+        // Fetch the origins before the local listing; otherwise a key that a client writes in
+        // between would seem deleted.
         let keys = Vec::from_iter(old.versions.iter().map(|(key, _)| key.clone()));
         let origins = self.origins(&keys, false).await?;
         let origins = keys.into_iter().zip(origins).collect();

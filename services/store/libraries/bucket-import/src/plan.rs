@@ -11,23 +11,23 @@ use s3_client::streaming::{Request, Store, refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The number of objects by which two names are recognised as one bucket.
+/// The number of objects sampled to decide whether two names refer to the same bucket.
 const SAMPLE_OBJECTS: u32 = 100;
 
 /// A bucket of the old store.
 #[derive(Clone)]
 pub(crate) struct Target {
-    /// Its name there.
+    /// Its name in the old store.
     pub(crate) name: String,
-    /// Its other names there that this side lacks.
+    /// Its other names in the old store that do not exist here yet.
     pub(crate) aliases: Vec<String>,
     pub(crate) created_ms: Option<u64>,
     /// The bucket here that has one of its names.
     pub(crate) local: Option<Bucket>,
 }
 
-/// The buckets that the key can list, each with its creation time. Also finds the store's region.
-/// `is_required`: a key that may not list buckets is an error.
+/// The buckets that the key can list, each with its creation time. Also detects the store's region.
+/// With `is_required`, fails if the key is not allowed to list buckets.
 pub(crate) async fn list_buckets(
     store: &mut Store,
     is_required: bool,
@@ -103,7 +103,7 @@ pub(crate) async fn targets(
     }
     let mut targets = Vec::new();
     for mut group in by_time.into_values() {
-        // The name of the bucket here comes first, then its aliases, then new names.
+        // Sort the local bucket's own name first, then its aliases, then new names.
         group.sort_by_key(|one| {
             let is_alias = one.local.as_ref().map(|bucket| bucket.name != one.name);
             (is_alias.is_none(), is_alias, !is_wanted(&one.name))
@@ -141,7 +141,7 @@ pub(crate) async fn targets(
 }
 
 /// Reports the buckets here that `--all` misses, because the old store does not list them for this
-/// key. Without this, a missing right there would leave a bucket empty unnoticed.
+/// key. Without this, a missing permission there would silently leave a bucket empty.
 async fn report_unlisted(
     node: &Node,
     endpoint: &str,

@@ -15,23 +15,23 @@ pub struct Record {
     pub bucket: String,
     /// Its name in the old store.
     pub source: String,
-    /// Whether versioning is or was enabled there.
+    /// Whether versioning is or was enabled in the old store.
     pub is_versioned: bool,
     /// Whether a pass has copied all objects.
     pub is_copied: bool,
-    /// The node whose `importer` reads through, if the bucket does.
+    /// The node whose `importer` serves read-through requests; `None` if read-through is off.
     pub node: Option<String>,
-    /// The certificates of private authorities, in PEM, if the bucket reads through.
+    /// Private CA certificates in PEM. Set only for a read-through bucket.
     pub authorities: String,
     pub(crate) endpoint: String,
     region: String,
     access_key: String,
-    /// Stored encrypted, and only if the bucket reads through.
+    /// Stored encrypted, and only for a read-through bucket.
     #[serde(skip)]
     secret_key: String,
     /// When the old bucket was created. It identifies the bucket if the store's address changes.
     pub(crate) created_ms: Option<u64>,
-    /// The fingerprints of each setting that was carried over: in the old store, and here.
+    /// For each setting that was carried over, its fingerprints in the old store and in this one.
     pub(crate) settings: BTreeMap<String, (String, String)>,
     #[serde(skip)]
     revision: u64,
@@ -77,7 +77,7 @@ impl Record {
         })
     }
 
-    /// The key with which the bucket reads through.
+    /// The account used for read-through requests to the old store.
     pub fn account(&self) -> Account {
         Account {
             endpoint: self.endpoint.clone(),
@@ -87,8 +87,8 @@ impl Record {
         }
     }
 
-    /// Fails for another bucket than the one with which the import has begun: a pass would remove
-    /// every object that it does not have.
+    /// Fails unless this is the bucket that the import started from. Otherwise a pass would remove
+    /// every object that the other bucket lacks.
     pub(crate) fn check_source(
         &self,
         endpoint: &str,
@@ -138,7 +138,8 @@ impl Record {
     }
 }
 
-/// Whether an import of the bucket has finished. Another one would revive what was deleted since.
+/// Whether an import of the bucket has finished. A second import would bring back objects deleted
+/// since.
 pub(crate) async fn is_finished(node: &Node, bucket: BucketId) -> Result<bool> {
     Ok(node.vault_entry(&finished(bucket)).await?.is_some())
 }

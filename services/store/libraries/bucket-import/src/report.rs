@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until};
 
-/// The most problems that a report lists. It counts all of them.
+/// The maximum number of problems that a report lists. Further problems are only counted.
 const PROBLEMS_MAX: usize = 1_000;
-/// The most buckets or keys that a note names.
+/// The maximum number of buckets or keys that a note names.
 const SUBJECTS_MAX: usize = 10_000;
 
 /// The result of a command, or its progress.
@@ -19,31 +19,31 @@ const SUBJECTS_MAX: usize = 10_000;
 pub struct Report {
     /// The number of buckets that the command handles.
     pub buckets: u64,
-    /// Those that it has handled.
+    /// The number of buckets handled so far.
     pub buckets_done: u64,
-    /// Those whose import it has ended.
+    /// The number of buckets whose import this command has ended.
     pub finished: u64,
-    /// Those whose import had finished before.
+    /// The number of buckets skipped because their import had already finished.
     pub skipped: u64,
-    /// The number of keys that it has listed.
+    /// The number of keys listed.
     pub listed: u64,
-    /// The number of versions and delete markers that it has copied.
+    /// The number of versions and delete markers copied.
     pub copied: u64,
-    /// The size of these versions.
+    /// The total size of the copied versions.
     pub copied_bytes: u64,
-    /// The bytes that it has read from the old store, for copies and comparisons.
+    /// The number of bytes read from the old store, for copies and comparisons.
     pub read_bytes: u64,
-    /// The number of versions that it has removed, because the old store no longer has them.
+    /// The number of versions removed because the old store no longer has them.
     pub removed: u64,
     /// The number of the old store's keys that clients have written or deleted here.
     pub kept: u64,
-    /// The number of versions and delete markers that it has found equal.
+    /// The number of versions and delete markers that were compared and matched.
     pub compared: u64,
-    /// What the operator should know, each with the buckets or keys that it concerns.
+    /// Notes for the operator, each with the buckets or keys that it applies to.
     pub notes: BTreeMap<String, BTreeSet<String>>,
     /// What could not be carried over, and what differs.
     pub problems: Vec<String>,
-    /// The number of problems, including those beyond the length of the list.
+    /// The number of problems, including those that did not fit in `problems`.
     pub problem_count: u64,
 }
 
@@ -53,8 +53,8 @@ pub struct Progress {
     pub(crate) parallel: usize,
     transfers: Semaphore,
     bytes_per_s: Option<NonZeroU64>,
-    /// When the bytes read so far are paid for.
-    paid_until: Cell<Instant>,
+    /// The time at which the rate limit allows the next read.
+    next_read_at: Cell<Instant>,
 }
 
 impl Progress {
@@ -65,7 +65,7 @@ impl Progress {
             parallel,
             transfers: Semaphore::new(parallel),
             bytes_per_s,
-            paid_until: Cell::new(Instant::now()),
+            next_read_at: Cell::new(Instant::now()),
         }
     }
 
@@ -103,8 +103,8 @@ impl Progress {
         self.count(|report| report.read_bytes += bytes as u64);
         if let Some(rate) = self.bytes_per_s {
             let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
-            let until = self.paid_until.get().max(Instant::now()) + cost;
-            self.paid_until.set(until);
+            let until = self.next_read_at.get().max(Instant::now()) + cost;
+            self.next_read_at.set(until);
             sleep_until(until).await;
         }
     }

@@ -1,5 +1,5 @@
-//! Carries the settings of a bucket over. They are written through this node's S3 endpoint, which
-//! validates them as it does for any client.
+//! Copies a bucket's settings from the old store. They are written through this node's S3 endpoint,
+//! which validates them as it does for any client.
 
 use crate::{Failure, Progress, Record, Result, with_context};
 use base64::Engine;
@@ -12,8 +12,9 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use stored_sites::Description;
 
-/// The settings that are carried over, by their query parameter. Object lock needs versioning, the
-/// policy can depend on the website, and a public access block can forbid the policy.
+/// The settings that are carried over, by their query parameter. The order matters: object lock
+/// needs versioning, the policy can depend on the website, and a public access block can forbid the
+/// policy.
 const CARRIED: [&str; 9] = [
     "versioning",
     "object-lock",
@@ -25,7 +26,8 @@ const CARRIED: [&str; 9] = [
     "policy",
     "publicAccessBlock",
 ];
-/// The settings that are only reported, each with the element that shows that it is in use.
+/// The settings that are reported but not copied, each with the XML element that shows it is in
+/// use.
 const REPORTED: [(&str, &str, &str); 4] = [
     ("notification", "Event", "Event notifications"),
     ("replication", "Rule", "Replication rules"),
@@ -38,7 +40,7 @@ pub(crate) struct Settings<'a> {
     old: &'a Store,
     local: &'a Store,
     progress: &'a Progress,
-    /// The settings that the old store does not implement. It is asked only once.
+    /// The settings that the old store does not implement. Each is requested only once.
     unimplemented: RefCell<BTreeSet<&'static str>>,
 }
 
@@ -66,7 +68,7 @@ impl<'a> Settings<'a> {
         for name in CARRIED {
             let document = self.read_old(&record.source, name).await;
             let mut document = match document {
-                // Without it, a pass would take the older versions for deleted.
+                // Without this setting, a pass would treat the older versions as deleted.
                 Err(why) if name == "versioning" => return Err(with_context(name)(why)),
                 Err(why) => {
                     is_complete = false;
@@ -114,8 +116,8 @@ impl<'a> Settings<'a> {
         Ok(is_complete)
     }
 
-    /// Another Trousseau has deploys and passwords, which are not carried over. The policy alone
-    /// would publish a site that has a password there.
+    /// If the old store is also Trousseau, its sites may have deploys and passwords, which are not
+    /// carried over. Copying only the policy would make a password-protected site public.
     async fn check_site(&self, record: &Record) -> Result<()> {
         let parse =
             |document: Option<Vec<u8>>| serde_json::from_slice::<Description>(&document?).ok();
@@ -140,7 +142,7 @@ impl<'a> Settings<'a> {
         }
     }
 
-    /// Returns whether it has written the setting.
+    /// Carries over one setting. Returns whether it was written.
     async fn carry_one(
         &self,
         record: &mut Record,
@@ -184,7 +186,7 @@ impl<'a> Settings<'a> {
         }
         let request = Request::new(Method::GET, bucket, None).parameter(name, "");
         let response = self.old.fetch(&request).await?;
-        // Garage takes a parameter that it does not know for a listing.
+        // Garage treats a request with an unknown parameter as a listing.
         let is_listing = leaves(response.body())
             .iter()
             .any(|(leaf, _)| leaf == "IsTruncated");
@@ -234,7 +236,7 @@ fn document_of(name: &str, response: http::Response<Vec<u8>>) -> Result<Option<V
     }
 }
 
-/// The elements of an XML document that have a text.
+/// The elements of an XML document that contain text.
 fn leaves(xml: &[u8]) -> Vec<(String, String)> {
     let mut leaves = Vec::new();
     // A policy is JSON, and this store rejects malformed XML when it is written.
@@ -246,13 +248,13 @@ fn leaves(xml: &[u8]) -> Vec<(String, String)> {
     leaves
 }
 
-/// Whether `whole` has every text of the XML document `part`, in any order.
+/// Whether `whole` contains every text element of the XML document `part`, in any order.
 fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
     let whole = leaves(whole);
     leaves(part).iter().all(|leaf| whole.contains(leaf))
 }
 
-/// A hash that ignores the layout of a document; empty for none.
+/// Hashes a document, ignoring its formatting. Returns an empty string for `None`.
 fn fingerprint(document: Option<&[u8]>) -> String {
     let Some(document) = document else {
         return String::new();

@@ -1,4 +1,4 @@
-//! Reads the listings and the descriptions of objects from one bucket, over S3.
+//! Reads listings and object metadata from one bucket, over S3.
 
 use crate::listing::{Page, Version, parse_time_ms};
 use crate::{Failure, Result, with_context};
@@ -171,7 +171,7 @@ impl Source {
         Ok(tags)
     }
 
-    /// The size of a part of a multipart object; `None` if the store does not tell.
+    /// The size of a part of a multipart object; `None` if the store does not report it.
     pub(crate) async fn part_size(
         &self,
         key: &str,
@@ -196,7 +196,7 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
         .filter(|text| !text.is_empty())
 }
 
-/// Fails if a response is about another object than the listed one.
+/// Fails if a response is for a different object than the one that was listed.
 pub(crate) fn check_etag(headers: &HeaderMap, etag: &str) -> Result<()> {
     match text(headers, "etag").is_some_and(|found| found.trim_matches('"') == etag) {
         true => Ok(()),
@@ -238,7 +238,8 @@ fn retention(headers: &HeaderMap) -> Result<Option<Retention>> {
     Ok(Some(Retention { mode, until_ms }))
 }
 
-/// The checksum of the object's bytes. One of its parts' checksums is useless without those.
+/// The full-object checksum. A composite checksum is ignored, because it is useless without the
+/// checksums of the parts.
 fn checksum(headers: &HeaderMap) -> Option<Checksum> {
     let is_multipart = text(headers, "etag")?.contains('-');
     if is_multipart && text(headers, "x-amz-checksum-type") != Some("FULL_OBJECT") {

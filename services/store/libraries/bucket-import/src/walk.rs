@@ -1,4 +1,4 @@
-//! Lists the keys of either store with their versions, and pairs those of both.
+//! Lists the keys of either store with their versions, and pairs up the two listings.
 
 use crate::listing::{Version, assign_orders};
 use crate::{Node, OldBucket, Result, Source};
@@ -7,7 +7,8 @@ use protocol::metadata::request::ListVersions;
 use protocol::metadata::{AfterVersion, BucketId, PAGE_MAX, VersionEntry, VersionId};
 use std::collections::VecDeque;
 
-/// The page size for the versions of one key. The page also has other keys that begin with it.
+/// The page size for the versions of one key. The page also includes keys that have this key as a
+/// prefix.
 const KEY_PAGE: u32 = 20;
 
 /// A key with its versions in both stores, each from the newest to the oldest.
@@ -42,7 +43,8 @@ struct Keys<'a> {
     page_size: u32,
     listed: VecDeque<(String, Version)>,
     has_more: bool,
-    /// Whether [`Self::take`] stops after the page that completes the newest millisecond.
+    /// Whether [`Self::take`] stops at the end of a page once it has seen every version with the
+    /// newest timestamp.
     is_newest_only: bool,
 }
 

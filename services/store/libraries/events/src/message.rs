@@ -14,8 +14,8 @@ use serde_json::{Map, Value, json};
 const VERSION: &str = "2.1";
 const S3_VERSION: &str = "1.0";
 
-/// The characters that are not percent-encoded in a key: AWS encodes as HTML forms do, except for
-/// the slash.
+/// The characters that are not percent-encoded in a key: AWS uses HTML form encoding, but leaves
+/// slashes as they are.
 const KEY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')

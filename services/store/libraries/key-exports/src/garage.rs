@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The actions of Garage's three permissions, for a key that needs a policy.
+/// The S3 actions that match each of Garage's three permissions, for keys that need a policy.
 const READ_ACTIONS: &[&str] = &[
     "s3:GetObject",
     "s3:ListBucket",
@@ -18,7 +18,7 @@ const READ_ACTIONS: &[&str] = &[
     "s3:ListBucketMultipartUploads",
     "s3:ListMultipartUploadParts",
 ];
-/// Garage ignores the tags of an upload, so they must not make it fail here.
+/// Includes tagging: Garage ignores tags on uploads, so a tagged upload must not fail here.
 const WRITE_ACTIONS: &[&str] = &[
     "s3:PutObject",
     "s3:PutObjectTagging",
@@ -79,7 +79,7 @@ struct Quotas {
     max_objects: Option<u64>,
 }
 
-/// The responses, each by its id.
+/// The responses, indexed by key ID or bucket ID.
 #[derive(Default)]
 struct Export {
     keys: BTreeMap<String, KeyInfo>,
@@ -145,7 +145,7 @@ impl Export {
         Ok(())
     }
 
-    /// The buckets by id. A local alias is valid for one key only in Garage. Here it becomes a
+    /// The buckets by id. In Garage, a local alias is valid for only one key. Here it becomes a
     /// global one, unless it also names another bucket.
     fn named_buckets(&self, notes: &mut BTreeSet<String>) -> BTreeMap<&str, Bucket> {
         let mut local: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();

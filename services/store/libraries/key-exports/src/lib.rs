@@ -21,11 +21,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The largest export, and the largest file in an archive, in bytes.
+/// The size limit in bytes for an export, and for each file in an archive.
 pub const EXPORT_BYTES_MAX: u64 = 64 << 20;
-/// The length of a secret key in bytes. MinIO has the same minimum.
+/// The allowed length of a secret key in bytes. MinIO has the same minimum.
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 8..=255;
-/// The longest name that an export gives to a key, in bytes.
+/// The maximum length in bytes of an imported key's name.
 const NAME_BYTES_MAX: usize = 100;
 /// The prefix of S3 resources in policies.
 const ARN: &str = "arn:aws:s3:::";
@@ -37,7 +37,7 @@ pub struct Key {
     pub access_key: String,
     /// Its secret.
     pub secret_key: String,
-    /// Unique in the plan.
+    /// The key's name, unique in the plan.
     pub name: String,
     /// The key has all rights. No export contains such a key.
     pub root: bool,
@@ -58,7 +58,8 @@ pub struct Bucket {
     pub website: Option<Website>,
     /// The rights on it, by access key.
     pub rights: Vec<(String, Rights)>,
-    /// A key that is not in the export has rights on a bucket of this name on the node.
+    /// Whether the node already has a bucket of this name on which a key outside the export has
+    /// rights.
     pub has_other_keys: bool,
 }
 
@@ -74,7 +75,7 @@ pub struct Website {
 /// The translation of an export.
 #[derive(Default)]
 pub struct Plan {
-    /// The keys that work in the source.
+    /// The keys that are active in the source.
     pub keys: Vec<Key>,
     /// The access keys that are disabled or have expired.
     pub inactive_keys: Vec<String>,
@@ -88,9 +89,9 @@ pub struct Plan {
 /// The input of one `key import` call to the node: a part of a [`Plan`].
 #[derive(Serialize, Deserialize)]
 pub enum Batch {
-    /// Of [`Plan::keys`].
+    /// A batch from [`Plan::keys`].
     Keys(Vec<Key>),
-    /// Of [`Plan::buckets`]. Their keys are already imported.
+    /// A batch from [`Plan::buckets`]. Their keys are already imported.
     Buckets(Vec<Bucket>),
 }
 
@@ -99,7 +100,7 @@ pub enum Batch {
 pub struct Outcome {
     /// What the node has changed, or would change in a dry run.
     pub changes: Vec<String>,
-    /// What it has left as it was, although the export differs.
+    /// What the node left unchanged even though the export differs.
     pub conflicts: Vec<String>,
     /// The access keys that must not get rights, because of a conflict.
     pub refused_keys: Vec<String>,
@@ -145,7 +146,7 @@ impl Key {
         Ok(())
     }
 
-    /// A name for this key if its own is in use.
+    /// The name to use if this key's own name is taken.
     pub fn fallback_name(&self) -> String {
         let id = truncated(&self.access_key, NAME_BYTES_MAX / 2);
         let name = truncated(&self.name, NAME_BYTES_MAX - id.len() - 1);
@@ -183,7 +184,7 @@ impl Plan {
             self.skip_key(&key, &why);
             return false;
         }
-        // `@` begins the names of `bucket key add`, which a bucket's owner can delete.
+        // A leading `@` marks keys created by `bucket key add`, which a bucket's owner can delete.
         let name = key.name.replace(char::is_control, " ");
         key.name = match name.trim_start_matches(['@', '-', ' ']) {
             "" => truncated(&format!("key-{}", key.access_key), NAME_BYTES_MAX).into(),

@@ -1,5 +1,5 @@
 //! Translates the archive of `mc admin cluster iam export`: users, service accounts, groups and
-//! policies. Each key gets one policy, which combines all that apply to it in MinIO.
+//! policies. Each key gets one policy, which combines all the policies that apply to it in MinIO.
 
 mod actions;
 mod rules;
@@ -103,8 +103,8 @@ impl Export {
         })
     }
 
-    /// The rules of a user's own policies and of those of its groups. `Err` holds the reason if
-    /// MinIO refuses all of the user's requests.
+    /// The rules from a user's own policies and from the user's group policies. `Err` holds the
+    /// reason if MinIO refuses all of the user's requests.
     fn rules_of_user(
         &self,
         name: &str,
@@ -197,7 +197,7 @@ impl Export {
     }
 }
 
-/// All of S3. A root key would also have the operator's commands.
+/// Rules that allow all S3 actions. A real root key would also allow operator commands.
 fn root_rules() -> Vec<Rule> {
     let policy = json!({"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]});
     statements::translate(&policy, "", &mut |_| {})
@@ -207,7 +207,7 @@ fn is_enabled(status: &str) -> bool {
     matches!(status, "enabled" | "on")
 }
 
-/// Parses one file of the archive. The zip format has a checksum for it.
+/// Parses one file of the archive. The zip checksum detects corruption.
 fn read<T: DeserializeOwned>(
     archive: &mut ZipArchive<Cursor<&[u8]>>,
     name: &str,

@@ -1,4 +1,5 @@
-//! Exports in the form of Garage 2.2 and MinIO 2025-01, and what the imported keys may do.
+//! Tests that translate Garage 2.2 and MinIO 2025-01 exports and check what the imported keys may
+//! do.
 
 use super::*;
 use proptest::prelude::*;
@@ -54,7 +55,8 @@ fn with(mut object: Value, name: &str, value: Value) -> Value {
     object
 }
 
-/// The user `ann` with one policy, and her service account `app` with these further fields.
+/// An export with the user `ann`, her one policy, and her service account `app`. `account` adds
+/// fields to `app`.
 fn minio_export(statements: &[Value], account: Value) -> Vec<u8> {
     let mut app = json!({"parent": "ann", "secretKey": "12345678", "status": "on"});
     app.as_object_mut()
@@ -113,7 +115,7 @@ fn minio_resources_keep_their_meaning() {
 }
 
 #[test]
-fn minio_denials_lose_no_effect() {
+fn minio_denials_still_apply() {
     let deny = |action, resource| statement("Deny", action, resource);
     let unknown = json!({"StringEquals": {"jwt:groups": ["guests"]}});
     let all_but =
@@ -158,7 +160,7 @@ fn minio_denials_lose_no_effect() {
 }
 
 #[test]
-fn minio_conditions_are_kept_or_end_the_allow() {
+fn minio_allow_keeps_its_conditions_or_is_dropped() {
     let allow_if = |condition| with(statement("Allow", "s3:*", "*"), "Condition", condition);
     let plan = minio(
         &[allow_if(
@@ -183,7 +185,7 @@ fn minio_conditions_are_kept_or_end_the_allow() {
 }
 
 #[test]
-fn service_account_ends_with_its_state_and_its_date() {
+fn service_account_status_and_expiry_are_enforced() {
     let all = [statement("Allow", "s3:*", "*")];
     for (account, why) in [
         (json!({"status": "off"}), "disabled"),
@@ -320,7 +322,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_export_gives_a_result(at: prop::sample::Index, byte: u8) {
+    fn damaged_export_does_not_panic(at: prop::sample::Index, byte: u8) {
         let json = json!([garage_key("GK1", "aa", "data"), garage_bucket("aa", &["blog"])]);
         for mut export in [minio_export(&[], json!({})), json.to_string().into_bytes()] {
             *at.get_mut(&mut export) = byte;

@@ -18,8 +18,8 @@ pub use assignment::{Assignment, Move, Proposal, assign, check};
 use protocol::cluster::NodeKey;
 use protocol::text::count;
 
-/// The number of partitions. With 256, the load of 64 nodes is even within a few percent, and an
-/// assignment takes only a few kilobytes.
+/// The number of partitions. With 256, the load on 64 nodes is balanced to within a few percent,
+/// and an assignment takes only a few kilobytes.
 pub const PARTITIONS: usize = protocol::placement::PARTITIONS;
 /// The allowed numbers of copies.
 pub const REPLICATION_FACTORS: [usize; 4] = [1, 2, 3, 5];

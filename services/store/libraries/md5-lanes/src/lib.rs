@@ -1,5 +1,5 @@
-//! MD5 of several streams at once. S3's ETag is the MD5 of an object, and the largest cost of an
-//! upload.
+//! MD5 of several streams at once. S3's ETag is the MD5 of an object, and computing it is the most
+//! expensive part of an upload.
 //!
 //! Each MD5 step depends on the previous one, so one stream leaves a core half idle. Eight streams
 //! in the lanes of vector registers take about twice as long as one. They use AVX2 if the CPU has

@@ -100,7 +100,8 @@ pub(crate) fn compress<W: Word, const N: usize>(
     count: usize,
     words: impl Fn(usize, usize) -> [W; 16],
 ) -> [[W; 4]; N] {
-    // Hidden from the optimiser, which would add a known constant last, on the critical path.
+    // The constants are hidden from the optimiser, which would otherwise add them last, on the
+    // critical path.
     let sines = SINES.map(W::from);
     for block in 0..count {
         let sines = std::hint::black_box(&sines);

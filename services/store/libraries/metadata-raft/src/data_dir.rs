@@ -197,7 +197,8 @@ impl DataDir {
             }
         }
         journals.sort_unstable();
-        // One journal stays, empty: without any, fjall would restart its numbering.
+        // Keep the last journal as an empty file: with no journal at all, fjall would restart its
+        // numbering.
         if let Some((_, last)) = journals.pop() {
             fs::File::options().write(true).open(last)?.set_len(0)?;
         }
@@ -207,7 +208,7 @@ impl DataDir {
         Tables::open(&path)
     }
 
-    /// Opens the tables with their journal, or creates them. Used for new tables and for those of
+    /// Opens the tables with their journal, or creates them. Used for new tables and for tables in
     /// an earlier format.
     pub(super) fn open_or_create_tables(&self) -> Result<Tables, Error> {
         let path = self.path.join(DATABASE);
@@ -223,7 +224,7 @@ impl DataDir {
         Tables::open(&path)
     }
 
-    /// Removes the tables, completely or not at all.
+    /// Removes the tables atomically.
     pub(super) fn remove_tables(&self) -> Result<(), Error> {
         let removed = self.path.join(DATABASE_NEW);
         remove(&removed)?;

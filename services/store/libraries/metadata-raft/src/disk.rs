@@ -260,8 +260,8 @@ impl Disk {
         Ok(database.snapshot())
     }
 
-    /// Returns the rows that [`Self::snapshot_now`] lacks: those with this prefix that are not in
-    /// the tables yet. `None` if there are more than `count_max`.
+    /// Returns the rows with this prefix that are not in the tables yet, and so are missing from
+    /// [`Self::snapshot_now`]. `None` if there are more than `count_max`.
     pub(super) fn unwritten_rows(&self, prefix: &[u8], count_max: usize) -> Option<UnwrittenRows> {
         let pending = self.pending.borrow();
         let rows = pending.rows.range(Slice::from(prefix)..);
@@ -280,7 +280,7 @@ impl Disk {
         self.jobs.get()
     }
 
-    /// The number of the oldest write to the log that a caller is waiting for.
+    /// The job number of the oldest log write that a caller is waiting for.
     pub(super) fn oldest_awaited_job(&self) -> Option<u64> {
         let pending = self.pending.borrow();
         let job = pending.log_jobs.iter().find(|job| job.done.is_some());
@@ -305,8 +305,8 @@ impl Disk {
             .change(|contents| contents.format = contents.format.max(format))
     }
 
-    /// Returns the error of a read unchanged. If it indicates damage, records the damage for repair
-    /// at the next start, and makes the process exit.
+    /// Passes a read error through unchanged. If it indicates damage, also records the damage for
+    /// repair at the next start, and makes the process exit.
     pub(crate) fn check_damage(&self, error: Error) -> Error {
         if matches!(error, Error::Database(_) | Error::Log(_)) && error.is_damage() {
             let message = error.to_string();
@@ -365,8 +365,8 @@ impl Disk {
         run_callbacks(jobs);
     }
 
-    /// Writes all queued data and closes the files. Confirmed data is on the disk even without this
-    /// call.
+    /// Writes all queued data and closes the files. Confirmed data is durable even if this is never
+    /// called.
     pub(crate) fn close(&self) {
         self.queue.close();
         if let Some(thread) = self.thread.borrow_mut().take() {
@@ -395,7 +395,7 @@ impl Disk {
         self.log_states.get(&shard).cloned().unwrap_or_default()
     }
 
-    /// The latest note in the log when the log was opened.
+    /// The latest note in the log at the time the log was opened.
     pub(crate) fn latest_note(&self) -> &[u8] {
         &self.note
     }

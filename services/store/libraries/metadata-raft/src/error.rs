@@ -1,4 +1,4 @@
-//! Errors of opening, reading and writing a shard.
+//! Errors from opening, reading or writing a shard.
 
 use protocol::text::{count, os_error};
 
@@ -13,7 +13,7 @@ pub enum Error {
     /// row. Contains the kind of row.
     #[error("damaged row: {0}")]
     Damaged(&'static str),
-    /// The data directory has the format of another version of this program.
+    /// The data directory has a format that this version of the program does not support.
     #[error(
         "the data directory has format {found}, and this program knows formats up to {}",
         metadata_state::FORMAT_MAX
@@ -39,8 +39,8 @@ pub enum Error {
         "the data directory belongs to a node with another key: restore this node's `seed` file, or start it on an empty directory"
     )]
     Node,
-    /// The log could not be opened, read or written. After a failed write nothing more is written,
-    /// as for the database.
+    /// The log could not be opened, read or written. As with the database, nothing more is written
+    /// after a failed write.
     #[error("{}", describe_log(.0))]
     Log(#[from] raft_log::Error),
     /// Acknowledged data is missing on the disk. Contains a description of the loss and, if no

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scope_or_client_of_the_first_release_grants_a_call() {
+    fn call_is_granted_by_scope_or_by_first_release_client() {
         let check = |claimed: &str, operation: &Operation, expected: Option<&str>| {
             assert_eq!(
                 scope_of(claimed, operation),

@@ -1,11 +1,11 @@
 //! Empty key ranges left by bulk deletions, which scans skip.
 //!
 //! The database keeps a tombstone for each removed row until a merge. Its iterator passes over
-//! tombstones within a single step, at up to a microsecond each. So one in [`REMOVALS_PER_SAMPLE`]
-//! removals is sampled here. A scan that takes long to reach the next row reports the bounds of
-//! that empty range. The range from the first to the last sampled removal between these keys
-//! becomes a *gap*, until a row is written into it. Gaps only make scans faster, so they are kept
-//! only in memory, and are learned again after a restart.
+//! tombstones within a single step, at up to a microsecond each. To avoid that, this module samples
+//! one in [`REMOVALS_PER_SAMPLE`] removals. A scan that is slow to reach the next row reports
+//! the bounds of that empty range. The range from the first to the last sampled removal between
+//! these keys becomes a *gap*, until a row is written into it. Gaps only make scans faster, so they
+//! are kept only in memory, and are learned again after a restart.
 
 use crate::Error;
 use fjall::Slice;
@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 const REMOVALS_PER_SAMPLE: u64 = if cfg!(test) { 2 } else { 32 }; // Small in tests, so that they use gaps.
 /// The maximum number of sampled removals. When it is reached, every second one is dropped.
 const SAMPLES_MAX: usize = 1 << 16;
-/// The maximum number of gaps. When it is reached, all are dropped. A change copies the gaps if a
-/// scan is using them, which takes a few hundred microseconds at most.
+/// The maximum number of gaps. When it is reached, all are dropped. Updating the gaps while a scan
+/// is using them requires a copy, which takes a few hundred microseconds at most.
 const GAPS_MAX: usize = 4_096;
 /// After this many removals another merge can make scans faster.
 const REMOVALS_MIN: u64 = 10_000;
@@ -34,7 +34,7 @@ const EMPTY_RANGES_MAX: usize = 1_024;
 /// Rows that are not in the database yet, with the last job that wrote each; `None` for a removed
 /// row.
 pub(super) type UnwrittenRows = BTreeMap<Slice, (u64, Option<Slice>)>;
-/// The gaps by their first key, with their last key. Both keys belong to the gap.
+/// Maps each gap's first key to its last key. Both bounds are inclusive.
 pub(super) type Ranges = BTreeMap<Slice, Slice>;
 
 /// A key range that a scan found empty: from `from` up to, but not including, `to`.
@@ -143,8 +143,7 @@ impl Gaps {
     }
 
     /// Whether scans have spent as much time on tombstones outside the gaps as a merge takes, and a
-    /// merge can change that. If true, the caller must merge, because the measurement restarts at
-    /// zero.
+    /// merge would help. If true, the caller must merge, because the measurement restarts at zero.
     pub(super) fn wants_merge(&mut self, merge_duration: Duration) -> bool {
         let is_new = |removals_at_merge: u64| self.removals - removals_at_merge >= REMOVALS_MIN;
         let wants =
@@ -182,7 +181,7 @@ impl Gaps {
             self.ranges = Arc::default();
         }
         let ranges = Arc::make_mut(&mut self.ranges);
-        // Joins the new gap with those that it overlaps.
+        // Joins the new gap with any gaps that it overlaps.
         while let Some((other, end)) = ranges.range::<Slice, _>(..=&last).next_back()
             && *end >= first
         {
@@ -197,7 +196,7 @@ impl Gaps {
 }
 
 /// Passes the rows from `from` up to, but not including, `to` to `visit` in order, until `visit`
-/// returns false. Rows in `unwritten` replace those that `stored` returns for a range. Returns the
+/// returns false. Rows in `unwritten` override the rows that `stored` returns. Returns the
 /// empty ranges.
 pub(super) fn scan<I>(
     unwritten: &UnwrittenRows,

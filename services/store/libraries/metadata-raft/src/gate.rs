@@ -1,9 +1,9 @@
 //! Decides whether this node may vote and acknowledge entries in a group.
 //!
-//! - It may do neither until it is known that its disk contains all its promises, that is, its
-//!   votes and acknowledged entries (`disk_rollback` of the metadata service).
+//! - It may do neither until it has verified that its disk contains all its promises, that is, its
+//!   votes and acknowledged entries (see `disk_rollback` in the metadata service).
 //! - If it has lost promises, it may do neither until the other members have removed its vote. Then
-//!   it rejoins as a new member, and follows no leader from before the removal.
+//!   it rejoins as a new member, and rejects any leader from before the removal.
 //! - After startup it does not vote for one lease period, unless the leader itself transfers its
 //!   leadership. A leader may still answer reads under a lease that this node confirmed before it
 //!   restarted. openraft keeps leases only in memory, so this node no longer knows of that lease.
@@ -64,12 +64,12 @@ impl Gate {
         self.set(PromiseState::Intact);
     }
 
-    /// The limit that [`Self::rejoin`] has set; `None` if every leader is admitted.
+    /// The minimum vote set by [`Self::rejoin`]; `None` if every leader is admitted.
     pub(crate) fn min_vote(&self) -> Option<Vote> {
         self.min_vote.get()
     }
 
-    /// Removes the limit, because this node's own vote has reached it.
+    /// Clears the minimum vote, once this node's own vote has reached it.
     pub(crate) fn clear_min_vote(&self) {
         self.min_vote.set(None);
     }

@@ -72,7 +72,7 @@ pub struct Group {
     pub(super) gate: Rc<Gate>,
     /// Set when this node rejoins the group: the leader's last entry at that time.
     pub(super) rejoin_point: Cell<Option<Option<LogId>>>,
-    /// The durable progress that other nodes self-reported as leaders.
+    /// The durable progress that each other node reported about itself while it was leader.
     pub(super) leader_marks: RefCell<BTreeMap<u64, Mark>>,
     /// On the leader: the members that have lost promises, with the time of their latest report.
     pub(super) loss_reports: RefCell<BTreeMap<u64, Instant>>,
@@ -85,7 +85,7 @@ pub struct Group {
 
 impl Group {
     /// Starts a group. If this node is the only member, then on return it is the leader and has
-    /// applied all committed entries. If there are other members, the group does nothing before
+    /// applied all committed entries. If there are other members, the group does nothing until
     /// [`Self::confirm_promises`] is called.
     pub(super) async fn start(
         disk: &Rc<Disk>,
@@ -142,8 +142,8 @@ impl Group {
         if alone && !is_shard_lost {
             raft.runtime_config().elect(true);
             become_leader(&raft).await?;
-            // No other node needs heartbeats or can be elected, and the ticks alone would cost 0.3
-            // % of a core.
+            // No other node needs heartbeats or can be elected, and the ticks alone would cost 0.3%
+            // of a core.
             raft.runtime_config().tick(false);
         } else {
             others.set_present();
@@ -231,8 +231,7 @@ impl Group {
         *self.demand.borrow_mut().entry(raft_id).or_default() += 1;
     }
 
-    /// Returns the number of calls since the last call of this method, by the node that received
-    /// them.
+    /// Returns the client call counts, keyed by the node that received the calls, and resets them.
     pub fn take_demand(&self) -> BTreeMap<u64, u64> {
         self.demand.take()
     }
@@ -255,8 +254,8 @@ impl Group {
         result.map_err(raft_error)
     }
 
-    /// Commits an empty entry. Entries that an earlier leader proposed take effect before it or
-    /// never.
+    /// Commits an empty entry. Any entry that an earlier leader proposed either takes effect before
+    /// this one or never does.
     pub async fn commit_blank_entry(&self) -> Result<(), Error> {
         match tokio::time::timeout(PROPOSE_TIMEOUT, self.raft.write_blank()).await {
             Ok(written) => written.map(|_| ()).map_err(write_error),

@@ -8,8 +8,8 @@ use protocol::backlog::LogProgress;
 use protocol::health::ShardHealth;
 use std::collections::BTreeSet;
 
-/// A voter that lags by at most this many entries counts as current. That is a few seconds of
-/// writes, which a busy disk has yet to store.
+/// A voter that lags by at most this many entries counts as current. This allows for a busy disk
+/// that is a few seconds of writes behind.
 const CURRENT_LAG_MAX: u64 = 1_024;
 
 impl Group {

@@ -1,7 +1,8 @@
 //! Hands over the leadership when this node's disk hangs.
 //!
-//! Such a leader still sends heartbeats, so its followers hold no election, but its shards
-//! stop as soon as one of their steps needs the disk. The handover needs no disk access here.
+//! A leader with a hung disk still sends heartbeats, so its followers hold no election, but its
+//! shards stop as soon as one of their steps needs the disk. The handover needs no disk access on
+//! this node.
 
 use super::disk::Disk;
 use super::group::Group;
@@ -75,7 +76,7 @@ impl Group {
     }
 
     /// Fails after this node has resigned, until its disk responds again. openraft cannot redirect
-    /// callers then, because it waits for the disk to store the successor's vote.
+    /// callers during that time, because it is waiting for the disk to store the successor's vote.
     pub(super) fn ensure_not_resigned(&self) -> Result<(), Error> {
         match self.successor.borrow().clone() {
             None => Ok(()),

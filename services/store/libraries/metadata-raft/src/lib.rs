@@ -77,7 +77,7 @@ pub trait Consensus {
     /// Errors if another node may have become the leader.
     fn read(&self) -> impl Future<Output = Result<&Self::State, Error>>;
 
-    /// Makes these members the voters. They receive the log first, so this may take long.
+    /// Makes these members the voters. They receive the log first, so this may take a long time.
     /// Idempotent.
     fn change_members(&self, members: Vec<(u64, Peer)>) -> impl Future<Output = Result<(), Error>>;
 

@@ -1,4 +1,4 @@
-//! A shard's log behind openraft's storage traits.
+//! Implements openraft's storage traits for a shard's log.
 
 use super::shard::Shard;
 use super::types::{Entry, LogId, Types, Vote};

@@ -1,10 +1,10 @@
 //! Marks: a node's progress in each shard, in a form that can be compared. A node's promises never
-//! exceed the contents of its disk at the time.
+//! go beyond what was on its disk when it made them.
 //!
 //! A mark increases with every durable vote and every durable entry, across restarts, leader
-//! changes and truncated logs. Peers learn this node's marks from its reports and, as leaders, from
-//! its acknowledgements. If a node's disk is behind such a mark, the disk was rolled back.
-//! `disk_rollback` of the metadata service detects this.
+//! changes and truncated logs. Peers learn this node's marks from its reports; leaders also learn
+//! them from its acknowledgements. If a node's disk is behind such a mark, the disk was rolled
+//! back. `disk_rollback` in the metadata service detects this.
 
 use super::types::{LogId, Vote};
 use serde::{Deserialize, Serialize};
@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 /// The mark of one shard. Comparing two marks field by field gives their order in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Mark {
-    /// How often the node has rejoined the shard after it had lost promises.
+    /// How many times the node has rejoined the shard after it had lost promises.
     pub rejoins: u32,
     /// The term and ID of the last leader or candidate that the node accepted. It rejects earlier
     /// ones.
     leader: (u64, u64),
     /// The length of the log if its last entry is from that leader, otherwise 0. Such a log is not
-    /// truncated before there is another leader.
+    /// truncated until the leader changes.
     entries: u64,
 }
 
@@ -65,7 +65,7 @@ mod tests {
             // A new candidate, whose entries then overwrite older ones.
             mark(0, (2, 7), (1, 5)),
             mark(0, (2, 7), (2, 3)),
-            // A rejoin, under a leader of an earlier term than the node had voted in.
+            // A rejoin, under a leader whose term is lower than the node's earlier vote.
             mark(1, (1, 7), (1, 0)),
         ];
         assert!(

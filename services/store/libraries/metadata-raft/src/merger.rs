@@ -2,8 +2,8 @@
 //!
 //! The database runs one merge per flushed memtable. That is not enough in two cases:
 //! - A large state with keys in random order needs about one merge for each of its levels.
-//! - On a full disk only removals are written, which are small. Without a merge of all tables, the
-//!   removed rows would stay on the disk forever.
+//! - On a full disk only removals are written, and they are too small to fill a memtable. Without a
+//!   merge of all tables, the removed rows would stay on the disk forever.
 
 use super::tables::{BatchLock, Tables};
 use crate::Error;
@@ -14,8 +14,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// This thread starts merging when this many flushed memtables are unmerged. Starting earlier would
-/// rewrite each row more often.
+/// The merger thread starts merging when this many flushed memtables are unmerged. Starting earlier
+/// would rewrite each row more often.
 pub(super) const MERGE_THRESHOLD_FILES: usize = 8;
 /// Writes stall while this many flushed memtables are unmerged.
 pub(super) const FILES_WAITING_MAX: usize = 30;
@@ -72,8 +72,8 @@ impl Merger {
         }
     }
 
-    /// For the writer thread, after each batch: requests a merge if the database lags, and waits
-    /// while it lags too much.
+    /// Called by the writer thread after each batch. Requests a merge if the database is behind on
+    /// merges, and blocks while it is too far behind.
     pub(super) fn throttle(&self, tables: &Tables) -> Result<(), Error> {
         loop {
             if self.flags.failed.load(Ordering::Relaxed) {
@@ -154,7 +154,7 @@ fn merge(state: &Keyspace, batch_lock: &BatchLock) -> Result<u64, fjall::Error> 
     Ok(before)
 }
 
-/// Writes the memtable to a file. Tombstones are rows, too.
+/// Writes the memtable to a file. This includes its tombstones.
 fn flush(
     state: &Keyspace,
     batch_lock: &BatchLock,

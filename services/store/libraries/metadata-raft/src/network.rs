@@ -1,5 +1,5 @@
-//! One group's connections to other nodes behind openraft's network traits. All groups share the
-//! connections in [`PeerLinks`].
+//! Implements openraft's network traits for one group's connections to other nodes. All groups
+//! share the connections in [`PeerLinks`].
 //!
 //! Entries are sent without waiting for earlier responses, up to a limit, so a slow node
 //! causes no backlog here. A snapshot is sent in parts, with one part in memory at a time. It is
@@ -34,7 +34,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// The minimum timeout of an append with entries. The receiver syncs its disk before it responds,
-/// and a slow one must not receive the same entries again and again.
+/// and a slow receiver must not be sent the same entries again and again.
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// The timeout for one snapshot part.
 const SNAPSHOT_PART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -162,7 +162,7 @@ impl Connection {
         })
     }
 
-    /// Returns the durable progress of this node, as the leader with this vote.
+    /// Returns this node's durable progress while it leads with `vote`.
     fn mark(&self, vote: &Vote) -> Mark {
         let rejoins = self.network.superblock.rejoin_count(self.network.shard);
         Mark::new(rejoins, Some(vote), self.network.stored.get().as_ref())
@@ -312,7 +312,8 @@ impl RaftNetworkV2<Types> for Connection {
             Ok((result, continues))
         });
         // If a request was not processed completely, all requests after it had no effect. So the
-        // stream ends with its response, and openraft continues from the last processed entry.
+        // stream ends with that request's response, and openraft continues from the last processed
+        // entry.
         //
         // A conflict at an entry that was already acknowledged only means that a request has
         // overtaken the one before it. openraft would interpret it as a follower that has lost
@@ -423,8 +424,8 @@ mod tests {
     use tokio::sync::watch;
     use tokio::time::Instant;
 
-    /// A node that responds after one second, and accepts every request except the one with the
-    /// number `refused`.
+    /// A node that responds after one second, and accepts every request except request number
+    /// `refused`.
     struct SlowPeer {
         requests_received: Cell<u64>,
         refused: Option<u64>,
@@ -450,8 +451,8 @@ mod tests {
         }
     }
 
-    /// Returns the acknowledged entries, with one request for each, and the duration in seconds.
-    /// The stream of requests stays open after the last one.
+    /// Sends `count` requests of one entry each. Returns the acknowledged entries and the elapsed
+    /// seconds. The stream of requests stays open after the last one.
     fn run_appends(count: u64, refused: Option<u64>) -> (Vec<Option<u64>>, u64) {
         let directory = tempfile::tempdir().unwrap();
         let (_, roster) = watch::channel(None);

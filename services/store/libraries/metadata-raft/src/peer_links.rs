@@ -27,7 +27,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 /// implementation opens, keeps and shares the connections.
 pub trait PeerTransport {
     /// Sends a call to the node with this name. Returns [`CallError::Lost`] if the node may have
-    /// received the call, and every other error only if it cannot have received it.
+    /// received the call, and any other error only if the call was definitely not delivered.
     fn ask<'a>(
         &'a self,
         node: &'a str,
@@ -59,7 +59,7 @@ pub struct BusTransport {
 }
 
 impl BusTransport {
-    /// Creates the links when they are needed, over connections from `bus`.
+    /// Returns a transport that opens links on demand, over connections from `bus`.
     pub fn new(bus: Bus) -> Self {
         Self {
             bus,
@@ -130,7 +130,7 @@ pub enum PeerLinkError {
 }
 
 impl PeerLinks {
-    /// Creates connections to the members of `roster` by `transport`. A message has at most
+    /// Creates connections to the members of `roster` over `transport`. A message has at most
     /// `message_bytes_max` bytes.
     pub fn new(
         message_bytes_max: usize,
@@ -188,8 +188,8 @@ impl PeerLinks {
         known.or((assumed > release::FIRST).then_some(assumed))
     }
 
-    /// Returns the lowest release of all other members. Commands of a later release must not be
-    /// proposed, because not every member supports them.
+    /// Returns the lowest release that any other member runs. Commands of a later release must not
+    /// be proposed, because not every member supports them.
     pub fn lowest_peer_release(&self, own: u64) -> u32 {
         let roster = self.roster.borrow();
         let members = roster.iter().flat_map(Roster::members);

@@ -1,7 +1,7 @@
 //! Verifies at startup that a node still has its promises (votes and acknowledged entries), and
 //! rejoins the group if it has lost any.
 //!
-//! A group with other members starts with a closed [`gate`](super::gate). `disk_rollback` of the
+//! A group with other members starts with a closed [`gate`](super::gate). `disk_rollback` in the
 //! metadata service opens the gate, or detects that this node has lost promises. In the second case
 //! the leader removes the node from the group, confirms the removal to the node ([`RejoinPoint`]),
 //! and adds it as a new member.
@@ -27,8 +27,8 @@ const LOSS_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// [`Group::two_voter_rejoin_point`] describes the one case without a removal.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct RejoinPoint {
-    /// The vote of the leader. Requests of earlier leaders date from a time when the node still had
-    /// a vote.
+    /// The vote of the leader. Requests from earlier leaders date from a time when the node still
+    /// had a vote.
     leader: Vote,
     /// The leader's last entry. A log that reaches this entry contains the membership change.
     last: Option<LogId>,
@@ -87,8 +87,8 @@ impl Group {
     /// Whether this node and the nodes in `responders` form a majority of the voters.
     ///
     /// Every decision was made by a majority, and any two majorities have a node in common. So a
-    /// node in `responders` knows of every decision, except for those that this node made only with
-    /// nodes outside `responders`.
+    /// node in `responders` knows of every decision, unless its majority consisted only of this
+    /// node and nodes outside `responders`.
     pub fn has_majority_with(&self, responders: &BTreeSet<u64>) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -155,8 +155,8 @@ impl Group {
     }
 
     /// Makes this node follow the leader as a new member, because no other member relies on its
-    /// promises any more. `known_mark` is the highest progress of this node that any other node
-    /// knows.
+    /// promises any more. `known_mark` is the highest mark that any other node has recorded for
+    /// this node.
     ///
     /// # Errors
     /// [`Error::Damaged`] if this version cannot decode `rejoin_point`.
@@ -203,8 +203,9 @@ impl Group {
     /// the node is still a member; the metadata service then removes it. After the removal, returns
     /// the argument for [`Self::begin_rejoin`].
     ///
-    /// Only the leader can answer. In a group with two voters the other voter answers, too, because
-    /// it can lead only with the vote of the reporting node.
+    /// Only the leader can answer. The exception is a group with two voters: there the other voter
+    /// answers even if it is not the leader, because it cannot be elected without the reporting
+    /// node's vote.
     ///
     /// # Errors
     /// [`Error::NotLeader`]; [`Error::Raft`] if no majority answers.

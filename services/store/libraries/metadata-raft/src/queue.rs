@@ -66,7 +66,7 @@ struct QueueState {
 /// Queued jobs of one kind.
 struct Batch<T> {
     items: Vec<T>,
-    /// The number of the last job, and whether the jobs are to be written now.
+    /// The number of the last job, and whether the jobs should be written now.
     last: u64,
     due: bool,
 }

@@ -50,8 +50,8 @@ impl Group {
         })
     }
 
-    /// Makes this replica reject all leaders and candidates before `ballot`, and describes it.
-    /// Durable on return.
+    /// Makes this replica reject all leaders and candidates before `ballot`, and returns the
+    /// replica's state. Durable on return.
     ///
     /// # Errors
     /// [`Error::Raft`] if the replica has accepted a later ballot or leader.
@@ -66,8 +66,8 @@ impl Group {
     }
 
     /// Makes this node the only voter, and the other `members` learners. It then elects itself and
-    /// commits its whole log. `known_mark` is the highest progress of this node that any other node
-    /// knows. Durable on return.
+    /// commits its whole log. `known_mark` is the highest mark that any other node has recorded for
+    /// this node. Durable on return.
     ///
     /// The caller must have fenced all surviving replicas with `ballot`.
     ///

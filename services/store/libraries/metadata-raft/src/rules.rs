@@ -1,7 +1,7 @@
 //! Runs reads and commands of `metadata_state` over a shard's rows, current or frozen.
 //!
-//! Its functions are generic and large. Here they are compiled once, for both kinds of rows, and
-//! optimised for speed.
+//! That crate's functions are generic and large. Here they are compiled once, for both kinds of
+//! rows, and optimised for speed.
 
 use super::queue::Write;
 use fjall::Slice;

@@ -20,8 +20,9 @@ pub(crate) struct IncomingSnapshot {
 impl Group {
     /// Passes a message to openraft and returns the response.
     ///
-    /// # Errors [`Error::Damaged`] if this version cannot decode the message. [`Error::Raft`] if
-    /// this node may not answer it, or if the group has stopped.
+    /// # Errors
+    /// [`Error::Damaged`] if this version cannot decode the message. [`Error::Raft`] if this node
+    /// may not respond to it, or if the group has stopped.
     pub async fn answer(&self, message: RaftMessage) -> Result<Vec<u8>, Error> {
         match message {
             RaftMessage::Append(bytes) => self.append(encoding::decode(&bytes, MESSAGE)?).await,

@@ -155,7 +155,7 @@ pub(crate) async fn install(
 ) -> Result<(), Error> {
     let staged = match snapshot {
         Snapshot::Staged(staged) => staged,
-        // A snapshot of another store in this process.
+        // A snapshot from another store in this process.
         Snapshot::View(mut view) => {
             let mut staged = Staged::begin(shard).await?;
             while let Some(chunk) = view.chunk().await? {

@@ -1,5 +1,5 @@
-//! A shard's state machine behind openraft's traits. It applies `metadata_state`, which does no
-//! I/O, to the shard's rows.
+//! Implements openraft's state machine traits for a shard. It applies `metadata_state`, which does
+//! no I/O, to the shard's rows.
 
 use super::rules;
 use super::shard::Shard;

@@ -20,8 +20,9 @@ use tokio::time::Instant;
 pub struct LocalNode {
     /// Its name in the cluster.
     pub name: String,
-    /// Its Raft ID in every group ([`raft_id_of`] its key). `None` for a node that will never have
-    /// other members in its groups: it uses the ID in the directory or a random one.
+    /// Its Raft ID in every group (derived from its key by [`raft_id_of`]). `None` for a node that
+    /// will never have other members in its groups: it uses the ID in the directory or a random
+    /// one.
     pub raft_id: Option<u64>,
     /// Whether this node creates a cluster. If so, and the directory is empty, each group starts
     /// with this node as its only voter. Otherwise the groups wait until a leader adds this node.
@@ -90,7 +91,7 @@ impl OtherMembers {
 /// All shards of this node.
 pub struct Store {
     disk: Rc<Disk>,
-    /// In the order of the shards' numbers. The first one is the registry.
+    /// The groups, ordered by shard number. The first one is the registry.
     groups: Vec<Rc<Group>>,
     registry: Rc<Group>,
     name: String,
@@ -158,7 +159,7 @@ impl Store {
         })
     }
 
-    /// The groups in the order of their shards' numbers.
+    /// Returns the groups, ordered by shard number.
     pub fn groups(&self) -> &[Rc<Group>] {
         &self.groups
     }
@@ -178,8 +179,8 @@ impl Store {
         self.raft_id
     }
 
-    /// Whether this node is the only member of every group. Then no other node has or changes their
-    /// data.
+    /// Whether this node is the only member of every group. If so, no other node stores or changes
+    /// the groups' data.
     pub fn is_alone(&self) -> bool {
         !self.others.exist.get()
     }

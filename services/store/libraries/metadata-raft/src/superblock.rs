@@ -2,7 +2,7 @@
 //! the identity of the node and the shards that the node has lost.
 //!
 //! A voter that has lost its log or its vote must not vote or acknowledge entries as if it still
-//! had them: it could help to elect a leader without entries that this voter had acknowledged.
+//! had them: it could help to elect a leader that lacks entries that this voter had acknowledged.
 //! So before damaged files are removed, their shards are recorded here as lost. The record
 //! stays until the shard's other voters have admitted this node again.
 //!
@@ -48,8 +48,8 @@ pub(crate) struct Contents {
     pub(crate) needs_verification: bool,
     /// The last token with which the operator accepted data loss. Each token is valid once.
     pub(crate) accepted_loss: String,
-    /// How often this node has rejoined each shard after a loss. Shards without a rejoin are left
-    /// out.
+    /// How many times this node has rejoined each shard after a loss. Shards without a rejoin are
+    /// left out.
     pub(crate) rejoins: BTreeMap<u16, u32>,
 }
 
@@ -111,7 +111,7 @@ impl Superblock {
         })
     }
 
-    /// Returns how often this node has rejoined a shard.
+    /// Returns how many times this node has rejoined a shard.
     pub(crate) fn rejoin_count(&self, shard: u16) -> u32 {
         let cached = self.cached.borrow();
         let rejoins = cached

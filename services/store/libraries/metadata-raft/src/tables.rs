@@ -6,8 +6,8 @@
 //! process exits are reproduced from the log.
 //!
 //! A memtable is never sealed during a batch ([`BatchLock`]), so the files contain the effects of a
-//! prefix of all batches. The same keyspace contains the last entry of each shard's log in that
-//! prefix, under [`bookkeeping_key`].
+//! prefix of all batches. The same keyspace records each shard's last log entry within that prefix,
+//! under [`bookkeeping_key`].
 //!
 //! This code depends on one version of fjall, because these calls are not documented.
 
@@ -38,8 +38,9 @@ const TABLE_BYTES: u64 = 8 << 20;
 const BLOB_BYTES_MIN: u32 = 1 << 10;
 /// The target size of a blob file, in bytes.
 const BLOB_FILE_BYTES: u64 = 16 << 20;
-/// A blob file is rewritten when this fraction of it is stale. The rewrite also needs space: at
-/// most half of a quarter (fjall's `age_cutoff`) of the files that a merge processes.
+/// A blob file is rewritten when this fraction of it is stale. The rewrite also needs space: a
+/// merge rewrites at most a quarter of its blob files (fjall's `age_cutoff`), and at most half of
+/// their data is live.
 const BLOB_STALENESS_THRESHOLD: f32 = 0.5;
 /// With two workers, one would spin while the other merges, because it puts each merge request back
 /// into the queue. A single worker can hang when it seals a memtable (fjall-rs/fjall#323), but here
@@ -60,7 +61,7 @@ const BOOKKEEPING_PREFIX: [u8; 2] = [u8::MAX, u8::MAX - 1];
 pub(crate) struct Tables {
     pub(super) database: Database,
     pub(super) state: Keyspace,
-    /// The identity of the directory, for versions of this program that do not know this format.
+    /// The identity of the directory, for versions of this program that do not support this format.
     pub(super) meta: Keyspace,
     batch_lock: BatchLock,
 }
@@ -113,7 +114,7 @@ impl Tables {
     }
 
     /// Writes rows atomically. On return they can be read, and they reach table files later.
-    /// Returns the number of the batch, or of the last one if there was nothing to write.
+    /// Returns the batch's sequence number, or the previous batch's if there was nothing to write.
     pub(super) fn store(&self, writes: Vec<Write>) -> Result<u64, Error> {
         // All rows of a batch get the same sequence number, so each key may occur only once. The
         // last write of a key wins.
@@ -149,7 +150,7 @@ impl Tables {
         Ok(number)
     }
 
-    /// No reader needs the rows that were replaced before the batch with this number.
+    /// Returns a batch number such that no reader needs the rows replaced before that batch.
     pub(super) fn gc_watermark(&self) -> u64 {
         let readers = &self.database.supervisor.snapshot_tracker;
         readers.get_seqno_safe_to_gc()

@@ -78,7 +78,7 @@ fn storage_passes_the_test_suite_of_openraft() {
 const BUCKET: BucketId = BucketId(5);
 
 fn put(number: u64, precondition: Precondition) -> Command {
-    // Short and long values, which are stored in the row and in separate files.
+    // Mix short values, stored in the row, with long ones, stored in blob files.
     let bytes = vec![number as u8; if number.is_multiple_of(3) { 3_000 } else { 30 }];
     let object = NewObject {
         size: bytes.len() as u64,
@@ -335,8 +335,8 @@ fn installed_snapshot_has_the_same_rows() {
             .await
             .unwrap();
         let mut expected = rows(from.read().await.unwrap());
-        // Part of the keys of that object's rows: its head, and its content, whose key continues
-        // with the order of the version.
+        // The name appears in the keys of both of that object's rows: its head, and its content
+        // (where the version's order follows the name).
         let name = b"key-000300";
         expected
             .rows
@@ -362,14 +362,14 @@ fn installed_snapshot_has_the_same_rows() {
 #[test]
 fn directory_of_another_node_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    for (number, belongs) in [(Some(77), true), (None, true), (Some(78), false)] {
+    for (number, is_same_node) in [(Some(77), true), (None, true), (Some(78), false)] {
         on_one_thread(async {
             match Store::open(directory.path(), 4, local_node(number)).await {
                 Ok(store) => {
-                    assert!(belongs && store.number() == 77);
+                    assert!(is_same_node && store.raft_id() == 77);
                     store.close().await;
                 }
-                Err(error) => assert!(matches!(error, Error::Node) && !belongs, "{error}"),
+                Err(error) => assert!(matches!(error, Error::Node) && !is_same_node, "{error}"),
             }
         });
     }
@@ -441,8 +441,8 @@ fn committed_index_beyond_the_log_is_ignored_at_the_start() {
     }
 }
 
-/// The environment variable with the directory of the killed process. Only the test that kills it
-/// sets the variable.
+/// The environment variable that passes the data directory to the child process. Only the test that
+/// kills the child sets it.
 const CHILD: &str = "TROUSSEAU_TEST_CRASH_DIRECTORY";
 
 /// Not a test itself, but the process that the next test kills.

@@ -29,7 +29,7 @@ pub(crate) enum Progress {
     Logged(u64),
     /// All row jobs up to this number can be read from the tables.
     Stored(u64),
-    /// A write has failed. No further job is done.
+    /// A write has failed. No further jobs will run.
     Failed(Error),
 }
 

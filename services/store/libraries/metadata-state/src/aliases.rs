@@ -1,4 +1,4 @@
-//! Aliases of buckets. A name belongs to one bucket only, as its own name or as an alias. The
+//! Bucket aliases. Each name belongs to only one bucket, either as its own name or as an alias. The
 //! bucket's row lists its aliases, and the row of each alias contains the bucket's name.
 
 use super::Outcome;

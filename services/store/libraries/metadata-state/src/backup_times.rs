@@ -1,4 +1,4 @@
-//! When the last backups were completed, so that `status` notices when they stop.
+//! Records when the last backups completed, so that `status` can warn if backups stop.
 
 use super::Outcome;
 use super::changes::{self, Changes};

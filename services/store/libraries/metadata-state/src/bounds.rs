@@ -22,12 +22,11 @@ use protocol::metadata::{
 /// The maximum length of a KMS key's id, name or ARN.
 const KMS_NAME_BYTES_MAX: usize = 256;
 
-/// The longest name of a bucket or an access key, and the longest access key and secret key, in
-/// bytes.
+/// The maximum length in bytes of a bucket name, key name, access key or secret key.
 const NAME_BYTES_MAX: usize = 255;
-/// The longest id of a notification rule, in bytes: 255 characters of UTF-8 (S3).
+/// The maximum length of a notification rule's ID, in bytes: 255 characters of UTF-8 (S3).
 const RULE_NAME_BYTES_MAX: usize = 255 * 4;
-/// The maximum number of event patterns of one rule. More than the number of distinct patterns.
+/// The maximum number of event patterns per rule. It exceeds the number of distinct patterns.
 const EVENT_PATTERNS_MAX: usize = 32;
 /// The longest ETag or checksum, in bytes.
 const DIGEST_BYTES_MAX: usize = 128;

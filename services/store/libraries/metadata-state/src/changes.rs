@@ -105,9 +105,9 @@ impl<'a, R: Rows> Changes<'a, R> {
         self.put(rows::dead_upload(bucket, upload), &keep)
     }
 
-    /// Returns all rows to write, ordered by key; `None` removes a row. The changes of each block's
-    /// count are added up first. So a block that the command both releases and references never
-    /// becomes garbage.
+    /// Returns all rows to write, ordered by key; `None` removes a row. The reference count changes
+    /// for each block are summed first, so a block that the command both releases and references
+    /// never becomes garbage.
     pub(super) fn finish(mut self) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, Error> {
         snapshots::preserve(&mut self)?;
         for (block, change) in std::mem::take(&mut self.references) {
@@ -167,7 +167,7 @@ pub(super) fn has_prefix<R: Rows>(rows: &R, prefix: Vec<u8>) -> Result<bool, Err
     Ok(found)
 }
 
-/// Calls `visit` for each row from `from` up to but not including `to`. An error of `visit` ends
+/// Calls `visit` for each row from `from` up to but not including `to`. An error from `visit` ends
 /// the scan and is returned.
 pub(super) fn scan_range<R: Rows>(
     rows: &R,

@@ -147,7 +147,8 @@ impl<R: Rows> Search<'_, R> {
         Ok(None)
     }
 
-    /// As in [`is_referenced`], a file also matches a packed block with the same id.
+    /// As in [`is_referenced`], a wanted block that is stored as a file also matches a packed block
+    /// with the same ID.
     fn find_in_blocks(&self, blocks: &[BlockRef]) -> Option<BlockRef> {
         let keys = blocks.iter();
         let mut keys = keys.flat_map(|one| [(one.id, one.place), (one.id, BlockLocation::File)]);

@@ -50,8 +50,8 @@ impl ExpiryTime {
     }
 }
 
-/// The time for a command that can end a retention or a snapshot. `None` for other commands, for
-/// which `time` is not called.
+/// The time for a command that can end a retention or a snapshot. For any other command, returns
+/// `None` without calling `time`.
 pub fn expiry_time_of<R: Rows>(
     rows: &R,
     change: &AnyChange,

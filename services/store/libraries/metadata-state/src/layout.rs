@@ -1,8 +1,8 @@
 //! The layout: the nodes that store blocks, in one row of shard 0.
 //!
-//! A staged change has no effect until it is applied. Then blocks move to the new arrangement. It
-//! becomes the present arrangement when every node has reported that it has sent its blocks to
-//! their new nodes.
+//! A staged change has no effect until it is applied. Applying it starts moving blocks to the new
+//! arrangement, which becomes the present arrangement when every node has reported that it has sent
+//! its blocks to their new nodes.
 //!
 //! The proposer computes the assignment of partitions with the crate `layout`, and the command
 //! contains the result. If each replica computed it, replicas with different versions of the
@@ -30,22 +30,22 @@ pub enum LayoutChange {
     },
     /// Stages a change until it is applied.
     Stage(LayoutEdit),
-    /// Starts the move of blocks to a new arrangement. `LayoutChanged` if `version` is not the
-    /// current version, or if the arrangement is invalid.
+    /// Starts moving blocks to a new arrangement. Fails with `LayoutChanged` if `version` is not
+    /// the current version, or if the arrangement is invalid.
     Apply {
         /// The version that the proposer has read.
         version: u64,
         /// The arrangement that the proposer has computed from the staged changes of this version.
         to: Arrangement,
     },
-    /// Reports that a node has sent all its blocks to the nodes of their new placement.
+    /// Reports that a node has sent all its blocks to their new nodes.
     Settled {
         /// The node.
         key: NodeKey,
         /// The placement generation ([`Layout::placed`]).
         placed: u64,
     },
-    /// Sets the number of copies that is staged when the layout begins. No effect if the layout
+    /// Sets the number of copies to stage when the layout is first created. No effect if the layout
     /// exists.
     SetInitialCopies {
         /// 1, 2, 3 or 5.
@@ -75,7 +75,7 @@ pub struct Moving {
     pub begun_ms: u64,
 }
 
-/// The row of the layout.
+/// The stored layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// Incremented by each change.
@@ -125,8 +125,8 @@ impl Arrangement {
 }
 
 impl Layout {
-    /// The roles and the number of copies after the staged changes, applied to the newest
-    /// arrangement.
+    /// The roles and the number of copies that result from applying the staged changes to the
+    /// newest arrangement.
     pub fn with_staged(&self) -> (Vec<Role>, u8) {
         let newest = self.newest();
         let mut roles = newest.roles.clone();
@@ -331,8 +331,8 @@ fn stage(layout: &mut Layout, edit: &LayoutEdit) -> Result<bool, String> {
     Ok(before != (layout.staged_roles.clone(), layout.staged_copies))
 }
 
-/// Records the report of a node. Returns whether the layout has changed. A stale report for an
-/// earlier placement is ignored.
+/// Records a node's report that it has settled. Returns whether the layout has changed. A stale
+/// report for an earlier placement is ignored.
 fn settle(
     layout: &mut Layout,
     key: NodeKey,

@@ -88,8 +88,8 @@ use serde::{Deserialize, Serialize};
 pub const FORMAT: u32 = 7;
 
 /// The highest format that this program opens. A data directory is upgraded to it by the first
-/// command that needs it ([`AnyChange::format`]). Until then, a failed upgrade can roll back to
-/// release 0.2.
+/// command that needs it ([`AnyChange::format`]). Until then, a node whose upgrade fails can roll
+/// back to release 0.2.
 pub const FORMAT_MAX: u32 = 8;
 
 /// The result of a command: a reply, or the reason for the refusal.

@@ -58,7 +58,7 @@ pub enum Due {
     Upload {
         /// The object's key.
         key: String,
-        /// Its name.
+        /// The upload ID.
         upload: String,
     },
 }
@@ -131,7 +131,7 @@ impl Cursor {
     }
 }
 
-/// Searches the next rows of a bucket from `cursor` on, at most `limit` rows.
+/// Scans at most `limit` rows of a bucket, starting at `cursor`.
 pub fn scan_lifecycle<R: Rows>(
     rows: &R,
     bucket: BucketId,
@@ -383,8 +383,8 @@ pub(super) fn expire<R: Rows>(
     what: Expired,
 ) -> Result<Outcome, Error> {
     let rows = changes.rows;
-    // The history of a key is incomplete during an import, and a pass would copy an expired version
-    // again.
+    // The history of a key is incomplete during an import, and the next import pass would copy an
+    // expired version again.
     if importing::is_unfinished(rows, bucket)? {
         return Ok(Ok(Reply::Done));
     }

@@ -23,8 +23,8 @@ pub(super) const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 4 * 1024;
 const CLASS_BYTES_MAX: usize = 32;
 /// The maximum number of rights in the listing of one key.
 const LISTED_RIGHTS_MAX: usize = 1_000;
-/// The maximum number of keys of a common prefix that a listing reads one by one. Then it seeks to
-/// the first key after the prefix. A seek costs about as much as ten steps.
+/// The maximum number of keys under a common prefix that a listing reads one by one before it seeks
+/// past the prefix. A seek costs about as much as ten steps.
 pub(super) const STEPS_BEFORE_SEEK: usize = 16;
 
 /// The remaining capacity of a page.
@@ -85,7 +85,7 @@ pub(super) fn objects<R: Rows>(
         return Ok(Err(MetadataError::NoSuchBucket));
     }
     let mut page = Page {
-        // About the size of a thousand short keys, so that the buffer need not grow.
+        // Room for a full page of short keys, so that the buffer need not grow.
         entries: Entries::with_capacity((limit.min(PAGE_MAX) as usize) * 96),
         entries_max: limit.min(PAGE_MAX) as usize,
         next: None,
@@ -158,7 +158,7 @@ struct Page {
     next: Option<After>,
     /// The common prefix that was added last. Its other keys are skipped.
     current_prefix: Option<String>,
-    /// The storage classes by the index of the entry.
+    /// The storage classes, by entry index.
     classes: Vec<(u32, String)>,
 }
 
@@ -276,7 +276,7 @@ pub(super) fn parts<R: Rows>(
         return not_found(rows, bucket, MetadataError::NoSuchUpload);
     };
     let description = to_upload(row, upload);
-    // The same message contains the upload itself.
+    // Leave room for the upload itself, which is in the same message.
     let room = PageBudget::new(limit, PAGE_BYTES_MAX - 16 * 1024);
     let (parts, more) = parts_after(rows, bucket, upload, after, room)?;
     Ok(Ok(Reply::Parts {
@@ -411,7 +411,7 @@ pub(super) fn keys<R: Rows>(rows: &R, after: Option<&str>, limit: u32) -> Result
 fn rights_of<R: Rows>(rows: &R, access_key: &str) -> Result<Vec<(String, Rights)>, Error> {
     let start = rows::rights(access_key, "");
     let mut room = PageBudget::of(PAGE_MAX);
-    // The same message contains the key itself.
+    // Leave room for the key itself, which is in the same message.
     room.bytes -= 1024;
     let mut rights = Vec::new();
     scan_prefix(rows, &start, |key, value| {

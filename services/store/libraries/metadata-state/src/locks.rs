@@ -1,5 +1,4 @@
-//! Object lock: the protection of versions from deletion, and the permitted changes of this
-//! protection.
+//! Object lock: protects versions from deletion, and decides how that protection may be changed.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html>
 
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_protects_until_it_ends_and_legal_hold_always() {
+    fn retention_expires_but_legal_hold_does_not() {
         use RetentionMode::{Compliance, Governance};
         let check = |retention, legal_hold, bypass, expected| {
             let attributes = Attributes {

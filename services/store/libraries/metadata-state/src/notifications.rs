@@ -58,7 +58,7 @@ pub(super) fn get<R: Rows>(rows: &R, bucket: BucketId) -> Result<Outcome, Error>
     })))
 }
 
-/// The notification rules of a bucket, which must have some.
+/// The notification rules of a bucket. The bucket must have at least one rule.
 fn bucket_rules<R: Rows>(rows: &R, bucket: BucketId) -> Result<Notification, Error> {
     changes::get(rows, &rows::notification(bucket), "notification")?
         .ok_or(Error::Damaged("missing notification rules"))
@@ -215,7 +215,7 @@ pub fn next_events<R: Rows>(rows: &R, webhook: &str) -> Result<(Vec<(u64, Event)
         return Ok((Vec::new(), 0));
     };
     let mut events = Vec::new();
-    // The scan starts at the first event that exists. From the start of the queue, it would have to
+    // The scan starts at the first event that exists. Starting at number 0, it would have to
     // pass over the tombstones of removed events.
     let (from, to) = (rows::event(webhook, first), rows::event(webhook, next));
     scan_range(rows, &from, &to, |key, value| {

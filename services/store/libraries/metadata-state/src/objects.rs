@@ -320,7 +320,7 @@ fn release_content<R: Rows>(
     }
 }
 
-/// Checks the precondition of a put or a deletion, which can also concern the owner of a volume.
+/// Checks the precondition of a put or a deletion, including the volume ownership precondition.
 fn check_write<R: Rows>(
     rows: &R,
     bucket: BucketId,

@@ -23,8 +23,8 @@ pub(super) fn set<R: Rows>(
 }
 
 /// Checks whether a write may change a bucket's usage from `before` to `after`. A write that adds
-/// nothing is always allowed, even if the bucket exceeds a quota that was lowered. So its users can
-/// still replace large objects with smaller ones.
+/// nothing is always allowed, even if the bucket is over a quota that was lowered later, so users
+/// can still replace large objects with smaller ones.
 pub(super) fn check(before: &BucketUsage, after: &BucketUsage) -> Result<(), MetadataError> {
     let exceeds = |before: u64, after: u64, max: Option<u64>| {
         max.filter(|max| after > before && after > *max)

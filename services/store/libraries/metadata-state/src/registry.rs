@@ -68,14 +68,14 @@ pub(super) fn is_open<R: Rows>(rows: &R, id: BucketId) -> Result<bool, Error> {
     Ok(open_bucket_row(rows, id)?.is_some())
 }
 
-/// The usage of a bucket of this shard. Empty if the bucket does not exist.
+/// The usage of a bucket in this shard. Empty if the bucket does not exist.
 pub fn usage<R: Rows>(rows: &R, id: BucketId) -> Result<BucketUsage, Error> {
     Ok(bucket_row(rows, id)?
         .map(|bucket| bucket.usage)
         .unwrap_or_default())
 }
 
-/// Whether versioning is or was enabled for a bucket of this shard. If so, deletions add delete
+/// Whether versioning is or was enabled for a bucket in this shard. If so, deletions add delete
 /// markers.
 pub fn is_versioned<R: Rows>(rows: &R, id: BucketId) -> Result<bool, Error> {
     Ok(bucket_row(rows, id)?.is_some_and(|bucket| bucket.versioning != Versioning::Off))
@@ -376,7 +376,7 @@ pub fn registered<R: Rows>(rows: &R, mut visit: impl FnMut(Bucket)) -> Result<()
     })
 }
 
-/// A bucket in its own shard, for the maintenance of shards.
+/// A bucket in its own shard, as shard maintenance sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketInShard {
     /// Its id.

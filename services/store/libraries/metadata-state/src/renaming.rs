@@ -89,8 +89,8 @@ pub(super) fn rename<R: Rows>(
     Ok(Ok(reply(etag)))
 }
 
-/// The reply to a repeated rename: the current object got this key by a rename with the same token.
-/// `None` if the rename is not a retry.
+/// Returns the reply to a retried rename, that is, one whose token matches the rename that gave the
+/// current object its key. `None` if the rename is not a retry.
 fn reply_if_repeated(rename: &Rename<'_>, current: Option<&ObjectHead>) -> Option<Outcome> {
     let current = current?;
     let (token, source) = current.renamed.as_ref()?;

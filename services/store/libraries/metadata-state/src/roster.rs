@@ -31,7 +31,7 @@ const EXPIRED_INVITATION_RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 pub enum ClusterChange {
     /// Creates a cluster with this node as its only member, unless a cluster exists.
     Found {
-        /// A new id, or the one that the node remembers.
+        /// A new cluster ID, or the one that the node has stored from before.
         cluster: ClusterId,
         /// The first version of the roster.
         version: u64,
@@ -48,7 +48,7 @@ pub enum ClusterChange {
     /// Admits a node with an invitation. [`MetadataError::NotAdmitted`] contains the reason for a
     /// refusal.
     Admit {
-        /// The cluster of the invitation.
+        /// The cluster that issued the invitation.
         cluster: ClusterId,
         /// The BLAKE3 hash of the secret.
         secret_hash: [u8; 32],

@@ -15,7 +15,7 @@
 //! | `B` | bucket name | `Bucket` |
 //! | `L` | alias of a bucket | the bucket's name |
 //! | `P` | access key | the key's policy, as received |
-//! | `S` | bucket, number of the kind | the document of a setting, as received |
+//! | `S` | bucket, setting kind | the setting's document, as received |
 //! | `D` | | [`Layout`](super::Layout): the nodes that store blocks |
 //! | `d` | | the number of copies that the founder has chosen for the first layout |
 //! | `C` | | `Roster`: all nodes that were ever admitted |
@@ -23,23 +23,25 @@
 //! | `O` | | [`Schedule`](super::Schedule): the nodes of each placed service |
 //! | `T` | | `BackupTimes`: when the last backups were completed |
 //! | `V` | name | `VaultEntry`: a small value with a secret |
-//! | `M` | | `Vec<KmsKey>`: the keys of SSE-KMS, from the first use of a feature that release 0.1 lacks |
+//! | `M` | | `Vec<KmsKey>`: the SSE-KMS keys; first written when a feature that release 0.1 lacks
+//! is used |
 //!
-//! These rows are in the shard of their bucket or, without a bucket, in every shard. Object keys
-//! are escaped, except in `o` rows:
+//! These rows are in the shard of their bucket or, if they have no bucket, in every shard. Object
+//! keys are escaped, except in `o` rows:
 //!
 //! | letter | fields of the key | row |
 //! |---|---|---|
 //! | `b` | bucket | [`BucketRow`] |
-//! | `o` | bucket, object key | [`ObjectHead`] of the current version, except a delete marker |
+//! | `o` | bucket, object key | [`ObjectHead`] of the current version, unless it is a delete marker
+//! |
 //! | `v` | bucket, object key, order descending | [`OlderVersion`]: noncurrent version or delete marker |
 //! | `n` | bucket, object key | order of the version `null`, if it is in a `v` row |
 //! | `c` | bucket, object key, order | [`Content`] that is too long for the head |
 //! | `U` | bucket, upload | [`UploadRow`] of an upload in progress |
 //! | `u` | bucket, object key, time, upload | empty: uploads in the order of listings |
 //! | `p` | bucket, name length, upload, number | [`PartHead`], also of completed and dead uploads |
-//! | `q` | as `p` | the blocks of a part, if they are too many for its head |
-//! | `y` | bucket | [`UploadBytes`]: the size of its uploads in progress, while commands count it |
+//! | `q` | as `p` | the blocks of a part, if there are too many for its head |
+//! | `y` | bucket | [`UploadBytes`]: the cached total size of its uploads in progress |
 //! | `x` | bucket, upload | the numbers of the parts to keep; the others are no longer needed |
 //! | `i` | bucket | the phase of its unfinished import |
 //! | `t` | bucket, object key | during an import, the key's `Origin` |
@@ -50,12 +52,13 @@
 //! | `g` | time, block | empty: the block had no references at this time |
 //! | `k` | block-store | its barrier: the earliest epoch of this store that a witness may contain |
 //! | `e` | bucket | `Notification`: the bucket's rules, if it has any |
-//! | `W` | webhook | [`Queue`] of events; without a webhook, the first number of the next queue |
+//! | `W` | webhook | [`Queue`] of events; for the empty name, the first event number for a new
+//! queue |
 //! | `w` | webhook, 0, number | a queued `Event` |
 //!
-//! So one read finds the current version, and a listing of objects reads only objects. Listings
-//! read the heads, so long content has its own row. A bucket that never had versions has no `v` and
-//! no `n` rows.
+//! With this layout, one read finds the current version, and a listing of objects reads only
+//! objects. Listings read the heads, so long content has its own row. A bucket that never had
+//! versions has no `v` and no `n` rows.
 //!
 //! Invariants:
 //!
@@ -501,8 +504,9 @@ pub fn format_of_row(key: &[u8]) -> u32 {
     }
 }
 
-/// Escapes an object's key: 0 becomes 0, 255. Where other fields follow, 0, 0 marks the end of the
-/// key. So escaped keys sort like the original keys, and none is a prefix of another.
+/// Escapes an object's key: a zero byte becomes `[0, 255]`. Where other fields follow, `[0, 0]`
+/// marks the end of the key. So escaped keys sort like the original keys, and none is a prefix of
+/// another.
 fn escaped(object_key: &str) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(object_key.len() + 2);
     for byte in object_key.bytes() {

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum length of the reason for aborting a rolling restart, in bytes.
 pub const ABORT_REASON_BYTES_MAX: usize = 512;
 
-/// The row of the schedule.
+/// The stored schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// Incremented by each change; 0 before the first.

@@ -71,7 +71,7 @@ pub(super) fn get_key_policy<R: Rows>(rows: &R, access_key: &str) -> Result<Outc
     )))
 }
 
-/// Whether `new` is the version after `old`, or a repetition of it.
+/// Whether `new` is the version after `old`, or is identical to `old` (a retry).
 fn may_replace(old: &[u8], new: &[u8]) -> bool {
     let version = |document: &[u8]| document.first_chunk().copied().map(u64::from_be_bytes);
     old == new || version(old).and_then(|old| old.checked_add(1)) == version(new)

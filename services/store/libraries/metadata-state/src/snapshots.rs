@@ -1,9 +1,9 @@
 //! Snapshots of buckets. Taking one costs nothing, because it copies no rows. From then on, the
-//! first change of a row preserves its previous value for the newest snapshot, together with the
-//! references of its blocks ([`preserve`]). [`SnapshotView`] reads a bucket as it was: each row
-//! comes from this snapshot or the next newer snapshot that preserved it, or else from the current
-//! state. A removed snapshot stays in the list until [`reclaim`] has processed its rows in steps.
-//! Rows that the next older snapshot needs move to that snapshot, and the others are deleted.
+//! first change of a row preserves its previous value for the newest snapshot, together with its
+//! block references ([`preserve`]). [`SnapshotView`] reads a bucket as it was: each row comes from
+//! this snapshot or the next newer snapshot that preserved it, or else from the current state. A
+//! removed snapshot stays in the list until [`reclaim`] has processed its rows in steps. Rows that
+//! the next older snapshot needs move to that snapshot, and the others are deleted.
 
 use super::Outcome;
 use super::changes::{self, Changes, scan_prefix};
@@ -90,8 +90,8 @@ pub(super) fn remove<R: Rows>(
     Ok(Ok(Reply::Done))
 }
 
-/// Preserves the rows that a command changes for the newest snapshot of their bucket, unless they
-/// are preserved already.
+/// Saves the old value of each row that a command changes in the newest snapshot of the row's
+/// bucket, unless it is saved there already.
 pub(super) fn preserve<R: Rows>(changes: &mut Changes<'_, R>) -> Result<(), Error> {
     // A cache for the previous row's bucket: its newest listed snapshot, followed by the dropped
     // snapshots that are newer.

@@ -1,5 +1,5 @@
 //! Garbage collection in one shard. It lists garbage, drops the parts of dead uploads in steps, and
-//! keeps the barriers, which protect writes from concurrent sweeps of other nodes.
+//! keeps the barriers, which protect writes from concurrent sweeps on other nodes.
 
 use super::Outcome;
 use super::changes::{Changes, has_prefix, references, scan_prefix, scan_range};
@@ -18,7 +18,7 @@ const PARTS_PER_STEP_MAX: usize = 256;
 const BLOCKS_PER_STEP_MAX: usize = 2_048;
 
 /// The oldest garbage up to `before_ms`, at most `limit` entries: the time at which a block lost
-/// its last reference, and the block. Since then the block may have been referenced again. It may
+/// its last reference, and the block. A block may have been referenced again since then, and may
 /// have several entries.
 pub fn garbage<R: Rows>(
     rows: &R,
@@ -51,7 +51,7 @@ pub fn is_referenced<R: Rows>(rows: &R, block: &BlockRef) -> Result<bool, Error>
     Ok(block.place == BlockLocation::File && has_prefix(rows, rows::references_of(&block.id))?)
 }
 
-/// Whether these rows contain the barrier `since` of a store, or a later one.
+/// Whether these rows contain a barrier for the store at epoch `since` or later.
 ///
 /// If they do, the shard refuses all further writes that saw their blocks in this store before
 /// `since`. Consider a block that the store condemned at `since` and that these rows do not

@@ -48,7 +48,7 @@ pub fn bucket_with_byte_quota<R: Rows>(
 }
 
 /// Whether the bucket's cached sum was computed at this roster version. An older sum can differ
-/// between replicas: a node of release 0.2 that has joined since does not update its copy.
+/// between replicas: a release 0.2 node that joined later does not update its copy.
 pub fn has_upload_count<R: Rows>(
     rows: &R,
     bucket: BucketId,
@@ -165,7 +165,8 @@ pub(super) fn apply_counted<R: Rows>(
     Ok(outcome)
 }
 
-/// The bytes that a successful `change` adds to the uploads in progress, and those that it removes.
+/// The bytes that a successful `change` adds to the uploads in progress, and the bytes that it
+/// removes.
 fn difference<R: Rows>(rows: &R, bucket: BucketId, change: &Change) -> Result<(u64, u64), Error> {
     let ended_upload = match change {
         Change::PutPart {

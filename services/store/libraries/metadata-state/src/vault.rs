@@ -14,8 +14,8 @@ pub(super) fn get<R: Rows>(rows: &R, name: &str) -> Result<Option<VaultEntry>, E
     changes::get(rows, &rows::vault_entry(name), "vault entry")
 }
 
-/// A page of the entries with a prefix, without their secrets; only those that are due before
-/// `due_ms`, if it is given.
+/// Lists a page of the entries with a prefix, without their secrets. If `due_ms` is given, lists
+/// only entries that are due before it.
 pub(super) fn list<R: Rows>(
     rows: &R,
     prefix: &str,

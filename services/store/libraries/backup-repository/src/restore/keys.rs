@@ -14,7 +14,7 @@ use std::collections::{HashMap, HashSet};
 /// Maps each access key on the node to its per-bucket rights.
 pub(super) type RightsByKey = HashMap<String, HashMap<String, Rights>>;
 
-/// Whether the node has only its initial access key, and is not the source of the backup.
+/// Whether the node has only its initial access key and is not the node that was backed up.
 pub(super) async fn is_fresh_node(node: &Node, backup: &Backup) -> Result<bool> {
     let origin = node.origin().await?;
     if origin.is_some() && origin.as_ref() == backup.scope.as_ref().map(|scope| &scope.origin) {

@@ -6,8 +6,8 @@
 use s3_wire::policy::{ResourceType, implemented_actions, matches};
 use std::collections::BTreeSet;
 
-/// An action here, the actions that allow it in MinIO, and further actions that only deny it. All
-/// other actions have the same name in both.
+/// Each entry has one of our actions, the MinIO actions that allow it, and further MinIO actions
+/// that can only deny it. All other actions have the same name in both stores.
 const DIFFERENCES: &[(&str, &[&str], &[&str])] = &[
     ("s3:GetObject", &["s3:GetObject"], &["s3:GetObjectVersion"]),
     (
@@ -39,7 +39,7 @@ const DIFFERENCES: &[(&str, &[&str], &[&str])] = &[
         &[],
     ),
     ("s3:GetBucketAcl", &["s3:GetBucketPolicy"], &[]),
-    // MinIO lacks these. They can open a bucket, as its policy can.
+    // MinIO lacks these. Like a bucket policy, they can grant access to a bucket.
     ("s3:PutBucketAcl", &["s3:PutBucketPolicy"], &[]),
     (
         "s3:PutBucketOwnershipControls",
@@ -56,7 +56,7 @@ const DIFFERENCES: &[(&str, &[&str], &[&str])] = &[
 ];
 
 /// The actions on `resource_type` that a statement allows or denies. `names` tells whether the
-/// statement applies to an action of MinIO.
+/// statement applies to a given MinIO action.
 pub(super) fn translate(
     resource_type: ResourceType,
     allows: bool,

@@ -76,7 +76,7 @@ fn intersect_pair(one: &Rule, other: &Rule, note: Note<'_>) -> Option<Rule> {
 
 /// Whether `wide` is certain to match everything that `narrow` matches.
 fn covers(wide: &str, narrow: &str) -> bool {
-    // A `?` must not stand for a `*`.
+    // A `?` in `wide` must not match a `*` in `narrow`.
     wide == narrow || (matches(wide, narrow) && !(wide.contains('?') && narrow.contains('*')))
 }
 

@@ -27,13 +27,13 @@ const CONDITION_KEYS: &[&str] = &[
     "s3:signature",
     "s3:x-amz-",
 ];
-/// The operators that differ if the request lacks the key.
-const OTHER_OPERATORS: [&str; 2] = ["NumericNotEquals", "DateNotEquals"];
+/// The operators that behave differently in the two stores if the request lacks the condition key.
+const INCOMPATIBLE_OPERATORS: [&str; 2] = ["NumericNotEquals", "DateNotEquals"];
 
 /// Receives the description of a part that is not carried over.
 pub(super) type Note<'a> = &'a mut dyn FnMut(&str);
 
-/// The rules of a policy for the keys of `user`.
+/// Translates a policy into rules for `user`'s keys.
 pub(super) fn translate(policy: &Value, user: &str, note: Note<'_>) -> Vec<Rule> {
     let statements = elements(policy.get("Statement"));
     if statements.is_empty() {
@@ -102,7 +102,7 @@ fn actions_of(
     translate(&named, false)
 }
 
-/// The resources of a statement, without the prefix of the ARN and without variables.
+/// The resources of a statement, without the ARN prefix and without variables.
 fn resource_patterns(
     statement: &Value,
     user: &str,
@@ -127,7 +127,7 @@ fn resource_patterns(
         .collect()
 }
 
-/// The resource here for one of MinIO's patterns; `None` if it matches no resource of this type.
+/// Translates a MinIO resource pattern; `None` if it matches no resource of this type.
 ///
 /// MinIO matches a bucket as `BUCKET/`, and the service as `/`. So `BUCKET/*` also covers the
 /// bucket itself there.
@@ -152,7 +152,8 @@ fn resource(pattern: &str, resource_type: ResourceType, allows: bool) -> Option<
     is_valid(json!({"Effect": "Allow", "Action": "s3:*", "Resource": arn})).then_some(arn)
 }
 
-/// The conditions that this store can evaluate, and whether these are all.
+/// The conditions that this store can evaluate, and whether that covers all of the statement's
+/// conditions.
 fn conditions_of(statement: &Value, user: &str, unsupported: Note<'_>) -> (Conditions, bool) {
     let (mut conditions, mut is_complete) = (Conditions::new(), true);
     for (operator, keys) in members(statement.get("Condition")) {
@@ -168,7 +169,7 @@ fn conditions_of(statement: &Value, user: &str, unsupported: Note<'_>) -> (Condi
             });
             let lower = key.to_ascii_lowercase();
             if CONDITION_KEYS.iter().any(|known| lower.starts_with(known))
-                && !OTHER_OPERATORS.contains(&operator.as_str())
+                && !INCOMPATIBLE_OPERATORS.contains(&operator.as_str())
                 && is_valid(probe)
             {
                 conditions.insert((operator.clone(), key.clone()), values);
@@ -181,7 +182,7 @@ fn conditions_of(statement: &Value, user: &str, unsupported: Note<'_>) -> (Condi
     (conditions, is_complete)
 }
 
-/// Replaces the variables for the user's name. For a service account they name its parent.
+/// Substitutes `user` for the user name variables. For a service account, `user` is its parent.
 fn with_user(text: &str, user: &str) -> String {
     text.replace("${aws:username}", user)
         .replace("${aws:userid}", user)

@@ -221,7 +221,7 @@ proptest! {
         later.push(StorageNode { key: key(99), zone: "new".into(), capacity_bytes: more * TB / 10 });
         let after = assign(&later, copies, Some(&before.assignment)).unwrap();
         let (old, new) = (counts(&all_nodes, &before.assignment), counts(&later, &after.assignment));
-        // The partitions that a node gains must move; others move only because of the zones.
+        // Every partition that a node gains needs a move; any further moves are due to zone limits.
         let gained: usize = new.iter().zip(old.iter().chain([&0])).map(|(new, old)| new.saturating_sub(*old)).sum();
         prop_assert!(after.moves.len() >= gained);
         if before.copies_per_zone == after.copies_per_zone {

@@ -17,7 +17,7 @@ struct FakeDatabase {
     passed: Cell<usize>,
 }
 
-/// The rows that a read sees, and the gaps that it knows.
+/// The rows that a read sees, and the gaps known when it started.
 #[derive(Clone, Default)]
 struct ReadView {
     stored: FakeDatabase,

@@ -28,7 +28,7 @@ fn fill(directory: &Path, objects: u64, killed: bool) {
     });
 }
 
-/// Returns the number of objects, counted from the first one without a gap. Checks that all shards
+/// Returns the number of consecutive objects, starting at object 0. Checks that all shards
 /// work.
 fn count(directory: &Path, accept_loss_token: &str) -> Result<u64, Error> {
     on_one_thread(async {
@@ -64,7 +64,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Zeroes a page of the file: the middle one of those that contain data.
+/// Zeroes the middle non-empty page of the file.
 fn damage(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
     let full = |page: &&mut [u8]| page.iter().any(|byte| *byte != 0);
@@ -138,8 +138,8 @@ fn lost_tables_are_rebuilt_from_the_log() {
     fill(directory.path(), 20, false);
     fs::remove_dir_all(directory.path().join("db")).unwrap();
     assert_eq!(count(directory.path(), "").unwrap(), 20);
-    // Also if only a block is damaged: the first read of the block records the damage for the next
-    // start.
+    // The same holds if only one block is damaged: the first read of the block records the damage
+    // for the next start.
     let tables = directory.path().join("db/keyspaces/2/tables");
     for table in fs::read_dir(tables).unwrap() {
         damage(&table.unwrap().path());
@@ -166,7 +166,7 @@ fn damaged_cluster_member_records_the_loss_of_its_shards() {
             for group in store.groups() {
                 let why = group.loss_reason().unwrap();
                 assert!(why.contains("000000000001"), "{why}");
-                assert!(!group.leads(), "it must not found a group of its own");
+                assert!(!group.leads(), "it must not bootstrap a new group");
                 assert!(rows(group.rows()).rows.is_empty());
             }
             store.close().await;

@@ -77,7 +77,8 @@ pub(crate) fn original(preserved: &[u8]) -> Vec<u8> {
     row
 }
 
-/// The value of an `h` row: empty if the row did not exist, otherwise a byte and the value.
+/// The value of an `h` row: empty if the row did not exist, otherwise a marker byte followed by the
+/// value.
 pub(crate) fn preserved_value(value: Option<&[u8]>) -> Vec<u8> {
     match value {
         None => Vec::new(),

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A webhook that receives all events.
 pub(super) const ALL: &str = "all";
-/// A webhook that receives the creation of keys that start with `a`, by two rules.
+/// A webhook that receives creation events for keys that start with `a`, through two rules.
 pub(super) const SOME: &str = "some";
 
 pub(super) fn rule(id: &str, webhook: &str, events: &[EventPattern]) -> NotificationRule {
@@ -42,7 +42,7 @@ pub(super) fn rule_for_all_events(webhook: &str) -> NotificationRule {
     rule("every", webhook, &every)
 }
 
-/// All versions as they are listed, without the flag for the latest one.
+/// All versions as they are listed, with the `latest` flag cleared.
 pub(super) fn versions(store: &MemoryStore) -> Vec<VersionEntry> {
     let operation = Operation::ListVersions {
         bucket: BUCKET,

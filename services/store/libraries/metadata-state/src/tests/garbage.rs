@@ -1,7 +1,7 @@
-//! Sweeps of blocks that several nodes share: tests of the barrier, and a simulated cluster. The
-//! simulation uses the real state machine and models everything else. A seed determines which
-//! messages are delayed, duplicated or lost. `SEED=n` runs only this seed, `SEEDS=n` runs this
-//! number of seeds.
+//! Tests garbage collection of blocks shared by several nodes: barrier unit tests and a cluster
+//! simulation. The simulation uses the real state machine and models everything else. A seed
+//! determines which messages are delayed, duplicated or lost. `SEED=n` runs only this seed,
+//! `SEEDS=n` runs this number of seeds.
 
 use super::*;
 use crate::testing::TestRng;
@@ -59,7 +59,7 @@ fn lower_barrier_is_refused_as_a_rolled_back_disk() {
 }
 
 #[test]
-fn blocks_of_a_write_refused_by_a_condition_are_garbage() {
+fn failed_conditional_write_makes_its_blocks_garbage() {
     let mut store = store_with_bucket();
     run(&mut store, put("k", inline("x"))).unwrap();
     let write = put_if("k", Content::Blocks(blocks(&[1])), Precondition::Absent);
@@ -105,7 +105,7 @@ struct Disk {
     incarnation: u64,
     sweeps_started: u64,
     blocks: BTreeSet<u8>,
-    /// The condemned blocks, each with its last sweep.
+    /// The condemned blocks, each with the last sweep that condemned it.
     marks: BTreeMap<u8, u64>,
 }
 
@@ -285,7 +285,7 @@ impl Cluster {
     }
 
     /// Proposes a write when a majority has each of its blocks. Sometimes it waits for one more
-    /// answer.
+    /// reply.
     fn on_stored(&mut self, write: u64, block: u8, from: usize, at: Epoch) {
         let waits = self.roll(3) == 0;
         let Some(one) = self.writes.get_mut(&write) else {
@@ -382,8 +382,8 @@ impl Cluster {
         }
     }
 
-    /// Looks for references in the rows of one shard, if these contain the barrier. The rows are
-    /// those of the leader or of the replica that lags behind.
+    /// Looks for references in the rows of one shard, provided that they contain the barrier. Reads
+    /// either the leader or the lagging replica.
     fn scan_shard(&mut self, sweep: u64) {
         let (shard, lags) = (self.roll(SHARDS), self.roll(2) == 0);
         let Some(one) = self.sweeps.get_mut(&sweep) else {
@@ -488,8 +488,8 @@ impl Cluster {
                 disk.marks.clear();
             }
             10 => {
-                // The repair of copies sends a block from one node to another node of its
-                // placement, even if the block is garbage.
+                // Replica repair sends a block from one node to another node in its placement, even
+                // if the block is garbage.
                 let block = self.rng.roll(BLOCKS) as u8;
                 let to = placement(block)[self.roll(3)];
                 if self.disks.iter().any(|disk| disk.blocks.contains(&block)) {
@@ -534,7 +534,7 @@ impl Cluster {
         }
     }
 
-    /// Stops all activity. Then one sweep of each node must remove all garbage.
+    /// Stops all activity. Then one sweep on each node must remove all garbage.
     fn finish(&mut self) {
         self.net.clear();
         self.writes.clear();

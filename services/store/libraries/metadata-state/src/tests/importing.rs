@@ -87,7 +87,7 @@ fn imported_object_follows_the_old_store() {
 }
 
 #[test]
-fn history_is_completed_below_a_clients_version() {
+fn only_versions_older_than_a_clients_write_are_imported() {
     let mut store = store_with_bucket();
     set_versioning(&mut store, Versioning::Enabled);
     step(&mut store, ImportStep::Begin).unwrap();

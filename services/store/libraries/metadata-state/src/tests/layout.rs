@@ -1,5 +1,5 @@
-//! The layout: staged changes, their application by version, and the end of a move after all nodes
-//! have settled.
+//! Layout tests: staging changes, applying them at a given version, and finishing a move once all
+//! nodes have settled.
 
 use super::*;
 use protocol::cluster::{ClusterId, NodeKey, NodeStatus};
@@ -54,7 +54,7 @@ fn arrangement_on(numbers: &[u8]) -> Arrangement {
 }
 
 #[test]
-fn layout_begins_once_with_all_blocks_on_one_node() {
+fn layout_is_created_once_with_all_blocks_on_one_node() {
     let layout = current_layout(&with_layout());
     assert_eq!((layout.version, layout.placed), (1, 1));
     assert_eq!(layout.present, arrangement_on(&[1]));
@@ -177,7 +177,7 @@ fn new_move_ignores_late_reports_on_the_previous_one() {
 }
 
 #[test]
-fn founders_number_of_copies_applies_only_to_a_new_layout() {
+fn initial_copies_apply_only_to_a_new_layout() {
     let set_initial_copies = |store: &mut MemoryStore, copies| {
         run(
             store,

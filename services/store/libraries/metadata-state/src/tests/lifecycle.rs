@@ -1,4 +1,4 @@
-//! The lifecycle: the times at which versions and uploads expire, and that nothing else is removed.
+//! Lifecycle tests: versions and uploads expire at the right time, and nothing else is removed.
 
 use super::*;
 use proptest::prelude::*;
@@ -76,7 +76,7 @@ fn versions(store: &MemoryStore) -> Vec<VersionEntry> {
 }
 
 #[test]
-fn object_expires_at_the_first_midnight_after_its_days() {
+fn object_expiry_is_rounded_up_to_midnight() {
     let mut store = store_with_bucket();
     // At 10:00 on day 15, similar to the example in AWS's documentation.
     put_at(&mut store, 15 * DAY + 10 * DAY / 24, "k", 1);
@@ -278,7 +278,7 @@ fn protected_version_never_expires() {
 }
 
 #[test]
-fn upload_expires_the_given_days_after_its_start() {
+fn upload_expiry_counts_days_from_its_start() {
     let mut store = store_with_bucket();
     run_at(&mut store, 0, create_upload("a/k", "u1")).unwrap();
     run_at(&mut store, 0, create_upload("b/k", "u2")).unwrap();

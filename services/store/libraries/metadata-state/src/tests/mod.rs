@@ -338,7 +338,7 @@ fn node(number: u8) -> NodeEntry {
     }
 }
 
-/// A store that counts the rows of its scans.
+/// A store that counts the rows that scans read.
 struct CountingStore<'a> {
     store: &'a MemoryStore,
     rows_read: Cell<usize>,

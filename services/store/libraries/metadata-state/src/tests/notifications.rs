@@ -84,7 +84,7 @@ fn event_of_a_write_has_its_size_and_etag() {
 }
 
 #[test]
-fn completed_upload_creates_one_event_and_its_parts_none() {
+fn upload_creates_an_event_only_when_completed() {
     let mut store = with_notifications();
     run(&mut store, create_upload("k", "u")).unwrap();
     run(&mut store, put_part("k", "u", 1, &[1])).unwrap();

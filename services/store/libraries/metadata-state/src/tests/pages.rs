@@ -1,4 +1,4 @@
-//! Pages of listings, and the bounds of calls.
+//! Tests of listing pagination and of call size limits.
 
 use super::*;
 use protocol::metadata::{After, Entry, PAGE_MAX, STORAGE_CLASS};
@@ -135,7 +135,7 @@ fn calls_out_of_bounds_are_refused_before_the_log() {
     check(put("a", NewObject { size: 5, ..good() }));
     check(put("a", object(Content::Inline(vec![0; 8 * 1024 + 1]))));
     check(put("a", object(Content::Blocks(vec![block(1); 2_601]))));
-    // A removal would not look for the blocks of a small object in a row of their own.
+    // A small object's block list must fit in its head: deletion does not read its content row.
     let in_pieces = |count, length| {
         let piece = BlockRef { length, ..block(1) };
         put("a", object(Content::Blocks(vec![piece; count])))

@@ -272,7 +272,7 @@ fn only_changes_of_keys_rights_and_buckets_raise_the_revision() {
 }
 
 #[test]
-fn number_of_a_bucket_is_never_reused() {
+fn bucket_id_is_never_reused() {
     let mut store = MemoryStore::default();
     register(&mut store, 1, "one", "").unwrap();
     let repeated = register(&mut store, 1, "two", "");

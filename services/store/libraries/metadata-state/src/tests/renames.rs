@@ -1,4 +1,4 @@
-//! Renames: their result, their conditions and their repetition.
+//! Rename tests: results, preconditions and retries.
 
 use super::*;
 
@@ -51,7 +51,7 @@ fn conditions_of_source_and_destination_are_checked() {
     let none = Conditions::default;
     let check = |source: Conditions, destination: Conditions, onto: bool, expected: bool| {
         let mut store = store_with_bucket();
-        // Both are written in second 1. Their ETags are "etag-4" and "etag-3".
+        // Both objects have the timestamp 1 s. Their ETags are "etag-4" and "etag-3".
         run(&mut store, put("a", Content::Inline(b"four".to_vec()))).unwrap();
         if onto {
             run(&mut store, put("b", Content::Inline(b"and".to_vec()))).unwrap();

@@ -173,7 +173,7 @@ fn node_that_left_can_return_by_invitation_but_revoked_cannot() {
 }
 
 #[test]
-fn last_member_stays_and_removal_can_be_repeated() {
+fn last_member_cannot_leave_and_removal_is_idempotent() {
     let mut store = with_cluster();
     for change in [
         set_status(1, NodeStatus::Left),
@@ -197,7 +197,7 @@ fn last_member_stays_and_removal_can_be_repeated() {
 }
 
 #[test]
-fn node_updates_itself_and_equal_values_change_nothing() {
+fn node_can_update_its_entry_idempotently() {
     let mut store = with_cluster();
     invite(&mut store, 1);
     at(&mut store, 5, admit(1, node(2))).unwrap();

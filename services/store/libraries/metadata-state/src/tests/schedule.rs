@@ -54,7 +54,7 @@ fn schedule_out_of_bounds_is_refused() {
 }
 
 #[test]
-fn node_is_ordered_to_restart_only_in_its_turn() {
+fn node_is_told_to_restart_only_in_its_turn() {
     let [first, second] = [1, 2].map(|number| NodeKey([number; 32]));
     let mut schedule = Schedule {
         restarts: 7,

@@ -21,8 +21,8 @@ enum Step {
         key: String,
         precondition: u8,
     },
-    /// Deletes the version at this index in the model's list of the key, or one that does not
-    /// exist.
+    /// Deletes the version at this index in the model's version list for the key, or one that does
+    /// not exist.
     DeleteVersion {
         key: String,
         at: usize,
@@ -444,7 +444,7 @@ impl Harness {
             };
             self.model.write(&key, version, Some(object));
             self.model.uploads.remove(&name);
-            // The repetition succeeds, even if the new object does not meet the precondition.
+            // A retry succeeds, even if the new object does not meet the precondition.
             assert!(self.run(change).is_ok());
         }
     }

@@ -1,5 +1,5 @@
-//! Settings of buckets and policies of keys: their storage, their part in an authorization, their
-//! effect on the revision, and their removal.
+//! Tests of bucket settings and key policies: how they are stored and removed, how they appear in
+//! authorization replies, and how they affect the revision.
 
 use super::*;
 use crate::rows;
@@ -80,9 +80,9 @@ fn authorization_contains_all_documents_that_determine_access() {
     assert_eq!(found.public_access_block.as_deref(), Some("block"));
     assert_eq!(found.key_policy.as_deref(), Some("of the key"));
     assert!(found.kinds.has(SettingKind::Cors) && !found.kinds.has(SettingKind::Tagging));
-    let (key, of_nobody) = documents(&store, None);
-    assert_eq!((key, of_nobody.key_policy), (None, None));
-    assert_eq!(of_nobody.bucket_policy.as_deref(), Some("policy"));
+    let (key, anonymous) = documents(&store, None);
+    assert_eq!((key, anonymous.key_policy), (None, None));
+    assert_eq!(anonymous.bucket_policy.as_deref(), Some("policy"));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Snapshots, reverting to one, and the reads and restores of backups. `sequences.rs` tests the
-//! same with random changes.
+//! Tests of snapshots, reverts, and the reads and restores that backups use. `sequences.rs` covers
+//! the same features with random changes.
 
 use super::*;
 use crate::testing::check_invariants;
@@ -165,7 +165,7 @@ fn snapshot_keeps_replaced_and_deleted_objects() {
 }
 
 #[test]
-fn restored_object_has_only_the_parts_that_its_completion_named() {
+fn restored_object_has_only_its_completed_parts() {
     let mut store = store_with_bucket();
     run(&mut store, create_upload("a", "u")).unwrap();
     for number in [1, 2, 3] {
@@ -173,7 +173,7 @@ fn restored_object_has_only_the_parts_that_its_completion_named() {
     }
     let etag = multipart_etag(&[part_md5(1, &[1, 2]), part_md5(3, &[1, 2])]);
     run(&mut store, complete("a", "u", &[1, 3], &etag)).unwrap();
-    // The second part still has its rows, here and for the snapshot.
+    // The rows of the unused second part still exist, so the snapshot includes them.
     let snapshot = take_snapshot(&mut store, "x");
     reclaim_all(&mut store);
     let mut other = store_with_bucket();
@@ -234,7 +234,7 @@ fn restore_does_not_overwrite_an_existing_version() {
 }
 
 #[test]
-fn backups_of_one_day_count_as_one() {
+fn backups_within_one_day_count_as_one() {
     let mut store = store_with_bucket();
     let times = |store: &MemoryStore| match query(store, Operation::BackupTimes) {
         Ok(Reply::BackupTimes(times)) => times.map(|one| (one.last_ms, one.earlier_ms)),

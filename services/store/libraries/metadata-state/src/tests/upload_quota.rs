@@ -1,4 +1,4 @@
-//! The parts of uploads in progress count towards the quota, in counted commands only.
+//! The parts of uploads in progress count towards the quota, but only in `Counted` commands.
 
 use super::*;
 use crate::testing::check_invariants;
@@ -54,10 +54,10 @@ fn parts_and_objects_share_the_quota() {
     assert!(is_refused(&mut store, put_part("k", "v", 2, &[5])));
     assert_eq!(garbage_numbers(&store), [5]);
     assert!(is_refused(&mut store, put("other", inline("x"))));
-    // A replaced part makes room for its successor, and no more.
+    // A replacement part may use the space of the part that it replaces, but no more.
     counted(&mut store, put_part("k", "v", 1, &[6])).unwrap();
     assert!(is_refused(&mut store, put_part("k", "v", 1, &[6, 7])));
-    // The completion fits a full bucket, and drops part 2. Repeating it frees nothing.
+    // Completion succeeds even in a full bucket, and drops part 2. Repeating it frees nothing.
     for _ in 0..2 {
         let etag = multipart_etag(&[part_md5(1, &[1, 2])]);
         counted(&mut store, complete("k", "u", &[1], &etag)).unwrap();

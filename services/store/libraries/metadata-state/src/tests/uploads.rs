@@ -57,7 +57,7 @@ fn completed_upload_keeps_its_listed_parts_and_drops_the_others() {
 }
 
 #[test]
-fn completion_with_missing_small_or_other_parts_is_refused() {
+fn completion_with_missing_small_or_wrong_parts_is_refused() {
     let mut store = store_with_bucket();
     run(&mut store, create_upload("a", "u")).unwrap();
     run(&mut store, put_part("a", "u", 1, &[1])).unwrap(); // 4 MiB: below the minimum size

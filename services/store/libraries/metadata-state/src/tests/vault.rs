@@ -63,7 +63,7 @@ fn change_requires_the_current_revision() {
 }
 
 #[test]
-fn list_has_the_entries_with_a_prefix_that_are_due() {
+fn list_filters_by_prefix_and_due_time() {
     let mut store = MemoryStore::default();
     for (name, due_ms) in [
         ("a/1", None),

@@ -189,7 +189,7 @@ fn listing_continues_after_a_version_that_was_removed() {
     run(&mut store, delete_version("a", Some(created_ids[2]))).unwrap();
     assert_eq!(behind(&store, created_ids[2]), 3);
     assert_eq!(behind(&store, VersionId::Null), 0);
-    // Only its row contained its position, so the listing of this key starts again.
+    // Once the `null` version is deleted, its position is unknown, so this key is listed again.
     run(&mut store, delete_version("a", Some(VersionId::Null))).unwrap();
     assert_eq!(behind(&store, VersionId::Null), 3);
 }
