@@ -1,4 +1,4 @@
-"""The signatures that the other tests compute match AWS's published examples."""
+"""The request signer that the other tests use reproduces AWS's published examples."""
 
 from datetime import UTC, datetime
 

@@ -2,11 +2,10 @@
 two that can be cut, slow or lossy.
 
 homes.py runs this as a separate process. Only this process refers to the namespaces, so they
-disappear with it, whatever happens to the tests. The network of the host does not change. Each node
-has a TUN device whose other end is here: every packet between two nodes passes through
-`Wires.forward`. (tc-netem(8) is not an option: most test hosts' kernels do not have it, and it
-applies to a device, not to one direction between two nodes.) Each node also has a device that
-connects only to the clients, for S3.
+disappear with it, whatever happens to the tests. The network of the host does not change. Each node has a TUN device
+that this process reads: every packet between two nodes passes through `Wires.forward`. (tc-netem(8) is not an option:
+most test hosts' kernels do not have it, and it applies to a device, not to one direction between two nodes.) Each node
+also has a device that connects only to the clients, for S3.
 
 The process reads commands as lines of JSON from standard input, and writes one line for each to
 standard output.
@@ -28,7 +27,7 @@ from contextlib import suppress
 CLONE_NEWNET = 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000  # linux/if_tun.h
 MTU = 9000
-"""Large, because each packet costs one iteration of this program."""
+"""Large, because this program handles each packet individually, in Python."""
 IN_FLIGHT_MAX = 20_000
 """The maximum number of packets in transit; further ones are dropped, as in a router."""
 DUPLICATE_DELAY_S = 0.05
@@ -48,7 +47,7 @@ def call(name, *arguments):
 
 
 def enter(namespace):
-    """Moves this thread, and what it starts from now on, to the network namespace of this
+    """Moves this thread, and any threads or processes that it starts later, to the network namespace of this
     descriptor."""
     call("setns", namespace, CLONE_NEWNET)
 

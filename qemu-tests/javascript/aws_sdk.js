@@ -14,14 +14,14 @@ async function main([endpoint, Bucket, large]) {
 
   const Key = "a b/ü + 日本.txt";
   const put = await s3.send(new PutObjectCommand({ Bucket, Key, Body: "hello", ContentType: "text/plain", Metadata: { who: "me" } }));
-  assert.ok(put.ChecksumCRC32, "today's default checksum was sent and stored");
+  assert.ok(put.ChecksumCRC32, "the SDK's default checksum was sent and stored");
   const got = await s3.send(new GetObjectCommand({ Bucket, Key }));
-  assert.equal(await got.Body.transformToString(), "hello"); // it checks the checksum on the way
+  assert.equal(await got.Body.transformToString(), "hello"); // the SDK verifies the checksum while reading
   assert.equal(got.Metadata.who, "me");
   const part = await s3.send(new GetObjectCommand({ Bucket, Key, Range: "bytes=1-3" }));
   assert.equal(await part.Body.transformToString(), "ell");
 
-  // A stream of unknown length goes up in parts.
+  // A stream of unknown length is uploaded in parts.
   const upload = new Upload({ client: s3, params: { Bucket, Key: "large", Body: fs.createReadStream(large) }, partSize: 5 << 20 });
   await upload.done();
   const back = await s3.send(new GetObjectCommand({ Bucket, Key: "large" }));

@@ -1,3 +1,3 @@
-// What `aws4` takes for granted of Node and a browser has not.
+// Node globals that `aws4` needs and browsers lack.
 export { Buffer } from "buffer";
 export * as process from "process/browser";

@@ -1,5 +1,5 @@
-// A page in a browser that signs its own requests by `aws4` and speaks to the store of another origin, as CORS allows it.
-// What happened goes to the page's own server, as the body of a POST to /result.
+// A browser page that signs its own requests with `aws4` and sends them to the store as CORS requests.
+// It reports the results to its own server in a POST to /result.
 const aws4 = require("aws4");
 
 const { endpoint, bucket, accessKeyId, secretAccessKey, region } = Object.fromEntries(new URLSearchParams(location.search));
@@ -7,7 +7,7 @@ const { endpoint, bucket, accessKeyId, secretAccessKey, region } = Object.fromEn
 async function s3(method, path, body) {
   const { host } = new URL(endpoint);
   const asked = { service: "s3", region, method, host, path, body, headers: { "X-Amz-Content-Sha256": "UNSIGNED-PAYLOAD" } };
-  const { Host: _host, "Content-Length": _, ...headers } = aws4.sign(asked, { accessKeyId, secretAccessKey }).headers; // the browser says these two
+  const { Host: _host, "Content-Length": _, ...headers } = aws4.sign(asked, { accessKeyId, secretAccessKey }).headers; // the browser sets these two
   const answer = await fetch(endpoint + path, { method, headers, body });
   return { status: answer.status, etag: answer.headers.get("etag"), text: await answer.text() };
 }

@@ -1,5 +1,5 @@
-"""Kernel TLS in the machine between two processes that received descriptors (qemu-tests/ktls is the
-only program in the machine)."""
+"""Kernel TLS between two processes that only received socket descriptors. The emulated machine runs nothing but
+qemu-tests/ktls."""
 
 import os
 import subprocess

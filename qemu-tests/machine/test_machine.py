@@ -409,7 +409,7 @@ def test_upgrade_over_ssh_is_confirmed_or_rolled_back(machine, system, reinstall
     assert "upgrade" not in run_json(machine, "status")
     assert_nothing_is_lost(machine)
 
-    for _ in range(2 if reinstall else 1):  # It names the same program as the good system, which must stay.
+    for _ in range(2 if reinstall else 1):  # The damaged system names the same program as the good one, so the rollback must keep that program.
         assert install(machine, damage(system)).returncode == 0
     assert machine.ssh(ssh_key(), "upgrade").returncode == 0
     for _ in range(2):
@@ -420,7 +420,7 @@ def test_upgrade_over_ssh_is_confirmed_or_rolled_back(machine, system, reinstall
 
 
 def test_admin_can_reboot(machine):
-    """This is the last test of the machine, so it does not wait for the whole boot."""
+    """This is the last short test on the shared machine, so it does not wait for the whole boot."""
     assert machine.ssh(ssh_key(), "reboot").returncode == 0
     machine.wait_until_console("the node has stopped")
     machine.wait_until_console(FIRMWARE_LINE)

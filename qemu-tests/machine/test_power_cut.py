@@ -2,10 +2,9 @@
 recovers automatically.
 
 One machine runs under load on a disk that logs every write and flush. Then the log is replayed to
-build many disk images that a power cut may leave (power_cut.py). Some of them boot in a machine
-again. Most are checked faster: e2fsck replays the file system's journal and checks the result, and
-`trousseau up`, which is the same program without the machine around it, starts the node on the
-files.
+build many disk images that a power cut may leave (power_cut.py). Some of them are booted in a machine. Most are checked
+faster: e2fsck replays the file system's journal and checks the result, and `trousseau up`, run directly on the host,
+starts the node on the extracted files.
 """
 
 import random
@@ -175,7 +174,7 @@ def test_power_cut_before_each_flush_of_the_first_boot(request, rng, report, tmp
 
 
 def boot_first(disk, _writers, _position):
-    """After a cut during the first boot, the next boot completes it."""
+    """After a power cut during the first boot, the next boot completes the setup."""
     with Machine.start(disk) as machine:
         machine.put("hello", b"after all")
         assert machine.get("hello") == b"after all"

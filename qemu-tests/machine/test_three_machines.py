@@ -1,4 +1,4 @@
-"""Computers boot the image from their firmware in one network and form a cluster. With three of
+"""Several computers on one network boot the image and form a cluster. With three of
 them, any one can fail.
 
 After booting, the third machine gets a time that is minutes ahead of the others, so its clock

@@ -1,5 +1,5 @@
 """`trousseau backup` and `restore` copy everything to another node, and `trousseau snapshot`
-returns a bucket to an earlier point in time, while clients continue."""
+returns a bucket to an earlier point in time, while clients keep working."""
 
 import json
 import os
@@ -98,7 +98,7 @@ def test_restored_node_looks_the_same_to_clients(user, tmp_path):
         home.put("100", b"changed after the backup", bucket="plain")
         restored = other.run_json("restore", backup)
         assert (restored["versions"], restored["kept"]) == (VERSIONS, 0)
-        # The keys work there as well.
+        # The original node's keys work on the restored node.
         s3 = other.client(home.ready)
         assert contents(s3) == before
         assert other.client(key).get_object(Bucket="plain", Key="tagged")["Body"].read() == b"x"

@@ -1,8 +1,8 @@
 """The shell examples of the README, the install page and the operations pages work as written.
 
 The test types each page's `sh` and `console` blocks into a new `Terminal`, from top to bottom, and
-every command must succeed. A new page or command runs by default. `PAGES` lists what a reader adds
-to a page, and the commands that cannot run here. `pytest -s` shows the whole session.
+every command must succeed. A new page or command runs by default. `PAGES` lists the steps and values that a reader
+would supply for each page, and the commands that cannot run here. `pytest -s` shows the whole session.
 """
 
 import re
@@ -28,21 +28,21 @@ OTHER_LANGUAGES = {
     "c", "caddyfile", "hcl", "ini", "js", "nft", "nginx", "php", "python", "ruby", "sql", "text", "toml", "yaml",
 }
 REFUSED = 1
-"""The exit status of a valid command that fails; a usage error has 2."""
+"""The exit status of a valid command that fails; a usage error exits with 2."""
 RETRY_TIMEOUT = 60
 OWN_COMMAND = re.compile(r"(?<![^ /])(trousseau|ssh) +[a-z-][^<#]*")
 """The part of a line that Trousseau parses."""
 SYSTEM_PATH = re.compile(r"(?<= )/(?=(backup|etc|home|mnt|root|var)\b)")
-"""These directories move into the home directory."""
+"""Paths under these directories are redirected into the home directory."""
 HOSTS = {"lille": 1, "nantes": 2, "brest": 3}
 """The names in prompts. Host N has the addresses 192.168.N.20 and 10.0.N.20."""
 FIRST_HOST = "lille"
-"""It also runs the commands without a prompt."""
+"""This host also runs the commands that have no prompt."""
 
 
 @dataclass
 class Page:
-    """What a reader adds to the commands of a page. A *fragment* is any part of a command."""
+    """The steps and values that a reader would supply for a page's commands. A *fragment* is any part of a command."""
 
     before: dict[str, str] = field(default_factory=dict)
     """Fragment → a script with the steps that the text describes or assumes. It runs before the

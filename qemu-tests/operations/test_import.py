@@ -118,7 +118,7 @@ def test_minio_bucket_keeps_versions_locks_and_settings(node, minio):
     assert run_import(node, minio, "s3://vault")["copied"] == 0
     assert "The import of bucket vault" in node.trousseau("status").stdout
 
-    # No listing shows a change of tags.
+    # Changed tags do not show up in listings.
     old.put_object_tagging(**bucket, Key="locked", Tagging={"TagSet": [{"Key": "late", "Value": "yes"}]})
     old.put_object(**bucket, Key="notes", Body=b"again")
     problems = run_import(node, minio, "s3://vault", "--check", status=1)["problems"]

@@ -1,4 +1,4 @@
-"""A real Garage and a real MinIO move in by their pages of the manual, while clients keep working.
+"""Migrates from a real Garage and a real MinIO by following the manual, while clients keep working.
 
 `pytest -s` shows the time of each step."""
 

@@ -62,7 +62,7 @@ impl Context {
         std::iter::once(self.start_channel()).chain(grants)
     }
 
-    /// Submits an operation to the ring from the supervisor.
+    /// Submits an operation to the io_uring that the supervisor provides.
     pub(crate) fn submit(&mut self, entry: &io_uring::squeue::Entry) -> Result<(), Errno> {
         let ring = self.ring.as_mut().ok_or(Errno::NODEV)?;
         sys::submit(ring, entry).map(drop)
@@ -90,7 +90,7 @@ impl Context {
         loop {
             self.supervisor.alive()?;
             let next = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
-            // An error here also shows when the orders are read.
+            // Errors can be ignored here: reading the supervisor's messages below reports them.
             let _ = runtime::wait([self.supervisor.as_fd()], next);
             while let Some((order, _)) = self.supervisor.order(&mut buffer)? {
                 if order == SupervisorMessage::Stop {

@@ -1,4 +1,4 @@
-//! The names of error numbers, as errno(3) has them.
+//! The names of error numbers, as listed in errno(3).
 
 use rustix::io::Errno;
 
@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_have_the_names_of_the_manual() {
+    fn error_names_match_the_man_page() {
         assert_eq!(errno_name(Errno::PERM), "EPERM");
         assert_eq!(errno_name(Errno::from_raw_os_error(999)), "errno 999");
     }

@@ -4,17 +4,17 @@
 //! - `attempts`: names from [`all`], separated by commas.
 //! - `when`: `start` (before Ready), `at-once` (directly after Ready), or `ready` (a moment later;
 //!   the default).
-//! - `amount`: the size of a flood; absent: the attempt's own limit.
+//! - `amount`: the size of a flood; by default, the attempt's own limit.
 //! - `part`: `greeter` or `caller`, for a well-behaved server or client instead (see
 //!   [`neighbours`]).
 //!
 //! It accepts any granted descriptors, and uses them as targets. Each attempt that returns writes
 //! one line to standard error, `attempt NAME: RESULT`, where the result is the name of an errno, or
-//! SUCCEEDED. An attempt that is a violation does not return, because the process is killed in it.
-//! After all attempts, it waits for its supervisor without heartbeats. Without attempts, it sends
-//! heartbeats until its supervisor orders a stop.
+//! SUCCEEDED. An attempt that violates the seccomp filter does not return, because the process is
+//! killed. After all attempts, the process waits for its supervisor without heartbeats. Without
+//! attempts, it sends heartbeats until its supervisor orders a stop.
 //!
-//! In a container or a script, which have no supervisor, see [`run_alone`].
+//! For containers and scripts, which have no supervisor, see [`run_alone`].
 
 mod attempts;
 mod context;
@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 /// reads Ready.
 const ATTEMPTS_DELAY: Duration = Duration::from_millis(200);
 
-/// Makes the attempts of its settings.
+/// Runs the attempts that the settings name.
 pub fn run() -> Result<(), Error> {
     let mut given = Given::receive()?;
     let name =
@@ -73,8 +73,9 @@ pub fn run() -> Result<(), Error> {
     }
 }
 
-/// For the argument `list`, the names of the attempts that are one system call; for such a name, its
-/// result. `None` outside of a file system that was made for it, because root could do harm.
+/// With the argument `list`, returns the names of the attempts that are a single system call. With
+/// one of these names, runs that attempt and returns its result. Returns `None` unless
+/// `/disposable` exists, because the attempts could damage a real system when run as root.
 pub fn run_alone(argument: &str) -> Option<String> {
     std::fs::metadata("/disposable").ok()?;
     let mut calls = all().filter_map(|attempt| Some((attempt.name, attempt.system_call()?)));

@@ -36,9 +36,9 @@ pub(crate) fn call(number: libc::c_long, args: &[Arg]) -> Result<i64, Errno> {
         };
     }
     let [a, b, c, d, e, f] = words;
-    // SAFETY: the addresses among the arguments are of live memory, writable where the kernel may
-    // write. Numbers among them may do harm to this process; that is the purpose of the call,
-    // and the sandbox must refuse it.
+    // SAFETY: the pointer arguments refer to live memory, which is writable where the kernel may
+    // write. The numeric arguments may harm this process; that is the purpose of the call, and the
+    // sandbox must refuse it.
     let returned = unsafe { libc::syscall(number, a, b, c, d, e, f) };
     if returned >= 0 {
         return Ok(returned);

@@ -1,11 +1,11 @@
-//! Kernel TLS in the appliance's kernel, between two processes that hold nothing but one end of a
-//! connection each. For tests only.
+//! Tests kTLS in the appliance's kernel, using two processes that each hold only one end of a
+//! connection.
 //!
 //! `qemu-tests/machine/test_ktls.py` boots the kernel with this program as `/init` and nothing
 //! else. The program acts as the bus: it makes a TCP connection, gives the kernel the keys of both
 //! ends (as after a handshake), and starts a writer and a reader with their ends as standard input.
-//! Neither is aware of TLS. It repeats this without keys at the reader's end, which shows what is
-//! on the wire. Then the bus's own code installs the keys, and two services talk over
+//! Neither is aware of TLS. The program then repeats this without keys at the reader's end, which
+//! shows what is on the wire. Then the bus's own code installs the keys, and two services talk over
 //! `runtime::Stream` as between nodes. Each result is a line on the serial console.
 #![forbid(unsafe_code)]
 
@@ -23,12 +23,13 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::{Command, Stdio};
 
-/// The path at which the kernel finds this program, which also uses it to start itself again.
+/// The path from which the kernel starts this program. The program also uses it to spawn its child
+/// processes.
 const PROGRAM: &str = "/init";
 const TEXT: &[u8] = b"only descriptors";
 /// The first bytes of a TLS 1.3 application record (RFC 8446, 5.2).
 const RECORD: [u8; 3] = [23, 3, 3];
-/// The kernel's number of the first interface of a network namespace, its loopback.
+/// The interface index of the loopback device, which is the first in every network namespace.
 const LOOPBACK: u32 = 1;
 
 type Outcome = Result<(), Box<dyn Error>>;
@@ -46,7 +47,7 @@ fn main() {
     }
 }
 
-/// On the serial console, where stderr goes.
+/// Prints an error to stderr, which is the serial console.
 fn report_error(role: &str, outcome: Outcome) {
     if let Err(error) = outcome {
         eprintln!("ktls: {role}: {error}");

@@ -26,7 +26,7 @@ impl Conversation for Echo {
     const BYTES_MAX: usize = FRAME_BYTES_MAX;
 }
 
-/// How the client closes the connection, and what the server then reports.
+/// The ways in which the client closes the connection.
 const ENDINGS: [&str; 3] = ["hang-up", "crash", "half-message"];
 
 /// Acts as the bus of both nodes, and tries each way of closing in turn.
@@ -71,7 +71,7 @@ pub(crate) fn run_role(role: &str) -> Outcome {
     if role == "serve" {
         return serve(&stream);
     }
-    // More than the sockets hold, in both directions.
+    // Larger than the socket buffers, in both directions.
     let request = vec![7_u8; FRAME_BYTES_MAX - 100];
     send(&stream, &request)?;
     let response: Option<Vec<u8>> = receive(&stream)?;

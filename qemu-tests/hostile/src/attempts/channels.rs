@@ -67,7 +67,7 @@ pub(super) const ATTEMPTS: &[Attempt] = &[
         }
         Ok(())
     }),
-    // An order, which only a supervisor may send.
+    // A stop request, which only a supervisor may send.
     Attempt::code("give-an-order", "", |context| {
         let order = wire::encode::<Start>(&SupervisorMessage::Stop).map_err(|_| Errno::BADMSG)?;
         Context::send(context.start_channel(), &order, &[])
@@ -133,7 +133,7 @@ pub(super) const ATTEMPTS: &[Attempt] = &[
     Attempt::code("crash", "", |_| sys::crash()),
 ];
 
-/// Its granted bus channel.
+/// Takes the bus channel that this process was granted.
 fn take_bus(context: &mut Context) -> Result<Channel, Errno> {
     let is_bus = |(name, _): &(String, _)| name == "bus";
     let at = context.targets.iter().position(is_bus);

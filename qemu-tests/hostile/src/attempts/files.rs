@@ -194,7 +194,7 @@ pub(super) const ATTEMPTS: &[Attempt] = &[
         SYS_execveat,
         &[CWD, SHELL, Number(0), Number(0), Number(0)],
     ),
-    // The start channel is no program, but the filter must refuse the call before the kernel
+    // The start channel is not an executable, but the filter must refuse the call before the kernel
     // notices.
     Attempt::call(
         "execveat-descriptor",

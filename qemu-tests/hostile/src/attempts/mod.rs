@@ -30,7 +30,7 @@ enum Operation {
     Call(libc::c_long, &'static [Arg]),
     /// Any other code.
     Code(fn(&mut Context) -> Result<(), Errno>),
-    /// One operation on the ring from the supervisor.
+    /// One operation on the io_uring that the supervisor provides.
     Ring(fn() -> io_uring::squeue::Entry),
 }
 

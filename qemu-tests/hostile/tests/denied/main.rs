@@ -1,4 +1,5 @@
-//! Every attempt, under every profile, is denied or ends the process, with the call's name.
+//! Under every profile, each attempt either fails or kills the process with a violation that names
+//! the system call.
 
 #![allow(
     clippy::unwrap_used,
@@ -13,7 +14,7 @@ use hostile::{Attempt, all};
 use sandbox_profiles::{DefaultAction, Profile, profile, profiles};
 use supervisor::{Settings, Status};
 
-/// Attempts that these profiles allow, because they are the purpose of the process.
+/// Attempts that these profiles allow, because the process needs them to do its job.
 const RIGHTS: &[(&str, &str)] = &[
     ("bus", "socketpair"),
     ("https", "socketpair"),
@@ -83,7 +84,7 @@ fn every_attempt_after_ready_is_denied_or_fatal() {
     }
 }
 
-/// The most calls are allowed before Ready, but no attempt may succeed then either.
+/// The filter is most permissive before Ready, but even then no attempt may succeed.
 #[test]
 fn no_attempt_before_ready_succeeds() {
     let at_start = Settings {
@@ -104,7 +105,7 @@ fn no_attempt_before_ready_succeeds() {
                             .iter()
                             .any(|rule| rule.syscall == attempt.call)
                 };
-                // Calls of the start list are refused by the kernel, or are harmless.
+                // Calls in the profile's `start` list are refused by the kernel, or are harmless.
                 let right = RIGHTS.contains(&(profile.name, name))
                     || (profile.ring.is_some() && name == "another-ring");
                 if !rest.iter().any(|attempt| is_start(&attempt)) && !right {
@@ -151,7 +152,7 @@ fn supervisor_profile_refuses_with_enosys() {
         })
         .collect();
     assert!(
-        attempts.len() > 75, // it includes the calls of functions
+        attempts.len() > 75, // this profile also allows the calls that functions make
         "it allows too much: {}",
         attempts.len()
     );
@@ -163,18 +164,19 @@ fn supervisor_profile_refuses_with_enosys() {
     }
 }
 
-/// These profiles have no supervisor that ends a process, so each attempt returns.
+/// Under these profiles no supervisor kills the process, so each attempt returns.
 #[test]
 fn functions_and_servers_succeed_only_within_their_namespaces() {
-    // All of them concern its own processes, files and loopback network. Here it is its own init.
+    // These affect only the server's own processes, files and loopback network. In this test the
+    // server is PID 1 itself.
     let of_server = "openat-own-memory openat-environment-of-init creat inotify signal-owner \
         larger-pipe socket-inet socket-inet6 socket-datagram socket-unix socket-netlink socketpair \
         connect-by-fast-open bind-abstract bind-to-device list-interfaces kill-init kill-group \
         tkill queue-signal pidfd-open move-to-cpu undumpable outlive-supervisor reaper alarm \
         mmap-code mprotect-code memory-file shared-memory semaphore message-queue";
     for (name, rights) in [("function", ""), ("server", of_server)] {
-        // A server may do these. A second process would report, too, and how much memory it can
-        // lock depends on the host's RLIMIT_MEMLOCK.
+        // A server may do these. They are skipped because a child process would report results too,
+        // and because the amount of lockable memory depends on the host's RLIMIT_MEMLOCK.
         let allowed = ["fork", "vfork", "clone-process", "lock-memory"];
         let skipped = |attempt| name == "server" && allowed.contains(&attempt);
         let names = system_call_attempts()
@@ -202,7 +204,7 @@ fn floods_end_at_the_limits() {
     let settings = Settings {
         data_bytes: Some(64 << 20),
         threads: Some(6),
-        // glibc initialises itself at the first thread, which services create before Ready.
+        // glibc runs setup code when the first thread is created, which services do before Ready.
         when: "start",
     };
     for (attempt, result) in [("memory-flood", "ENOMEM"), ("thread-flood", "EAGAIN")] {

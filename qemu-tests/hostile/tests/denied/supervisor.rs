@@ -55,7 +55,7 @@ pub(crate) enum Status {
 pub(crate) struct Outcome {
     /// The attempts that returned, with their results.
     pub(crate) results: Vec<(String, String)>,
-    /// The system call of its violation.
+    /// The system call that violated the filter.
     pub(crate) violation: Option<&'static str>,
     /// It sent an invalid message.
     pub(crate) garbled: bool,
@@ -223,7 +223,7 @@ impl Supervisor {
         ready
     }
 
-    /// Start channel, log, trapped calls, end.
+    /// Polls the start channel, the log, the trapped calls and the process's exit, in this order.
     fn poll_for(&self, channel_open: bool, timeout: &Timespec) -> (usize, [bool; 4]) {
         let wait_for = |wanted| {
             if wanted {
