@@ -19,8 +19,8 @@ use std::sync::Mutex;
 /// afterwards.
 const FILES: u64 = 600;
 
-/// The limit belongs to the process, so only one test may run at a time.
-static ONE: Mutex<()> = Mutex::new(());
+/// The limit applies to the whole process, so only one test may run at a time.
+static SERIAL: Mutex<()> = Mutex::new(());
 
 fn start() -> (Harness, ConnectionLimits) {
     let all = getrlimit(Resource::Nofile);
@@ -51,7 +51,7 @@ fn is_closed(stream: &TcpStream) -> bool {
 
 #[test]
 fn new_connections_replace_idle_ones_only() {
-    let _one = ONE.lock();
+    let _one = SERIAL.lock();
     let (harness, limits) = start();
     let mut client = harness.client();
     client.put("/bucket", b"").expect(200);
@@ -88,7 +88,7 @@ fn new_connections_replace_idle_ones_only() {
 
 #[test]
 fn more_parallel_requests_than_slots_all_succeed() {
-    let _one = ONE.lock();
+    let _one = SERIAL.lock();
     let (harness, limits) = start();
     let mut client = harness.client();
     client.put("/bucket", b"").expect(200);

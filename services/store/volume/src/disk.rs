@@ -47,7 +47,7 @@ const IDLE_BYTES_MAX: usize = 1 << 20;
 /// The number of decrypted chunks in memory. The kernel caches the files themselves.
 const CACHED_CHUNKS_MAX: usize = 8;
 
-/// The number of concurrent transfers of chunks, and of concurrent calls for records.
+/// The limits on concurrent chunk transfers, and on concurrent calls for records.
 const TRANSFERS_MAX: usize = 8;
 pub(crate) const CALLS_MAX: usize = 32;
 
@@ -76,10 +76,10 @@ struct Batch {
     layer: Layer,
     /// The time of its first write.
     since: Option<Instant>,
-    /// A flush has returned early after some of its writes.
+    /// Whether a flush returned early (because of the write lag) after some of these writes.
     has_flush: bool,
-    /// Writes have followed that flush. They must not become durable before the earlier ones, so
-    /// everything goes into one record.
+    /// Whether more writes followed that flush. They must not become durable before the earlier
+    /// ones, so everything goes into one record.
     is_atomic: bool,
 }
 
@@ -89,7 +89,7 @@ struct State {
     pending: Batch,
     sending: Rc<Batch>,
     logged: Layer,
-    /// Counts of writes: all, those that a flush waits for, and the durable ones.
+    /// Write counters: all writes, writes that a flush is waiting for, and durable writes.
     written: u64,
     flushed: u64,
     durable: u64,
@@ -132,7 +132,7 @@ impl<O: Objects> Disk<O> {
         let number = |key: &String| u64::from_str_radix(key.strip_prefix(LOG_PREFIX)?, 16).ok();
         let numbers = || keys.iter().filter_map(number);
         let end = numbers().map(|last| last + 1).fold(first, u64::max);
-        // An interrupted checkpoint leaves older records, which the next one deletes.
+        // An interrupted checkpoint leaves older records, which the next checkpoint deletes.
         let mut state = State {
             records: numbers().fold(first, u64::min)..end,
             ..State::default()
@@ -163,7 +163,8 @@ impl<O: Objects> Disk<O> {
     pub(crate) async fn read(&self, start: u64, count: u64) -> Result<Vec<u8>, Error> {
         let mut all = Vec::with_capacity(count as usize * BLOCK_BYTES);
         for (chunk, first, count) in pieces(start, count) {
-            // Taken before the chunk is read, because a checkpoint can remove it meanwhile.
+            // Copy the patch before reading the chunk, because a checkpoint can remove the patch
+            // meanwhile.
             let patch = self.state.borrow().patch_of(chunk);
             let offset = all.len();
             if patch.covers(first, count) {

@@ -1,5 +1,5 @@
-//! A FUSE file system with one file: the device. It needs only ten request types, and all FUSE
-//! libraries spawn threads, so it uses none.
+//! A FUSE file system with one file: the device. It uses no FUSE library, because they all spawn
+//! threads, and only ten request types are needed.
 //!
 //! Source: fuse(4), and `include/uapi/linux/fuse.h` of the kernel, protocol version 7.31.
 
@@ -58,7 +58,7 @@ pub(crate) async fn serve<O: Objects>(
     disk: Rc<Disk<O>>,
 ) -> Result<Infallible, Error> {
     let mut buffer = vec![0; TRANSFER_BYTES_MAX as usize + VOLUME_BLOCK_BYTES];
-    // The kernel bounds their number.
+    // The requests in progress. The kernel limits their number.
     let mut running = FuturesUnordered::new();
     loop {
         let received = tokio::select! {

@@ -1,4 +1,4 @@
-//! Changes of a volume in memory, and their encoding as a log record. No I/O.
+//! In-memory changes to a volume, and their encoding as a log record. No I/O.
 //!
 //! A record has one entry for each changed chunk: its number (u32), a bit mask of the changed
 //! blocks (u64), a mask of those that are not all zeros (u64), and the bytes of the latter. Numbers
@@ -13,7 +13,7 @@ use std::rc::Rc;
 pub(crate) const CHUNK_BLOCKS: usize = 64;
 pub(crate) const CHUNK_BYTES: usize = CHUNK_BLOCKS * BLOCK_BYTES;
 
-/// The memory of a patch without its blocks, roughly.
+/// The approximate memory overhead of a patch, excluding its blocks.
 const PATCH_BYTES: usize = 128;
 
 const ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];

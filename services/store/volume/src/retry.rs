@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// The service exits when one operation has failed for this long, so that another node can try.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout for a single attempt. A slow uplink needs this long.
+/// The timeout for a single attempt. It is generous, to allow for a slow uplink.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);

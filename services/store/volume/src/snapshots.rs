@@ -34,8 +34,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 #[derive(Default, Serialize, Deserialize)]
 struct Deployment {
     number: u64,
-    /// The name of the snapshot to restore if this deployment is not committed. It is missing in a
-    /// bucket that comes from a backup.
+    /// The name of the snapshot to restore if this deployment is not committed. That snapshot does
+    /// not exist in a bucket that was restored from a backup.
     undo: Option<String>,
     /// The snapshot that this deployment has not finished restoring.
     restoring: Option<u64>,
@@ -81,7 +81,8 @@ pub(crate) async fn deploy(
     }
     if last.number != spec.deployment {
         let undo = if committed == 0 {
-            // The data is that of a failed first installation, or of an interrupted deletion.
+            // Any existing data is left over from a failed first installation or an interrupted
+            // deletion.
             each(bucket.list(DATA_PREFIX).await?, CALLS_MAX, async |key| {
                 bucket.delete(&key).await
             })
@@ -162,7 +163,7 @@ async fn take(bucket: &Bucket, prefix: &str) -> Result<String, Error> {
             .await
         {
             Err(MetadataError::Refused(why)) => Err(Failure::Fatal(Error::Store(format!(
-                "cannot take a snapshot, of which a volume can have {SNAPSHOTS_MAX}: {why}"
+                "cannot take a snapshot (the limit is {SNAPSHOTS_MAX} per volume): {why}"
             )))),
             taken => Ok(taken?.name),
         }

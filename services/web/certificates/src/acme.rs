@@ -32,8 +32,8 @@ const CHALLENGE: &str = "challenge/";
 const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(300))
     .timeout(Duration::from_secs(90));
-/// The wait for a challenge record to reach all name servers grows with each failed order, up to
-/// this limit.
+/// The maximum wait for a challenge record to reach all name servers. The wait grows with each
+/// failed order.
 const DNS_DELAY_MAX: Duration = Duration::from_secs(320);
 /// The only Let's Encrypt profile that issues certificates for IP addresses.
 const SHORT_LIVED: &str = "shortlived";
@@ -314,7 +314,7 @@ impl Authority {
         challenge.validation_failure(None)
     }
 
-    /// Every node of the cluster presents this certificate to the CA.
+    /// Stores the challenge certificate in the vault, so that every node can present it to the CA.
     async fn publish_challenge(
         &self,
         host: &str,
@@ -387,7 +387,7 @@ fn mailto(address: &str) -> String {
     format!("mailto:{}", String::from_iter(address.chars().map(encode)))
 }
 
-/// Whether the status of a refused order means that a second order would fail, too.
+/// Whether the CA's HTTP status indicates overload, in which case a second order would fail too.
 fn is_overload(status: Option<u16>) -> bool {
     matches!(status, Some(429 | 500..))
 }

@@ -19,7 +19,7 @@ pub(crate) struct Hosts {
     pub(crate) buckets: Link<Metadata>,
 }
 
-/// The clients for which a host is served.
+/// Who may access a host, which determines who can trigger a certificate order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Audience {
     /// No service serves the host.
@@ -32,8 +32,8 @@ pub(crate) enum Audience {
 }
 
 impl Hosts {
-    /// Looks up a host. This keeps clients from making the cluster order certificates for arbitrary
-    /// names.
+    /// Looks up a host's audience. The lookup keeps clients from making the cluster order
+    /// certificates for arbitrary names.
     pub(crate) async fn audience(&self, host: &str) -> Result<Audience, String> {
         let (bucket, is_site) = match self.known.service_of(host) {
             HostService::S3(None) => return Ok(Audience::Everybody),

@@ -61,7 +61,7 @@ pub struct Settings {
     pub s3_hosts: Vec<String>,
     /// The parent domains of web sites, in lower case.
     pub web_domains: Vec<String>,
-    /// The sites that are installed servers. Only these change while the service runs.
+    /// The sites that are installed servers. This is the only setting that can change at runtime.
     pub server_sites: Vec<String>,
     /// The names for which certificates are ordered before a client connects.
     pub preordered_names: Vec<String>,
@@ -131,9 +131,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         });
         if let Some(orders) = orders {
             tokio::task::spawn_local(orders.clone().renew());
-            tokio::task::spawn_local(orders.follow_requests());
+            tokio::task::spawn_local(orders.process_operator_requests());
         }
-        let follow = |mut given: Given| {
+        let apply_settings = |mut given: Given| {
             let settings: Settings =
                 given.parsed_with(ENCODED_SETTINGS, |text| serde_json::from_str(text))?;
             hosts.servers.replace(settings.server_sites);
@@ -142,7 +142,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         let conversations = Conversations::of::<Certificates, _>(service);
         tokio::select! {
             Err(error) = runtime::answer_door(door, conversations) => Err(error.into()),
-            stopped = runtime::supervise_with_updates(&supervisor, || true, follow) => Ok(stopped?),
+            stopped = runtime::supervise_with_updates(&supervisor, || true, apply_settings) => Ok(stopped?),
         }
     })
 }

@@ -24,7 +24,7 @@ const ROOT_LIFETIME: Duration = Duration::days(3_650);
 const LEAF_LIFETIME: Duration = Duration::days(90);
 /// A certificate is reissued after this time.
 const CACHE_TTL: Duration = Duration::days(30);
-/// Client clocks may be behind.
+/// Certificates are backdated by this much, because client clocks may be behind.
 const BACKDATE: Duration = Duration::days(1);
 /// The maximum number of certificates that are kept.
 const CACHED_MAX: usize = 1_000;

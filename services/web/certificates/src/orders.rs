@@ -36,7 +36,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 const REQUESTS_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a scan, as a multiple of its duration. Scanning thousands of entries is
 /// expensive.
-const PAUSE_PER_SEARCH: u32 = 200;
+const SCAN_PAUSE_FACTOR: u32 = 200;
 /// How long the first client of a host waits for the certificate.
 const FIRST_ORDER_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -75,7 +75,7 @@ impl Orders {
     ) -> Result<Option<CertifiedKey>, String> {
         let until = Instant::now() + FIRST_ORDER_TIMEOUT;
         let name = entry_name(host);
-        // Continues if the client disconnects.
+        // Spawned as a task, so that the order continues even if the client disconnects.
         let (orders, wanted) = (self.clone(), host.to_owned());
         tokio::task::spawn_local(async move { orders.order(&wanted).await });
         while Instant::now() < until {
@@ -97,10 +97,10 @@ impl Orders {
     }
 
     /// Places the orders that the operator has requested.
-    pub(crate) async fn follow_requests(self: Rc<Self>) {
+    pub(crate) async fn process_operator_requests(self: Rc<Self>) {
         loop {
             sleep(REQUESTS_INTERVAL).await;
-            // If the vault does not respond, `renew` logs that, and it also picks up these hosts.
+            // Vault errors are ignored here: `renew` logs them, and also picks up these hosts.
             for request in self.vault.due(WANTED, u64::MAX).await.unwrap_or_default() {
                 let host = request.name.trim_start_matches(WANTED).to_owned();
                 let is_old = request.due_ms.is_some_and(|at| at + MINUTE_MS < unix_ms());
@@ -116,23 +116,23 @@ impl Orders {
     /// Orders the certificates for `eager_hosts`, and renews all certificates before they expire.
     pub(crate) async fn renew(self: Rc<Self>) {
         loop {
-            let search_time = match self.due().await {
-                Ok((due, search_time)) => {
+            let scan_time = match self.due().await {
+                Ok((due, scan_time)) => {
                     for host in due {
                         self.order(&host).await;
                     }
-                    search_time
+                    scan_time
                 }
                 Err(why) => {
                     runtime::warn!("cannot list certificates to renew: {why}");
                     Duration::ZERO
                 }
             };
-            sleep(SEARCH_INTERVAL.max(search_time * PAUSE_PER_SEARCH)).await;
+            sleep(SEARCH_INTERVAL.max(scan_time * SCAN_PAUSE_FACTOR)).await;
         }
     }
 
-    /// The hosts whose certificates are to be ordered now, and how long the search took.
+    /// The hosts whose certificates are to be ordered now, and how long the scan took.
     async fn due(&self) -> Result<(Vec<String>, Duration), String> {
         let mut due = Vec::new();
         for host in &self.eager_hosts {
@@ -144,11 +144,11 @@ impl Orders {
                 due.push(host.clone());
             }
         }
-        let search_start = Instant::now();
+        let scan_start = Instant::now();
         let entries = self.vault.due(PREFIX, unix_ms()).await?;
         let hosts = entries.iter().flat_map(|one| one.name.strip_prefix(PREFIX));
         due.extend(hosts.map(str::to_owned));
-        Ok((due, search_start.elapsed()))
+        Ok((due, scan_start.elapsed()))
     }
 
     /// Orders the certificate of a host, unless another node is ordering it or it is too early.

@@ -56,7 +56,8 @@ impl Catalog {
         }
     }
 
-    /// `last_grant` is a guess of the bucket's grant, and affects only performance.
+    /// Looks up a function. `last_grant` is a hint for the bucket's grant, and affects only
+    /// performance.
     pub(crate) async fn find(
         &self,
         store: &Store,

@@ -46,8 +46,8 @@ impl Instance {
             return Err(BUSY.into());
         }
         let socket = socket(SocketFlags::NONBLOCK)?;
-        // The queue is full of requests whose callers have given up, which means that the program
-        // is hung.
+        // If connecting fails, the queue is full of requests whose callers have given up, which
+        // means that the program is hung.
         net::connect(&socket, &self.address)
             .inspect_err(|_| self.retire())
             .or(Err(BUSY))?;
@@ -81,8 +81,8 @@ impl Instance {
     }
 
     /// Returns when the instance's process is no longer needed. Aborts requests that pass their
-    /// deadline and calls `timed_out`. The process may be hung, so the next request goes to a new
-    /// one.
+    /// deadline and calls `timed_out`. After a timeout the process may be hung, so the next request
+    /// goes to a new process.
     pub(crate) async fn wait_until_unused(&self, timed_out: impl Fn()) {
         while self.open_requests() > 0
             || (!self.is_retired.get() && self.last_used.get().elapsed() < IDLE_TIMEOUT)
@@ -107,7 +107,8 @@ pub(crate) struct Instances {
 }
 
 impl Instances {
-    /// Listener names start at `random`, because functions from before a restart may still listen.
+    /// Listener names start at `random`, because functions from before a restart may still be
+    /// listening.
     pub(crate) fn new(random: u64) -> Self {
         Self {
             all: RefCell::default(),

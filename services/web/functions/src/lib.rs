@@ -58,14 +58,15 @@ pub struct Settings {
     pub node: String,
     /// The region for which requests are signed.
     pub region: String,
-    /// The names of the installed runtimes. Only these change while the service runs.
+    /// The names of the installed runtimes. This is the only setting that can change at runtime.
     pub runtimes: Vec<String>,
 }
 
 /// Takes the descriptors, and serves until the supervisor stops the process. All functions stop
 /// with it.
 ///
-/// # Errors A grant of its manifest is missing, or its supervisor or the bus has exited.
+/// # Errors
+/// A grant of its manifest is missing, or its supervisor or the bus has exited.
 pub fn run(mut given: Given, settings: Settings) -> Result<()> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let supervisor = given.finish()?;

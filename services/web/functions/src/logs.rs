@@ -1,5 +1,5 @@
-//! The output of functions. The most recent lines of each function are stored in an object that its
-//! owner can read.
+//! The output of functions. The most recent lines of each function are stored in an object that the
+//! function's owner can read.
 
 use crate::Result;
 use crate::catalog::Function;

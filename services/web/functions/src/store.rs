@@ -80,7 +80,8 @@ impl Store {
             return Ok(idle);
         }
         let (ours, theirs) = UnixStream::pair()?;
-        // Avoid loopback, which bucket policies and the trusted proxy list may trust.
+        // Do not report a loopback address, which bucket policies and the trusted proxy list may
+        // trust.
         let call = Handover {
             client: Ipv4Addr::UNSPECIFIED.into(),
             keys: None,

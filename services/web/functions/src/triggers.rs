@@ -126,7 +126,7 @@ impl Triggers {
         Ok(())
     }
 
-    /// Moves one page of events to their functions, which are named by the events' rule ids.
+    /// Moves one page of events into per-function objects. An event's rule id names its function.
     async fn move_events(&self) -> Result<bool> {
         let Service { catalog, store, .. } = &*self.service;
         let webhook = QUEUE.into();
@@ -162,7 +162,8 @@ impl Triggers {
         Ok(true)
     }
 
-    /// A job that becomes due while it is running waits until that run has finished.
+    /// Starts the jobs that are due. A job that becomes due while it is running waits until that
+    /// run has finished.
     fn start_jobs(&mut self) {
         self.running.retain(|_, task| !task.is_finished());
         let is_ready = |job: &Job| !self.running.contains_key(job);
@@ -250,7 +251,8 @@ async fn run_job(
     Ok(())
 }
 
-/// Returns when the function has responded with 2xx. Its instance enforces the timeout.
+/// Calls a function, and succeeds if it responds with 2xx. The function's instance enforces the
+/// timeout.
 async fn call(
     service: &Rc<Service>,
     function: &Rc<Function>,

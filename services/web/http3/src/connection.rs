@@ -27,7 +27,7 @@ pub(crate) async fn serve(
     builder
         .max_field_section_size(HEAD_BYTES_MAX as u64)
         .send_grease(false);
-    // A client that allows no streams would delay this forever.
+    // A client that allows no streams would block this call forever.
     let mut http3 = tokio::time::timeout(DRAIN_TIMEOUT, builder.build(transport))
         .await
         .ok()?
@@ -55,7 +55,7 @@ pub(crate) async fn serve(
         .map(drop)
 }
 
-/// Opens the connection to `web`. The future drives it.
+/// Opens the connection to `web`. The returned future drives the connection.
 async fn connect(
     web: &Link<Clients>,
     client: IpAddr,

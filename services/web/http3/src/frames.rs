@@ -26,7 +26,7 @@ pub(crate) struct Frames<R> {
     pub(crate) stream: R,
     /// The connection's memory for incomplete frames, in bytes.
     memory: Rc<Semaphore>,
-    /// Whether the type of a unidirectional stream comes next.
+    /// Whether the next integer is the stream type that starts a unidirectional stream.
     expects_type: bool,
     /// The unread bytes of the current DATA frame.
     data_bytes: u64,

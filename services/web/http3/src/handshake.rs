@@ -74,7 +74,8 @@ impl Acceptor {
     }
 
     /// Returns the connection, and the client's address, which the handshake has validated. The
-    /// handshake is counted from this call on, so that a burst cannot exceed the limit.
+    /// handshake is counted immediately, before the future is polled, so that a burst cannot exceed
+    /// the limit.
     pub(crate) fn handshake(
         self: Rc<Self>,
         incoming: Incoming,
@@ -88,7 +89,7 @@ impl Acceptor {
         }
     }
 
-    /// Dropping `incoming` refuses the client.
+    /// Completes the handshake. Returning early drops `incoming`, which refuses the client.
     async fn complete(&self, incoming: Incoming) -> Option<Connection> {
         // A client that sends no SNI has connected by IP address, where only S3 is served.
         let host = self
@@ -101,7 +102,7 @@ impl Acceptor {
         incoming.accept_with(Arc::new(config)).ok()?.await.ok()
     }
 
-    /// Waits until the ClientHello is complete.
+    /// Waits until the ClientHello is complete, and returns its SNI name.
     async fn host_of(&self, incoming: &Incoming) -> Option<String> {
         let (client, mut tried) = (incoming.remote_address(), 0);
         loop {

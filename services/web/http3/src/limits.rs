@@ -27,7 +27,7 @@ pub(crate) const INCOMPLETE_BYTES_MAX: usize = 8 * HEAD_BYTES_MAX;
 pub(crate) const RECEIVE_WINDOW_BYTES: u32 = 512 * 1024;
 /// The bytes in flight to a client: 20 MB/s at a round trip of 50 ms.
 pub(crate) const SEND_WINDOW_BYTES: u32 = 1024 * 1024;
-/// The bytes of all responses that `web` may send before the client has room for them.
+/// The response bytes, across all streams, that `web` may send ahead of the client.
 pub(crate) const WEB_WINDOW_BYTES: u32 = 1024 * 1024;
 /// A request body is read in chunks of at most this size.
 pub(crate) const CHUNK_BYTES_MAX: usize = 4 * 1024;

@@ -87,7 +87,8 @@ async fn next_chunk(
     Ok(chunk.map(|mut chunk| chunk.copy_to_bytes(chunk.remaining())))
 }
 
-/// `None` if the client's body is incomplete. `web` may stop reading it, and still respond.
+/// Copies the request body. Returns `None` if the client's body is incomplete. It is not an error
+/// if `web` stops reading, because it may still respond.
 async fn copy_request(
     first: Bytes,
     from_client: &mut RequestStream<Receiver, Bytes>,

@@ -1,7 +1,7 @@
 //! Implements the QUIC traits of h3 with quinn.
 //!
-//! The crate h3-quinn does the same, but cannot filter [`crate::frames`], does not report a
-//! cancelled request, and ends a response that has failed as if it were complete.
+//! The crate h3-quinn does the same, but it cannot filter frames ([`crate::frames`]), does not
+//! report a cancelled request, and ends a failed response as if it were complete.
 
 use crate::frames::Frames;
 use crate::limits::INCOMPLETE_BYTES_MAX;
@@ -35,7 +35,7 @@ pub(crate) struct Transport {
     outgoing: Streams<SendStream>,
     /// See [`Frames`].
     memory: Rc<Semaphore>,
-    /// The end of the request stream that was accepted last.
+    /// The [`StreamEnd`] of the most recently accepted request stream.
     pub(crate) newest_end: Rc<Cell<Option<StreamEnd>>>,
 }
 
@@ -85,7 +85,7 @@ fn stream_error(error: impl std::error::Error + Send + Sync + 'static) -> Stream
     StreamErrorIncoming::Unknown(Box::new(error))
 }
 
-/// Both libraries allow the same range.
+/// Converts a quinn stream id to h3's type. Both libraries allow the same range.
 fn stream_id(id: quinn::StreamId) -> Result<StreamId, ConnectionErrorIncoming> {
     let invalid = |_| ConnectionErrorIncoming::InternalError("invalid stream id".into());
     StreamId::try_from(u64::from(id)).map_err(invalid)

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use tokio::net::TcpStream;
 
-/// The maximum number of attempts to reach a service that restarts.
+/// The maximum number of attempts to reach a service that is restarting.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// The listener to which a client has connected.
@@ -111,8 +111,8 @@ impl HandOver {
         }
     }
 
-    /// Whether the kernel encrypts and decrypts the connection from now on. Fails if the attempt
-    /// leaves the socket unusable.
+    /// Tries to enable kTLS, and returns whether the kernel now handles the connection's
+    /// encryption. Fails if the attempt leaves the socket unusable.
     fn enable_ktls(&self, socket: BorrowedFd<'_>, keys: &SessionKeys) -> Result<bool, ()> {
         if keys.seal.version != TlsVersion::Tls13 || self.has_kernel_tls.get() == Some(false) {
             return Ok(false);

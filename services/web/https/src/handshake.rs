@@ -1,8 +1,8 @@
 //! One handshake with a client.
 //!
-//! It reads one record at a time, and none after the handshake. So the request, which often arrives
-//! together with the end of the handshake, is still in the socket when the connection is handed
-//! over.
+//! This module reads one record at a time, and stops at the end of the handshake. So the request,
+//! which often arrives together with the end of the handshake, is still in the socket when the
+//! connection is handed over.
 
 use protocol::passage::PIECE_BYTES_MAX;
 use protocol::tls::{SessionKeys, TlsVersion};

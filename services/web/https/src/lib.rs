@@ -80,8 +80,8 @@ pub struct Settings {
     pub is_public: bool,
     /// Whether `netfilter` runs, so that addresses can be banned.
     pub has_netfilter: bool,
-    /// For each installed server with a TLS port, the site whose certificates it may use. Only these
-    /// change while the service runs.
+    /// For each installed server with a TLS port, the site whose certificates it may use. This is
+    /// the only setting that can change at runtime.
     pub tls_sites: BTreeMap<String, String>,
 }
 
@@ -151,8 +151,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
     })
 }
 
-/// WebSockets and long polls have no time limit, so only TCP keepalive detects a client that has
-/// vanished. Connections inherit it from the listener, and keep it when they are handed over.
+/// Enables TCP keepalive. WebSockets and long polls have no time limit, so only TCP keepalive
+/// detects a client that has vanished. Connections inherit the option from the listener, and keep
+/// it when they are handed over.
 fn enable_keepalive(listener: &StdTcpListener) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(listener, true)?;
     sockopt::set_tcp_keepidle(listener, KEEPALIVE_IDLE)
@@ -197,7 +198,7 @@ async fn accept<F: Future<Output = ()> + 'static>(
 }
 
 impl Shared {
-    /// Nothing is logged, because anybody could fill the log.
+    /// Serves one client. Errors are not logged, because anybody could flood the log.
     async fn serve(&self, tcp: TcpStream, client: IpAddr, port: Port) {
         let result = self.try_serve(tcp, client, port).await;
         match result.map_err(|error| error.kind()) {

@@ -112,7 +112,8 @@ async fn proxy(
 /// Serves the nodes that forward clients to this one.
 pub(crate) struct Arrivals(pub(crate) Rc<Shared>);
 
-/// One end of a socket pair for each client, by its number. The services have the other ends.
+/// One end of a socket pair for each client, by its number. The other end goes to the service that
+/// handles the client.
 type Clients = RefCell<BTreeMap<u64, Rc<TcpStream>>>;
 
 impl Serve<Passage> for Arrivals {

@@ -1,4 +1,5 @@
-//! The routes to the nodes, as `reach` reports them. A handshake never waits for them.
+//! The routes to the nodes, as `reach` reports them. They are cached, so a handshake never waits
+//! for `reach`.
 
 use protocol::addresses::is_public_address;
 use protocol::reach::{ROUTES, Reach, ReachAnswer, ReachCall, Routes};
@@ -35,8 +36,8 @@ impl KnownRoutes {
         node.clone()
     }
 
-    /// The address that a client dialed if it arrived at `local`, which a router may have rewritten
-    /// (NAT).
+    /// The address that a client originally dialed. It differs from `local` if a router has
+    /// rewritten the destination (NAT).
     pub(crate) fn address_for(&self, client: IpAddr, local: IpAddr) -> IpAddr {
         let (local, routes) = (local.to_canonical(), self.0.borrow());
         match routes

@@ -1,4 +1,4 @@
-//! Handshakes for the ports of installed servers, whatever protocol follows.
+//! Performs TLS handshakes for installed servers, whatever application protocol they use.
 
 use crate::{Shared, handshake};
 use protocol::bus::Accept;

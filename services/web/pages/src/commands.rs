@@ -52,7 +52,8 @@ impl Client<'_> {
         Ok(with_body(StatusCode::OK, "application/json", json))
     }
 
-    /// `GET /metrics`. Prometheus cannot sign, so it sends its key as user and password.
+    /// `GET /metrics`. Prometheus cannot sign, so it sends its access key and secret with HTTP
+    /// Basic authentication.
     pub(crate) async fn metrics(
         &self,
         headers: &HeaderMap,
@@ -97,8 +98,8 @@ impl Client<'_> {
             role: Role::Inspect,
         };
         let (permit, bus) = (RUNNING.acquire().await, self.bus.clone());
-        // The `console` service continues if the client disconnects, so the command keeps its
-        // permit.
+        // The `console` service keeps running the command even if the client disconnects, so a
+        // separate task holds the permit.
         let running = tokio::task::spawn_local(async move {
             let (_permit, mut status, mut text) = (permit, 0, String::new());
             let add = async |chunk: Outcome| {

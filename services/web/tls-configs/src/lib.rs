@@ -56,7 +56,8 @@ impl Purpose {
             Self::Service => &[HTTP_1_1],
             Self::Site => &[HTTP_2, HTTP_1_1],
             Self::Http3 => &[HTTP_3],
-            // Otherwise a client that offers only its own protocol, such as `imap`, is refused.
+            // No ALPN, because otherwise a client that offers only its own protocol, such as
+            // `imap`, would be refused.
             Self::ServerPort => &[],
             Self::Challenge => &[ACME_PROTOCOL],
         }
@@ -77,7 +78,8 @@ pub struct Configs {
 pub type HostConfig = Option<Arc<ServerConfig>>;
 
 /// A cache with two generations of hosts. A host moves to the current generation when it is used.
-/// When that is full, it replaces the previous one. This bounds memory and keeps the hosts in use.
+/// When the current generation is full, it replaces the previous one. This bounds memory and keeps
+/// the hosts in use.
 #[derive(Default)]
 struct Generations {
     current: HashMap<String, (Instant, HostConfig)>,

@@ -1,7 +1,8 @@
 //! Decides whether this service serves a host that the connection was not routed for.
 //!
 //! With HTTP/2, a browser reuses a connection for every host of its certificate. Such a host may
-//! belong to S3 or to another node. Status 421 makes the browser open a connection for it.
+//! belong to S3 or to another node. Status 421 makes the browser open a separate connection for
+//! that host.
 
 use crate::deployed::find_preview;
 use crate::proxy::Server;

@@ -18,11 +18,11 @@ use tokio::sync::{OnceCell, Semaphore};
 const ROWS_MAX: usize = 1_024;
 /// The total size of the cached manifests. Parsed, they take about three times as much.
 const MANIFESTS_BYTES_MAX: u64 = 32 << 20;
-/// A manifest counts as at least this size, which limits their number.
+/// Each manifest is charged at least this size, which limits the number of cached manifests.
 const MANIFEST_BYTES_MIN: u64 = 8 << 10;
 /// A manifest is dropped after this time without a visit.
 const MANIFEST_IDLE_MAX: Duration = Duration::from_secs(600);
-/// Limits the manifests that are being loaded.
+/// Limits how many manifests are loaded concurrently.
 static LOADING: Semaphore = Semaphore::const_new(4);
 
 /// A bucket, and a name or an ETag in it.

@@ -18,14 +18,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use stored_sites::{Encoding, File, Route, Site, Visit};
 
-/// The id and the site, if `name` is the name of a preview that has not expired. It takes precedence
-/// over a bucket with that name, which anybody could create to impersonate the preview.
+/// The preview id and the site name, if `name` names an unexpired preview. A preview takes
+/// precedence over a bucket with that name, which anybody could create to impersonate the preview.
 pub(crate) async fn find_preview<'a>(worker: &Worker, name: &'a str) -> Option<(&'a str, &'a str)> {
     let (id, site) = stored_sites::split_preview_name(name)?;
     let found = Box::pin(worker.setting(site, true, &SITE)).await;
     let exists = match found {
         Ok((_, state)) => state?.preview(id, runtime::unix_ms()).is_some(),
-        // The request to the site reports any other error.
+        // For any other error, assume that the preview exists: serving it reports the error.
         Err(error) => !matches!(error, MetadataError::NoSuchBucket),
     };
     exists.then_some((id, site))
@@ -44,7 +44,8 @@ pub(crate) struct DeployRequest<'a> {
 
 impl<'a> DeployRequest<'a> {
     /// `None` if the site has no live deploy, or if its manifest was deleted, as
-    /// `aws s3 sync --delete` does. The bucket's policy applies to `key` as to an object.
+    /// `aws s3 sync --delete` does. The bucket's policy applies to `key` as if it were an object
+    /// key.
     pub(crate) async fn find(
         request: &'a WebRequest<'a>,
         key: &'a str,
@@ -157,7 +158,7 @@ impl<'a> DeployRequest<'a> {
         Ok(response)
     }
 
-    /// The headers of `_headers` replace the defaults, except `Vary`.
+    /// Adds the headers from `_headers`. They replace the defaults, except that `Vary` is merged.
     fn add_headers(&self, response: &mut Response, mut custom: HeaderMap) {
         let is_missing = response.status() == StatusCode::NOT_FOUND;
         let headers = response.headers_mut();

@@ -133,7 +133,7 @@ impl Connection {
                 // After a timeout, a truncated body without a length would look complete.
                 Some(None) if !lifetime.has_timed_out() => {}
                 _ => {
-                    drop(self); // The visitor may take long to read.
+                    drop(self); // The visitor may be slow to read.
                     let _ = send_chunks
                         .send(Err(io::ErrorKind::UnexpectedEof.into()))
                         .await;

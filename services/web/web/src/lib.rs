@@ -60,7 +60,7 @@ pub struct Settings {
     pub s3_hosts: Vec<String>,
     /// The networks of the proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// The sites that are installed servers. Only these change while the service runs.
+    /// The sites that are installed servers. This is the only setting that can change at runtime.
     pub servers: Vec<ServerSite>,
 }
 
@@ -112,8 +112,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     })
 }
 
-/// WebSockets and long polls have no time limit, so only TCP keepalive detects a visitor that has
-/// vanished. Connections inherit it from the listener, without a system call of their own.
+/// Enables TCP keepalive. WebSockets and long polls have no time limit, so only TCP keepalive
+/// detects a visitor that has vanished. Connections inherit the option from the listener, which
+/// saves a system call per connection.
 fn enable_keepalive(listener: &TcpListener) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(listener, true)?;
     sockopt::set_tcp_keepidle(listener, KEEPALIVE_IDLE)

@@ -35,7 +35,7 @@ pub(crate) enum Purpose {
 ///
 /// # Errors
 /// `AccessDenied` where the bucket's policy does not make the object public. `NoSuchKey` for a
-/// missing object, unlike AWS even without permission to list: the caller may read every existing
+/// missing object, even without list permission (unlike AWS): the caller may read every existing
 /// key, so the error reveals nothing, and browsers and crawlers expect 404 for a missing page. Also
 /// the errors of conditions and ranges.
 pub(crate) async fn object(

@@ -15,7 +15,7 @@ use stored_sites::Password;
 /// The maximum number of passwords that one thread hashes per second. This limits brute-force
 /// attacks and their CPU cost.
 const ATTEMPTS_MAX: usize = 30;
-/// The share of one client address, so that it cannot lock out other visitors.
+/// The per-address limit, so that one client cannot lock out other visitors.
 const CLIENT_ATTEMPTS_MAX: usize = 10;
 /// The maximum number of verified passwords that one thread caches.
 const VERIFIED_MAX: usize = 1_024;

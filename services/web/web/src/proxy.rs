@@ -38,8 +38,8 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 /// The upper bound on the connect retry delay.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Once this many links to servers are open, a thread closes one before it opens another. The bus
-/// limits the connections of a process. Each thread needs three for other services, and one more if
-/// it has no link to close.
+/// limits the connections per process. Each thread needs three connections for other services, and
+/// one more if it has no link to close.
 const LINKS_MAX: usize = protocol::bus::CONNECTIONS_MAX - 4 * WORKERS_MAX;
 
 /// The number of open links across all threads.
@@ -89,7 +89,7 @@ impl Server {
         SERVERS.with_borrow(|servers| servers.get(name).cloned())
     }
 
-    /// Applies the changes of the table to this thread, and closes the links of removed sites.
+    /// Updates this thread's copy of the site table, and closes the links of removed sites.
     pub(crate) fn refresh() {
         let revision = SITES.revision();
         if REVISION.replace(revision) == revision {
@@ -194,7 +194,8 @@ impl Server {
         }
     }
 
-    /// `None` if the program does not listen. The bus waits for a server that restarts.
+    /// Requests a socket connected to the program; `None` if it is not listening. If the server is
+    /// restarting, the bus waits for it.
     async fn request_socket(&self, bus: &Bus) -> Result<Option<OwnedFd>, CallError> {
         self.last_use.set(Instant::now());
         let mut current = self.link.lock().await;

@@ -210,9 +210,9 @@ impl<'a> WebRequest<'a> {
         response
     }
 
-    /// Repeats while the cached website configuration turns out to be outdated. A response that
-    /// needs no call to metadata (a redirect, or no such website) must not rely on the cache alone,
-    /// so it is repeated with fresh data.
+    /// Serves the request, and retries if the cached website configuration turns out to be
+    /// outdated. A response that needs no call to metadata (a redirect, or no such website) must
+    /// not rely on the cache alone, so it is repeated with fresh data.
     async fn serve(&self) -> Response {
         let mut fresh = self.preview.is_some();
         for _ in 0..CHANGES_MAX {

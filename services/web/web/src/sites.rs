@@ -84,7 +84,7 @@ impl Sites {
 }
 
 impl Site {
-    /// `None`, with a line in the log, if the site is at its limit.
+    /// Takes a connection slot. Logs a warning and returns `None` if the site is at its limit.
     pub(crate) fn admit(self: &Arc<Self>) -> Option<Admission> {
         let others = self.connections.fetch_add(1, Ordering::Relaxed);
         let admission = Admission(self.clone());

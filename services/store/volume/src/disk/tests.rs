@@ -1,4 +1,4 @@
-//! Random workloads on objects with random delays, and a power cut after every change of an object.
+//! Random workloads on a store with random delays. A power cut is simulated after every write.
 
 use super::*;
 use proptest::prelude::*;
@@ -75,7 +75,7 @@ impl Objects for Memory {
     }
 }
 
-/// Writes blocks, or discards them; then maybe flushes, and waits.
+/// One workload step: a write or discard, an optional flush, and a pause.
 #[derive(Debug, Clone)]
 struct Step {
     start: u64,

@@ -19,7 +19,7 @@ fn main() -> Result<()> {
 
 async fn handle(request: Request, bucket: &Bucket) -> Result<Response> {
     let key = function_kit::event_key(&request).ok_or("this function handles only events")?;
-    // A thumbnail is an upload, too.
+    // Skip thumbnails: storing one also triggers an upload event.
     if !key.starts_with(PREFIX)
         && let Some(photo) = bucket.get(&key).await?
     {
@@ -38,7 +38,7 @@ async fn handle(request: Request, bucket: &Bucket) -> Result<Response> {
 
 fn thumbnail(photo: &[u8]) -> Result<Vec<u8>> {
     let mut decoder = Decoder::new(photo);
-    let (width, height) = decoder.scale(SIDE, SIDE)?; // to an eighth at most
+    let (width, height) = decoder.scale(SIDE, SIDE)?; // shrinks by at most a factor of 8
     let pixels = decoder.decode()?;
     let (color, bytes) = match decoder.info().map(|info| info.pixel_format) {
         Some(PixelFormat::RGB24) => (ColorType::Rgb, 3),
