@@ -26,9 +26,9 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The opened devices of an appliance.
 pub struct Devices {
-    /// The output for operators.
+    /// The screen and the serial line.
     pub console: Console,
-    /// A press powers the appliance off.
+    /// The power buttons. Pressing one powers the appliance off.
     pub buttons: Buttons,
     /// Resets the machine when init no longer pings it.
     pub watchdog: Option<Watchdog>,

@@ -108,7 +108,7 @@ pub(crate) fn client_address(listen: &str) -> String {
     SocketAddr::new(ip, listen.port()).to_string()
 }
 
-/// The external addresses of the appliance, IPv4 first, since people type it more easily.
+/// The external addresses of the appliance, with IPv4 first because it is easier to type.
 fn addresses() -> Vec<IpAddr> {
     let own = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let own = own.filter_map(|interface| {

@@ -33,15 +33,15 @@ const DAEMONS: [&str; 8] = [
     APP_SPAWNER,
     "debug-ssh",
 ];
-/// These run only on an appliance.
+/// The daemons that run only on an appliance.
 const APPLIANCE_DAEMONS: [&str; 3] = ["network", "clock", "netfilter"];
-/// These hold listeners or channels of the bus, so they stop and start with it.
+/// The daemons that hold listeners or channels from the bus, and so stop and start with it.
 const BUS_CLIENTS: [&str; 4] = ["netfilter", "orchestrator", APP_SPAWNER, "debug-ssh"];
 
 /// The orchestrator and app-spawner each have this long to stop all their services.
 const SERVICES_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause between checks whether a daemon may start: for example, whether the services of a
+/// How often to check whether a daemon may start, for example whether the services of a
 /// terminated orchestrator have exited.
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// The pause before the bus retries opening its sockets.
@@ -138,7 +138,8 @@ impl Daemons {
         Ok(())
     }
 
-    /// Gives the bus those listeners of replicated servers whose address has become free.
+    /// Retries the replicated servers' listeners whose address was in use, and gives the bus any
+    /// that now open.
     pub(crate) fn retry_listeners(&mut self, config: &Config) {
         if self
             .listeners_due
@@ -249,7 +250,8 @@ impl Daemons {
         started.map_err(|error| error.to_string())
     }
 
-    /// Creates the descriptors that `daemon` needs fresh copies of at each start, by grant name.
+    /// Opens the descriptors that must be new for each start of `daemon`. Returns them by grant
+    /// name.
     fn open_grants(
         &mut self,
         daemon: &'static str,
@@ -354,8 +356,8 @@ impl Daemons {
         }
     }
 
-    /// Stops the last running daemon, so that each outlives its dependents. Returns `true` once all
-    /// have stopped.
+    /// Stops the next daemon in reverse start order, so that each outlives its dependents. Returns
+    /// `true` once all have stopped.
     pub(crate) fn stop(&mut self) -> bool {
         self.stopping = true;
         let mut last_first = self.daemons.iter_mut().rev();
@@ -397,7 +399,8 @@ pub(crate) fn starts_services(daemon: &str) -> bool {
     matches!(daemon, "orchestrator" | APP_SPAWNER)
 }
 
-/// Sends listeners to the bus. They may not all fit into the start message.
+/// Sends listeners to the bus in separate messages, because they might not all fit into the start
+/// message.
 fn attach<'a>(bus: &SupervisedProcess, listeners: impl Iterator<Item = (String, BorrowedFd<'a>)>) {
     for (name, listener) in listeners {
         bus.order(&SupervisorMessage::Attach { name }, &[listener]);

@@ -48,7 +48,7 @@ pub struct Identity {
     pub name: String,
     /// Its zone.
     pub zone: String,
-    /// Its capacity in a cluster, in bytes; `None`: the whole disk, since no operator has set it.
+    /// Its capacity in a cluster, in bytes; `None` if it was never set, which means the whole disk.
     pub capacity_bytes: Option<u64>,
     /// Whether the node creates a cluster: it had no invitation at its first start.
     pub founder: bool,
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_without_founder_is_a_founder() {
+    fn missing_founder_field_defaults_to_founder() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join(IDENTITY), "name=old\nzone=home\n").unwrap();
         let data = DataDir::open(directory.path()).unwrap();
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_the_roster_is_created_once_and_kept() {
+    fn roster_file_is_created_once_and_kept() {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(directory.path()).unwrap();
         let file = DataDir::roster(data.as_fd()).unwrap();

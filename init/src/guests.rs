@@ -25,7 +25,8 @@ pub struct Guests {
     pub warnings: Vec<String>,
 }
 
-/// Opens a listener, unless the node needs its address. The error is a message for the operator.
+/// Opens a listener, unless the node itself uses that address. The error is a message for the
+/// operator.
 pub type Listen = fn(Endpoint, &NodeConfig) -> Result<OwnedFd, String>;
 
 /// The listeners at the guests' own addresses. They stay open while a guest or the bus restarts, so
@@ -91,8 +92,8 @@ impl GuestListeners {
 }
 
 impl Init {
-    /// Reads the guests again, and sends the new policy to the daemons. After an error, the old
-    /// guests keep running.
+    /// Reloads the guest definitions, and sends the new policy to the daemons. After an error, the
+    /// old guests keep running.
     pub(crate) fn reload_guests(&mut self) -> Result<(), Error> {
         let config = &mut self.config;
         let guests = (config.read_guests)();

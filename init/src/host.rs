@@ -37,7 +37,7 @@ pub(crate) fn raise_open_files(policy: &Policy) {
     }
 }
 
-/// The name of the node's cgroups. It contains a part of the node's key, because two nodes of one
+/// The name of the node's cgroups. It contains a part of the node's key, because two nodes on one
 /// host can have the same name.
 pub(crate) fn cgroup_name(identity: &Identity, key: &NodeKey) -> String {
     let [a, b, c, d, ..] = key.0;
@@ -102,7 +102,7 @@ pub(crate) fn disk_of(directory: impl AsFd) -> Option<String> {
 }
 
 /// Enables weight-based I/O control (io.cost) for a disk. This affects every process on the
-/// computer, so it is only for an appliance.
+/// computer, so it is done only on an appliance.
 pub(crate) fn enable_io_weights(disk: &str) -> std::io::Result<()> {
     std::fs::write("/sys/fs/cgroup/io.cost.qos", format!("{disk} enable=1"))
 }

@@ -1,8 +1,8 @@
 //! The keys of the node, derived from a seed that init generates at the first start and keeps.
 //!
-//! The seed leaves this module only as a hash. Of the daemons, only the bus gets the Ed25519 seed, with which it
-//! authenticates the node to other buses. Only membership gets the X25519 secret, which encrypts
-//! datagrams. Neither secret reveals anything about the other.
+//! The seed itself never leaves this module; only derived keys do. The bus is the only daemon that
+//! gets the Ed25519 seed, with which it authenticates the node to other buses. Only membership gets
+//! the X25519 secret, which encrypts datagrams. Neither secret reveals anything about the other.
 
 use crate::Error;
 use crate::files;
@@ -139,7 +139,7 @@ mod tests {
 
     /// These values must never change, because every node would get a new key.
     #[test]
-    fn the_keys_of_a_seed_never_change() {
+    fn key_derivation_never_changes() {
         let keys = Keys::derive(&[7; 32]);
         assert_eq!(
             keys.identity,

@@ -1,5 +1,6 @@
 //! PID 1: starts the daemons (membership, bus, orchestrator, debug-ssh, app-spawner; on an
-//! appliance also network, clock, netfilter), reaps processes, collects the log, and stops everything in order.
+//! appliance also network, clock, netfilter), reaps processes, collects the log, and stops
+//! everything in the right order.
 //!
 //! It creates the socket pairs between the daemons and keeps neither end. The bus creates all
 //! service connections, so when the bus exits, init also stops the daemons that use it, and
@@ -53,7 +54,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The text of its manifest.
+/// The text of init's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The memfd name of the sealed main executable. Other executables' memfds are named after their
@@ -63,7 +64,8 @@ pub const PROGRAM: &str = "trousseau";
 /// programs in its start message, together with two edges, the static program, two directories and
 /// at most four cgroup directories.
 pub const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
-/// The maximum total size of the manifests of those services, which are in the same message.
+/// The maximum total size of the manifests of those services. The manifests travel in the same
+/// start message.
 pub const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
 
 /// Everything that init needs to run a node. `trousseau up` or the second boot stage of an
@@ -186,7 +188,7 @@ struct Init {
     ready: bool,
     /// Set by a request to stop: power off or reboot.
     stopping: Option<Power>,
-    /// Only the node restarts, without a reboot of the appliance.
+    /// Whether to restart only the node, without rebooting the appliance.
     skip_reboot: bool,
     /// The features missing from the host, one message each.
     missing: Vec<String>,

@@ -11,7 +11,7 @@ use time::macros::format_description;
 
 /// The maximum number of lines that the log keeps.
 const LINES_MAX: usize = 4_096;
-/// The maximum total size of these lines: a node has 1 GB of memory for everything.
+/// The maximum total size of these lines: a node may have only 1 GB of memory in total.
 const BYTES_MAX: usize = 512 * 1024;
 
 /// The last lines of every process.
@@ -81,8 +81,8 @@ impl Log {
         }
     }
 
-    /// The last `count` lines, of `service` or of all, oldest first, as many as fit into one
-    /// message.
+    /// The last `count` lines of `service` (or of all services), oldest first. Returns only as many
+    /// as fit into one message.
     pub(crate) fn last(&self, service: Option<&str>, count: u32) -> Vec<String> {
         let count = (count as usize).min(LIST_MAX);
         let matches_service = |line: &&String| {

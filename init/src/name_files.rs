@@ -1,5 +1,5 @@
 //! The host's files for name resolution: resolv.conf(5) and hosts(5). The resolver opens no file, so
-//! init reads them, and changes the settings of the bus and the resolver when they change.
+//! init reads them, and updates the settings of the bus and the resolver whenever the files change.
 
 use crate::Init;
 use node_config::{LIST_MAX, NameServer, NodeConfig};
@@ -25,7 +25,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 12;
 /// The state of both files at the last check.
 pub struct NameFiles {
     directory: PathBuf,
-    /// The operator has configured no name servers.
+    /// True if the operator has configured no name servers.
     uses_resolv_conf: bool,
     hosts: Vec<(String, IpAddr)>,
     /// The inode, the size and the change time of each file.
@@ -102,7 +102,8 @@ impl Init {
     }
 }
 
-/// Each name with each of its addresses. Skips the entries of block lists, which can be very long.
+/// Returns every (name, address) pair. Skips ad-blocking entries (`0.0.0.0`), because such lists
+/// can be very long.
 fn parse_hosts(lines: impl Iterator<Item = impl AsRef<str>>) -> Vec<(String, IpAddr)> {
     let (mut hosts, mut bytes) = (Vec::new(), 0);
     for line in lines {
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_name_servers_stay() {
+    fn configured_name_servers_override_resolv_conf() {
         let etc = tempfile::tempdir().unwrap();
         let configured = NodeConfig::parse("nameservers = ['10.0.0.1']").unwrap();
         for (mut node, expected) in [

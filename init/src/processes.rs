@@ -64,8 +64,8 @@ impl Processes {
         all
     }
 
-    /// The number of init's children, excluding any [`crate::server_command`]: the daemons, and the
-    /// services of a daemon that has exited.
+    /// Counts init's confined children: the daemons, and orphaned services of a daemon that has
+    /// exited. A [`crate::server_command`] does not count.
     pub(crate) fn confined_children(&self) -> usize {
         let statuses = self.statuses().into_values();
         statuses

@@ -58,7 +58,8 @@ impl UpgradeOutcome {
         std::fs::write(data.join(RESTART_NUMBER_FILE), format!("{number}\n"))
     }
 
-    /// The restart number as `(completed, failed)`. The element that does not apply is 0.
+    /// Returns `(completed, failed)`: `(number, 0)` after a successful upgrade, and `(0, number)`
+    /// after a rollback.
     pub fn numbers(&self) -> (u64, u64) {
         match self.failed {
             None => (self.number, 0),

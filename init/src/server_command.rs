@@ -18,7 +18,7 @@ use std::process::{Command, Stdio};
 pub const ROLE: &str = "server-command";
 /// The file in the data directory that the operator has sent for `install` or `run`.
 pub const UPLOAD: &str = "server.upload";
-/// The last line of a command that has succeeded.
+/// The last line of output when a command has succeeded.
 pub const SUCCEEDED: &str = "Done.";
 /// The environment variable that passes the `authorities` of node.toml.
 pub const AUTHORITIES: &str = "TROUSSEAU_AUTHORITIES";

@@ -18,7 +18,8 @@ use std::path::Path;
 /// The file has one key per line.
 const FILE: &str = "trusted.nodes";
 
-/// The node's key also signs TLS handshakes, whose messages never begin like this.
+/// A prefix for domain separation: the node's key also signs TLS handshakes, whose messages never
+/// begin with it.
 const CONTEXT: &str = "trousseau signed statement";
 
 /// See [`protocol::inspect::InspectCall::Trust`].
@@ -72,14 +73,15 @@ impl Identity {
         NodeKey(self.key.verifying_key().to_bytes())
     }
 
-    /// The node's key, its signature, and `content`. The signature is valid only for `subject`.
+    /// Returns the node's public key, the signature and `content`, concatenated. The signature is
+    /// valid only for `subject`.
     pub fn sign(&self, subject: &str, content: &[u8]) -> Vec<u8> {
         let signature = self.key.sign(&message(subject, content));
         [&self.node().0[..], &signature.to_bytes(), content].concat()
     }
 }
 
-/// The signer and the content of the result of [`Identity::sign`], if its signature is valid.
+/// Verifies the output of [`Identity::sign`], and returns the signer and the content.
 pub fn verify<'a>(subject: &str, signed: &'a [u8]) -> Option<(NodeKey, &'a [u8])> {
     let (key, rest) = signed.split_first_chunk()?;
     let (signature, content) = rest.split_first_chunk()?;

@@ -1,5 +1,5 @@
-//! `trousseau image`: creates the boot files of an appliance. Side effects: the requested
-//! files, and the build of the kernel.
+//! `trousseau image`: creates the boot files of an appliance. Its only side effects are writing the
+//! requested files and building the kernel.
 //!
 //! An *EFI file* is one unified kernel image: systemd's EFI stub, the kernel, and the initramfs
 //! that holds `init`. A *disk image* is a GPT with that file and `node.toml` on an EFI partition,

@@ -7,8 +7,8 @@ use object::elf::{EM_X86_64, FileHeader64, PT_INTERP, SHN_UNDEF};
 use object::pod::{bytes_of, from_bytes};
 use object::read::elf::{FileHeader, ProgramHeader};
 
-/// The bytes of `program` up to the end of its last segment. The section table and the symbols
-/// follow it, and are removed.
+/// The bytes of `program` up to the end of its last segment. This drops the section table and the
+/// symbols, which come after the segments.
 ///
 /// # Errors
 /// The program is not an x86-64 ELF file, or it is dynamically linked: the image has no dynamic

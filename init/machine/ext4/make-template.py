@@ -6,8 +6,7 @@ partition and then extends.
 
 This needs mke2fs 1.47 or later; the same version gives the same bytes.
 
-Format: the number of pieces, then each piece, all little-endian: u32 number of a 64-byte piece, and
-its 64 bytes. All other pieces are zero.
+Format: a u32 count of the non-zero 64-byte pieces, then for each piece its u32 index and its 64 bytes. Little-endian.
 """
 import os
 import struct
@@ -21,20 +20,20 @@ FEATURES = ",".join([
     "metadata_csum_seed",       # the UUID can change without new checksums
     "meta_bg", "^resize_inode", # can grow to any size without a reserved table
     "64bit",
-    "quota",                    # limits the programs of the operator
+    "quota",                    # disk limits for the operator's programs
 ])
-ONE = "74726f75-7373-4561-8075-646174610002"
+UUID = "74726f75-7373-4561-8075-646174610002"
 
 with tempfile.TemporaryDirectory() as directory:
     image = Path(directory) / "image"
     subprocess.run(
         ["/sbin/mke2fs", "-q", "-t", "ext4", "-b", "4096", "-I", "256", "-O", FEATURES, "-L", "trousseau-data",
-         "-U", ONE,
+         "-U", UUID,
          "-i", "65536",         # few, large files: an inode table of 0.4 % instead of 1.6 %
-         "-m", "0",             # no process has the privilege to use a reserve
-         "-e", "remount-ro",    # ext4.rs explains it
+         "-m", "0",             # no process is privileged enough to use reserved blocks
+         "-e", "remount-ro",    # see ext4.rs for the reason
          "-J", "size=32",       # cannot change later; enough for grouped commits, small on a USB stick
-         "-E", f"lazy_itable_init=1,lazy_journal_init=1,nodiscard,quotatype=usrquota,root_owner=0:0,hash_seed={ONE}",
+         "-E", f"lazy_itable_init=1,lazy_journal_init=1,nodiscard,quotatype=usrquota,root_owner=0:0,hash_seed={UUID}",
          str(image), f"{MIB}M"],
         check=True, env={"E2FSPROGS_FAKE_TIME": "1", "PATH": os.environ["PATH"]})
     data = image.read_bytes()

@@ -39,7 +39,8 @@ pub const SECOND_STAGE: &str = "init";
 const SECOND_STAGE_C: &CStr = c"init";
 /// The mount point of the data partition.
 pub const DATA: &str = "/data";
-/// The name servers for commands that pull images. `/etc/resolv.conf` is a link to it.
+/// The file that lists the name servers for commands that pull images. `/etc/resolv.conf` is a link
+/// to it.
 pub const RESOLV_CONF: &str = "/data/server.resolv.conf";
 
 /// The first stage builds the new root here.
@@ -197,7 +198,7 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Ma
             os_error(&errno)
         ));
     }
-    // Ctrl-Alt-Del then sends a signal to this process instead of a reset.
+    // Ctrl-Alt-Del then sends a signal to this process instead of resetting the machine.
     let _ = set_cad_enabled(false);
     let mut notes = Vec::new();
     let tag = Tag::read(&Path::new("/").join(TAG_FILE));
@@ -275,7 +276,7 @@ fn read_from_efi(device: &str) -> std::io::Result<String> {
 }
 
 /// Shows an error on the screen and the serial line for [`RESTART_DELAY`] and restarts the machine,
-/// since a slow disk may be present next time.
+/// because a slow disk may appear in time at the next boot.
 pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
     console.line(&format!("trousseau: {error}"));
     console.line(&format!(

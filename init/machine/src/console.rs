@@ -64,7 +64,7 @@ impl Console {
         }
     }
 
-    /// Writes the whole queue, for at most `timeout`.
+    /// Blocks until the whole queue is written, or until `timeout` has passed.
     pub(crate) fn drain(&mut self, timeout: Duration) {
         let deadline = Instant::now() + timeout;
         self.flush();

@@ -69,8 +69,8 @@ fn partitions(class: &Path) -> Vec<Partition> {
 }
 
 /// Extends the data partition to the end of the disk, creates its file system if it has none,
-/// mounts it at `target` and grows the file system. Returns a message for the operator if it has
-/// created a file system.
+/// mounts it at `target` and grows the file system. Returns a message for the operator if a file
+/// system was created.
 pub(crate) fn prepare(boot_disk: &Disk, target: &Path) -> Result<Option<String>, Error> {
     let data = boot_disk.data.as_ref();
     let data = data.ok_or_else(|| Error::NoDataPartition(boot_disk.name.clone()))?;

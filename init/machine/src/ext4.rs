@@ -105,7 +105,7 @@ pub(crate) fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result
         open(target, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(mount_error)?;
     match sys::resize_ext4(&root, bytes / BLOCK_BYTES) {
         Ok(()) => Ok(()),
-        // A small file system is still usable, and a damaged one is mounted read-only.
+        // Not fatal: the file system is usable at its old size, and a damaged one is read-only.
         Err(errno @ (Errno::ROFS | Errno::NOSPC)) => {
             eprintln!("trousseau: {}", Error::Grow(errno));
             Ok(())

@@ -17,7 +17,8 @@ const DISK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// USB disks appear seconds after internal ones, which may have the same tag. A machine with USB
 /// waits this long before it chooses, because one disk may be a copy of the other.
 const USB_SETTLE_DELAY: Duration = Duration::from_secs(3);
-/// The delay if the tag is not unique yet, as at the first boot, when a duplicate is likely.
+/// The longer delay while the tag is not unique yet (at the first boot), because a duplicate is
+/// likely then.
 const FIRST_USB_SETTLE_DELAY: Duration = Duration::from_secs(8);
 
 /// The result of the search.
@@ -96,7 +97,8 @@ pub(crate) fn find(tag: Option<Tag>, notes: &mut Vec<String>) -> Result<Origin, 
             let renewed = systems
                 .iter()
                 .map(|(disk, location)| renew_tag(disk, *location));
-            // One system may keep its tag, for example on a write-protected stick.
+            // Retagging may fail for one system, for example on a write-protected stick: the tags
+            // still differ.
             match renewed.filter(Result::is_err).count() {
                 0 | 1 => Ok(Origin::Retagged(names)),
                 _ => Err(Error::UnknownBootDisk(names)),
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_of_one_image_differ_after_the_first_boot_of_one() {
+    fn first_boot_makes_a_disk_distinct_from_its_clones() {
         let (internal, stick) = (partition(), partition());
         let (internal, stick) = (internal.path(), stick.path());
         assert_eq!(boot(stick, A).locations_in(internal), [A]);
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_with_the_same_program_differ() {
+    fn slots_with_the_same_program_are_told_apart() {
         let partition = partition();
         let root = partition.path();
         fs::write(B.file(root), system(2, b"program")).unwrap();

@@ -59,8 +59,7 @@ impl Buttons {
     }
 }
 
-/// Whether `keys`, a bitmap as sysfs writes it (hexadecimal words of 64 bits, the highest first),
-/// has `key`.
+/// Whether `key` is set in `keys`, a sysfs bitmap (64-bit hexadecimal words, the highest first).
 fn has_key(keys: &str, key: u16) -> bool {
     let word = keys.split_whitespace().rev().nth(usize::from(key / 64));
     let word = word.and_then(|word| u64::from_str_radix(word, 16).ok());

@@ -84,7 +84,7 @@ pub(crate) fn verify(file: &[u8]) -> Result<(), String> {
     })
 }
 
-/// Whether the image has a digest, as it does since release 0.3.
+/// Whether the image has a digest. All images since release 0.3 have one.
 pub(crate) fn has_digest(file: &[u8]) -> bool {
     split_field(file, PROGRAM_MARK)
         .and_then(|(rest, _)| split_field(rest, DIGEST_MARK))

@@ -11,8 +11,8 @@
 //! An installation keeps the last system that became ready, and replaces the other one. The new
 //! entry has the highest version and a counter (`b+2.conf`), so systemd-boot starts it next, and
 //! decrements the counter in the file name before each boot (UAPI Group, "Boot Loader
-//! Specification", boot counting). When the node is ready, init removes the counter. If it never
-//! becomes ready, the other system boots after the last attempt.
+//! Specification", boot counting). When the node is ready, init removes the counter. If the node
+//! never becomes ready, the other system boots after the last attempt.
 
 use crate::boot::RESTRICTED;
 use crate::system_file::{self, program_of};
@@ -112,14 +112,14 @@ pub enum Upgrade {
 pub struct Systems {
     /// The device of the EFI partition.
     device: String,
-    /// The running system; `None`: it is not on this partition.
+    /// The running system, or `None` if it is not on this partition.
     running: Option<Location>,
-    /// See [`Upgrade`]; `None`: there is no other system, or the upgrade has been confirmed.
+    /// The state of the new system, or `None` if there is none or it has been confirmed.
     pub upgrade: Option<Upgrade>,
 }
 
 impl Systems {
-    /// Determines the state of a new system.
+    /// Reads the boot entries on `device` to determine whether an upgrade is in progress.
     pub(crate) fn find(device: String, running: Option<Location>) -> Self {
         let upgrade = match running {
             Some(Location::Slot(slot)) => {
@@ -163,8 +163,8 @@ impl Systems {
         let loader = fs::read(Path::new("/").join(LOADER))
             .map_err(|error| format!("cannot read /{LOADER}: {}", os_error(&error)))?;
         let installed = with_mounted(&self.device, MountFlags::empty(), |root| {
-            // The installation removes the entry of an unconfirmed system first, even if it fails
-            // later.
+            // The installation starts by removing the entry of any unconfirmed system, so that
+            // entry is gone even if a later step fails.
             self.upgrade = None;
             install(root, running, new, &loader)
         });

@@ -83,8 +83,8 @@ impl<'a> Recorder<'a> {
         })
     }
 
-    /// Performs the recorded writes. Those in the second half of the disk, which are the backup
-    /// table, come first.
+    /// Performs the recorded writes. Writes to the second half of the disk (the backup table) come
+    /// first.
     fn replay(self) -> Result<(), std::io::Error> {
         let (backup, primary): (Vec<_>, Vec<_>) = self
             .writes

@@ -11,7 +11,8 @@ const TIMEOUT_SECONDS: i32 = 60;
 /// The interval between pings.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An armed watchdog. Init never disarms it, so it also resets a machine that hangs while it stops.
+/// An armed watchdog. Init never disarms it, so it also resets a machine that hangs during
+/// shutdown.
 #[derive(Debug)]
 pub struct Watchdog {
     device: OwnedFd,

@@ -22,7 +22,7 @@ pub struct Cluster {
     /// The capacity that the node offers to the cluster; `None`: its whole disk.
     pub capacity: Option<Capacity>,
     /// The number of copies of each block and each shard in a cluster that this node creates;
-    /// `None`: one, until `trousseau layout copies`.
+    /// `None` means one copy, until `trousseau layout copies` changes it.
     pub copies: Option<Copies>,
     /// The rate at which this node's zone may send repairs to other zones; `None`: no fixed limit.
     pub repair_rate: Option<crate::Rate>,
@@ -44,7 +44,7 @@ pub struct PeerAddress(pub SocketAddr);
 #[serde(try_from = "String")]
 pub struct Capacity(pub u64);
 
-/// 1, 2, 3 or 5.
+/// A replication factor: 1, 2, 3 or 5.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "i64")]
 pub struct Copies(pub u8);

@@ -46,8 +46,8 @@ impl Console {
 }
 
 impl NodeConfig {
-    /// The address of the console if it uses TLS: the node has certificates, and other computers
-    /// can connect.
+    /// The address of the console if it uses TLS, which it does when the node has https and the
+    /// address is not a loopback address.
     pub fn console_with_tls(&self) -> Option<SocketAddr> {
         let address = self.https.listen.and(self.console.address());
         address.filter(|address| !address.ip().is_loopback())

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use std::fmt;
 use std::net::IpAddr;
 
-/// The longest wait for a challenge record. It must be shorter than the time for which a node
-/// claims a certificate order.
+/// The longest wait for a challenge record. It must be shorter than the lifetime of a node's claim
+/// on a certificate order.
 const PROPAGATION_S_MAX: u32 = 300;
 
 /// Either `server` and `key` (RFC 2136), or `url`, `user` and `password` (dyndns2), or `provider`

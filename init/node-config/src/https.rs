@@ -25,7 +25,7 @@ pub struct Https {
     pub listen: Option<SocketAddr>,
     /// The address for plain HTTP clients, which are redirected to https; `None`: no such listener.
     pub http: Option<SocketAddr>,
-    /// Also serves web sites over HTTP/3, on the UDP port of `listen`; `None`: no.
+    /// Also serves web sites over HTTP/3, on the UDP port of `listen`. Off by default.
     pub http3: Option<bool>,
     /// The operator's domains: S3 is at `s3.DOMAIN`, and web sites are at `BUCKET.DOMAIN`. A
     /// certificate authority (CA) issues certificates for these names.
@@ -38,8 +38,8 @@ pub struct Https {
     pub acme_eab_key_id: Option<String>,
     /// The MAC key for external account binding, in base64url.
     pub acme_eab_hmac_key: Option<Secret>,
-    /// Asks the home router to forward the standard ports to these two addresses, and the mesh
-    /// port; `None`: no port forwarding.
+    /// Asks the home router to forward ports 443 and 80 to `listen` and `http`, and to forward the
+    /// mesh port. Off by default.
     pub open_ports: Option<bool>,
     /// Public addresses whose ports 443 and 80 are forwarded to this node. If empty, the addresses
     /// of the router and this host are used.

@@ -1,8 +1,8 @@
 //! The configuration of one node: `node.toml`, and the command line flags that override it.
 //!
-//! Three layers have the same type: the defaults of the [`Platform`], the file, and the flags of
-//! `trousseau up`. Each layer overrides the one before ([`NodeConfig::overridden_by`]). This crate
-//! does no I/O.
+//! The configuration has three layers of the same type: the defaults of the [`Platform`], the file,
+//! and the flags of `trousseau up`. Each layer overrides the one before
+//! ([`NodeConfig::overridden_by`]). This crate does no I/O.
 //!
 //! `docs/reference/node-toml.md` has all keys, with an example.
 
@@ -295,8 +295,8 @@ impl NodeConfig {
         }
     }
 
-    /// Reads the valid parts of a file that [`NodeConfig::parse`] refuses, so that its operator can
-    /// still reach an appliance with an invalid file.
+    /// Reads the valid parts of a file that [`NodeConfig::parse`] refuses, so that the operator can
+    /// still reach an appliance whose file is invalid.
     ///
     /// If the text is valid TOML, every valid section is kept, as is every valid key in `[ssh]`. If
     /// the text is not valid TOML, values cannot be matched to their settings: any public keys get
@@ -524,7 +524,7 @@ impl Ssh {
     }
 }
 
-/// The public resolvers of two operators, each over IPv4 and IPv6: Cloudflare's and Google's. The
+/// Cloudflare's and Google's public resolvers, each over IPv4 and IPv6. The
 /// node queries them only for the hosts that its configuration names.
 fn public_name_servers() -> Vec<NameServer> {
     let servers = [
@@ -536,8 +536,8 @@ fn public_name_servers() -> Vec<NameServer> {
     servers.map(NameServer::from).into()
 }
 
-/// Two public services with well-known, stable addresses, so that the time does not depend on a
-/// name server: Cloudflare's and Google's, each over IPv4 and IPv6.
+/// Cloudflare's and Google's time servers, each over IPv4 and IPv6. Their addresses are well known
+/// and stable, so setting the clock does not depend on DNS.
 fn public_time_servers() -> Vec<TimeServer> {
     let servers = [
         IpAddr::V4(Ipv4Addr::new(162, 159, 200, 1)),

@@ -38,7 +38,8 @@ pub struct Address {
 #[serde(try_from = "String")]
 pub struct Proxies(pub IpNet);
 
-/// S3's Object Ownership setting. All but the first enable access control lists.
+/// S3's Object Ownership setting, which says who owns a new object. All but the first variant
+/// enable access control lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 pub enum ObjectOwnership {
     /// The owner of the bucket.

@@ -207,7 +207,7 @@ impl Url {
     }
 
     /// # Errors
-    /// An error message that contains at most the host of the URL.
+    /// An error message that reveals no part of the URL except the host.
     fn parse(url: &str) -> Result<Self, String> {
         if url.len() > URL_BYTES_MAX {
             return Err(format!("the URL has more than {URL_BYTES_MAX} bytes"));
@@ -247,8 +247,9 @@ impl Url {
     }
 }
 
-/// The sender and the recipients of `/ADDRESS[,ADDRESS]...`, separated by commas. The sender is the
-/// user if that is an address, because many relays require it, and the first recipient otherwise.
+/// The sender and the recipients of `/ADDRESS[,ADDRESS]...`, separated by commas. If the user name
+/// is a mail address, it is the sender, because many relays require that. Otherwise the first
+/// recipient is the sender.
 fn mailboxes_of(user: Option<&str>, target: &str) -> Result<String, String> {
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let recipients = decoded(target.strip_prefix('/').unwrap_or(target));

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn node_without_both_directories_is_refused() {
+    fn node_that_lost_both_directories_is_refused() {
         let node = Node::used(1, true);
         for store in ["blocks", "metadata"] {
             fs::remove_dir_all(node.path(store)).unwrap();
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_blocks_are_refused_despite_a_confirmation() {
+    fn foreign_blocks_are_refused_despite_accept_loss() {
         for (labels, expected) in [(true, "another key"), (false, "not the label of this node")] {
             let new = Node::new(1);
             let upgraded = Node::used(1, false);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn confirmation_accepts_empty_blocks_once() {
+    fn accept_loss_allows_an_empty_blocks_directory_once() {
         let node = Node::used(1, true);
         node.start(Some("earlier")).unwrap();
         fs::remove_dir_all(node.path("blocks")).unwrap();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn old_confirmation_accepts_nothing_after_an_upgrade() {
+    fn stale_accept_loss_value_is_ignored_after_an_upgrade() {
         let node = Node::used(1, false);
         fs::remove_dir_all(node.path("blocks")).unwrap();
         node.assert_refused(Some("last-year"), "--accept-loss");

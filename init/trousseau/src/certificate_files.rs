@@ -6,7 +6,8 @@ use rustix::net::RecvFlags;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The interval between checks of the files. Renewal tools replace them weeks before they expire.
+/// The interval between checks of the files. This is often enough, because renewal tools replace
+/// certificates weeks before they expire.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The watched files, and the contents last loaded into the node.

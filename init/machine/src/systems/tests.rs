@@ -95,7 +95,7 @@ fn second_install_keeps_the_confirmed_system() {
     install_kernel(root, 'a', 2);
     install_kernel(root, 'a', 3);
     check(3);
-    // The same if the new system is running but has not been confirmed yet.
+    // This also holds if the new system is running but has not been confirmed yet.
     assert_eq!(start(root), ('b', Some(Upgrade::Unconfirmed)));
     install_kernel(root, 'b', 4);
     install_kernel(root, 'b', 5);
@@ -103,7 +103,7 @@ fn second_install_keeps_the_confirmed_system() {
 }
 
 #[test]
-fn each_system_gets_a_new_tag_unless_it_is_of_release_0_2() {
+fn each_system_gets_a_new_tag_except_on_release_0_2() {
     let partition = partition();
     let root = partition.path();
     let tag = || Tag::of(&root.join("b.efi"));
@@ -116,7 +116,7 @@ fn each_system_gets_a_new_tag_unless_it_is_of_release_0_2() {
 }
 
 #[test]
-fn system_in_the_place_of_the_loader_moves_to_a_slot() {
+fn system_at_the_loader_path_moves_to_a_slot() {
     let partition = partition();
     let root = partition.path();
     install_kernel(root, 'a', 2);

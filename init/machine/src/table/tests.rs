@@ -5,7 +5,7 @@ use gpt::partition_types;
 
 const MIB: u64 = 1 << 20;
 
-/// A disk of 8 MiB with both partitions, the data partition of 1 MiB.
+/// An 8 MiB disk with an EFI partition and a 1 MiB data partition.
 fn disk() -> File {
     let file = tempfile::tempfile().unwrap();
     file.set_len(8 * MIB).unwrap();
@@ -35,7 +35,7 @@ fn data_bytes(file: &File) -> u64 {
 }
 
 #[test]
-fn the_data_partition_extends_to_the_end_of_the_disk_once() {
+fn data_partition_grows_to_fill_the_disk_only_once() {
     let file = disk();
     assert_eq!(data_bytes(&file), MIB);
     file.set_len(64 * MIB).unwrap();
@@ -87,7 +87,7 @@ fn a_partition_with_another_one_after_it_keeps_its_size() {
         .add_partition("other", MIB, partition_types::LINUX_FS, 0, None)
         .unwrap();
     let file = table.write().unwrap();
-    let behind = data_bytes(&file);
+    let before = data_bytes(&file);
     assert!(!grow(&file, 512).unwrap());
-    assert_eq!(data_bytes(&file), behind);
+    assert_eq!(data_bytes(&file), before);
 }

@@ -1,5 +1,5 @@
-//! URLs of webhooks: the accepted ones, the refused ones with their reasons, and the secrecy of
-//! passwords.
+//! Tests of webhook URLs: which are accepted, why others are refused, and that passwords stay
+//! secret.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::*;

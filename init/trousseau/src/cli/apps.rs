@@ -39,7 +39,8 @@ pub(super) fn list(data: &Path) -> Result<Output, String> {
             .and_then(|site| query(data, &["site-url", site]).ok());
         let site = site.map(|reply| field(&reply, "url").to_owned());
         let listeners = server.listen.iter().map(|one| one.endpoint.to_string());
-        // A server without containers could put anything at the path of the socket.
+        // Query only servers with containers: any other server could put anything at the socket's
+        // path.
         let states = server
             .container_names()
             .map(|_| containers::requests::states(&Catalog(data).data(server)));

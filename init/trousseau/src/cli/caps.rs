@@ -17,7 +17,8 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// `None`: there is no `--can`, so the command must be sent to the node.
+    /// Answers `--can` locally. Returns `None` without `--can`: the command must then be sent to
+    /// the node.
     pub(super) fn answer(&self, shared: &SharedOptions) -> Option<Result<ExitCode, Error>> {
         let (from, to) = self.of_node.question()?;
         let read = extra_services::read(&self.manifests).map_err(Error::Failed);

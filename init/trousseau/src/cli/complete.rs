@@ -21,7 +21,7 @@ const LISTS: [(&str, &[&str]); 4] = [
 /// Returns the names that a command lists on the node with this data directory.
 type Names = fn(&Path, &[&str]) -> Vec<String>;
 
-/// One candidate per line.
+/// The completions for `COMP_LINE`, one per line.
 pub(super) fn from_environment() -> String {
     let line = std::env::var("COMP_LINE").unwrap_or_default();
     let point = std::env::var("COMP_POINT").ok();
@@ -31,7 +31,7 @@ pub(super) fn from_environment() -> String {
     found.map(|word| word + "\n").collect()
 }
 
-/// Empty if the node is not running.
+/// The names that `command` lists; empty if the node is not running.
 fn names(data: &Path, command: &[&str]) -> Vec<String> {
     let rows = query(data, command).unwrap_or_default();
     let rows = rows.as_array().into_iter().flatten();

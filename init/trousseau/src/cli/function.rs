@@ -141,7 +141,8 @@ fn check_runtime(data: &Path, language: Language) -> Result<(), String> {
     }
 }
 
-/// Sets up whatever the node is missing: the bucket, an address for web sites, the grant.
+/// Sets up whatever is still missing: the bucket, an address for web sites, and the permission to
+/// run functions.
 fn prepare_node(data: &Path, bucket: &str, limits: &LimitOptions) -> Result<(), String> {
     let fields = query(data, &["bucket", "info", bucket])
         .or_else(|_| query(data, &["bucket", "create", bucket]))?;
