@@ -76,7 +76,7 @@ fn key(number: usize) -> String {
     format!("folder/{:03}/object-{number:08}", number % 100)
 }
 
-/// Runs `count` operations with `depth` in progress, and prints the cost of one.
+/// Runs `count` operations, `depth` at a time, and prints the cost per operation.
 fn measure<O: Into<Operation>>(
     client: &mut Client,
     name: &str,

@@ -16,7 +16,7 @@ const UNPACKED_BYTES_MAX: u64 = 128 << 20;
 /// The maximum number of entries, including folders and hidden files.
 const ENTRIES_MAX: usize = 4 * FILES_MAX;
 const TAR_BLOCK_BYTES: u64 = 512;
-/// The size limit of the headers of one entry, which `tar` keeps in memory.
+/// The size limit for one entry's headers, which `tar` keeps in memory.
 const TAR_HEADER_BYTES_MAX: u64 = 1 << 20;
 /// A name counts this many times towards the size limit, because a deploy holds copies of it.
 const NAME_COPIES: u64 = 8;
@@ -107,7 +107,7 @@ impl Unpacker {
 
     fn tar_entry(&mut self, entry: &mut tar::Entry<'_, impl Read>) -> Result<()> {
         let kind = entry.header().entry_type();
-        // `tar` reads their extents in quadratic time, and their holes can have any size.
+        // `tar` reads a sparse file's extents in quadratic time, and the holes can have any size.
         if kind.is_gnu_sparse() {
             return Err(
                 "sparse files are not supported; create the archive without --sparse".into(),
@@ -133,7 +133,7 @@ impl Unpacker {
         let archive = ZipArchive::from_slice(bytes).map_err(damaged)?;
         let mut entries = archive.entries();
         while let Some(entry) = entries.next_entry().map_err(damaged)? {
-            // Some programs for Windows separate names with backslashes.
+            // Some Windows programs use backslashes as path separators.
             let name = entry.file_path();
             let name: &[u8] = name.as_ref();
             let name: Vec<u8> = name

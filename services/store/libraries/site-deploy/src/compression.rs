@@ -10,8 +10,8 @@ use stored_sites::Encoding;
 /// The sizes of files that are compressed. Smaller files fit into one packet anyway, and larger
 /// ones would delay the deploy.
 const COMPRESSED_SIZES: RangeInclusive<usize> = 256..=32 << 20;
-/// Brotli's best quality compresses only about 1 MB/s, so it is for small scripts and style sheets,
-/// which all pages share and which rarely change.
+/// Brotli's best quality compresses only about 1 MB/s, so it is used only for small scripts and
+/// style sheets, which all pages share and which rarely change.
 const BEST_QUALITY_BYTES_MAX: usize = 1 << 20;
 /// The first byte of a Brotli stream with a window of up to 1 GiB, which no browser decodes.
 const LARGE_WINDOW: u8 = 0x11;

@@ -1,5 +1,5 @@
-//! Uploads the files that the bucket lacks, then the manifest, and switches to it. An interrupted
-//! deploy changes nothing for visitors, and the next one reuses its uploads.
+//! Uploads the files that the bucket lacks, then the manifest, and makes the new deploy live. An
+//! interrupted deploy changes nothing for visitors, and the next one reuses its uploads.
 
 use crate::compression::{compress, decompresses_to};
 use crate::history::{change, collect_garbage, manifest_of, object_name, split_object_name};
@@ -117,7 +117,8 @@ impl<'a> Attempt<'a> {
         let mut shared = Shared::default();
         shared.progress.total = request.source.files.len();
         shared.notes.clone_from(&request.source.notes);
-        // Only listed objects are reused, so a deploy repairs a site that has lost some.
+        // Only objects that appear in the bucket's listing are reused, so a deploy repairs a site
+        // that has lost objects.
         for name in store.list()? {
             match split_object_name(&name) {
                 Some((_, content)) if base_objects.contains(&name) => {
@@ -139,7 +140,7 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// `None` if objects of this attempt may have been removed meanwhile.
+    /// Returns `None` if a concurrent command may have removed objects that this attempt needs.
     fn run(self, id: &str) -> Result<Option<Outcome>> {
         let (store, source) = (self.store, self.request.source);
         let files: Vec<_> = source.files.iter().collect();
@@ -172,7 +173,8 @@ impl<'a> Attempt<'a> {
         }
         let deploy = Deploy {
             id: id.to_owned(),
-            // A bucket's listing may be public, and the id is the address of a preview.
+            // The id is hashed, because it is a preview's address and the bucket's listing may be
+            // public.
             manifest: object_name(self.state.version, &(hash_of(id.as_bytes()) + ".json")),
             created_ms: now_ms,
             expires_ms: self.request.preview_ms.map(|ms| now_ms.saturating_add(ms)),
@@ -181,7 +183,8 @@ impl<'a> Attempt<'a> {
         };
         store.put(&deploy.manifest, &bytes)?;
         let state = change(store, |state| {
-            // The deploy is already listed if the response to its switch was lost.
+            // The deploy is already listed if an earlier state change succeeded but its response
+            // was lost.
             if state.get(id).is_none() && self.is_intact(state, &deploy, &manifest) {
                 state.add(deploy.clone(), now_ms)?;
             }

@@ -12,7 +12,7 @@ impl Source {
         source.finish()
     }
 
-    /// Adds the last of `ancestors`, whose path in the site is `prefix`.
+    /// Adds the files of the last directory in `ancestors`. `prefix` is its path in the site.
     fn add_directory(&mut self, root: &Path, ancestors: &[&Path], prefix: &str) -> Result<()> {
         let directory = ancestors.last().unwrap_or(&root);
         for entry in directory.read_dir().map_err(at(directory))? {

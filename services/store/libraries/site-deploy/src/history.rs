@@ -7,7 +7,7 @@ use stored_sites::{DEPLOYS_MAX, Deploy, Manifest, State};
 
 /// How many times a change is attempted if it conflicts with concurrent ones.
 const CONFLICTS_MAX: usize = 50;
-/// Unused uploads are kept for this many changes, because a running deploy may need them.
+/// Unused uploads are kept for this many state changes, because a running deploy may need them.
 const GRACE_VERSIONS: u64 = DEPLOYS_MAX as u64;
 
 /// The deploys that [`prune`] keeps.
@@ -112,7 +112,8 @@ pub fn collect_garbage(store: &dyn Store, state: &State) -> Result<usize> {
         if garbage.is_empty() {
             break;
         }
-        // A newer deploy may have reused the objects of one that was removed meanwhile.
+        // Stop if a manifest is missing: its deploy may have been removed meanwhile, after a newer
+        // deploy reused its objects.
         let unreadable = || format!("the manifest of deploy {} is missing", deploy.id);
         let manifest = manifest_of(store, deploy)?.ok_or_else(unreadable)?;
         for name in manifest.objects().chain([&deploy.manifest]) {

@@ -1,8 +1,8 @@
 //! Deploys a directory or an archive as a web site, through any [`Store`].
 //!
 //! How to read it: [`Source`] collects the files, [`deploy`] uploads those that are new and
-//! switches to them, and [`rollback`] and [`prune`] change the list of deploys afterwards. All of
-//! it blocks. See `docs/internals/sites.md`.
+//! switches to them, and [`rollback`] and [`prune`] change the list of deploys afterwards. All
+//! calls are blocking. See `docs/internals/sites.md`.
 #![forbid(unsafe_code)]
 
 mod archive;
@@ -31,7 +31,7 @@ pub trait Store: Sync {
     fn threads(&self) -> usize;
     /// The current state.
     fn state(&self) -> Result<State>;
-    /// Stores `state` if its version follows the current one; otherwise returns `false`.
+    /// Stores `state` if its version is the current version plus one; otherwise returns `false`.
     fn replace_state(&self, state: &State) -> Result<bool>;
     /// The names of all objects.
     fn list(&self) -> Result<Vec<String>>;

@@ -76,7 +76,7 @@ pub(crate) fn content_type(path: &str, bytes: &[u8]) -> String {
     let known = lines.find_map(|(name, list)| is_listed(list).then_some(name));
     let is_text = std::str::from_utf8(bytes).is_ok() && !bytes.contains(&0);
     match known {
-        // Text in another encoding can declare that itself, as HTML does with <meta>.
+        // Only UTF-8 text gets a charset. Other text can declare its own, as HTML does with <meta>.
         Some(known) if is_text && known.starts_with("text/") => format!("{known}; charset=utf-8"),
         Some(known) => known.into(),
         None if is_text => "text/plain; charset=utf-8".into(),

@@ -13,7 +13,7 @@ use stored_sites::{
 
 /// The size limit of a file. Each thread has one file in memory.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
-/// The length limit of a path, as for the key of an object.
+/// The maximum path length, the same as for an object key.
 const PATH_BYTES_MAX: usize = 1024;
 
 /// The files to publish, with valid rule files.
@@ -83,7 +83,7 @@ impl Source {
         Self::of_archive(&bytes).map_err(|why| format!("{}: {why}", path.display()))
     }
 
-    /// Whether `path` is to be published. Records it if not.
+    /// Whether `path` is to be published. A skipped path is recorded in `hidden`.
     pub(crate) fn admits(&mut self, path: &str) -> bool {
         hidden_part(path)
             .map(|part| self.hidden.insert(part))

@@ -56,7 +56,8 @@ impl Store for Memory {
     }
 }
 
-/// An archive with any names. The text is a file's content, or a link's target.
+/// Builds an archive without validating names. Each entry is a name, a type, and either the file's
+/// content or the link's target.
 fn tar_of(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     for &(name, kind, mut text) in entries {
@@ -184,7 +185,8 @@ fn brotli_with_a_large_window_is_not_decoded() {
         };
         let mut compressed = Vec::new();
         brotli::BrotliCompress(&mut &b"text"[..], &mut compressed, &parameters).unwrap();
-        let is_used = compression::is_form_of(stored_sites::Encoding::Brotli, &compressed, b"text");
+        let brotli = stored_sites::Encoding::Brotli;
+        let is_used = compression::decompresses_to(brotli, &compressed, b"text");
         assert_eq!(is_used, !large_window);
     }
 }

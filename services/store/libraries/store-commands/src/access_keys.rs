@@ -211,7 +211,7 @@ pub(crate) async fn create_key(console: &Console, new: AccessKey) -> Answer {
 
 async fn list_keys(console: &Console) -> Answer {
     let all = all_keys(console).await?;
-    // A cluster with nodes of the first release has no vault.
+    // A cluster has no vault while any node still runs the first release.
     let roles = roles::all(console).await.unwrap_or_default();
     let rows = all.into_iter().map(|(key, rights)| {
         let short = Vec::from_iter(rights.iter().map(short_rights));

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 /// The interval between checks for changed applications.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The pause after this node has failed to install one.
+/// The delay before retrying after this node has failed to install an application.
 const SYNC_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// How long `move` waits. The command line waits for a response only a little longer.
@@ -54,7 +54,7 @@ pub(crate) async fn follow(console: Rc<Console>) {
     }
 }
 
-/// `None` until this node knows its cluster.
+/// Tells init to trust the cluster's current members. Returns `None` until this node knows them.
 async fn record_initial_trust(console: &Console) -> Option<()> {
     let nodes = Vec::from_iter(
         status::members(console)
@@ -118,7 +118,7 @@ async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Makes this node accept the applications that another one has signed.
+/// Makes this node accept the applications that another node has signed.
 pub(crate) async fn trust_key(console: &Console, key: NodeKey) -> Result<(), CommandError> {
     record_initial_trust(console).await;
     console
@@ -165,11 +165,11 @@ pub(crate) async fn move_to(
         })
     };
     request().await?;
-    let is_there = |found: ApplicationStatus| {
+    let has_moved = |found: ApplicationStatus| {
         found.node.as_deref() == Some(node) && (found.is_serving || !waits_for_start)
     };
     let until = Instant::now() + MOVE_TIMEOUT;
-    while !find().await.is_ok_and(is_there) {
+    while !find().await.is_ok_and(has_moved) {
         if Instant::now() > until {
             let advice = format!("see `trousseau apps`, and `trousseau logs {name}` on {node}");
             return Err(CommandError::Failed(format!(
@@ -177,7 +177,7 @@ pub(crate) async fn move_to(
             )));
         }
         sleep(POLL_INTERVAL).await;
-        // A new leader does not know the request.
+        // Repeat the request, because a newly elected leader would not know about it.
         let _ = request().await;
     }
     done(

@@ -7,8 +7,8 @@ use protocol::metadata::BackupTimes;
 /// The grace period for a late backup, in milliseconds.
 const GRACE_MS: u64 = 24 * 3_600_000;
 
-/// A finding if backups were made regularly and have stopped: two intervals have passed since the
-/// last one.
+/// A finding if backups were made regularly and have stopped: two intervals plus the grace period
+/// have passed since the last backup.
 pub(crate) fn overdue(times: Option<BackupTimes>, now_ms: u64) -> Option<Finding> {
     let times = times?;
     let interval_ms = times.last_ms.saturating_sub(times.earlier_ms?);

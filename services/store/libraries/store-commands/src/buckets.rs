@@ -327,7 +327,7 @@ async fn info(console: &Console, name: &str) -> Answer {
     let mut fields = to_json(&bucket, &usage);
     let website = website::to_json(console, &bucket, kinds).await?;
     let is_public = public::is_public(console, &bucket, kinds).await?;
-    // Unknown while nodes of an earlier release are members.
+    // Unavailable while any member runs an earlier release.
     let uploads = console.read(request::GetUploadUsage { bucket: bucket.id });
     let (uploads, bytes) = uploads
         .await

@@ -190,7 +190,7 @@ mod tests {
     use stored_certificates::{Failure, StoredCertificate, entry_name};
 
     #[test]
-    fn each_cause_has_its_advice() {
+    fn each_cause_gets_matching_advice() {
         for (why, expected) in [
             (
                 "DNS problem: NXDOMAIN looking up A for a.org",

@@ -100,7 +100,7 @@ pub(crate) enum OrderOutcome {
     Failed(String),
 }
 
-/// Orders a certificate for a host, unless it has one, and waits for the result without a timeout.
+/// Orders a certificate for a host that has none, and waits indefinitely for the result.
 pub(crate) async fn wait_for(console: &Console, host: &str) -> Result<OrderOutcome, CommandError> {
     let (started_ms, mut has_waited) = (runtime::unix_ms(), false);
     loop {

@@ -50,7 +50,7 @@ pub(crate) enum Command {
     /// Manage access keys and their rights.
     #[command(subcommand)]
     Key(access_keys::Command),
-    /// Show the root key of the first start, with its secret.
+    /// Show the root key that was created at the first start, with its secret.
     #[command(add = admin_unaudited("first-key"))]
     FirstKey,
     /// Manage buckets.
@@ -110,7 +110,7 @@ pub(crate) enum Command {
     Move {
         /// The application.
         application: String,
-        /// Its next node.
+        /// The destination node.
         node: String,
         /// Return as soon as the application is assigned to the node.
         #[arg(long)]

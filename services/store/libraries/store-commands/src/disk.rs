@@ -46,8 +46,8 @@ pub(crate) fn to_json(disk: &Disk) -> Value {
     }
 }
 
-/// `metrics`: the platform's metrics, then the disk's. The latter are omitted if the block-store
-/// does not respond, which `status` and `services` report.
+/// `metrics`: the platform metrics, then the disk metrics. If the block-store does not respond, the
+/// disk metrics are omitted; `status` and `services` report that failure.
 pub(crate) async fn metrics(console: &Console) -> Answer {
     Ok(metrics::report(metric_rows(console).await?))
 }

@@ -52,8 +52,8 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
     for (key, _) in access_keys::all_keys(console).await? {
         let caller = authorize(console, Some(&key.access_key), Some(&bucket.name)).await?;
         let key_rules = rules(&caller, &object);
-        // Omit a key with the same rules as everybody: it adds nothing, and a bucket owner need not
-        // see it.
+        // Omit a key whose rules equal the `everybody` row: it adds nothing, and a bucket owner
+        // need not see it.
         if key_rules != anonymous_rules {
             rows.push(row(&key.name, Some(&key.access_key), &key_rules));
         }

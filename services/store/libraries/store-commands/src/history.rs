@@ -1,5 +1,5 @@
-//! `metrics --history`: requests, errors, latency, traffic and disk of this node over an hour, a
-//! day and a month. Each period is a ring buffer in the `history` file; a step's timestamp
+//! `metrics --history`: requests, errors, latency, traffic and disk usage on this node over an
+//! hour, a day and a month. Each period is a ring buffer in the `history` file; a step's timestamp
 //! determines its slot.
 
 use crate::{disk, requests};
@@ -56,7 +56,7 @@ pub(crate) async fn record(console: Rc<Console>) {
             let now = sums_of(&counts);
             let before = match last.insert(service, (counts.since_ms, now)) {
                 Some((since_ms, before)) if since_ms == counts.since_ms => before,
-                // The previous process of the `console` service has already counted these.
+                // These requests were already counted before the `console` service restarted.
                 None if counts.since_ms < started_ms => now,
                 _ => Sums::default(),
             };

@@ -9,7 +9,7 @@ use protocol::text::count;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// One finding for each old store, and for each node through which buckets read from it.
+/// Returns one finding per combination of old store and read-through node.
 pub(crate) async fn findings(console: &Console) -> Result<Vec<Finding>, CommandError> {
     let mut imports: BTreeMap<_, Vec<String>> = BTreeMap::new();
     vault::each(console, UNFINISHED_PREFIX, |entry| {

@@ -14,7 +14,7 @@ use s3_wire::policy::{Policy, PolicyOwner};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// The number of keys or buckets in progress, so that their changes share Raft commits.
+/// How many keys or buckets are imported concurrently, so that their changes share Raft commits.
 const CONCURRENCY: usize = 16;
 
 /// The arguments of `key import`.
@@ -191,7 +191,8 @@ impl Import<'_> {
         Ok(change(format!("{key}: {verb} the policy")))
     }
 
-    /// The reason if the key's policy would open a bucket that may not come from the same source.
+    /// Returns a conflict message if the key's policy is invalid, or would grant access to a bucket
+    /// that is in use and might be unrelated to the export.
     fn policy_conflict(&self, key: &Key) -> Option<String> {
         let policy = match Policy::parse_new(key.policy.as_ref()?.as_bytes(), PolicyOwner::Key) {
             Ok(_) if self.options.merge => return None,

@@ -95,7 +95,7 @@ async fn show(console: &Console) -> Answer {
     let page = page(&layout, &roster);
     match layout.moving {
         None => Ok(page),
-        // The layout is useful without the progress, so an error is ignored.
+        // The layout is useful even without progress information, so an error is ignored.
         Some(_) => Ok(match status::health(console).await {
             Ok(health) => with_progress(page, &progress(&health, &roster)),
             Err(_) => page,
@@ -230,7 +230,7 @@ fn page(layout: &LayoutReport, roster: &Roster) -> Report {
         waiting.sort_unstable();
         waiting.dedup();
         let line = format!(
-            "Blocks have been moving for {minutes} min. Waiting for these nodes to send theirs: {}.",
+            "Blocks have been moving for {minutes} min. Waiting for these nodes to send their blocks: {}.",
             waiting.join(", ")
         );
         parts.push(Report::Lines(vec![String::new(), line]));

@@ -8,8 +8,8 @@ use protocol::metadata::request;
 use protocol::text::count;
 use serde_json::json;
 
-/// The minimum age in milliseconds at which the sweep removes unreferenced blocks of interrupted
-/// uploads.
+/// How old, in milliseconds, an unreferenced block from an interrupted upload must be before the
+/// sweep removes it.
 const SWEEP_GRACE_MS: u64 = 60_000;
 
 /// `shards`.

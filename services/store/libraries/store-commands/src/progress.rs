@@ -1,5 +1,5 @@
 //! Rebalancing progress: how much each node is still missing, its transfer rate, and the time left.
-//! All numbers are measured; what was not measured is left out.
+//! All numbers come from measurements, and are omitted if there is no measurement.
 
 use console::report::{format_bytes, format_duration};
 use protocol::cluster::Roster;
@@ -7,7 +7,7 @@ use protocol::health::{Health, NodeReport};
 use protocol::text::count;
 use serde_json::{Value, json};
 
-/// The progress of one node that keeps blocks after the move.
+/// The progress of one node that stores blocks in the new layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) node: String,
@@ -22,7 +22,7 @@ pub(crate) struct Progress {
     pub(crate) seconds_left: Option<u64>,
 }
 
-/// The progress of every node that keeps blocks after the move, sorted by name.
+/// The progress of every node that stores blocks in the new layout, sorted by name.
 pub(crate) fn progress(health: &Health, roster: &Roster) -> Vec<Progress> {
     let holders = health.layout.iter().flat_map(|one| &one.placed.holders);
     let nodes = holders

@@ -29,12 +29,12 @@ pub struct PublicAddress {
     pub domains: Vec<String>,
     /// Whether `portmap` asks the router for port forwarding.
     pub opens_ports: bool,
-    /// Whether the operator has configured an address whose default ports are forwarded to this
-    /// node.
+    /// Whether the operator has configured a public address whose ports 80 and 443 are forwarded to
+    /// this node.
     pub is_forwarded: bool,
     /// Whether the operator wants visitors from the internet, so that `reach` runs.
     pub is_public: bool,
-    /// The port and the first domain of web sites without TLS.
+    /// The port and the first domain for plain-HTTP web sites.
     pub web: Option<(u16, String)>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn address() -> Option<Rc<PublicAddress>> {
 
 impl PublicAddress {
     fn https_url(&self, host: &str) -> String {
-        // A router forwards the default port to this node.
+        // Omit the port if it is 443, or if a router forwards port 443 to this node.
         let port = self
             .https_port
             .filter(|port| *port != 443 && !self.opens_ports && !self.is_forwarded);

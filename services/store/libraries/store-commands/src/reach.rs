@@ -34,7 +34,8 @@ pub(crate) async fn test(console: &Console, host: Option<&str>) -> Result<Vec<Te
 pub(crate) async fn recent(console: &Console) -> Vec<Test> {
     let tests = within(QUERY_TIMEOUT, query(console, ReachCall::Last)).await;
     let mut tests = tests.unwrap_or_default();
-    // An IP address has no certificate until something is published there.
+    // Ignore an IP address that serves no page: it has no certificate until something is published
+    // there.
     let is_unused = |test: &Test| {
         is_address(&test.host) && matches!(test.obstacles[..], [Obstacle::NoPage(..)])
     };

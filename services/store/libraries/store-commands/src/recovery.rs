@@ -85,7 +85,7 @@ fn report(plan: &RecoveryPlan, lost: &[String], confirmed: bool) -> Report {
     lines.extend(losses.iter().map(|loss| format!("  - {loss}")));
     lines.extend([String::new(), format!("Warning: {warning}"), String::new()]);
     lines.push(format!(
-        "Copies of each block: {} before, {} after the recovery. Its layout replaces all staged changes.",
+        "Copies of each block: {} before, {} after the recovery. The recovery discards all staged layout changes.",
         plan.copies_before, plan.copies_after
     ));
     lines.push(match confirmed {
@@ -144,14 +144,14 @@ fn losses(plan: &RecoveryPlan) -> Vec<String> {
                 is_outdated: true,
                 ..
             } => losses.push(format!(
-                "All changes to {buckets} since {node} last received shard {number}. Its replica may be much older than the loss."
+                "All changes to {buckets} since {node} last received shard {number}. That replica may have been out of date long before the loss."
             )),
             ShardSource::Quorum | ShardSource::Replica { .. } => {}
         }
     }
     if plan.partitions_lost > 0 {
         losses.push(format!(
-            "The blocks in {} of {PARTITIONS} partitions, of which no survivor has a replica. Objects with such a block stay listed, and reading them fails.",
+            "The blocks in {} of {PARTITIONS} partitions, because no survivor has a replica of them. Objects with such a block stay listed, and reading them fails.",
             plan.partitions_lost
         ));
     }

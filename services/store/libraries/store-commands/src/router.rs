@@ -27,12 +27,13 @@ pub(crate) fn to_json(ports: &[PortMapping]) -> Option<Value> {
     (!ports.is_empty()).then(|| fields.collect())
 }
 
-/// One finding for each cause. A refusal is no problem if `tests` have reached the router's address
-/// from outside: the operator has then forwarded the ports manually.
+/// One finding for each cause. A refusal by the router is not reported if `tests` have reached the
+/// router's address from outside: the operator has then forwarded the ports manually.
 pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
     let reached = tests.iter().filter(|test| test.reached_by.is_some());
     let reached = Vec::from_iter(reached.flat_map(|test| &test.addresses));
-    // If another device has the port, the tests may have reached another node.
+    // `Taken` never counts as manual forwarding: if another device has the port, the tests may have
+    // reached a different node.
     let is_manual = |port: &&PortMapping| {
         matches!(
             port.problem,
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_is_no_problem_if_the_address_is_reached() {
+    fn refusal_is_not_reported_if_the_address_is_reachable() {
         let ports = [PortMapping {
             port: 443,
             public: Some([9, 9, 0, 7].into()),

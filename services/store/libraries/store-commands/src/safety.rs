@@ -2,7 +2,8 @@
 //!
 //! The cost of a loss is computed from three inputs: the reachable nodes that have all blocks of
 //! each partition, the replication backlog, and the voters of each shard that are up to date. From
-//! these it simulates the loss of each zone. Missing inputs are reported as unknown, never guessed.
+//! these, this module simulates the loss of each zone. Missing inputs are reported as unknown,
+//! never guessed.
 
 use advice::Advice;
 use copies::Copies;
@@ -65,8 +66,8 @@ pub(crate) struct Finding {
     pub(crate) subject: String,
     /// The problem, in a sentence.
     pub(crate) message: String,
-    /// What the operator should do; empty: nothing. Commands are in backticks, and can be run
-    /// verbatim.
+    /// What the operator should do; empty if no action is needed. Commands are in backticks, and
+    /// can be run verbatim.
     pub(crate) remedy: String,
 }
 
@@ -115,7 +116,8 @@ impl Assessment {
     }
 }
 
-/// Assesses a single node by its disk. `is_capped`: `usage` describes its configured capacity.
+/// Assesses a single node by its disk. If `is_capped` is set, `usage` refers to the node's
+/// configured capacity instead of the whole disk.
 pub(crate) fn assess_single_node(
     name: &str,
     usage: Usage,
@@ -191,8 +193,8 @@ pub(crate) fn assess(safety: &Safety) -> Assessment {
     assess_with(safety, "data", None)
 }
 
-/// Assesses the store. `noun` is what the summary calls its content. `relay_zone`: the only
-/// zone through which some nodes reach each other.
+/// Assesses the store. `noun` is the summary's word for the store's content. `relay_zone` is a zone
+/// that is the only path between some nodes.
 pub(crate) fn assess_with(safety: &Safety, noun: &str, relay_zone: Option<&str>) -> Assessment {
     let health = &safety.health;
     let mut assessor = Assessor {
@@ -362,7 +364,7 @@ impl<'a> Assessor<'a> {
         }
     }
 
-    /// Reports partitions that the next loss may destroy.
+    /// Reports partitions that one more failure could destroy.
     fn few_copies(&mut self, count: &Copies, all: usize) {
         if count.single > 0 {
             let names = self.names(&count.last);
@@ -469,8 +471,8 @@ fn join_names(names: impl Iterator<Item = String>) -> String {
     names.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-/// Summarizes the next failure's impact. `lag`: a sentence for each zone of `data` that has normal
-/// lag.
+/// Summarizes the next failure's impact. `lag` has one sentence for each zone that is in `data`
+/// only because of normal replication lag.
 fn summary(
     noun: &str,
     data: &Losses,

@@ -3,11 +3,11 @@
 use crate::{access_keys, buckets};
 use console::Console;
 
-/// The bucket that holds the backups of each server below `NAME/`.
+/// The bucket that holds server backups, each under the prefix `NAME/`.
 pub const BUCKET: &str = "trousseau-servers";
 
 /// The key of the object that a node writes after each complete backup of a server. `status` reads
-/// its time, because the `console` service may not list objects.
+/// this object's modification time, because the `console` service may not list objects.
 pub fn marker(server: &str, node_key: &str) -> String {
     format!("{server}/nodes/{node_key}")
 }
@@ -26,7 +26,7 @@ pub(crate) enum LastBackup {
     Unknown,
 }
 
-/// `None` if metadata is unavailable.
+/// Looks up a server's last backup on one node. `None` if metadata is unavailable.
 pub(crate) async fn last(console: &Console, server: &str, node_key: &str) -> Option<LastBackup> {
     let found = access_keys::authorize(console, None, Some(BUCKET)).await;
     let Some(bucket) = found.ok()?.bucket else {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 /// The time limit for reading the backups of all servers.
 const BACKUPS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The installed servers of this node, and of all other members of release 0.3 or later.
+/// The servers installed on this node, and on all other members that run release 0.3 or later.
 pub(crate) struct Servers {
     all: Vec<Server>,
     /// There is no other node, so the bucket with the backups is on the same disk.

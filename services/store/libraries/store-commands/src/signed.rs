@@ -90,7 +90,7 @@ async fn verify(
     let has_policy = found.documents.key_policy.is_some();
     let role = match key.root {
         true => (!has_policy).then_some(Role::Admin),
-        // A cluster with nodes of the first release has no vault.
+        // A cluster has no vault while any node still runs the first release.
         false => {
             let roles = roles::all(console).await;
             roles.unwrap_or_default().remove(&key.access_key)
@@ -115,7 +115,8 @@ impl Signer {
         }
         let parsed = command_syntax::parse(&APPLICATION.definitions(), &arguments, Role::Admin);
         let has_role = match &parsed {
-            // A trace would occupy one of the `pages` service's few slots for a minute.
+            // `trace` is denied because it would occupy one of the `pages` service's few slots for
+            // a minute.
             Ok(parsed) if parsed.path == [SIGNED] || parsed.path == ["trace"] => false,
             Ok(parsed) => Some(parsed.access.role()) <= self.role,
             // An operator gets the usage error.
@@ -143,8 +144,8 @@ impl Signer {
         })
     }
 
-    /// Whether the key has sufficient rights on the bucket that the command targets. An owner gains
-    /// nothing from these commands that the bucket's policy could not grant.
+    /// Whether the key has sufficient rights on the bucket that the command targets. These commands
+    /// let an owner do nothing that editing the bucket's policy would not allow anyway.
     async fn has_bucket_rights(
         &self,
         console: &Console,

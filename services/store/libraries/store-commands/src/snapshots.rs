@@ -11,7 +11,7 @@ use s3_wire::dates;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// How long the state before a restore is kept.
+/// How long to keep the snapshot that is taken before a restore.
 const BEFORE_RESTORE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// The command-line client waits slightly longer than this for a reply.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);

@@ -51,9 +51,9 @@ const COLUMNS: &[&str] = &[
     "last_seen",
 ];
 
-/// This node's cluster membership.
+/// This node's membership status, with what is known about its cluster.
 enum Membership {
-    /// A standalone node, or the membership service does not respond.
+    /// The node is standalone, or the membership service does not respond.
     Alone {
         disk: disk::Disk,
         /// Empty if metadata does not respond.
@@ -74,8 +74,8 @@ impl Membership {
             return Self::Excluded(exclusion.clone());
         }
         let [own, _, ..] = node.members.as_slice() else {
-            // Query metadata before the disk, because it clears the damage records of deleted
-            // objects.
+            // Query metadata before the disk, because that query clears the damage records of
+            // deleted objects.
             let safety = read_safety(console)
                 .await
                 .map(|one| (one.backlog, one.damage));
@@ -96,7 +96,8 @@ impl Membership {
         }
     }
 
-    /// Assesses the store. `name` is this node's; for the rest see [`safety::assess_with`].
+    /// Assesses the store. `name` is this node's name. For the other arguments, see
+    /// [`safety::assess_with`].
     fn assess(&self, name: &str, noun: &str, relay_zone: Option<&str>) -> Assessment {
         match self {
             Self::Alone {
@@ -234,8 +235,8 @@ pub(crate) async fn status(console: &Console) -> Answer {
     Ok(node.report_after(parts, Some(cluster)))
 }
 
-/// Human-readable `status`, with the total size of all objects after the summary. That costs one
-/// read for each bucket, and is left out if it takes too long.
+/// Human-readable `status`, with the total size of all objects after the summary. The total costs
+/// one read per bucket, and is left out if that takes too long.
 pub(crate) async fn with_usage(console: &Console) -> Answer {
     let (mut objects, mut bytes) = (0, 0);
     let sum = buckets::each(console, |_, usage| {

@@ -1,4 +1,4 @@
-//! The store's commands and the platform's together, with mocks of all other services.
+//! Tests the store and platform commands together, against mocks of all other services.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -59,7 +59,7 @@ fn every_read_command_has_text_and_json() {
 }
 
 #[test]
-fn sweep_shows_the_blocks_that_stay_and_how_long() {
+fn sweep_shows_how_many_blocks_are_kept_and_for_how_long() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
@@ -111,7 +111,7 @@ fn status_shows_the_size_of_all_objects() {
 }
 
 #[test]
-fn layout_labels_the_current_and_the_new_one() {
+fn layout_output_labels_the_current_and_new_layouts() {
     run(async {
         let console = console(&MockNode::new());
         let shown = text(&console, &["layout", "assign", "cellar"]).await;
@@ -203,7 +203,7 @@ fn allow_adds_rights_and_deny_removes_them() {
 }
 
 #[test]
-fn concurrent_changes_of_rights_both_count() {
+fn concurrent_rights_changes_are_both_applied() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
@@ -218,7 +218,7 @@ fn concurrent_changes_of_rights_both_count() {
 }
 
 #[test]
-fn lists_have_all_pages() {
+fn lists_include_all_pages() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
@@ -344,7 +344,7 @@ fn change_without_a_response_is_not_repeated() {
 }
 
 #[test]
-fn error_names_the_service_that_does_not_run() {
+fn error_names_the_service_that_is_not_running() {
     run(async {
         let mock = MockNode::new();
         mock.alone.set(true);
@@ -474,8 +474,8 @@ fn output_has_no_control_characters_from_services() {
         mock.add_service(hostile, 0, hostile);
         for args in READ_COMMANDS {
             let shown = text(&console, args).await;
-            let moves = |c: char| c.is_control() && c != '\n';
-            assert!(!shown.contains(moves), "{args:?}: {shown:?}");
+            let is_control_character = |c: char| c.is_control() && c != '\n';
+            assert!(!shown.contains(is_control_character), "{args:?}: {shown:?}");
         }
         let (_, why) = run_command(&console, &[hostile], false).await;
         assert!(!why.contains('\u{1b}'), "{why:?}");

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The maximum number of certificates in a chain; three are usual.
 const CHAIN_MAX: usize = 8;
-/// The maximum number of hosts of one certificate (Let's Encrypt: 100).
+/// The maximum number of host names per certificate (Let's Encrypt: 100).
 const NAMES_MAX: usize = 100;
 
 /// A parsed private key and its DER encoding.
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-    /// A certificate with its intermediate one, and its key.
+    /// A PEM chain (leaf and CA certificate), and the leaf's key.
     fn files(names: &[&str]) -> (String, String) {
         let authority_key = KeyPair::generate().unwrap();
         let mut authority = CertificateParams::new(Vec::new()).unwrap();

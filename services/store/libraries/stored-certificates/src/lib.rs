@@ -25,7 +25,8 @@ pub const PREFIX: &str = "certificate/";
 /// The prefix of empty marker entries for hosts that need a certificate ordered now. They avoid a
 /// scan of all certificates.
 pub const WANTED: &str = "wanted/";
-/// The format of the values. Raise it when an old value decodes to something else.
+/// The format version of the values. Increment it if a change would make old values decode
+/// incorrectly.
 const FORMAT: u8 = 1;
 /// The length of a line in PEM (RFC 7468, 2).
 const LINE_BYTES: usize = 64;
@@ -67,7 +68,8 @@ pub struct Failure {
     pub at_ms: u64,
     /// The reason, as a readable message.
     pub why: String,
-    /// The CA accepts no order before this time, in milliseconds since 1970; 0: any time.
+    /// The CA accepts no order before this time, in milliseconds since 1970; 0 if there is no such
+    /// restriction.
     pub not_before_ms: u64,
 }
 

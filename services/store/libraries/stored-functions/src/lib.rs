@@ -1,7 +1,7 @@
 //! The storage format of functions. No I/O.
 //!
 //! The operator's [`Grant`] is a setting of the bucket. Everything else is in a second bucket,
-//! [`bucket_for`], because the first one is often public, and tools that mirror a site delete
+//! [`bucket_for`], because the site's bucket is often public, and tools that mirror a site delete
 //! objects that they do not recognise.
 #![forbid(unsafe_code)]
 
@@ -35,7 +35,8 @@ pub fn bucket_for(bucket: &str) -> String {
 /// What the operator allows the functions of one bucket to use. Stored as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The bucket's name. A restore under another name copies the grant, which is invalid there.
+    /// The bucket's name. Restoring the bucket under another name copies the grant too; this field
+    /// makes that copy invalid.
     pub bucket: String,
     /// The upper bounds for the limits of each function.
     pub limits: Limits,
@@ -176,7 +177,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn manifest_is_read_as_written_but_within_the_grant(
+        fn manifest_round_trips_with_limits_capped_by_the_grant(
             memory_mb in 8..200_u32,
             is_public: bool,
             language in proptest::option::of(Just(Language::JavaScript)),

@@ -24,7 +24,7 @@ impl Addresses {
         Some(own_domain.or(self.subdomain.as_ref())?.replace('*', site))
     }
 
-    /// The address of a preview, or of the site for any other deploy.
+    /// A preview's own address, or the site's address if the deploy is not a preview.
     pub fn of_deploy(&self, site: &str, deploy: &Deploy) -> Option<String> {
         if deploy.expires_ms.is_none() {
             return self.of_site(site);

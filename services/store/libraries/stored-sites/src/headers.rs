@@ -9,7 +9,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use s3_wire::query::encode_into;
 
 const RULES_MAX: usize = 2_000;
-/// The limits of the custom headers in one response. Further headers are omitted.
+/// The maximum number and total size of custom headers in one response. Further headers are
+/// omitted.
 const RESPONSE_HEADERS_MAX: usize = 64;
 const RESPONSE_BYTES_MAX: usize = 32 << 10;
 /// The headers that describe the connection or the transfer, which only the server can set.
@@ -35,7 +36,7 @@ pub(crate) struct Headers(Vec<Rule>);
 #[derive(Debug)]
 struct Rule {
     pattern: Pattern,
-    /// A name without a value removes the values of earlier rules.
+    /// A name without a value removes any values that earlier rules set for that header.
     headers: Vec<(HeaderName, Option<Template>)>,
 }
 

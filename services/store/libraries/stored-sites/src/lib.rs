@@ -29,6 +29,6 @@ pub use state::{DEPLOYS_MAX, Deploy, Description, ID_DIGITS, STATE_BYTES_MAX, St
 pub const PREFIX: &str = ".trousseau-site/";
 /// The size limit of an archive that is deployed.
 pub const ARCHIVE_BYTES_MAX: u64 = 64 << 20;
-/// How long `web` serves a deploy without asking metadata. A change of the deploys or the password
-/// is acknowledged only after this time.
+/// How long `web` serves a deploy without asking metadata. A change to the deploys or the password
+/// is acknowledged only after this time has passed.
 pub const CACHE_TTL: std::time::Duration = std::time::Duration::from_millis(100);

@@ -7,7 +7,8 @@ use std::num::NonZeroU32;
 
 /// The first field of the stored form. It implies [`ITERATIONS`].
 const SCHEME: &str = "pbkdf2-sha256-20000";
-/// `web` verifies passwords on its request threads, so this costs only a few milliseconds.
+/// `web` verifies passwords on its request threads, so the iteration count is chosen to cost only a
+/// few milliseconds.
 const ITERATIONS: NonZeroU32 = NonZeroU32::MIN.saturating_add(19_999);
 
 /// A salted hash of a password.
@@ -56,7 +57,7 @@ impl Password {
         pbkdf2::verify(PBKDF2_HMAC_SHA256, ITERATIONS, salt, password, hash).is_ok()
     }
 
-    /// A quick digest by which a cache recognises a password that it has verified for this hash.
+    /// A fast digest that lets a cache recognise a password already verified against this hash.
     pub fn fingerprint(&self, password: &[u8]) -> Vec<u8> {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &self.hash);
         ring::hmac::sign(&key, password).as_ref().to_vec()

@@ -41,7 +41,7 @@ enum Token {
         name: String,
         suffix: String,
     },
-    /// The rest, if it ends with `suffix`.
+    /// The rest of the text, which must end with `suffix`.
     Splat {
         suffix: String,
     },

@@ -1,4 +1,4 @@
-//! The file `_redirects`: one rule in each line, `FROM [NAME=:VALUE…] TO [STATUS[!]]`.
+//! The file `_redirects`: one rule per line, `FROM [NAME=:VALUE…] TO [STATUS[!]]`.
 //!
 //! Source: <https://docs.netlify.com/routing/redirects>
 

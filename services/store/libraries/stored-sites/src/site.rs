@@ -1,4 +1,4 @@
-//! Chooses the response of a deploy to a request: a file, a redirect, or the 404 page.
+//! Decides how a deploy responds to a request: with a file, a redirect, or the 404 page.
 
 use crate::headers::Headers;
 use crate::manifest::{File, Manifest};
@@ -112,8 +112,8 @@ impl Files {
         }
     }
 
-    /// The path with or without a trailing slash, if that is a page. Relative links in the page
-    /// work only at that path.
+    /// `path` with its trailing slash added or removed, if a page exists there. That page's
+    /// relative links work only at its own path.
     fn other_path(&self, path: &str, index: &str) -> Option<String> {
         let (other, suffix) = match path.strip_suffix('/') {
             Some(path) => (path.to_owned(), ".html"),

@@ -1,4 +1,4 @@
-//! The list of a site's deploys. Replacing it is the atomic switch.
+//! The list of a site's deploys. Replacing this list switches the live deploy atomically.
 
 use crate::Addresses;
 use protocol::bucket_settings::VERSION_BYTES;
@@ -20,7 +20,8 @@ pub const ID_DIGITS: usize = 12;
 /// at any time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Increases by one with each change. Of two changes to the same version, one is refused.
+    /// Increases by one with each change. If two changes are based on the same version, one is
+    /// refused.
     pub version: u64,
     /// The oldest version whose uploads are protected from garbage collection. Never decreases.
     pub floor: u64,
@@ -70,7 +71,8 @@ impl State {
         serde_json::from_slice(document.get(VERSION_BYTES..)?).ok()
     }
 
-    /// The bucket setting: the version, which metadata compares, and JSON.
+    /// Encodes the state as a bucket setting: the version, which metadata compares, followed by
+    /// JSON.
     pub fn to_setting(&self) -> Vec<u8> {
         let json = serde_json::to_vec(self).unwrap_or_default(); // plain data can always be encoded
         [&self.version.to_be_bytes()[..], &json].concat()
@@ -138,8 +140,8 @@ impl State {
             .sort_by_key(|deploy| (deploy.id == id, Some(&deploy.id) == live));
     }
 
-    /// Keeps the live deploy, the newest others up to `count` in total, and the previews that
-    /// expire after `now_ms`.
+    /// Keeps up to `count` deploys: the live deploy and the newest others. Also keeps the previews
+    /// that expire after `now_ms`.
     pub fn retain(&mut self, count: usize, now_ms: u64) {
         let live = self.live.as_ref();
         let is_old = |deploy: &Deploy| deploy.expires_ms.is_none() && Some(&deploy.id) != live;

@@ -21,7 +21,8 @@ use timeline::{Record, SAVE_INTERVAL_MS, Timeline};
 
 /// The interval between clock checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between comparisons with peers while they confirm a steady clock, in milliseconds.
+/// The interval between comparisons with peers while this node's clock is steady and confirmed, in
+/// milliseconds.
 const COMPARE_INTERVAL_MS: u64 = 30_000;
 /// The timeout for another node's response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

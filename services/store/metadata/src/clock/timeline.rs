@@ -20,7 +20,7 @@ const STARTUP_PERIOD_MS: u64 = 15 * 60_000;
 pub(super) const SAVE_INTERVAL_MS: u64 = 5 * 60_000;
 /// Timestamps can be this much later than the expected time after a restart.
 const MARGIN_MS: u64 = SAVE_INTERVAL_MS + CLOCK_TOLERANCE_MS;
-/// The maximum number of gaps. The shortest ones are dropped first.
+/// The maximum number of recorded clock gaps. The shortest ones are dropped first.
 const GAPS_MAX: usize = 64;
 
 /// The part of the timeline that survives a restart. Times are milliseconds since 1970.
@@ -29,8 +29,8 @@ pub(super) struct Record {
     expected_ms: u64,
     /// The time of the first start, until another node has confirmed the time.
     unconfirmed_since_ms: Option<u64>,
-    /// The start time of the run in which the clock jumped or was behind. Cleared once it is
-    /// steady.
+    /// The start time of the process during which the clock jumped or was behind. Cleared once the
+    /// clock is steady.
     wrong_since_ms: Option<u64>,
     /// See [`ClockReport::wrong_until_ms`].
     wrong_until_ms: Option<u64>,
@@ -50,7 +50,7 @@ impl Record {
         }
     }
 
-    /// The fallback for an unreadable record. No clock reading counts as steady against it.
+    /// The fallback for an unreadable record. With this record, no clock reading counts as steady.
     pub(super) fn unknown() -> Self {
         Self {
             wrong_since_ms: Some(EARLIEST_MS),
@@ -58,7 +58,7 @@ impl Record {
         }
     }
 
-    /// Whether the records match, apart from less than `ms` of elapsed time.
+    /// Whether the records match, allowing their expected times to differ by less than `ms`.
     pub(super) fn is_close_to(&self, other: &Self, ms: u64) -> bool {
         self.expected_ms.abs_diff(other.expected_ms) < ms
             && self.unconfirmed_since_ms == other.unconfirmed_since_ms
@@ -201,7 +201,8 @@ impl Timeline {
         let support = |ms: u64| votes.iter().filter(|vote| agree(**vote, ms)).count();
         let mut candidates = others.iter().copied();
         let majority = candidates.find(|ms| 2 * support(*ms) > votes.len());
-        // An unconfirmed time is overridden by the expected time of any node.
+        // While this node's time is unconfirmed, every peer's expected time counts, even from peers
+        // without a vote.
         let earliest_ms = match self.record.unconfirmed_since_ms {
             Some(_) => peers.iter().map(|peer| peer.expected_ms).min(),
             None => others.iter().copied().min(),
@@ -225,7 +226,8 @@ impl Timeline {
         }
     }
 
-    /// A new node accepts any clock, so its report alone must not move an established time forward.
+    /// Whether a peer's time counts towards the majority. A new node accepts any clock, so its
+    /// report alone must not move an established time forward.
     fn has_vote(&self, peer: &ClockReport) -> bool {
         let has_no_time = self.record.unconfirmed_since_ms == Some(EARLIEST_MS);
         let limit_ms = self.record.expected_ms.saturating_add(CLOCK_TOLERANCE_MS);
@@ -249,8 +251,8 @@ impl Timeline {
         self.is_starting = false;
     }
 
-    /// The timestamp of a write: the upper bound of the current time. It goes back only after a
-    /// jump.
+    /// The timestamp of a write: the upper bound of the current time. It decreases only after a
+    /// clock jump.
     pub(super) fn stamp_ms(&mut self) -> u64 {
         let now_ms = match self.is_confirmed {
             true => self.record.expected_ms,
@@ -292,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_node_with_a_wrong_clock_moves_no_time_forward() {
+    fn new_node_with_a_wrong_clock_does_not_advance_expiry() {
         let at = |days: u64| ClockReading {
             unix_ms: EARLIEST_MS + days * DOWNTIME_MS_MAX,
             since_boot_ms: 0,

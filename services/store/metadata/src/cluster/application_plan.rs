@@ -1,7 +1,8 @@
 //! Plans which node runs each replicated application. Pure.
 //!
 //! An application stays on its node until that node's lease expires, the operator moves it, or the
-//! node is drained, restarted or unfit. It gets its next node only when no node may still run it.
+//! node is drained, restarted or unfit. It is assigned to its next node only once no node can still
+//! be running it.
 
 use crate::cluster::service_plan::{Node, Services};
 use protocol::applications::{Activity, ApplicationOffer, ApplicationStatus, LocalApplications};
@@ -59,7 +60,8 @@ impl Host<'_> {
 }
 
 impl<'a> Plan<'a> {
-    /// The next node of each application: at most one. `requests` are the operator's moves.
+    /// The next schedule, with at most one node per application. `requests` are the moves that the
+    /// operator has requested.
     pub(crate) fn next(&self, requests: &BTreeMap<String, NodeKey>) -> Services {
         let (names, mut schedule) = (self.names(), self.current_schedule.clone());
         for name in &names {

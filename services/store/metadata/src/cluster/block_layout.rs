@@ -145,7 +145,7 @@ impl BlockLayout {
         Ok(())
     }
 
-    /// Gets the placement of a node without a replica (a gateway) from the leader of shard 0.
+    /// On a node without a replica (a gateway), fetches the placement from the leader of shard 0.
     async fn fetch_placement(&self) -> Result<(), Box<dyn Error>> {
         let ask = request::PlacementOf { key: self.key };
         match self.proposer.ask_registry(ask).await?.flatten() {

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout for listing unreadable blocks, and for checking their references.
 const STEP_TIMEOUT: Duration = Duration::from_millis(HEALTH_TIMEOUT_MS / 2);
-/// How long `status` waits for a new search. After that it gets the result of the last one.
+/// How long `status` waits for a new search before it falls back to the previous result.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(400);
 /// The interval at which the block-store is polled in the background.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -107,7 +107,7 @@ impl DamageSearch {
             let began = Instant::now();
             match self.search(&blocks).await {
                 Ok(damage) => self.publish(damage),
-                // A shard has no leader, which `status` reports.
+                // The search fails if a shard has no leader. `status` reports that separately.
                 Err(_) => {
                     sleep(POLL_INTERVAL).await;
                     continue;
@@ -206,9 +206,10 @@ impl DamageSearch {
         Ok(search_locally(group, blocks, from).await?)
     }
 
-    /// A single node looks for every referenced block on its disk, because its scrub reads only the
-    /// blocks that exist. In a cluster, the comparison with other nodes finds missing blocks,
-    /// except those that existed only on nodes that a recovery has excluded.
+    /// Checks for missing blocks. A standalone node verifies that every referenced block is on its
+    /// disk, because its scrub reads only the blocks that exist. In a cluster, the comparison with
+    /// other nodes finds missing blocks, except those that existed only on nodes that a recovery
+    /// has excluded.
     async fn run_checks(&self) {
         sleep(FIRST_CHECK_DELAY).await;
         let mut is_due = false;
@@ -227,7 +228,7 @@ impl DamageSearch {
         }
     }
 
-    /// `None` if the check has ended early.
+    /// Looks for referenced blocks that are missing. Returns `None` if the check ended early.
     async fn check_references(&self) -> Option<()> {
         let mut found = 0;
         for group in self.proposer.groups() {

@@ -10,7 +10,7 @@
 //!    have changed. All of this progress is already on its disk.
 //! 2. The others keep the latest marks, even across their own restarts.
 //! 3. Between two reports, the leader of a shard knows what the node has acknowledged. If the node
-//!    is a leader itself, its followers know from each message what it had on its disk.
+//!    is a leader itself, each of its messages tells the followers how far its disk has progressed.
 //!
 //! # What a node does at startup
 //! 1. It sends its marks, before it votes or acknowledges anything.
@@ -21,8 +21,8 @@
 //!    node.
 //!
 //! Step 3 cannot demand more: after a power cut at all sites, the nodes that return must serve,
-//! even if one does not return. So a rollback goes undetected only if no node of this majority has
-//! received a message from the node since the copy was made.
+//! even if one does not return. So a rollback goes undetected only if no peer in this majority has
+//! heard from the node since the disk copy was made.
 //!
 //! # How a node recovers
 //! The node never guesses what it has forgotten. In each shard:
@@ -49,8 +49,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long startup waits for all other nodes. After that, a majority suffices. New connections
-/// take about as long.
+/// How long startup waits for all other nodes. After that, a majority suffices. Establishing a new
+/// connection can take about this long.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval at which this node sends its marks, if they have changed.
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub(crate) struct RollbackDetector {
     sweep: Rc<Sweep>,
     /// The marks that the other nodes have reported, by Raft ID.
     peer_marks: RefCell<BTreeMap<u64, Marks>>,
-    /// Whether marks have arrived since they were written to disk.
+    /// Whether new marks have arrived since `peer_marks` was last written to disk.
     is_dirty: Cell<bool>,
     /// The highest marks that any peer has seen from this node.
     known_marks: RefCell<Marks>,
@@ -147,7 +147,7 @@ impl RollbackDetector {
     /// members until the roster is known.
     fn others(&self) -> BTreeMap<u64, String> {
         if self.proposer.roster().borrow().is_some() {
-            // A member of a group that no longer belongs to the cluster is not asked.
+            // Nodes that are still in a Raft group but have left the cluster are not asked.
             return self.proposer.other_members().into_iter().collect();
         }
         let own = self.proposer.store().raft_id();
@@ -186,7 +186,7 @@ impl RollbackDetector {
         }
     }
 
-    /// Compares this node's progress with the marks that the node `peer` knows.
+    /// Compares this node's progress with the marks that `peer` has seen from it.
     fn compare(&self, peer: &str, marks_seen: &Marks) {
         for group in self.groups() {
             let shard = group.number();
@@ -215,7 +215,7 @@ impl RollbackDetector {
         }
     }
 
-    /// Advances the rejoin of a shard whose Raft state this node has lost.
+    /// Takes the next step in rejoining a shard whose Raft state this node has lost.
     async fn rejoin(&self, group: &Rc<Group>, others: &BTreeMap<u64, String>) {
         let shard = group.number();
         match group.try_finish_rejoin() {
@@ -293,8 +293,8 @@ impl RollbackDetector {
     }
 
     /// Writes the marks of the other nodes to the disk. The write is not delayed for batching:
-    /// marks are not resent to a node that restarts, and without them it could not detect the
-    /// rollback of a peer's disk.
+    /// peers do not resend their marks after this node restarts, and without them it could not
+    /// detect the rollback of a peer's disk.
     async fn save_marks(&self) {
         self.is_dirty.set(false);
         let Ok(peer_marks) = postcard::to_allocvec(&*self.peer_marks.borrow()) else {

@@ -13,8 +13,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of duties. Each node has at most 16 webhooks, and most nodes have the same
-/// ones.
+/// The maximum number of duties. This is ample: each node has at most 16 webhooks, and most nodes
+/// share the same ones.
 const DUTIES_MAX: usize = 256;
 
 /// Grants duty leases while this node leads shard 0.

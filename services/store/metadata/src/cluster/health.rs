@@ -82,7 +82,7 @@ pub(crate) struct HealthMonitor {
 #[derive(Default)]
 struct Answers {
     reports: Reports,
-    /// Why the other members, and holders that are not members, have not answered.
+    /// The reason for each member, or former member still in the layout, that has not responded.
     unreachable: BTreeMap<NodeKey, String>,
     /// The damage that other nodes have reported.
     damage: Damage,
@@ -139,8 +139,8 @@ impl HealthMonitor {
         full.filter(|raft_id| *raft_id != own).collect()
     }
 
-    /// Whether another node could lead a shard instead of this one, whose disk is full. Also true
-    /// if that is unknown because a leader or membership change is in progress.
+    /// Whether another node could take over leadership of a shard from this node, whose disk is
+    /// full. Also true if that is unknown because a leader or membership change is in progress.
     pub(crate) fn can_hand_over(&self, group: &Group) -> bool {
         let own = self.proposer.store().raft_id();
         group
@@ -472,8 +472,8 @@ fn estimate_bytes(blocks: u64, received: &[Received]) -> Option<u64> {
     Some(u64::try_from(about).unwrap_or(u64::MAX))
 }
 
-/// Whether another node's report is within the size limits. This matters because it is cached and
-/// displayed.
+/// Whether another node's report is within the size limits. This matters because the report is
+/// cached and displayed.
 fn is_bounded(health: &NodeHealth, shards: usize) -> bool {
     let is_node_list = |numbers: &Vec<u64>| numbers.len() <= NODES_MAX;
     let blocks = match &health.blocks {
@@ -502,8 +502,8 @@ fn is_bounded(health: &NodeHealth, shards: usize) -> bool {
             .all(|one| is_node_list(&one.voters) && one.current.iter().all(is_node_list))
 }
 
-/// Whether the blocks of the node `own` differ from those of the complete nodes, or another node is
-/// missing some.
+/// Whether the node `own` lacks a complete copy of one of its partitions, or another reachable node
+/// is missing blocks.
 fn needs_audit(health: &Health, own: u64) -> bool {
     let lacks = |node: &NodeReport| node.silent.is_none() && node.lacking_blocks > Some(0);
     let mut others = health.nodes.iter().filter(|node| node.number != own);

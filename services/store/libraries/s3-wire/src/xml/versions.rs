@@ -123,7 +123,7 @@ mod tests {
     use crate::xml::NAMESPACE;
 
     #[test]
-    fn versions_and_markers_have_the_elements_of_aws() {
+    fn versions_and_delete_markers_match_aws() {
         let owner = Owner {
             id: "1",
             display_name: "me",

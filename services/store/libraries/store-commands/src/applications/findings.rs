@@ -1,4 +1,5 @@
-//! `status` findings about replicated applications: where each runs, and what it survives.
+//! `status` findings about replicated applications: where each runs, and which failures it
+//! survives.
 
 use super::PROBLEM;
 use crate::safety::{Assessment, Finding, Level};
@@ -56,7 +57,7 @@ impl Applications {
         within(QUERY_TIMEOUT, read).await.unwrap_or_default()
     }
 
-    /// The field `applications` of `status`; `None` without any.
+    /// The `applications` field of `status`; `None` if there are no applications.
     pub(crate) fn to_json(&self) -> Option<Value> {
         let row = |(status, _): &(ApplicationStatus, Header)| {
             json!({
@@ -127,14 +128,14 @@ impl Applications {
                 "start",
                 format!("No node runs the application {name}."),
                 format!(
-                    "If this lasts, see `trousseau status` on the other nodes. After a restore from a backup, run `trousseau restore {name} --at latest`."
+                    "If this persists, see `trousseau status` on the other nodes. After a restore from a backup, run `trousseau restore {name} --at latest`."
                 ),
             ),
             Some(node) if !status.is_serving => finding(
                 Level::Degraded,
                 "start",
                 format!("The application {name} is assigned to {node}, and is not serving."),
-                format!("If this lasts, run on {node}: `trousseau logs {name}`."),
+                format!("If this persists, run on {node}: `trousseau logs {name}`."),
             ),
             Some(node) if standbys.is_empty() => finding(
                 if self.zones.len() > 1 {

@@ -1,5 +1,5 @@
-//! `function allow` and `function deny`: the operator's grant for the functions of a bucket. Both
-//! are safe to repeat after an interruption.
+//! `function allow` and `function deny`: the operator grants or revokes a bucket's permission to
+//! run functions. Both commands are safe to repeat after an interruption.
 
 use super::{QuotaOptions, check_name, create, find, set_quota, settings};
 use crate::access_keys;
@@ -46,15 +46,15 @@ pub enum FunctionCommand {
     },
 }
 
-/// The limits of a function. Those that are not specified stay as `function allow` has set them.
+/// The limits of a function. Unspecified limits keep the values from the last `function allow`.
 #[derive(clap::Args)]
 pub struct LimitOptions {
-    /// The memory limit of a function: 8 to 512. The default is that of the last `function allow`,
-    /// or 64.
+    /// The memory limit of a function: 8 to 512. The default is the value from the last `function
+    /// allow`, or 64.
     #[arg(long, value_name = "MIB", value_parser = number(Limits::MIN.memory_mb..=Limits::MAX.memory_mb))]
     pub memory: Option<u32>,
-    /// The time limit of one request: 1 to 900. The default is that of the last `function allow`,
-    /// or 10.
+    /// The time limit of one request: 1 to 900. The default is the value from the last `function
+    /// allow`, or 10.
     #[arg(long, value_name = "N", value_parser = number(Limits::MIN.seconds..=Limits::MAX.seconds))]
     pub seconds: Option<u32>,
 }

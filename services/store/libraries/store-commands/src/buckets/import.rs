@@ -1,4 +1,4 @@
-//! The buckets of `key import`: creates them with their aliases, quotas, web sites and rights.
+//! Creates the buckets for `key import`, with their aliases, quotas, web sites and rights.
 
 use super::{add_alias, change, create, public, usage, website};
 use crate::access_keys::{authorize, grant, short_rights};
@@ -19,7 +19,7 @@ enum Step<'a> {
     Rights(&'a str, Rights),
 }
 
-/// The compared parts of a bucket. The default matches a new bucket.
+/// The bucket settings that are compared with the export. The default matches a new bucket.
 #[derive(Default)]
 struct Current {
     quota: Quota,

@@ -13,7 +13,7 @@ use console::report::{Answer, CommandError, Report, done};
 use protocol::metadata::{Rights, request};
 use serde_json::json;
 
-/// The maximum number of such keys per bucket.
+/// The maximum number of bucket keys per bucket.
 const KEYS_MAX: usize = 100;
 /// The cluster-wide key count at which `bucket key add` fails, because commands read all keys.
 const ALL_KEYS_MAX: usize = 5_000;
@@ -70,7 +70,7 @@ impl Command {
     }
 }
 
-/// Extracts NAME from the full name of such a key.
+/// Extracts NAME from `@BUCKET:NAME:RANDOM`.
 fn short_name<'a>(full_name: &'a str, bucket: &str) -> Option<&'a str> {
     let rest = full_name.strip_prefix(&format!("@{bucket}:"))?;
     Some(rest.rsplit_once(':')?.0)

@@ -73,7 +73,7 @@ async fn change_policy(
     set(console, bucket, SettingKind::Policy, policy).await
 }
 
-/// The policy that `bucket public NAME on` gives to a bucket without one.
+/// The policy that `bucket public NAME on` creates for a bucket that has no policy yet.
 pub fn public_policy(bucket: &str) -> Option<String> {
     with_statement(None, bucket, true).ok()?
 }

@@ -19,14 +19,14 @@ impl<'a> Advice<'a> {
         shards.all(|one| one.shard != 0 || one.leader.is_some())
     }
 
-    /// The nodes that keep blocks after the move in progress.
+    /// The nodes that will store blocks once any move in progress has finished.
     fn holders(self) -> impl Iterator<Item = &'a Holder> {
         let layout = self.0.layout.iter();
         let holders = layout.flat_map(|layout| &layout.placed.holders);
         holders.filter(|holder| holder.stays)
     }
 
-    /// Whether a node keeps blocks after the move in progress.
+    /// Whether a node will store blocks once any move in progress has finished.
     pub(crate) fn stores_blocks(self, key: &NodeKey) -> bool {
         self.holders().any(|holder| holder.key == *key)
     }
@@ -117,7 +117,7 @@ impl<'a> Advice<'a> {
 
     /// Advice for adding replicas outside this zone.
     pub(crate) fn copies_outside(self, zone: &str) -> String {
-        // A node that has moved to another zone is in the layout with its old zone, until it is
+        // A node that has moved to another zone keeps its old zone in the layout until it is
         // assigned again.
         let is_in_layout = |node: &&NodeEntry| {
             let mut holders = self.holders();

@@ -16,15 +16,15 @@ pub(super) struct Copies {
     pub(super) counting: BTreeSet<NodeKey>,
     /// Reachable nodes whose blocks are still being compared with those of others.
     pub(super) comparing: BTreeSet<NodeKey>,
-    /// Partitions whose exposure to the next loss is unknown until counting and comparing have
-    /// finished.
+    /// Partitions that may or may not survive the next loss; counting and comparing must finish
+    /// first.
     pub(super) undecided: usize,
     /// Partitions that are complete on one reachable node only.
     pub(super) single: usize,
     /// The nodes that hold the only copy of a `single` partition.
     pub(super) last: BTreeSet<NodeKey>,
-    /// Partitions that are complete on no reachable node, because each lacks blocks that another
-    /// one has.
+    /// Partitions that are complete on no reachable node, because each node lacks blocks that
+    /// another node has.
     pub(super) uneven: usize,
     /// The nodes that hold parts of the `uneven` partitions.
     pub(super) differing: BTreeSet<NodeKey>,

@@ -19,7 +19,7 @@ const LAG_MS_MAX: u64 = 3_600_000;
 /// The effect of losses on uploads.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
-    /// Some partitions have no majority of nodes that accept blocks.
+    /// Uploads already fail, because some partitions lack a majority of nodes that accept blocks.
     pub(super) fail_now: bool,
     /// The zones whose loss would make uploads fail.
     pub(super) zones: BTreeSet<String>,
@@ -39,8 +39,8 @@ impl Assessor<'_> {
         usage.is_some_and(|usage| !usage.is_full()) && self.stalled_ms(key).is_none()
     }
 
-    /// Adds the zones that hold the only copy of data that is not yet replicated. Returns a
-    /// sentence for each such zone whose lag is normal.
+    /// Adds to `data` the zones that hold the only copy of recent writes. Returns a sentence for
+    /// each such zone whose lag is normal.
     pub(super) fn lag(&mut self, data: &mut Losses) -> Vec<String> {
         let backlog = self.backlog;
         let mut normal = Vec::new();
@@ -125,8 +125,9 @@ impl Assessor<'_> {
         uploads
     }
 
-    /// The node sets in which writes need a majority. A node without the registry knows only the
-    /// union of a partition's current and future nodes, which is exact unless blocks are moving.
+    /// The node sets in which writes need a majority. A node without a registry replica falls back
+    /// to the union of each partition's current and future nodes. That fallback is exact unless
+    /// blocks are moving.
     fn quorums(&self, layout: &Layout) -> Vec<Vec<NodeKey>> {
         if !self.backlog.quorums.is_empty() {
             return self.backlog.quorums.clone();

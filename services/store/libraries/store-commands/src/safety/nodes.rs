@@ -207,7 +207,7 @@ impl<'a> Assessor<'a> {
                 "{name} {event}, but the layout still assigns it {}.",
                 count(partitions, "partition")
             ),
-            format!("Have other nodes make these copies: {removal}."),
+            format!("Move these partitions to other nodes: {removal}."),
         );
     }
 }

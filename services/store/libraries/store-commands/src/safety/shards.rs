@@ -31,7 +31,7 @@ impl<'a> Assessor<'a> {
         losses
     }
 
-    /// Adds the zones that contain all up-to-date voters of a shard.
+    /// Adds to `data` each zone that contains all up-to-date voters of some shard.
     pub(super) fn metadata_in_one_zone(&mut self, data: &mut Losses) {
         let health = self.health;
         for shard in &health.shards {
@@ -118,7 +118,7 @@ impl<'a> Assessor<'a> {
             true => (
                 Level::Degraded,
                 "few voters",
-                "Do not stop a node before they have them, which takes seconds.",
+                "Do not stop a node until all voters have been added, which takes seconds.",
             ),
             false => (Level::Note, "", ""),
         };

@@ -23,8 +23,8 @@ fn assess(health: &Health) -> Assessment {
     super::assess(&safety)
 }
 
-/// Nodes 1 to `zones.len()`, named `n1` …. Each has a complete copy of every partition, and votes
-/// in all 4 shards, which the first one leads.
+/// A cluster with one node per entry of `zones`, named `n1`, `n2` and so on. Each node has a
+/// complete copy of every partition, and votes in all 4 shards. `n1` leads them all.
 pub(crate) fn cluster(zones: &[&str]) -> Health {
     let numbers = 1..=u8::try_from(zones.len()).unwrap();
     let key = |number: u8| NodeKey([number; 32]);
@@ -121,7 +121,7 @@ fn take_offline(health: &mut Health, number: u8) {
     }
 }
 
-/// Checks the level, a part of the summary, and a part of each finding, in order.
+/// Checks the level, a substring of the summary, and a substring of each finding, in order.
 fn check(health: &Health, level: Level, summary: &str, findings: &[&str]) {
     let assessment = assess(health);
     assert_eq!(assessment.level, level, "{assessment:#?}");
@@ -256,7 +256,7 @@ fn node_that_has_just_come_back_is_no_risk() {
 
 #[test]
 fn shard_that_would_not_survive_a_loss_is_not_safe() {
-    // A node has lost its vote, and is receiving its rows again.
+    // A node is no longer a voter, and is catching up on the shard again.
     let mut health = cluster(&["a", "b", "c"]);
     let shard = &mut health.shards[0];
     (shard.voters, shard.current) = (vec![1, 2], vec![1, 2]);
@@ -282,7 +282,7 @@ fn copies_in_one_zone_are_lost_together() {
 }
 
 #[test]
-fn two_copies_keep_the_data_but_not_the_service() {
+fn two_copies_protect_the_data_but_not_availability() {
     let mut health = cluster(&["lille", "nantes"]);
     check(
         &health,
@@ -358,11 +358,11 @@ fn unknown_facts_are_reported_as_unknown() {
         assessment.summary.contains("is not known"),
         "{assessment:#?}"
     );
-    let of_counting = assessment
+    let counting_finding = assessment
         .findings
         .iter()
         .find(|one| one.message.contains(counting));
-    assert_eq!(of_counting.unwrap().level, Level::Unknown);
+    assert_eq!(counting_finding.unwrap().level, Level::Unknown);
     let mut health = cluster(&["lille", "nantes", "brest"]);
     health.layout = None;
     check(
@@ -498,7 +498,7 @@ mod leaving {
     }
 
     #[test]
-    fn node_stays_while_the_layout_is_unknown() {
+    fn node_may_not_leave_while_the_layout_is_unknown() {
         let mut health = cluster(&["a", "b", "c"]);
         health.layout = None;
         assert!(reason(&health).unwrap().contains("not known here"));

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The prefix of the vault entries, followed by a node's key. The value is a list of [`Installed`]
+/// Vault entries are named with this prefix plus a node's key. The value is a list of [`Installed`]
 /// in JSON.
 const PREFIX: &str = "servers/";
 
@@ -27,7 +27,7 @@ thread_local! {
 #[serde(default)]
 pub(super) struct Installed {
     pub(super) name: String,
-    /// All its clients come from 127.0.0.1.
+    /// Whether the server sees every client as 127.0.0.1.
     pub(super) loopback_clients: bool,
     /// The folder that the server was denied, and why.
     pub(super) refused_folder: Option<String>,
@@ -68,8 +68,8 @@ fn entry(node_key: &str) -> Option<VaultEntry> {
     ENTRIES.with_borrow(|entries| entries.iter().find(is_wanted).cloned())
 }
 
-/// Updates the list of this node, and retries until that succeeds. A node that has never had a
-/// server writes nothing.
+/// Writes this node's server list to the vault, and retries until that succeeds. A node that has
+/// never had a server writes nothing.
 pub(crate) async fn publish(console: Rc<Console>) {
     let mut pause = RETRY_DELAY_MIN;
     while try_publish(&console).await.is_none() {

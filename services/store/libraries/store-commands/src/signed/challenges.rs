@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A challenge is issued for this long, and valid for twice as long.
+/// A challenge is handed out for this long, and is accepted for twice as long.
 const PERIOD_MS: u64 = 60_000;
 /// The maximum number of commands per key and challenge.
 const COMMANDS_MAX: usize = 600;

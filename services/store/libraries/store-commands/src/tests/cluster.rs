@@ -1,4 +1,4 @@
-//! Commands about a cluster that stores blocks.
+//! Tests of the commands that inspect or change a multi-node cluster.
 
 use super::*;
 use crate::progress::progress;
@@ -25,7 +25,7 @@ fn add_two_nodes(mock: &MockNode) {
 }
 
 #[test]
-fn member_takes_precedence_over_a_former_node_of_its_name() {
+fn member_takes_precedence_over_a_former_node_with_its_name() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);

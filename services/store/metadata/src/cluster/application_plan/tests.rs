@@ -91,7 +91,7 @@ fn moved_application_starts_only_after_it_has_stopped() {
 }
 
 #[test]
-fn drained_node_keeps_what_no_other_node_can_run() {
+fn drained_node_keeps_applications_that_no_other_node_can_run() {
     let mut cluster = Cluster::new();
     cluster.nodes[0].0.draining = true;
     for (_, all) in &mut cluster.nodes[1..] {

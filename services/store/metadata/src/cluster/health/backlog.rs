@@ -15,7 +15,7 @@ use tokio::time::Instant;
 #[derive(Debug, Clone)]
 pub(super) struct Report {
     pub(super) health: NodeHealth,
-    /// `None` from a node of a release before 0.3.
+    /// `None` if the node runs a release before 0.3.
     pub(super) backlog: Option<NodeBacklog>,
 }
 
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_count_for_a_zone_if_no_reachable_zone_has_them() {
+    fn blocks_are_single_zone_unless_reachable_in_another_zone() {
         // Blocks on n0 and n1, which n2 lacks.
         let check = |layout: [&str; 3], offline: Option<u8>, expected: &[(String, u64, u64)]| {
             let (health, mut reports) = cluster(layout);
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_a_majority_in_one_zone_are_counted() {
+    fn entries_committed_by_a_single_zone_majority_are_counted() {
         let (health, mut reports) = cluster(["a", "a", "b"]);
         lead(&mut reports, 56);
         assert_eq!(zones(&health, &reports), [("a".into(), 0, 4)]);

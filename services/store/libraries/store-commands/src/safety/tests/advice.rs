@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Clone)]
 struct ModelCluster {
     members: BTreeMap<String, NodeEntry>,
-    /// The nodes in the layout, with former members.
+    /// The nodes in the layout, including former members.
     storage_nodes: BTreeMap<String, StorageNode>,
     staged: BTreeMap<String, Option<StorageNode>>,
     copies: usize,
@@ -21,7 +21,7 @@ impl ModelCluster {
     fn of(health: &Health) -> Self {
         let members = health.roster.iter().flat_map(|roster| roster.members());
         let layout = &health.layout.as_ref().unwrap().placed;
-        let site = |holder: &Holder| StorageNode {
+        let storage_node = |holder: &Holder| StorageNode {
             key: holder.key,
             zone: holder.zone.clone(),
             capacity_bytes: 1 << 40,
@@ -32,7 +32,7 @@ impl ModelCluster {
                 .map(|node| (node.name.clone(), node.clone()))
                 .collect(),
             storage_nodes: storage_nodes
-                .map(|holder| (health.name_of(&holder.key), site(holder)))
+                .map(|holder| (health.name_of(&holder.key), storage_node(holder)))
                 .collect(),
             staged: BTreeMap::new(),
             copies: layout.copies.into(),
@@ -52,17 +52,17 @@ impl ModelCluster {
             ["trousseau", "node", "revoke" | "leave", name] => {
                 self.members.remove(*name).ok_or("no such node")?;
                 if self.members.is_empty() {
-                    return Err("the last node stays".into());
+                    return Err("the last node cannot leave".into());
                 }
             }
             ["trousseau", "layout", "assign", name, ..] => {
                 let node = self.members.get(*name).ok_or("no such node")?;
-                let site = StorageNode {
+                let storage_node = StorageNode {
                     key: node.key,
                     zone: node.zone.clone(),
                     capacity_bytes: node.capacity_bytes,
                 };
-                self.staged.insert((*name).into(), Some(site));
+                self.staged.insert((*name).into(), Some(storage_node));
             }
             ["trousseau", "layout", "remove", name] => {
                 self.storage_nodes
@@ -77,9 +77,9 @@ impl ModelCluster {
                 if self.staged.is_empty() && self.staged_copies.is_none() {
                     return Err("no changes are staged".into());
                 }
-                for (name, site) in std::mem::take(&mut self.staged) {
+                for (name, storage_node) in std::mem::take(&mut self.staged) {
                     self.storage_nodes.remove(&name);
-                    self.storage_nodes.extend(site.map(|site| (name, site)));
+                    self.storage_nodes.extend(storage_node.map(|storage_node| (name, storage_node)));
                 }
                 self.copies = self.staged_copies.take().unwrap_or(self.copies);
                 let sites: Vec<StorageNode> = self.storage_nodes.values().cloned().collect();
@@ -110,26 +110,26 @@ fn commands(remedy: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-/// Follows all advice. Returns the number of commands.
+/// Runs every command that the advice suggests. Returns how many it ran.
 fn follow(health: &Health, message: &str) -> usize {
-    let mut todos: Vec<String> = assess(health)
+    let mut remedies: Vec<String> = assess(health)
         .findings
         .into_iter()
         .map(|one| one.remedy)
         .collect();
     let members = health.roster.iter().flat_map(|roster| roster.members());
     for node in members {
-        let stays = blocking_reason(health, &node.key, &node.name);
-        let stays = stays.map(|why| {
+        let refusal = blocking_reason(health, &node.key, &node.name);
+        let refusal = refusal.map(|why| {
             why.split("; `trousseau node leave")
                 .next()
                 .unwrap()
                 .to_owned()
         });
-        todos.extend(stays);
+        remedies.extend(refusal);
     }
     let mut followed = 0;
-    for remedy in &todos {
+    for remedy in &remedies {
         for commands in commands(remedy) {
             let mut cluster = ModelCluster::of(health);
             for command in commands {

@@ -94,7 +94,7 @@ fn persistent_lag_is_a_risk() {
 }
 
 #[test]
-fn lag_of_metadata_is_reported_or_unknown() {
+fn metadata_lag_is_reported_or_unknown() {
     let mut safety = lagging();
     (
         safety.backlog.zones[0].amount,
