@@ -31,7 +31,7 @@ const CHECK_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The delay before rechecking a name that points elsewhere. The CA is not contacted.
 const DNS_RECHECK_MS: u64 = 5 * MINUTE_MS;
 /// The minimum interval between scans for due entries.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// The polling interval for operator requests.
 const REQUESTS_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a scan, as a multiple of its duration. Scanning thousands of entries is
@@ -128,7 +128,7 @@ impl Orders {
                     Duration::ZERO
                 }
             };
-            sleep(SEARCH_INTERVAL.max(scan_time * SCAN_PAUSE_FACTOR)).await;
+            sleep(SCAN_INTERVAL.max(scan_time * SCAN_PAUSE_FACTOR)).await;
         }
     }
 
