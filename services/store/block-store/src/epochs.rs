@@ -1,4 +1,4 @@
-//! The epochs of this store. They order block confirmations relative to the start of a sweep.
+//! The epochs of this store. They tell whether a block was confirmed before or after a sweep began.
 //!
 //! An epoch's number has two parts: the incarnation (the count of starts, which is part of a file
 //! name) in the high bits, and the count of sweeps in this incarnation in the low bits. So it rises

@@ -90,7 +90,7 @@ impl<D: Disk> Files<D> {
             .data_dir
             .set_usage(SpaceUser::Temporary(number), bytes);
         let reservation = async {
-            // The ring needs a descriptor of its own, because it keeps the one that it adopts. The
+            // The ring needs a separate descriptor, because `adopt` takes ownership of it. The
             // file's size stays 0, so that its length shows what the client has really written.
             let ring_file = self
                 .shared
@@ -131,7 +131,7 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Turns a written file into the block `id`, on disk, and pins it. With
+    /// Turns a written file into the block `id`, on disk, and pins it. After
     /// [`BlockError::StillOpen`] the file stays as it is; after any other error it is removed.
     ///
     /// The order:
@@ -141,7 +141,7 @@ impl<D: Disk> Files<D> {
     /// 3. Append the footer.
     /// 4. Sync the contents.
     /// 5. Rename the file into place.
-    /// 6. Sync the directory, together with those of other commits.
+    /// 6. Sync the directory, in a batch with other commits.
     pub(crate) async fn commit(
         self: &Rc<Self>,
         session: SessionId,

@@ -49,8 +49,8 @@ impl Footer {
 
 const CHECKSUM_BYTES: usize = 16;
 
-/// Detects bit rot, and a file under another block's name. It does not detect forgery, which needs
-/// write access to the data directory.
+/// Detects bit rot, and a file stored under another block's name. It does not detect forgery, which
+/// needs write access to the data directory.
 pub(crate) fn checksum(body: &[u8], id: &BlockId) -> [u8; CHECKSUM_BYTES] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(body);

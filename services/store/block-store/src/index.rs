@@ -46,8 +46,8 @@ pub(crate) struct Index<D: Disk> {
 }
 
 impl<D: Disk> Index<D> {
-    /// Opens the index on disk. Returns it with the position after which records have yet to be
-    /// indexed. If a file is unusable, all files are removed, and all records must be reindexed.
+    /// Opens the index on disk. Returns it with the position from which records still need
+    /// indexing. If a file is unusable, all files are removed, and all records must be reindexed.
     pub(crate) fn open(disk: D, shared: Rc<Shared>) -> Result<(Self, PackPosition), BlockError> {
         let io_error = shared.on_error("opening the index of small blocks");
         let data_dir = &shared.data_dir;

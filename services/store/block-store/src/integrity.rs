@@ -1,5 +1,4 @@
-//! Which files were verified since startup, and which blocks are damaged: two sets of bounded
-//! size.
+//! Two bounded sets: the files verified since startup, and the damaged blocks.
 
 use crate::pins::LocalId;
 use protocol::block::BlockId;
@@ -206,7 +205,7 @@ mod tests {
         let record = LocalId::Record { pack: 1, page: 2 };
         assert!(damaged.insert(record));
         damaged.replace(record);
-        assert!(!damaged.insert(record), "its block is a file");
+        assert!(!damaged.insert(record), "the block was restored as a file");
         assert_eq!((damaged.count(), damaged.total_found()), (0, 2));
     }
 }

@@ -73,7 +73,7 @@ impl Occupancy {
 }
 
 impl<D: Disk> Store<D> {
-    /// Runs until the store exits, if it has a capacity.
+    /// Measures periodically until the store exits. Returns at once if no capacity is configured.
     pub(crate) async fn run_occupancy_measurements(self: Rc<Self>) {
         while self.shared.data_dir.occupancy.is_some() {
             let delay = match self.measure_occupancy().await {

@@ -2,8 +2,8 @@
 //!
 //! A pack begins with two copies of its head, one page each, which contain a random key. Each
 //! record starts on a new page. Its header is authenticated with the pack's key and covers the
-//! record's position. So the store never mistakes bytes that a client has stored for a header, nor
-//! a record that was moved to another position.
+//! record's position. So neither client data nor a misplaced record can be mistaken for a valid
+//! header.
 
 use protocol::block::{BlockId, HashKey, PACKED_BYTES_MAX};
 

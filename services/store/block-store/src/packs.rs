@@ -75,7 +75,7 @@ pub(crate) enum WalkStep {
 /// What a record slot contains.
 enum RecordState {
     Record(Header),
-    /// Empty, or another record.
+    /// The slot is empty or holds a different record.
     Absent,
     /// The record is there, but damaged.
     Damaged,
@@ -322,7 +322,8 @@ impl<D: Disk> Packs<D> {
             {
                 return Ok(WalkStep::Record(page, header));
             }
-            // Skip the hole of a removed record. lseek(2) moves an offset that nothing else uses.
+            // Skip the hole of a removed record. lseek(2) is harmless here, because nothing else
+            // uses the file offset.
             let after = SeekFrom::Data(offset(page + 1));
             page = match rustix::fs::seek(&pack.file, after) {
                 Ok(data) => u32::try_from(data / PAGE_BYTES as u64).unwrap_or(end),
@@ -342,7 +343,7 @@ impl<D: Disk> Packs<D> {
 }
 
 /// The maximum number of headers to examine when checking whether a pack is empty. If damaged data
-/// exceeds this, the next removal retries.
+/// uses up this budget, the check is repeated at the next removal.
 const EMPTY_CHECK_HEADERS_MAX: u32 = 1_024;
 
 impl<F: DiskFile> Pack<F> {

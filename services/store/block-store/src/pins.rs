@@ -1,10 +1,10 @@
-//! Which blocks must not be removed (pins), and which may be (marks of a sweep). This state is in
-//! memory only.
+//! Which blocks must not be removed (pins), and which may be removed (a sweep's marks). This state
+//! is in memory only.
 //!
 //! The rules:
 //!
-//! 1. Only Delete and DropStrays remove a block, and only while it carries the mark of the same
-//!    connection and has no pin.
+//! 1. Only Delete and DropStrays remove a block, and only if the same connection has marked the
+//!    block and it has no pin.
 //! 2. Pinning a block removes its mark. So does any reply that reports the block as present to
 //!    another node.
 //! 3. A mark belongs to the connection that set it last. So with two concurrent sweeps, neither
@@ -21,7 +21,7 @@ pub(crate) const PINS_MAX: usize = 1 << 17;
 pub(crate) const MARKS_MAX: usize = 1 << 13;
 
 /// Identifies a block on this node. References to the same file are the same block, whatever length
-/// they contain.
+/// they state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum LocalId {
     /// A block that is addressed by id.
@@ -100,8 +100,8 @@ impl Pins {
             .is_some_and(|session_pins| session_pins.len() < PINS_MAX)
     }
 
-    /// Adds a pin to a block, and removes its mark. Has no effect on pins if the connection has
-    /// ended.
+    /// Adds a pin to a block, and removes its mark. If the connection has ended, only the mark is
+    /// removed.
     pub(crate) fn pin(&mut self, session: SessionId, local_id: LocalId) {
         self.marks.remove(&local_id);
         if let Some(session_pins) = self.sessions.get_mut(&session) {

@@ -82,13 +82,15 @@ use unreadable::UnreadableBlocks;
 pub(crate) use replica_set::{Holders, ReplicaSet};
 pub use serve::CopyService;
 
-/// How long a commit waits for enough copies while no bytes move. Shorter than client timeouts.
+/// How long a commit waits for enough copies without any transfer progress. Shorter than client
+/// timeouts.
 const REPLICATE_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long a commit without a quorum retries unreachable nodes. Their services may be restarting,
 /// and many clients give up after less than a second.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The maximum number of retries for one commit. Progress on a node resets its [`RETRY_PERIOD`].
+/// The maximum number of retries for one commit. It is needed because progress on a node restarts
+/// [`RETRY_PERIOD`] for that node.
 const RETRIES_MAX: u32 = 256;
 
 /// What a store knows about the placement.
@@ -312,7 +314,7 @@ impl<D: Disk> Replication<D> {
         queues.entry(node.to_owned()).or_default().clone()
     }
 
-    /// Whether a node supports transfers in parts, and [`pull`].
+    /// Whether a node supports both transfers in parts and [`pull`].
     fn supports_parts(&self, node: &str) -> bool {
         self.upgraded_peers.borrow().iter().any(|name| name == node)
     }

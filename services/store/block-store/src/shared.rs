@@ -25,9 +25,9 @@ const RESERVE_DIVISOR: u64 = 8;
 ///
 /// Metadata keeps the same reserve, and accepts only deletions once free space has dropped to it.
 /// Deletions need space for their journal, for a few memtables of 8 MiB, and for merges, which
-/// start only if they fit into the free space. Half of the reserve is two to three times the size
-/// that proved too small in measurements (services/store/metadata/src/garbage/space.rs). On disks
-/// of 2 GiB and more, the other half holds 32 transient blocks of 4 MiB.
+/// start only if they fit into the free space. Half of the reserve is two to three times a size
+/// that measurements showed to be too small (services/store/metadata/src/garbage/space.rs). On
+/// disks of 2 GiB and more, the other half holds 32 transient blocks of 4 MiB.
 const METADATA_DIVISOR: u64 = 2;
 /// Inodes that blocks leave free, because a deletion makes metadata write new tables, each of which
 /// is a file. It is twice metadata's own reserve (services/store/metadata/src/garbage/space.rs), so
@@ -91,8 +91,8 @@ impl DiskSpace {
         }
     }
 
-    /// Applies a capacity, if it is the tighter limit. It does not limit transient blocks and the
-    /// index, so reads and deletions continue.
+    /// Applies the configured capacity, if it is the tighter limit. It does not limit transient
+    /// blocks and the index, so reads and deletions continue.
     fn capped_by(self, occupancy: &Occupancy) -> Self {
         match occupancy.free_bytes() <= self.free_bytes {
             true => Self {

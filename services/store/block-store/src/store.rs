@@ -46,7 +46,7 @@ pub struct Session {
     writers: RefCell<HashSet<u64>>,
     /// Create calls in progress, which count against the limit of writers.
     pending_creates: Cell<usize>,
-    /// Whether the client serves a volume.
+    /// Whether the client is a volume service.
     is_volume: bool,
 }
 

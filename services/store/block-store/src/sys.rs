@@ -2,7 +2,7 @@
 //! still has writers, and borrowing the descriptor of a ring file.
 #![allow(
     unsafe_code,
-    reason = "fcntl(F_SETLEASE) is in neither rustix nor nix; tokio-uring gives a number only"
+    reason = "fcntl(F_SETLEASE) is in neither rustix nor nix; tokio-uring exposes only a raw fd"
 )]
 
 use rustix::io::Errno;

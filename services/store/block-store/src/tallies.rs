@@ -9,7 +9,7 @@ use protocol::placement::PARTITIONS;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// The maximum number of records in memory, about 40 bytes each. With more, no tallies are
+/// The maximum number of records in memory, about 40 bytes each. Above this limit, no tallies are
 /// reported.
 const RECORDS_MAX: usize = 500_000;
 
@@ -59,7 +59,7 @@ struct PartitionCount {
     tally: Tally,
     /// Short ids of records, with their packs and pages.
     records: BTreeSet<(u64, u32, u32)>,
-    /// Short ids of records whose blocks are files, too.
+    /// Short ids of records whose blocks are also stored as files.
     also_files: BTreeSet<u64>,
 }
 
@@ -183,8 +183,8 @@ impl Tallies {
         self.state.borrow().excluded.iter().copied().collect()
     }
 
-    /// Counts a record. `is_file`: the same block is a file, too. Returns false if there are too
-    /// many records. Requires that all files are counted.
+    /// Counts a record. `is_file` means that the block is also stored as a file. Returns false if
+    /// there are too many records. All files must have been counted first.
     pub(crate) fn count_record(&self, id: &BlockId, pack: u32, page: u32, is_file: bool) -> bool {
         let state = &mut *self.state.borrow_mut();
         let (partition, short) = (id.partition(), short_id(id));

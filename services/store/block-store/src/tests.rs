@@ -71,7 +71,7 @@ pub(crate) fn single_node_placement() -> Placement {
     }
 }
 
-/// A serving store. Dropping it loses its memory, as a crash does.
+/// A running store. Dropping it discards its in-memory state, as a crash does.
 pub(crate) struct Node<D: Disk = TestDisk> {
     pub(crate) store: Rc<Store<D>>,
     door: Channel,

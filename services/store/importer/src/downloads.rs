@@ -1,5 +1,6 @@
-//! Downloads that pause between the calls of a frontend, so that one response to a client needs only
-//! one request to the old store. A call that finds none starts another at its position.
+//! Keeps downloads paused between a frontend's calls, so that one response to a client needs only
+//! one request to the old store. A call that finds no paused download starts a new one at its
+//! offset.
 
 use bucket_import::{Download, Source};
 use protocol::import::READ_BYTES_MAX;
@@ -9,7 +10,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// The most paused downloads. The oldest is dropped for a new one.
+/// The maximum number of paused downloads. Beyond that, the oldest is dropped.
 const PAUSED_MAX: usize = 16;
 
 /// An object: bucket, key and ETag.

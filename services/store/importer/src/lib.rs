@@ -3,7 +3,8 @@
 //!
 //! Given: `door`, `bus`. Serves: [`ReadThrough`]. Calls: metadata, the block-store, and the
 //! addresses that `trousseau import --read-through` has added to its manifest. It runs only on the
-//! node of that command, and only until the import ends. It opens no socket and stores nothing.
+//! node where that command was run, and only until the import ends. It opens no socket and stores
+//! nothing.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -32,18 +33,18 @@ use tokio::time::timeout;
 /// The service's manifest, without the addresses that it may reach.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
-/// The most lookups and reads at a time. With [`COPIES_MAX`] and the paused downloads, they stay
-/// within the bus's limit of connections.
+/// The maximum number of concurrent lookups and reads. Together with [`COPIES_MAX`] and the paused
+/// downloads, they stay within the bus's connection limit.
 const READS_MAX: usize = 20;
-/// The most copies at a time.
+/// The maximum number of concurrent copies.
 const COPIES_MAX: usize = 4;
-/// The most keys whose connections stay open.
+/// The maximum number of access keys for which connections are kept open.
 const STORES_MAX: usize = 2;
 /// A request fails when the old store sends nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a call waits for its turn. After that, its caller has given up.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a call checks whether another call has ended its copy of the same key.
+/// How often a call checks whether another call has finished copying the same key.
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The manifest that lets the service reach these `HOST:PORT` addresses.
@@ -82,7 +83,7 @@ struct Importer {
     blocks: Link<Blocks>,
     bus: Bus,
     authorities: String,
-    /// The clients of the latest keys, each with the authorities that it trusts.
+    /// The S3 clients for the most recent access keys, each with the CA certificates it trusts.
     stores: RefCell<Vec<(Rc<Store>, String)>>,
     reads: Semaphore,
     copies: Semaphore,

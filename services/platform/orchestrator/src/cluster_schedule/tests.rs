@@ -151,6 +151,6 @@ fn upgraded_node_does_not_restart_again() {
 
     let mut returned = ClusterSchedule::new(0, 3);
     returned.continue_restart(&mut []);
-    assert_eq!(order(&mut returned, 3), (None, 0), "the failed upgrade is not retried");
+    assert_eq!(order(&mut returned, 3), (None, 0), "it was rolled back");
     assert_eq!(order(&mut returned, 4), (Some(4), 0));
 }

@@ -1,4 +1,5 @@
-//! Commits on file systems that do not support leases (NFS, 9p, some FUSE file systems).
+//! Fallback for commits on file systems that do not support file leases (NFS, 9p, some FUSE file
+//! systems).
 //!
 //! Without leases the store cannot tell whether a client can still write to the file that it has
 //! filled. So the store checks the contents and copies them to a new file, for which no client ever
@@ -87,8 +88,8 @@ impl<D: Disk> Files<D> {
         data_dir.remove_temporary(number).map(drop)
     }
 
-    /// Checks the file that a client has written, and copies it. Returns the copy's file number,
-    /// which is on disk with its footer. The client's file is removed.
+    /// Checks the file that a client has written, and copies it. Returns the file number of the
+    /// copy. The copy and its footer are on disk by then. The client's file is removed.
     ///
     /// Fails with [`BlockError::Damaged`] if the bytes do not match the block's id.
     pub(crate) async fn copy_without_lease(

@@ -1,4 +1,4 @@
-//! Reads a block range by range, so that a transfer holds only its parts in flight in memory.
+//! Reads a block range by range, so that a transfer keeps only its in-flight parts in memory.
 
 use crate::check::Unthrottled;
 use crate::disk::{Disk, DiskFile};
@@ -19,7 +19,7 @@ enum Source<D: Disk> {
 }
 
 impl<D: Disk> Files<D> {
-    /// Opens a block, and verifies it unless that was done since its last change.
+    /// Opens a block, and verifies it unless it has been verified since its last change.
     pub(crate) async fn open_ranges(&self, id: &BlockId) -> Result<BlockRanges<D>, BlockError> {
         if self.packs.locate(id)?.is_none() {
             let (file, stat) = self.find(id)?;

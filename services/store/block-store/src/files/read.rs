@@ -15,7 +15,7 @@ use rustix::fs::Stat;
 use rustix::io::Errno;
 use std::os::fd::{AsFd, OwnedFd};
 
-/// Attempts to open a file that changes while it is checked.
+/// The maximum number of attempts to open a file that keeps changing while it is checked.
 const OPEN_ATTEMPTS_MAX: usize = 3;
 
 impl<D: Disk> Files<D> {

@@ -1,4 +1,4 @@
-//! Merges files of the index, so that a lookup reads few of them.
+//! Merges index files, so that a lookup has to read only a few.
 
 use super::Index;
 use super::run::{Entry, Reader, Run, RunError, Writer};
@@ -7,7 +7,7 @@ use crate::disk::Disk;
 use rustix::io::Errno;
 use std::rc::Rc;
 
-/// A file is merged when it is less than this many times as large as all newer files together.
+/// A file is merged when its size is less than this factor times the total size of all newer files.
 const SIZE_RATIO: u64 = 4;
 /// Entries to merge before yielding to other tasks.
 const ENTRIES_PER_YIELD: u64 = 4_096;
@@ -45,7 +45,7 @@ impl<D: Disk> Index<D> {
         self.is_compacting.set(false);
     }
 
-    /// The newest files, if merging them is worthwhile, in order of age.
+    /// The most recent files, listed oldest first, if merging them is worthwhile.
     fn runs_to_merge(&self) -> Option<Vec<Rc<Run<D::File>>>> {
         let runs = self.runs.borrow();
         let (mut from, mut entries) = (runs.len(), 0);
@@ -118,7 +118,7 @@ impl<D: Disk> Index<D> {
         let position = position.unwrap_or(0);
         all.splice(position..position + runs.len(), [Rc::new(run)]);
         for run in runs {
-            // The next start removes files that remain.
+            // If this fails, the next start removes the file.
             let _ = data_dir.remove_run(run.range);
         }
         Ok(())

@@ -238,7 +238,7 @@ impl<'a, F: DiskFile> Reader<'a, F> {
     }
 }
 
-/// Writes a file: entries in order, then the first page.
+/// Writes an index file: the entries in order, and finally the header page.
 pub(crate) struct Writer<F> {
     file: F,
     range: RunRange,
@@ -252,7 +252,7 @@ pub(crate) struct Writer<F> {
 }
 
 impl<F: DiskFile> Writer<F> {
-    /// `file` is empty, and open for reading as well.
+    /// `file` must be empty, and open for both reading and writing.
     pub(crate) fn new(file: F, range: RunRange) -> Self {
         Self {
             file,

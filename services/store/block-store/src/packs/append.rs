@@ -18,7 +18,7 @@ use std::rc::Rc;
 use tokio::sync::oneshot;
 
 /// The largest pack in bytes.
-/// Simulated clusters keep hundreds of packs in memory, so theirs are smaller.
+/// Simulated clusters keep hundreds of packs in memory, so packs are smaller in tests.
 const PACK_BYTES_MAX: u64 = if cfg!(test) { 4 } else { 64 } * 1024 * 1024;
 /// The smallest useful pack in bytes. With less free space the disk counts as full.
 const PACK_BYTES_MIN: u64 = 512 * 1024;

@@ -27,12 +27,12 @@ use std::num::NonZeroU64;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// Delay for batching removed records, because each batch flushes the index.
+/// How long to collect removed records into one batch, because each batch flushes the index.
 const RECLAIM_DELAY: Duration = Duration::from_secs(1);
 /// Delay after a failure, such as a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A pack is compacted once its live records fill at most 1/N of it: they move to the newest pack,
-/// which also frees the old pack's inode.
+/// A pack is compacted once its live records fill at most 1/N of it. The records move to the newest
+/// pack, which also frees the old pack's inode.
 const SPARSE_DIVISOR: u64 = 8;
 
 /// Records whose space has yet to be freed.

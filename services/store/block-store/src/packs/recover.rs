@@ -2,8 +2,8 @@
 //! a crash has left half-written.
 //!
 //! Each group is written only after the one before is on disk. So only records of the newest pack's
-//! highest group can be torn, and only these are read here. All other packs were synced and
-//! truncated before the newest one was created.
+//! highest group can be torn, and only their contents are verified here. All other packs were
+//! synced and truncated before the newest one was created.
 
 use super::append::WritePosition;
 use super::{Pack, Packs, WalkStep, offset};

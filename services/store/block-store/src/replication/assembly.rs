@@ -1,5 +1,5 @@
 //! Collects the parts of the blocks that other nodes are sending. Parts stay in memory until their
-//! block is complete, and nothing relies on them.
+//! block is complete, and losing them is harmless.
 
 use crate::limits::check_length;
 use protocol::block::BlockError;

@@ -1,8 +1,8 @@
 //! The audit (anti-entropy): compares each partition with its other replicas, and sends them the
 //! blocks that they are missing.
 //!
-//! It compares ids and reads no contents; the scrub checks those. Each node audits the blocks that
-//! it has. So a block that one node still has is copied to all replicas, and a replaced disk is
+//! It compares ids and reads no contents; the scrub checks those. Each node audits its own blocks,
+//! so a block that survives on any one node is copied to all replicas, and a replaced disk is
 //! filled by the other nodes.
 
 use super::Replication;

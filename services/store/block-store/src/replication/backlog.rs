@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// leaves millions of them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PendingBlock {
-    /// The other nodes that have it: bit N stands for node N of the placement.
+    /// The other nodes that have it: bit N stands for node N in the placement.
     holders: u64,
     /// The block's length in bytes; 0 for a marker from before startup that has not been compared
     /// yet.

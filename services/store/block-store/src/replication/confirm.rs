@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a write waits for nodes to confirm or store its blocks while no bytes move.
+/// How long a write waits for nodes to confirm or store its blocks without any transfer progress.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A block that is being confirmed, and the nodes that have it.
@@ -72,8 +72,8 @@ impl<D: Disk> Replication<D> {
         if epoch.store == now.store { now } else { epoch }
     }
 
-    /// Asks the replicas until enough of them have each block. A node that is missing a block gets
-    /// it from here.
+    /// Asks the replicas until enough of them have each block. Sends the block to any replica that
+    /// is missing it.
     ///
     /// Uses one placement throughout, even if it is replaced meanwhile, because node numbers are
     /// valid within one placement only.

@@ -15,9 +15,9 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The length in the reference to a block whose length is not known.
+/// The placeholder length in a `BlockRef` whose real length is unknown.
 pub(super) const UNKNOWN_LENGTH: u32 = 1;
-/// The delay before the next node is asked, in round trips to the first one.
+/// The delay before the next node is asked, as a multiple of the round trip time to the first node.
 const HEDGE_ROUND_TRIPS: u32 = 3;
 /// The lower bound of the hedge delay.
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
@@ -28,8 +28,8 @@ const HEDGE_BYTES_PER_MS: u32 = 5_000;
 /// The upper bound of the hedge delay.
 const HEDGE_DELAY_MAX: Duration = Duration::from_secs(3);
 
-/// No other node is asked while data keeps arriving, because a second copy would share the same
-/// slow connection. The minimum rate is the one at which the block takes this many hedge delays.
+/// No other node is asked while data arrives fast enough to complete the block within this many
+/// hedge delays, because a second copy would share the same slow connection.
 const HEDGE_DELAYS_MAX: u32 = 64;
 
 /// The maximum number of concurrent prefetches. Each takes up to 4 MiB of memory.
@@ -160,7 +160,7 @@ impl<D: Disk> Replication<D> {
 
     /// The other nodes in the order in which a read asks them:
     ///
-    /// 1. The replicas, by round trip time. Where it is unknown, those in the same zone come first.
+    /// 1. The replicas, by round trip time. If it is unknown, replicas in this zone come first.
     /// 2. All other nodes.
     ///
     /// Replicas at about the same distance alternate from block to block, to share the load on

@@ -1,9 +1,9 @@
 //! Inquiries to metadata before a repair: does any shard still refer to the blocks that another
 //! node is missing?
 //!
-//! After being offline, a node still has blocks that were deleted meanwhile. On the other nodes
-//! these are missing, just like blocks that their disks have lost. Only metadata can tell the two
-//! cases apart.
+//! After being offline, a node still has blocks that were deleted meanwhile. The other nodes lack
+//! these blocks, exactly as if their disks had lost them. Only metadata can tell the two cases
+//! apart.
 //!
 //! The block-store calls no service on its own node, so metadata polls for inquiries. If metadata
 //! does not respond, all blocks are copied: a superfluous block is swept again, but a missing one

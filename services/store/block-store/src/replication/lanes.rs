@@ -78,7 +78,7 @@ impl<const BLOCKS: usize> Budget<BLOCKS> {
 pub(super) struct LaneState {
     /// The blocks that are being sent: one is in transit while the node writes the other to disk.
     pub(super) budget: Budget<2>,
-    /// The number of blocks that wait for the budget.
+    /// The number of blocks waiting for `budget`.
     pub(super) length: Cell<usize>,
     /// Held by the block whose parts are being sent.
     pub(super) sending: Mutex<()>,

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<D: Disk> Replication<D> {
-    /// Opens a block of this disk for reading in parts.
+    /// Opens a local block for reading in parts.
     pub(super) async fn open_ranges(&self, block: &BlockRef) -> Result<BlockRanges<D>, BlockError> {
         match block.place {
             BlockLocation::File => self.files.open_ranges(&block.id).await,
@@ -100,7 +100,7 @@ impl<D: Disk> Replication<D> {
     ) -> Result<(HashKey, Vec<u8>), PeerError> {
         let mut bytes = Vec::new();
         let (key, length) = self.fetch_range(node, block, lane, &mut bytes).await?;
-        // The repair of a damaged block learns the length from the first response.
+        // When a damaged block is repaired, its length is unknown until the first response arrives.
         if length > block.length {
             let block = BlockRef { length, ..*block };
             self.fetch_range(node, &block, lane, &mut bytes).await?;

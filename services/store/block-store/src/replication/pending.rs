@@ -56,8 +56,8 @@ impl PendingCopies {
 }
 
 impl<D: Disk> Replication<D> {
-    /// Creates the marker for a block that only the nodes `holders` have. It is on disk when this
-    /// returns. Markers that are created during a sync share the next sync.
+    /// Creates the marker for a block that so far only `holders` have. The marker is on disk when
+    /// this returns. Markers that are created during a sync share the next sync.
     pub(super) async fn mark_pending(
         self: &Rc<Self>,
         block: &BlockRef,

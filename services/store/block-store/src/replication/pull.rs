@@ -18,14 +18,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A [`CopyCall::Fetch`] is answered after this time, even if the block is still in transit.
+/// A [`CopyCall::Fetch`] is answered within this time, even if the block is still in transit.
 const ANSWER_DELAY_MAX: Duration = Duration::from_secs(5);
 /// How long a node repeats a [`CopyCall::Fetch`]. The next audit asks again.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// A request counts as at least this many bytes, so that the requests for small blocks leave room
 /// for other calls on the connection.
 const REQUEST_BYTES_MIN: u32 = 256 << 10;
-/// The maximum number of blocks that are being fetched or wait for it.
+/// The maximum number of blocks that are being fetched or are queued for fetching.
 const PULLS_MAX: usize = 4_096;
 
 type Outcome = Option<Result<(), BlockError>>;
@@ -133,7 +133,8 @@ impl<D: Disk> Replication<D> {
         let nodes = self.nodes_by_distance(&replicas, &block.id).into_iter();
         for node in nodes.take(replicas.others().len()) {
             let name = replicas.name(node);
-            // A node of an earlier release would ignore its zone's rate, and fill its uplink.
+            // A node running an earlier release would ignore its zone's rate limit and saturate its
+            // uplink.
             if !self.supports_parts(name) || self.transfer_queue(name).is_unreachable.get() {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Reconciliation: compares blocks of this node with their other replicas, and sends any missing
+//! Reconciliation: compares this node's blocks with their other replicas, and sends any missing
 //! blocks.
 
 use super::transfers::Transfer;

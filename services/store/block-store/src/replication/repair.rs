@@ -1,5 +1,5 @@
-//! Replaces damaged blocks with intact copies from other nodes, whether a reader, another node or
-//! the scrub has found the damage.
+//! Replaces damaged blocks with intact copies from other nodes, regardless of who found the damage:
+//! a reader, another node or the scrub.
 
 use super::fetch::UNKNOWN_LENGTH;
 use super::{FetchOutcome, Replication, block_ref};

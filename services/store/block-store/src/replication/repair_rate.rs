@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Unused time of up to this length carries over, because timers fire late.
 const BURST: Duration = Duration::from_millis(20);
 
-/// The limit, and its use by this node.
+/// The rate limit, and how much of it this node has used.
 #[derive(Default)]
 pub(crate) struct RepairRate {
     /// The rate of the whole zone; `None`: no limit.
@@ -20,8 +20,8 @@ pub(crate) struct RepairRate {
 }
 
 impl<D: Disk> Replication<D> {
-    /// Waits until this node may send `bytes` of a repair to `node`. The storage nodes of a zone
-    /// have equal shares of its rate. A gateway has the whole rate.
+    /// Waits until this node may send `bytes` of a repair to `node`. The storage nodes in a zone
+    /// share its rate equally. A gateway gets the whole rate.
     pub(super) async fn limit_repair(&self, node: &str, bytes: u32) {
         let limit = &self.repair_rate;
         let (Some(rate), Some(placement)) = (limit.bytes_per_second.get(), self.placement()) else {

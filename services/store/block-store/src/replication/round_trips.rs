@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Interval between probes. Each costs a few bytes per node.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval while there are nodes without any measurement.
+/// Interval between probes while some node has no measurement yet.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 impl<D: Disk> Replication<D> {

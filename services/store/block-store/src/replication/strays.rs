@@ -30,7 +30,7 @@ const STALE_ENTRIES_MAX: usize = 1_024;
 /// The known strays, the oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Strays {
-    /// Includes some strays that were removed since.
+    /// May still include strays that have been removed.
     order: VecDeque<BlockId>,
     lengths: HashMap<BlockId, u32>,
     bytes: u64,

@@ -49,7 +49,7 @@ struct Network {
     puts: Cell<u64>,
     /// Number of blocks that were requested.
     gets: Cell<u64>,
-    /// Blocks that no shard refers to. The metadata of each node answers inquiries with them.
+    /// Blocks that no shard refers to. Each node's simulated metadata reports them as unreferenced.
     deleted: RefCell<BTreeSet<BlockId>>,
     /// Garbage that only one node has, as reported to its metadata. The next sweep removes it.
     leftovers: RefCell<BTreeSet<(String, BlockId)>>,
@@ -267,16 +267,16 @@ impl Cluster {
         (0..self.nodes.len()).filter(has).collect()
     }
 
-    /// Changes a byte of the block on a running node. Returns whether the node has the block.
+    /// Corrupts one byte of the block on a running node. Returns whether the node has the block.
     fn damage(&self, node: usize, block: &BlockRef, byte: u32) -> bool {
         let files = &self.replication(node).files;
         if let Some(location) = files.packs.locate(&block.id).unwrap() {
             let path = self.directories[node]
                 .path()
                 .join(format!("named/{:08x}", location.pack));
-            let start_time = u64::from(location.page) * crate::pack_format::PAGE_BYTES as u64;
+            let offset = u64::from(location.page) * crate::pack_format::PAGE_BYTES as u64;
             let header = crate::pack_format::HEADER_BYTES as u64;
-            flip_bit(&path, start_time + header + u64::from(byte));
+            flip_bit(&path, offset + header + u64::from(byte));
             return true;
         }
         let path = self.file(node, block);
@@ -291,14 +291,14 @@ impl Cluster {
 }
 
 impl Replication<TestDisk> {
-    /// All steps of a removal at once, while no write is in progress.
+    /// Runs all steps of stray removal at once. No write may be in progress.
     async fn remove_strays_beyond(&self, bytes_max: u64) {
         let condemned = self.condemn_strays_beyond(bytes_max, self.session);
         self.drop_strays(self.session, condemned).await;
     }
 }
 
-/// Partition p belongs to `now[p modulo its length]`. A node in no list is a gateway.
+/// Partition `p` is assigned to the nodes `now[p % now.len()]`. A node in no list is a gateway.
 fn placement(
     nodes: usize,
     version: u64,

@@ -1,9 +1,9 @@
 //! Tombstones: blocks that a sweep has recently removed here. They keep other nodes from sending
 //! the same garbage back.
 //!
-//! Nodes sweep at different times. Without tombstones, two nodes could repair each other's removals
-//! forever. Only repairs are refused, never writes. A legitimate repair succeeds once the tombstone
-//! has expired.
+//! Nodes sweep at different times. Without tombstones, two nodes could keep restoring the blocks
+//! that the other has just removed. Only repairs are refused, never writes. A legitimate repair
+//! succeeds once the tombstone has expired.
 
 use protocol::block::BlockId;
 use std::collections::{HashMap, VecDeque};

@@ -35,15 +35,15 @@ pub(crate) struct TransferQueue {
     pub(super) base_delay: BaseDelay,
     /// The large blocks that are being sent in one message. Each uses twice its size in memory.
     whole_blocks: Budget<2>,
-    /// The blocks that this node is being asked to fetch.
+    /// The blocks that the peer is being asked to fetch.
     pub(super) pull_requests: Budget<4>,
     /// Whether the last call got no response.
     pub(super) is_unreachable: Cell<bool>,
-    /// Blocks that are being sent to this node.
+    /// Blocks that are being sent to the peer.
     pub(super) transfers: InFlight<Result<Epoch, PeerError>>,
     /// Smoothed as in TCP (RFC 6298, section 2.3); `None` before the first measurement.
     round_trip: Cell<Option<Duration>>,
-    /// When this node last accepted a block.
+    /// When the peer last accepted a block.
     pub(super) last_accepted: Cell<Option<Instant>>,
 }
 
@@ -146,8 +146,8 @@ impl<D: Disk> Replication<D> {
         progress.map_or(start, |progress| progress.max(start))
     }
 
-    /// Sends a block from this disk to a node, or joins a transfer of it. Returns the epoch of the
-    /// node's response.
+    /// Sends a block from this disk to a node, or joins a transfer that is already in progress.
+    /// Returns the epoch of the node's response.
     pub(super) async fn send(
         &self,
         node: &str,
@@ -170,8 +170,8 @@ impl<D: Disk> Replication<D> {
         sent.await.clone()
     }
 
-    /// Sends a block without looking for a concurrent transfer. In [`Lane::Repair`] the node may refuse a
-    /// block that it has recently swept.
+    /// Sends a block without checking for a concurrent transfer. In [`Lane::Repair`] the node may
+    /// refuse a block that it has recently swept.
     pub(super) async fn transfer_block(
         &self,
         node: &str,

@@ -1,8 +1,8 @@
 //! Limits the bytes in flight to or from one node, so that the queue in a home router stays short.
 //!
 //! TCP alone fills that queue, and all other traffic of the home network then waits in it. A window
-//! compares the round trip time of each part with the idle path's, and adjusts its size until the
-//! difference is its target delay (compare FAST TCP, and LEDBAT in RFC 6817).
+//! compares the round trip time of each part with that of the idle path, and adjusts its size until
+//! the difference equals the target delay (compare FAST TCP, and LEDBAT in RFC 6817).
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) const PARTS_MAX: usize = (BYTES_MAX / PART_BYTES_MAX) as usize;
 const INCREASE_BYTES: u32 = 8 << 10;
 /// A round trip time counts towards the minimum for one to two of these periods.
 const BASE_PERIOD: Duration = Duration::from_secs(120);
-/// Busy windows pause once in this interval, to measure the idle path. Otherwise their own queue
+/// Busy windows pause once per interval, to measure the idle path. Otherwise their own queue
 /// would become part of the minimum, and would grow with each [`BASE_PERIOD`].
 const PAUSE_INTERVAL_MS: u64 = 60_000;
 const PAUSE_MS: u64 = 300;
@@ -37,7 +37,7 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    /// For reads and writes of clients.
+    /// For client reads and writes.
     pub(super) const CLIENTS: Self = Self {
         target_delay: Duration::from_millis(80),
         initial_bytes: 256 << 10,
@@ -176,7 +176,8 @@ impl Window {
         (left_ms <= PAUSE_MS && self.is_congested.get()).then(|| Duration::from_millis(left_ms))
     }
 
-    /// Records the response to a part. A round ends with the first part that was sent during it.
+    /// Records the response to a part. A round ends when the first part sent during that round is
+    /// acknowledged.
     fn add_sample(&self, sent: Instant, base: &BaseDelay) {
         let time = sent.elapsed();
         let base = base.add(time);

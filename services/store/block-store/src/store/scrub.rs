@@ -117,8 +117,8 @@ pub(crate) async fn scrub<D: Disk>(store: Rc<Store<D>>) {
     }
 }
 
-/// Limits the rate to [`BYTES_PER_SECOND`], or to [`BYTES_PER_SECOND_AFTER_DAMAGE`] once more
-/// blocks than `damaged_before` were found damaged.
+/// Limits the rate to [`BYTES_PER_SECOND`], or to [`BYTES_PER_SECOND_AFTER_DAMAGE`] as soon as the
+/// count of damaged blocks exceeds `damaged_before`.
 struct ScrubThrottle<'a, D: Disk> {
     store: &'a Store<D>,
     damaged_before: u64,

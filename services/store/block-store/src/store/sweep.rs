@@ -11,8 +11,8 @@
 //!    epoch.
 //! 3. So if a write relies on a response about a block that is still marked, that response came
 //!    before the mark, and its epoch is earlier.
-//! 4. Before the caller checks the references, it makes the shards refuse all later writes with an
-//!    earlier epoch.
+//! 4. Before the caller checks the references, it makes the shards refuse any further write whose
+//!    witness has an earlier epoch.
 //! 5. So a marked block without references after the check never gains a reference.
 
 use crate::disk::Disk;
@@ -276,7 +276,7 @@ impl<D: Disk> Store<D> {
             }
             let removed = match block.place {
                 // No other task runs between the check of the mark and the removal. So a commit of
-                // the same block comes before or after both.
+                // the same block cannot come in between.
                 BlockLocation::File => self.files.remove(&block.id),
                 BlockLocation::Packed { pack, page } => {
                     packs.insert(pack);

@@ -1,5 +1,4 @@
-//! Tests of damage after the first read, without a cluster, and of file systems with fewer
-//! features.
+//! Tests of a standalone node: damage after the first read, and file systems that lack features.
 
 use super::*;
 use crate::disk::testing::TestDisk;

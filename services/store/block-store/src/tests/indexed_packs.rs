@@ -64,7 +64,7 @@ fn damaged_index_is_rebuilt_from_the_packs() {
         let node = start_clustered(data.path()).await;
         let blocks = put_all(&node, 30, 9_000).await;
         node.crash().await;
-        // A page of entries, and the first page.
+        // Damage a page of entries, then the header page.
         for damage in [5_000, 20] {
             let index = files_below(&data.path().join("names"));
             flip_bit(&index[0], damage);

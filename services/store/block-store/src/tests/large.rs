@@ -78,8 +78,8 @@ fn commit_is_answered_after_contents_and_name_are_synced() {
             let client = client.clone();
             async move { commit(&client, writer, id_of(&bytes), 200_000).await }
         });
-        let yield_many_times = async |yield_many_times: u32| {
-            for _ in 0..yield_many_times {
+        let yield_many_times = async |times: u32| {
+            for _ in 0..times {
                 tokio::task::yield_now().await;
             }
         };

@@ -32,7 +32,7 @@ fn crash_keeps_exactly_the_acknowledged_blocks() {
         let (_, mut half) = create(&client, 1_000).await.unwrap();
         half.write_all(b"half").unwrap();
         node.crash().await;
-        // A power cut leaves such a file, too.
+        // Simulate a temporary file left behind by a power cut.
         std::fs::write(data.path().join("writing/77"), b"left over").unwrap();
 
         let node = Node::start(data.path(), TestDisk::default()).await;

@@ -60,8 +60,8 @@ fn small_block_is_answered_after_its_group_is_synced() {
             let bytes = get(&client, block).await.unwrap();
             assert_eq!(bytes, test_bytes(seed as u64, 5_000));
         }
-        // The first block is written alone, and the nineteen that arrive meanwhile together, with
-        // one write and one sync each.
+        // The first block is written alone, and the nineteen that arrive meanwhile are written
+        // together. Each group takes one write and one sync.
         let synced = Event::Sync {
             inode,
             sync: SyncMode::Data,
@@ -205,7 +205,7 @@ fn forged_record_inside_a_block_is_ignored() {
             ..victim
         };
         assert!(get(&client, inside).await.is_err());
-        // Also after the surrounding block was removed.
+        // The forged record is ignored even after the surrounding block is removed.
         assert_eq!(delete(&client, &[forged]).await, [forged]);
         assert_eq!(condemn(&client, &[inside]).await, []);
         assert_eq!(get(&client, victim).await.unwrap(), b"victim");

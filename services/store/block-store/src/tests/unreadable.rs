@@ -1,4 +1,4 @@
-//! The list of blocks that a single node has lost.
+//! Tests of the list of unreadable blocks on a standalone node.
 
 use super::*;
 use crate::check::Unthrottled;

@@ -1,4 +1,4 @@
-//! Tests of the report of a store's pending copies.
+//! Tests of the backlog report, which lists a store's pending copies.
 
 use super::*;
 

@@ -7,7 +7,7 @@ use crate::tests::DAMAGES;
 use std::os::unix::fs::MetadataExt;
 
 #[test]
-fn damage_after_the_first_read_is_repaired_by_the_next() {
+fn damage_after_first_read_is_repaired_by_next_read() {
     for (damage, apply_damage) in DAMAGES {
         run(async {
             let mut cluster = Cluster::of(3).await;

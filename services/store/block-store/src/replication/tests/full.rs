@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 const MIB: u64 = 1 << 20;
 /// An eighth of the disk is reserved, and half of the reserve is for metadata alone.
 const DISK_BYTES: u64 = 32 * MIB;
-/// Free space while part of the reserve is in use: one MiB more than metadata's part.
+/// Free space while part of the reserve is in use: one MiB more than metadata's half.
 const LEFT_BYTES: u64 = 3 * MIB;
 
 /// A cluster whose last node has a small disk; `None` if that cannot be mounted.

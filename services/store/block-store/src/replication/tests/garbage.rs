@@ -1,6 +1,6 @@
-//! Tests of sweeps in a cluster: single properties, and a random simulation of everything at once.
-//! Metadata is a model here: shards that refuse outdated writes, and sweeps whose steps are delayed
-//! at random.
+//! Tests of sweeps in a cluster: individual properties, and a randomized simulation that combines
+//! them. Metadata is simulated by a model: shards that refuse outdated writes, and sweeps whose
+//! steps are delayed at random.
 
 use super::*;
 use crate::tests::{call, condemn, delete, id_of};
@@ -69,7 +69,7 @@ fn confirmation_before_a_sweep_has_an_earlier_epoch() {
     });
 }
 
-/// The files with the store's incarnation number. A restored disk has old ones again.
+/// The files whose names record the store's incarnation. Restoring a disk brings back old ones.
 fn incarnations(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     files_below(&cluster.directories[node].path().join("lives"))
 }
@@ -273,7 +273,7 @@ fn returning_node_does_not_restore_deleted_blocks() {
         cluster.network.deleted.borrow_mut().insert(deleted.id);
         // A disk has lost a block that is still referenced.
         std::fs::remove_file(cluster.file(1, &lost)).unwrap();
-        // Longer than the tombstones of the two nodes last.
+        // Wait until the tombstones on the other two nodes have expired.
         tokio::time::sleep(Duration::from_secs(24 * 3_600)).await;
         cluster.start(2).await;
         assert_eq!(
@@ -397,12 +397,12 @@ struct Write {
     writer: Option<Client<Blocks>>,
 }
 
-/// A sweep of one node between two steps.
+/// The state of one node's sweep between simulation steps.
 struct Sweep {
     client: Client<Blocks>,
     blocks: Vec<BlockRef>,
     since: Epoch,
-    /// Shards that have the barrier, and those whose references were checked.
+    /// The shards that have the barrier. `checked` lists those whose references were checked.
     fenced: BTreeSet<usize>,
     checked: BTreeSet<usize>,
     strays: bool,
@@ -421,7 +421,7 @@ struct Simulation {
     removed: u64,
 }
 
-/// As [`call`], but the store may end during the call.
+/// Like [`call`], but tolerates a store that crashes during the call.
 async fn try_call(client: &Client<Blocks>, call: BlockCall) -> Option<BlockAnswer> {
     client.call(&call, &[]).await.ok()?.0.ok()
 }
@@ -639,7 +639,7 @@ impl Simulation {
         self.set_placement().await;
     }
 
-    /// Updates the answers of metadata to inquiries before repairs.
+    /// Updates the set of blocks that the simulated metadata reports as unreferenced.
     fn publish_deleted(&self) {
         let referenced = self.referenced();
         let all = (0..CONTENTS).map(|content| id_of(&test_bytes(content, 400)));

@@ -1,4 +1,4 @@
-//! Tests of changed placements while the nodes have blocks.
+//! Tests of placement changes on nodes that already store blocks.
 
 use super::*;
 

@@ -27,7 +27,7 @@ async fn simulate(mut random: StdRng) {
     (0..NODES).for_each(|node| count(&cluster, node));
     cluster.set_placement(1, LISTS, None).await;
     let mut acknowledged = Vec::new();
-    // Only one node is damaged permanently, so a majority keeps two intact copies of each block.
+    // Bit rot only ever hits one node, so the other replicas keep their intact copies.
     let mut damaged = None;
     for step in 0..STEPS {
         let node = random.random_range(0..NODES);

@@ -84,7 +84,7 @@ impl Cluster {
     }
 }
 
-/// Three nodes with blocks, and a move that gives the fourth a copy of each.
+/// Stores blocks on three nodes, then starts a move that copies each block to the fourth node.
 async fn begin_move(is_upgraded: bool, count: u64, length: usize) -> Cluster {
     let cluster = Cluster::with_release(4, is_upgraded).await;
     cluster.set_placement(1, THREE, None).await;
