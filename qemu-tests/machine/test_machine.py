@@ -409,7 +409,7 @@ def test_upgrade_over_ssh_is_confirmed_or_rolled_back(machine, system, reinstall
     assert "upgrade" not in run_json(machine, "status")
     assert_nothing_is_lost(machine)
 
-    for _ in range(2 if reinstall else 1):  # The damaged system names the same program as the good one, so the rollback must keep that program.
+    for _ in range(2 if reinstall else 1):  # The damaged system shares the good one's program, which must stay.
         assert install(machine, damage(system)).returncode == 0
     assert machine.ssh(ssh_key(), "upgrade").returncode == 0
     for _ in range(2):

@@ -63,7 +63,7 @@ class Clients:
 
 
 class Uploader:
-    """Overwrites, deletes and reads a few objects, and knows what they must contain."""
+    """Overwrites, deletes and reads a few objects, and tracks their expected contents."""
 
     def __init__(self, bucket, **clients):
         self.bucket, self.clients, self.expected = bucket, clients, {}
@@ -99,7 +99,7 @@ def visit(port, site, turn):
 
 
 def create_site(garage, site):
-    """Returns the key of its owner."""
+    """Creates a site in Garage, and returns its owner's key."""
     key = garage.api("CreateKey", name=f"member-{site}")
     bucket = garage.api("CreateBucket", globalAlias=f"site-{site}")["id"]
     garage.api("AddBucketAlias", bucketId=bucket, globalAlias=f"www.site-{site}.test")

@@ -1,5 +1,5 @@
-"""The packages of packaging/build: each is installed below a directory, and its program runs
-from there."""
+"""The packages that packaging/build creates: each is installed into a temporary root, and its program is run from
+there."""
 
 import os
 import re
@@ -106,7 +106,7 @@ def test_purge_removes_the_configuration_and_keeps_the_data(packages, tmp_path):
     profile, version_4 = root / "etc/apparmor.d/trousseau", root / "etc/apparmor.d/abi/4.0"
     version_4.parent.mkdir(parents=True)
     dpkg("--install", package)
-    assert not profile.is_symlink(), "an older AppArmor cannot parse it"
+    assert not profile.is_symlink(), "an older AppArmor cannot parse the profile"
     version_4.touch()
     data, configuration = root / "var/lib/trousseau/seed", root / CONFIGURATION
     data.parent.mkdir()
@@ -174,7 +174,7 @@ def test_program_is_position_independent_with_full_relro():
 @pytest.mark.long
 @pytest.mark.timeout(7200)
 def test_documented_cargo_install_builds_a_working_program(tmp_path):
-    """It installs the last commit of this clone, which repeats the whole build."""
+    """Installs the last commit of this clone, so it repeats the whole build."""
     (command,) = re.findall(r"(?s)```sh\n(RUSTFLAGS=.*?)```", (REPOSITORY / "docs/install.md").read_text())
     variables = os.environ | {"CARGO_INSTALL_ROOT": str(tmp_path)}
     subprocess.run(command.replace("ADDRESS", REPOSITORY.as_uri()), shell=True, cwd=tmp_path, env=variables, check=True)

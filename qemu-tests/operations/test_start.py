@@ -1,5 +1,4 @@
-"""One command starts a node, as root and as an ordinary user; a signal stops it; the stored data
-remain."""
+"""One command starts a node, as root and as an ordinary user; a signal stops it; its data survives."""
 
 import io
 import json
@@ -280,7 +279,7 @@ def test_missing_limits_of_the_host_are_reported(own_home):
 
 
 def test_two_nodes_with_one_name_share_no_cgroup():
-    """They may belong to different clusters, and neither may use up the other's limits."""
+    """Two nodes with the same name may belong to different clusters, and neither may use up the other's limits."""
     def groups(home):
         lines = [
             line
@@ -326,7 +325,7 @@ def test_command_without_a_running_node_fails():
 
 @pytest.mark.skipif("nobody" not in USERS, reason="needs root to become another user")
 def test_other_users_have_no_access():
-    """They have no access to the control socket, the stored bytes or the keys."""
+    """Other users cannot access the control socket, the stored bytes or the keys."""
     with Home.start(user="root") as home:
         home.put("k", BODIES["file"])
         switch_user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]

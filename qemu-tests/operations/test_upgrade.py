@@ -12,7 +12,7 @@ RESTART_TIMEOUT = 60
 
 
 def with_own_program(home):
-    """Lets a node that has not been started run a copy of the program, which can be replaced."""
+    """Gives a node its own copy of the program, which the test can replace. Call it before the node starts."""
     home.program = home.own / "trousseau"
     install(home, program())
     return home

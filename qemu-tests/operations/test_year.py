@@ -31,7 +31,7 @@ class Year(Cluster):
 
     @contextmanager
     def event(self, name, homes, report):
-        """Clients of `homes` write and read during the block."""
+        """Runs clients that write to and read from `homes` during the `with` block."""
         clients, start = [default_client(home) for home in homes], time.monotonic()
 
         def write(number, iteration):

@@ -260,7 +260,7 @@ def test_listings_show_the_writer(home, s3, bucket, other):
             assert (entry["Initiator"], entry["Owner"]) == (writer, expected)
 
 
-def test_grants_are_sorted_and_prevent_enforcement(s3, bucket, app):
+def test_grants_are_sorted_and_block_bucket_owner_enforced(s3, bucket, app):
     account, group = f"id={app['access_key']}", f"uri={ALL_USERS['URI']}"
     s3.put_bucket_acl(Bucket=bucket, GrantFullControl=account, GrantRead=account, GrantReadACP=group, GrantWrite=group)
     grants = [
@@ -277,7 +277,7 @@ def test_grants_are_sorted_and_prevent_enforcement(s3, bucket, app):
         s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ownership("BucketOwnerEnforced"))
 
 
-def test_creating_again_succeeds_only_with_the_same_access(home, s3, bucket):
+def test_repeated_create_succeeds_only_with_the_same_acl(home, s3, bucket):
     s3.create_bucket(Bucket=bucket)
     s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
     s3.create_bucket(Bucket=bucket, ACL="public-read", ObjectOwnership="ObjectWriter")

@@ -1,4 +1,4 @@
-"""Server access logging with boto3: who did what in a bucket, as objects of another bucket."""
+"""Server access logging with boto3: the requests to one bucket are logged as objects in another."""
 
 import http.client
 import re
@@ -45,7 +45,7 @@ def parse_line(line):
 
 
 def read_log(home, s3, logs):
-    """The keys and the lines of the log, after a restart of the service that buffers them."""
+    """Flushes the log by restarting the frontend, and returns the log's object keys and lines."""
     home.run_json("restart", "s3-frontend")
 
     def found():

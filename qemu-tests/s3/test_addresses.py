@@ -1,4 +1,4 @@
-"""Presigned URLs, and buckets in the host name."""
+"""Presigned URLs and virtual-hosted-style addressing."""
 
 import io
 import socket
@@ -47,9 +47,8 @@ def test_default_presigned_urls_of_boto3_are_accepted(home, bucket):
     """Signature Version 2 in us-east-1: put, get with an overridden header, head and delete, in
     path and virtual-host style."""
     def send_to(url, method="GET", body=None):
-        # This connects to the node's address, because not every resolver knows names below
-        # localhost. It does not use urllib, which adds a content type, and this version signs the
-        # content type.
+        # This connects to the node's address, because not every resolver resolves subdomains of localhost. It avoids
+        # urllib, which would add a Content-Type header that Signature Version 2 signs.
         parts = urlsplit(url)
         local_url = urlunsplit(parts._replace(netloc=f"127.0.0.1:{home.port}"))
         return urllib3.request(method, local_url, body=body, headers={"Host": parts.netloc}, retries=False)
@@ -184,7 +183,7 @@ def test_bucket_in_the_host_name(home, bucket, localhost_names):
 
 
 def test_connection_serves_several_requests(home, s3, bucket, key):
-    """One connection, several requests, also after an error."""
+    """A connection stays usable, even after an error response."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"x" * 1000)
     request = Request("GET", f"/{bucket}/k", headers={"Host": "h"}).sign(key).bytes()
     with connect(home.address) as connection:
@@ -199,7 +198,7 @@ def test_connection_serves_several_requests(home, s3, bucket, key):
 
 
 def test_expect_100_continue(home, bucket, key):
-    """curl waits for `100 Continue` before it sends a large body; a refusal comes without it."""
+    """curl waits for `100 Continue` before it sends a large body; a refused request gets its error instead."""
     body = bytes_of(50_000)
     request = Request("PUT", f"/{bucket}/k", headers={"Host": "h", "Expect": "100-continue"}, body=body).sign(key)
     with connect(home.address) as connection:
@@ -235,8 +234,8 @@ def test_final_response_without_100_continue_closes_connection(home, bucket, key
 
 
 def test_uploads_of_files_share_one_connection(home, bucket):
-    """boto3 waits for `100 Continue` whenever it reads from a file: an empty file, a refused one,
-    and the next ones."""
+    """boto3 waits for `100 Continue` whenever it uploads a file. Uploads must still work after an empty file or a
+    refused upload."""
     s3 = home.client(max_pool_connections=1, read_timeout=15)
     for body in (b"", b"x" * 10, b"", b"x" * 200_000, b""):
         s3.put_object(Bucket=bucket, Key="k", Body=io.BytesIO(body))

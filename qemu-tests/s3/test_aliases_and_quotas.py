@@ -1,4 +1,4 @@
-"""What an operator sets for a bucket: aliases, and quotas for objects and bytes."""
+"""Bucket aliases, and bucket quotas on objects and bytes."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -1,5 +1,5 @@
-"""Bad input gets AWS's error and uses bounded memory; it stores nothing and crashes nothing (the
-module's node counts the restarts)."""
+"""Bad input gets AWS's error and uses bounded memory; it stores nothing and crashes nothing (the `home` fixture checks
+that no process restarts)."""
 
 import contextlib
 import hashlib
@@ -492,7 +492,7 @@ def test_aborted_connections_leak_no_descriptors(home, s3, bucket, key):
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1, 0, 0, 0, 0, 0, 0, 0]))
             connection.close()
 
-    abort_connections(20)  # Descriptors that are opened once and kept are open now.
+    abort_connections(20)  # Warm-up: opens the descriptors that the services keep.
     before = wait_until(descriptors, 10, "descriptors")
     abort_connections(200)
 

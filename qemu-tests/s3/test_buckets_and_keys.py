@@ -1,4 +1,4 @@
-"""Buckets, and the rights of access keys to them, through S3 and the command line."""
+"""Buckets and access key permissions, through S3 and the command line."""
 
 import uuid
 from datetime import UTC, datetime, timedelta

@@ -43,7 +43,7 @@ def race(write):
 
 
 @pytest.mark.parametrize("size", [10, INLINE_MAX + 1, MIB])
-def test_one_of_32_first_puts_succeeds(s3, bucket, size):
+def test_one_of_32_if_none_match_puts_succeeds(s3, bucket, size):
     for round in range(5):
         key = f"k{round}"
         winners = race(

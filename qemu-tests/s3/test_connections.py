@@ -10,7 +10,7 @@ from home import USERS, Home, wait_until
 OPEN_FILES = 1024
 """The limit of an ordinary user on many hosts."""
 CONNECTIONS_MAX = 384
-"""The number of connections that a service keeps with this limit."""
+"""The maximum number of connections that a service keeps open under this limit."""
 REQUEST = b"GET /nothing HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 

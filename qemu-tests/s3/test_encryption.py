@@ -33,7 +33,7 @@ DEFAULT = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AE
 
 KMS = {"ServerSideEncryption": "aws:kms"}
 KINDS = {"managed": (MANAGED, {}), "kms": (KMS, {}), "customer": (CUSTOMER, CUSTOMER)}
-"""The parameters of a put, and of the reads after it."""
+"""Kind → the parameters for writing an object, and the parameters for reading it."""
 
 
 def upload(s3, bucket, key, parts, part_parameters, **parameters):
@@ -74,7 +74,7 @@ def test_encrypted_objects_are_returned_unchanged(s3, bucket, kind, size):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_any_range_can_be_read(s3, bucket, kind, rng):
-    """A chunk has 65,520 bytes of the object, a block has 4 MiB of the stored data."""
+    """The ranges cover the boundaries of chunks (65,520 bytes of plaintext) and blocks (4 MiB of stored data)."""
     put, get = KINDS[kind]
     size = 9 * MIB + 13
     body = bytes_of(size)

@@ -65,7 +65,7 @@ def wait_until_delivered(hook, bucket, expected):
     wait_until(lambda: len(hook.events(bucket)) >= count, DELIVERY_TIMEOUT, f"{count} events are delivered")
     assert by_key(hook.events(bucket)) == expected
     numbers = [event.object["sequencer"] for event in hook.events(bucket)]
-    assert numbers == sorted(set(numbers)), "in order, and each once"
+    assert numbers == sorted(set(numbers)), "the events arrive in order, without duplicates"
 
 
 def multipart(s3, bucket, key):

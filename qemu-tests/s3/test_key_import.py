@@ -19,7 +19,7 @@ def home():
 
 @pytest.fixture
 def garage():
-    """Calls the admin API of a Garage without keys."""
+    """A function that calls the admin API of a new Garage, which has no keys yet."""
     with Garage() as store:
         store.api("DeleteKey", id=store.access_key)
         yield store.api
@@ -124,7 +124,7 @@ POLICIES = {
     "network": [statement("Allow", "s3:*", "*", Condition={"IpAddress": {"aws:SourceIp": ["192.0.2.0/24"]}})],
     "prefix": [statement("Allow", "s3:ListBucket", "photos", Condition={"StringLike": {"s3:prefix": ["homes/*"]}})],
 }
-"""Each is the policy of the user with the same name."""
+"""User name → the statements of that user's policy."""
 
 
 def allowed_requests(client, admin):
@@ -201,7 +201,7 @@ def test_imported_minio_keys_have_the_same_permissions(home, tmp_path):
             assert on_node == on_minio and bool(on_node) == (name not in ("network", "banned", "disabled")), name
     assert home.run_json(*command)["changes"] == []
 
-    # A policy for all buckets would now open buckets that are in use.
+    # A policy for all buckets would now grant access to buckets that are in use.
     home.run_json("key", "delete", "denials")
     done = home.trousseau(*command)
     assert done.returncode == 1 and "its policy covers bucket other" in done.stdout

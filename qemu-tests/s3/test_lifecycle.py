@@ -47,7 +47,7 @@ def put(s3, bucket, *rules):
 
 
 def expired(**filters):
-    """A rule that makes all matching objects due since midnight."""
+    """A rule under which all matching objects expired last midnight."""
     return {"ID": "due", "Filter": filters or {"Prefix": ""}, "Status": "Enabled", "Expiration": {"Date": TODAY}}
 
 

@@ -1,5 +1,4 @@
-"""Listings of both versions, compared with a small model, over keys that could be mistaken for
-something else."""
+"""ListObjects and ListObjectsV2, compared with a small model, using keys that are easy to mishandle."""
 
 import threading
 
@@ -14,7 +13,7 @@ KEYS = sorted(set(ODD_KEYS + CONTROL_KEYS), key=lambda key: key.encode())
 
 
 def model(keys, prefix="", delimiter="", after=""):
-    """Everything that a listing has to show, in order: keys, and common prefixes in their place.
+    """Everything that a listing has to show, in order: keys, and the common prefixes that replace groups of keys.
 
     After a common prefix, the listing continues after all keys with this prefix, as the next page
     of version 1 does. After a key, it continues with what follows that key, even if this is a
@@ -140,7 +139,7 @@ def test_names_are_url_encoded_on_request_only(home, s3, odd_bucket, key):
 
 
 def test_listing_is_exact_during_writes(s3, bucket):
-    """Keys that remain are in each listing, while many others are created and deleted between the
+    """Permanent keys appear in every listing, while many others are created and deleted between the
     pages."""
     permanent = [f"stay/{number:03}" for number in range(100)]
     for key in permanent:
