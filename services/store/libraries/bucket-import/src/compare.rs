@@ -76,7 +76,11 @@ impl Comparison<'_> {
             if let Err(difference) = self.version(&pair.key, old, local).await {
                 // A client may have changed the version's tags or lock here.
                 let is_changed_by_client = self.old.origin(&pair.key).await? == Origin::Client;
-                return if is_changed_by_client { Ok(0) } else { Err(difference) };
+                return if is_changed_by_client {
+                    Ok(0)
+                } else {
+                    Err(difference)
+                };
             }
         }
         Ok(pair.old.len() as u64)

@@ -16,7 +16,8 @@ use std::ops::ControlFlow;
 /// so that it is not reused in a later bucket with the same name.
 const ORDERS_PER_MS: u64 = 1 << 16;
 
-/// Finds a version; `None` is the current one. The inner error is the reason if there is none.
+/// Finds a version, or the current one if `version` is `None`. The inner error says why it was not
+/// found.
 pub(super) fn find<R: Rows>(
     rows: &R,
     bucket: BucketId,
@@ -85,7 +86,7 @@ pub(super) fn older<R: Rows>(
     let Some(order) = order else { return Ok(None) };
     let found: Option<OlderVersion> =
         changes::get(rows, &rows::older_version(bucket, key, order), "version")?;
-    // The version `null` also has an order, but cannot be requested by it.
+    // The version `null` also has an order, but cannot be requested by that number.
     Ok(found.filter(|older| older.version().id() == version))
 }
 

@@ -1,11 +1,11 @@
-//! Encryption of objects at rest: chunks of an object's data, data keys wrapped by a master key,
-//! proofs of customers' keys.
+//! Encryption of objects at rest: encrypts object data in chunks, wraps data keys with a master
+//! key, and verifies customer-provided keys.
 //!
 //! Every object and every part is a *stream* with its own random salt. The stream's key is derived
 //! from a secret and the salt (HKDF, RFC 5869). The secret is either a random data key, which
 //! metadata stores wrapped by a master key (SSE-S3), or the key that the client sends with each
-//! request (SSE-C), of which only a salted proof is stored. Pure: bytes in, bytes out; the caller
-//! supplies salts and keys.
+//! request (SSE-C). Only a salted proof of a client's key is stored. Pure: bytes in, bytes out; the
+//! caller supplies salts and keys.
 //!
 //! *Not* detected: an old version of an object that is restored together with its metadata row.
 //! Rows are trusted; block files are not.
@@ -55,8 +55,8 @@ impl KeyType for KeyLength {
     }
 }
 
-/// Derives 32 bytes for one purpose. HKDF yields up to 8,160 bytes, so the error does not occur; it
-/// is returned nevertheless, because the alternative would be a key of zeros.
+/// Derives 32 bytes for one purpose. HKDF yields up to 8,160 bytes, so this cannot fail in
+/// practice. It still returns a `Result`, because the alternative would be a key of zeros.
 fn derive(secret: &Secret, salt: &[u8; SALT_BYTES], purpose: &str) -> Result<[u8; 32], Damaged> {
     let mut derived = [0; KEY_BYTES];
     let extracted = HkdfSalt::new(HKDF_SHA256, salt).extract(&secret.0);

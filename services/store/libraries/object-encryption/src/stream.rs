@@ -1,4 +1,4 @@
-//! Encrypts a stream as chunks with AES-256-GCM; each chunk can be decrypted alone.
+//! Encrypts a stream as chunks with AES-256-GCM; each chunk can be decrypted independently.
 //!
 //! The nonce holds the chunk's number and a flag for the last chunk: the STREAM construction
 //! (Hoang, Reyhanitabar, Rogaway, Vizár: Online Authenticated Encryption and its Nonce-Reuse
@@ -30,7 +30,7 @@ fn stream_key(secret: &Secret, salt: &[u8; SALT_BYTES]) -> Result<LessSafeKey, D
     derive_key(secret, salt, "trousseau object stream")
 }
 
-/// Zeros, the chunk's number in four bytes, and the flag for the last chunk.
+/// Builds a nonce: zero padding, the four-byte chunk number, and the last-chunk flag.
 fn nonce(chunk: u32, last: bool) -> Nonce {
     let mut nonce = [0; NONCE_LEN];
     let [.., a, b, c, d, end] = &mut nonce;

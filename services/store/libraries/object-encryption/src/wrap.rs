@@ -2,7 +2,7 @@
 //!
 //! The wrapping key is derived from the master key and the object's salt, so it is used once and
 //! needs no nonce: one master key can wrap any number of data keys. The bucket is authenticated,
-//! too: a wrapped key that was moved to an object of another bucket does not unwrap. The same holds
+//! too: a wrapped key that was moved to an object in another bucket does not unwrap. The same holds
 //! for the encryption context of SSE-KMS.
 
 use crate::{Damaged, KEY_BYTES, SALT_BYTES, Secret, derive, derive_key};

@@ -1,4 +1,4 @@
-//! Decides whether a caller may do what a request asks, from the rights of its key, the key's
+//! Decides whether a caller may perform a request, based on its key's rights, the key's
 //! policy and the bucket's policy.
 //!
 //! Access is granted either by the caller's key (its policy or, without one, its rights) or by the
@@ -222,8 +222,8 @@ fn has_right(authorized: &Authorized, required: RequiredRight) -> bool {
         }
 }
 
-/// Whether public grants are ignored. They would reveal previews and old deploys, and bypass a
-/// site's password.
+/// Whether public grants must be ignored for this request, because they would reveal previews and
+/// old deploys, and bypass a site's password.
 pub(crate) fn excludes_public(
     authorized: &Authorized,
     key: Option<&str>,

@@ -234,7 +234,7 @@ async fn evaluate(
     Ok(verified)
 }
 
-/// Checks the precondition in `header`, which guards against using somebody else's bucket.
+/// Checks the expected bucket owner in `header`, which guards against using somebody else's bucket.
 fn check_owner(
     authorized: &Authorized,
     parsed: &ParsedRequest,
@@ -246,7 +246,7 @@ fn check_owner(
     }
 }
 
-/// The tags of an object; none if it does not exist.
+/// The tags of an object; empty if it does not exist.
 async fn tags_of(
     authorized: &Authorized,
     (bucket, key, version): (BucketId, String, Option<VersionId>),
@@ -311,7 +311,8 @@ impl Admission {
     /// The request's own bucket.
     ///
     /// # Errors
-    /// `NoSuchBucket`; not for requests whose [`RequiredRight`] includes a bucket.
+    /// `NoSuchBucket`. Cannot happen if the request's [`RequiredRight`] requires the bucket to
+    /// exist.
     pub fn bucket(&self) -> Result<&Rc<Bucket>, S3Error> {
         self.bucket
             .as_ref()
@@ -694,7 +695,7 @@ impl Admission {
         )))
     }
 
-    /// Repeats all checks after a change of keys, rights or buckets, until all pass at the same
+    /// Repeats all checks after keys, rights or buckets have changed, until all pass at the same
     /// revision.
     async fn renew(&self) -> Result<(), Failure> {
         let checked_rights: Vec<CheckedRight> = self.checked_rights.borrow().clone();

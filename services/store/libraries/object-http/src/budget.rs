@@ -35,8 +35,8 @@ impl Budget {
         Some(Share { _permit: permit })
     }
 
-    /// Takes `kib` from the budget (at most all of it), and waits for a limited time if less is
-    /// left.
+    /// Takes `kib` from the budget (at most all of it), and waits for a limited time if not enough
+    /// is free.
     ///
     /// # Errors
     /// `SlowDown`, after which clients try again later.

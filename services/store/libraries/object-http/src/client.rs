@@ -93,7 +93,7 @@ impl Client {
         }
     }
 
-    /// The node as its own client. Its requests do not cross a network.
+    /// The client for the node's internal requests, which do not cross a network.
     pub fn internal() -> Self {
         Self {
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),

@@ -8,7 +8,7 @@
 //! slot. So the number of slots limits the memory of a service, and further connections are cheap.
 //!
 //! A request to an installed server can last for hours. It therefore adds an [`ExtraSlot`], and an
-//! *upgraded* connection has no slot at all. The number of [`Upstream`] sockets limits both.
+//! *upgraded* connection has no slot at all. Both are bounded by the limit on [`Upstream`] sockets.
 
 use crate::activity::{Activity, Instruction, Phase, SharedState};
 use crate::limits::ConnectionLimits;
@@ -262,9 +262,9 @@ impl Connections {
 }
 
 impl Entry {
-    /// Waits for an active slot after bytes have arrived. Slots become free because each step of a
-    /// request has a time limit. A connection that waits too long is closed, like one whose request
-    /// does not arrive.
+    /// Waits for an active slot after bytes have arrived. A slot eventually becomes free, because
+    /// each step of a request has a time limit. A connection that waits too long is closed, like
+    /// one whose request does not arrive.
     pub async fn activate(&self) -> Option<ActiveSlot> {
         self.unpark(Phase::Waiting);
         let slot = self.table.slot().await?;
@@ -290,7 +290,7 @@ impl Entry {
     /// Releases the slot permanently, because the connection carries no more requests.
     pub(crate) fn upgrade(&self, slot: ActiveSlot) {
         drop(slot);
-        self.table.parked_count.update(|count| count + 1); // its buffers are free, too
+        self.table.parked_count.update(|count| count + 1); // its buffers are freed, too
         self.activity.enter(Phase::Upgraded);
         if let Some(activity) = self.table.active.borrow_mut().remove(&self.number) {
             self.table

@@ -83,7 +83,7 @@ pub async fn add(parsed: &ParsedRequest, response: &mut Response) {
     }
 }
 
-/// Keeps the other values of `Vary`, such as `Accept-Encoding`.
+/// Adds the CORS value to `Vary`, keeping other values such as `Accept-Encoding`.
 fn add_vary(response: &mut Response) {
     let headers = response.headers_mut();
     if !headers

@@ -58,14 +58,15 @@ pub struct Authorized {
     website: OnceCell<Option<Rc<WebsiteConfiguration>>>,
     site: OnceCell<Option<Rc<State>>>,
     site_password: OnceCell<Option<Rc<Password>>>,
-    /// The signing key last used, with its day and region: deriving one costs more than verifying a signature.
+    /// The last signing key used, with its day and region. Cached, because deriving it costs more
+    /// than verifying a signature.
     signing: RefCell<Option<(String, String, SigningKey)>>,
 }
 
 impl Authorized {
     /// The ID of the bucket's owner in responses: the access key that created it. A bucket created
     /// on the command line has no such key, and appears to belong to the caller. Anonymous callers
-    /// learn no access key, unless the bucket has ACLs.
+    /// are not shown an access key unless the bucket has ACLs.
     pub fn owner_id(&self) -> &str {
         let caller = self.key.as_ref().map(|key| key.access_key.as_str());
         let is_shown = caller.is_some() || self.kinds.has(SettingKind::AccessLists);
@@ -183,7 +184,7 @@ impl Logging {
     }
 }
 
-/// Access key and bucket.
+/// The access key and the bucket name.
 type CacheKey = (Option<String>, Option<String>);
 
 /// The cache of one thread. All entries have the same revision; there are at most

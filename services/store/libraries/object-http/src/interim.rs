@@ -1,7 +1,7 @@
 //! Interim responses, which keep a client waiting while blocks are replicated over a slow link.
 //!
 //! aws-cli and boto3 send ten parts at a time, and give up if a response does not begin within 60
-//! s. On a home uplink replicating these parts takes longer. Not reading the body does not help,
+//! s. On a home uplink, replicating these parts takes longer. Not reading the body does not help,
 //! because a whole part fits into the sockets' buffers. Each `100 Continue` restarts the timeout.
 
 use crate::activity::Activity;

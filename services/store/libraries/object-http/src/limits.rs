@@ -13,7 +13,7 @@ pub struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// The limits for the manifests' `open_files` value.
+    /// The limits that the manifests' `open_files` value allows.
     pub const FULL: Self = Self {
         connections: CONNECTIONS_MAX,
         active_max: ACTIVE_MAX,
@@ -26,7 +26,7 @@ impl ConnectionLimits {
     };
 
     /// The limits that `files` descriptors allow. An ordinary user on a host may have fewer than
-    /// the manifest requests; then half of them are reserved for block files.
+    /// the manifest requests; in that case half of the descriptors are reserved for block files.
     pub fn within(files: u64) -> Self {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
         let client_files = files.saturating_sub(FILES_SPARE.min(files / 4));
@@ -39,7 +39,7 @@ impl ConnectionLimits {
     }
 
     /// The maximum number of connections that are proxied to installed servers. Each counts as two
-    /// connections, and they leave one connection for each active slot.
+    /// connections. One connection per active slot is held back for other requests.
     pub const fn proxied_max(self) -> usize {
         self.connections.saturating_sub(self.active_max) / 2
     }
@@ -55,8 +55,8 @@ impl ConnectionLimits {
 
 /// The maximum number of serving threads. Home servers rarely have more than eight cores.
 pub const WORKERS_MAX: usize = 8;
-/// The maximum number of client connections in the process. Beyond it, the connection with the
-/// longest idle time is closed or, if none is idle, the new one.
+/// The maximum number of client connections in the process. At the limit, the longest-idle
+/// connection is closed; if none is idle, the new connection is closed.
 pub const CONNECTIONS_MAX: usize = 12_000;
 /// The maximum number of connections with an active slot and buffers; see [`crate::connections`].
 /// Further requests wait until one of them is idle.
@@ -64,8 +64,8 @@ pub const ACTIVE_MAX: usize = 2_000;
 /// Memory of a parked connection in KiB. Most of it is the kernel's socket, which counts towards
 /// the cgroup's limit too.
 const PARKED_KIB: usize = 6;
-/// Memory of an active connection in KiB, without the part that [`BUDGET_KIB`] counts: hyper's
-/// buffers and the parsed headers of a request.
+/// Memory of an active connection in KiB: hyper's buffers and the parsed request headers. Excludes
+/// what [`BUDGET_KIB`] counts.
 const ACTIVE_KIB: usize = 48;
 /// Seconds without a request after which a connection parks: it releases everything but its socket.
 pub const PARK_DELAY_S: u64 = 1;
@@ -153,7 +153,7 @@ pub const CACHE_TTL_S: u64 = 5;
 pub const LOGGED_BYTES_MAX: usize = 1_536 * 1024;
 /// Memory of the process without connections, with its cache of keys and policies.
 const BASE_KIB: usize = 10 * 1024;
-/// `memory_mb` in the manifest of `s3-frontend`, without its 320 MB for archives of web sites.
+/// `memory_mb` in the manifest of `s3-frontend`, excluding the 320 MB for web site archives.
 const MEMORY_KIB: usize = 344 * 1024;
 const _: () = assert!(
     CONNECTIONS_MAX * PARKED_KIB
@@ -178,7 +178,7 @@ pub const HTTP2_CONNECTIONS_MAX: usize = HTTP2_OFFERED_MAX + 2_000;
 /// Memory of an HTTP/2 connection in KiB, without its window: the buffers for frames and TLS, a
 /// batch before and after encryption, the tables of HPACK, and an incomplete head.
 const HTTP2_KIB: usize = 256;
-/// The frames that an HTTP/2 connection collects for one write, in bytes.
+/// The number of bytes of frames that an HTTP/2 connection batches into one write.
 pub const BATCH_BYTES: usize = 64 * 1024;
 /// The bytes of request bodies that an HTTP/2 connection accepts before they are read.
 pub const WINDOW_BYTES: u32 = 128 * 1024;
@@ -198,7 +198,8 @@ pub const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 pub const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 /// Memory for the waiting streams of all connections, in bytes.
 pub const QUEUED_TOTAL_BYTES_MAX: usize = 128 * QUEUED_BYTES_MAX;
-/// A stream reads a file in chunks of this size. It holds two, in place of the buffers of HTTP/1.1.
+/// A stream reads a file in chunks of this size. It holds two chunks, instead of the HTTP/1.1
+/// buffers.
 pub const STREAM_CHUNK_BYTES: usize = 64 * 1024;
 /// A connection is closed when its cancelled streams outnumber its completed ones by this many
 /// (rapid reset, CVE-2023-44487).

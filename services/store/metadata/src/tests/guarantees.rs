@@ -137,7 +137,9 @@ fn handover_requires_another_voter_that_can_lead() {
             .await;
         let led_here = || world.leader(0).as_deref() == Some("n1");
         world.wait_until("n1 leads", led_here).await;
-        world.wait_until("another voter can lead", can_hand_over).await;
+        world
+            .wait_until("another voter can lead", can_hand_over)
+            .await;
     });
 }
 

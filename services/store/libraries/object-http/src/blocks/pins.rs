@@ -3,7 +3,7 @@
 //!
 //! Block-store keeps unreferenced blocks as long as the connection that created them pins them.
 //! [`Placement`] records the pins and writers of one upload and releases them when it is dropped,
-//! for any reason: the object is written, the client disconnected, a digest was wrong. Calls that
+//! whether the object was written, the client disconnected or a digest was wrong. Calls that
 //! create pins run in tasks that hold the placement, so no pin leaks if the upload ends before the
 //! reply.
 
@@ -78,7 +78,7 @@ async fn release(resources: Release) {
 
 /// A block file that is being written.
 pub(crate) struct OpenWriter {
-    /// Write-only and empty.
+    /// The block's file: write-only, and initially empty.
     pub(crate) file: OwnedFd,
     number: u64,
     _permit: OwnedSemaphorePermit,

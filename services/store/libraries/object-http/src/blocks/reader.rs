@@ -28,7 +28,7 @@ pub struct Extent {
     pub block: BlockRef,
     /// Offset of the first byte.
     pub from: u32,
-    /// Offset after the last byte.
+    /// The end offset (exclusive).
     pub to: u32,
 }
 

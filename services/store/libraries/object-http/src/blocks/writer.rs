@@ -22,7 +22,7 @@ const ATTEMPTS_MAX: u32 = 5;
 pub struct BlockWriter {
     worker: Rc<Worker>,
     key: HashKey,
-    /// Bytes that belong to later blocks.
+    /// The number of bytes not yet assigned to a block.
     unassigned_bytes: u64,
     /// Whether the body may be shorter than announced.
     open_ended: bool,
@@ -49,7 +49,7 @@ enum Current {
 struct BlockFile {
     writer: OpenWriter,
     hasher: blake3::Hasher,
-    /// Neither hashed nor written yet.
+    /// Bytes that are not yet hashed or written.
     pending: Vec<u8>,
     length: u32,
     left: usize,
@@ -57,7 +57,7 @@ struct BlockFile {
 
 /// The stored bytes of an upload.
 pub struct StoredData {
-    /// Never [`Content::Parts`].
+    /// The content; never [`Content::Parts`].
     pub content: Content,
     /// Protects the blocks from garbage collection.
     pub hold: Hold,
@@ -279,9 +279,9 @@ impl BlockWriter {
         Ok(())
     }
 
-    /// Whether block-store holds nothing yet, so that the upload can start again on another
-    /// connection.
-    fn has_placed_nothing(&self) -> bool {
+    /// Whether block-store holds nothing from this upload yet, so that the upload can start again
+    /// on another connection.
+    fn has_stored_nothing(&self) -> bool {
         self.blocks.is_empty() && self.placing.is_empty()
     }
 
@@ -296,7 +296,7 @@ impl BlockWriter {
             attempts += 1;
             match created {
                 Err(Failure::Call(CallError::NotSent | CallError::Lost))
-                    if self.has_placed_nothing() && attempts < ATTEMPTS_MAX =>
+                    if self.has_stored_nothing() && attempts < ATTEMPTS_MAX =>
                 {
                     self.placement = None;
                 }
@@ -307,7 +307,7 @@ impl BlockWriter {
 
     async fn store(&mut self, bytes: Vec<u8>) -> Result<(), S3Error> {
         let id = BlockId(*blake3::keyed_hash(&self.key.0, &bytes).as_bytes());
-        if !self.has_placed_nothing() {
+        if !self.has_stored_nothing() {
             // The last block of a larger object is written in parallel with the block before it.
             let placement = self.placement().await?;
             self.placing.push_back(placement.store(id, self.key, bytes));
@@ -358,7 +358,7 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Writes into the page cache, so it waits only if the kernel throttles the writer.
+    /// Writes into the page cache, so it blocks only if the kernel throttles the writer.
     fn write_pending(&mut self) -> Result<(), Failure> {
         self.hasher.update(&self.pending);
         let mut rest = self.pending.as_slice();

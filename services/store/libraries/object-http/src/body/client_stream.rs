@@ -113,7 +113,7 @@ impl ClientStream {
 
     /// Puts back bytes that were read ahead: the start of the next request, if it arrived together
     /// with the previous one. Copied, because even an empty slice of the reader's buffer would keep
-    /// the whole buffer.
+    /// the whole buffer alive.
     pub fn put_back(&mut self, bytes: &[u8]) {
         self.read_ahead = Bytes::from([bytes, &self.read_ahead].concat());
     }
@@ -154,7 +154,7 @@ impl ClientStream {
         }
     }
 
-    /// Whether [`Self::poll_send`] has something to do.
+    /// Whether encrypted records are waiting for [`Self::poll_send`].
     pub(super) fn is_sending(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| !tls.sealed.is_empty())
     }

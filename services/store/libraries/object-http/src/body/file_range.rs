@@ -174,7 +174,7 @@ impl Placeholders {
 }
 
 /// Maps file read errors to `UnexpectedEof`: a bad sector, a page that fails fs-verity, a damaged
-/// file system or a lost NFS server. Sockets return none of them.
+/// file system or a lost NFS server. Sockets never return these errors.
 fn reading_error(errno: Errno) -> io::Error {
     match errno {
         Errno::IO | Errno::UCLEAN | Errno::BADMSG | Errno::STALE => {
@@ -195,7 +195,7 @@ pub struct FileRange {
 }
 
 impl FileRange {
-    /// The bytes `from` to `to` (excluded) of `file`, a regular file opened for reading;
+    /// The bytes `from..to` of `file`, a regular file opened for reading;
     /// `replacement` fetches another one if reading fails. `None` if every slot is in use or the
     /// range exceeds a block.
     pub fn new(

@@ -101,8 +101,8 @@ impl Socket {
         }
     }
 
-    /// Like `poll_write`, but encrypts all of `bytes` for one system call. They must not be a
-    /// placeholder.
+    /// Like `poll_write`, but encrypts all of `bytes` and sends them in one system call. `bytes`
+    /// must not be a placeholder.
     pub(crate) fn poll_write_records(
         &mut self,
         context: &mut Context<'_>,
@@ -118,7 +118,7 @@ impl Socket {
     /// Sends the rest of an interim response.
     fn poll_interim(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.unsent_interim.is_empty() {
-            // Taken during the write, which would otherwise call this function again.
+            // Take the bytes out during the write, or the write would recurse into this function.
             let rest = std::mem::take(&mut self.unsent_interim);
             let written = hyper::rt::Write::poll_write(Pin::new(&mut *self), context, rest)?;
             self.unsent_interim = rest;

@@ -54,7 +54,7 @@ fn longest_idle_connection_makes_room() {
     assert_eq!(
         instruction(&parked),
         Some(Instruction::CloseNow),
-        "idle since 1"
+        "idle since second 1"
     );
     drop(parked);
     used_later.park(slot);
@@ -62,7 +62,7 @@ fn longest_idle_connection_makes_room() {
     assert_eq!(
         instruction(&used_later),
         Some(Instruction::CloseNow),
-        "the first of 2"
+        "the older of two connections idle since second 2"
     );
     drop(used_later);
     let slots = [activate(&newest), activate(&newer)];
@@ -131,7 +131,7 @@ fn waiting_request_gets_the_slot_of_an_idle_connection() {
     let table = table(10, 2);
     let all: [Entry; 4] = std::array::from_fn(|_| table.enter().unwrap());
     let [idle, slow, first, second] = &all;
-    let (idle_place, _slow) = (activate(idle), activate(slow));
+    let (idle_slot, _slow) = (activate(idle), activate(slow));
     request(idle);
     slow.activity.on_read();
     let mut context = Context::from_waker(Waker::noop());
@@ -142,9 +142,9 @@ fn waiting_request_gets_the_slot_of_an_idle_connection() {
     assert_eq!(
         (instruction(idle), instruction(slow)),
         (Some(Instruction::Park), None),
-        "a slow one is not idle"
+        "a slow sender is not idle"
     );
-    idle.park(idle_place);
+    idle.park(idle_slot);
     let Poll::Ready(Some(slot)) = first_waits.as_mut().poll(&mut context) else {
         panic!("the slot is free");
     };
@@ -199,13 +199,13 @@ fn slow_sender_loses_its_slot_to_a_waiting_request() {
 }
 
 #[test]
-fn stop_reaches_parked_and_parking_connections() {
+fn shutdown_reaches_parked_and_parking_connections() {
     let table = table(10, 10);
     let (parked, idle) = (table.enter().unwrap(), table.enter().unwrap());
     let slot = activate(&idle);
     table.finish();
     assert_eq!(instruction(&parked), Some(Instruction::CloseAfterRequest));
-    // It has received this instruction, but still parks because of an earlier one.
+    // The connection consumes the close instruction, but still parks because of an earlier one.
     let mut context = Context::from_waker(Waker::noop());
     assert!(
         pin!(idle.activity.next_instruction())
@@ -221,7 +221,7 @@ fn stop_reaches_parked_and_parking_connections() {
 }
 
 #[test]
-fn proxied_request_leaves_the_number_of_free_slots() {
+fn proxied_request_does_not_reduce_the_free_slots() {
     let table = table(10, 1);
     let (proxied, other) = (table.enter().unwrap(), table.enter().unwrap());
     let proxied_slot = activate(&proxied);

@@ -5,7 +5,7 @@
 //! metadata row; block ids and lengths refer to the ciphertext. ETags and checksums cover the
 //! plaintext. The exception is an object with a customer-provided key (SSE-C): its ETag is random,
 //! because an MD5 would reveal information about the content. The bytes of encrypted objects pass
-//! through this process in both directions; those of other objects go directly from file to socket.
+//! through this process in both directions; unencrypted objects go directly from file to socket.
 
 mod reader;
 mod writer;
@@ -251,7 +251,8 @@ const OBJECT_ERRORS: KeyErrors = KeyErrors {
     mismatch: || ErrorCode::AccessDenied.into(),
 };
 
-/// The key of stored data and its response headers; `None` if the data is not encrypted.
+/// Returns the decryption key and the response headers for stored data; `None` if the data is not
+/// encrypted.
 fn find_key(
     sent: Option<&CustomerKey>,
     encryption: Option<&Encryption>,

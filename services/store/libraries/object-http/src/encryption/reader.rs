@@ -19,7 +19,7 @@ pub struct DecryptingReader {
     secret: Secret,
     /// Streams that are encrypted separately: the object, or its parts.
     segments: VecDeque<Segment>,
-    /// The upload of a multipart object.
+    /// The upload ID of a multipart object.
     upload: String,
     current: Option<Chunks>,
 }

@@ -3,7 +3,7 @@
 //! The connection cannot park, because its header compression has state. It has no active slot;
 //! each of its requests takes one instead. [`streams`] admits the requests and watches their
 //! progress, [`request`] converts them to their HTTP/1.1 form, [`body`] reads their files, and
-//! [`socket`] collects frames into few writes.
+//! [`socket`] batches frames into fewer writes.
 
 mod body;
 mod request;
@@ -81,7 +81,8 @@ impl<H: Handler> Connection<H> {
         }
     }
 
-    /// Returns `true` if the protocol has ended, and `false` if the connection must close at once.
+    /// Returns `true` if the HTTP/2 session has ended, and `false` if the connection must close at
+    /// once.
     async fn serve_streams(self: Rc<Self>, entry: &Entry, socket: &BatchingSocket) -> bool {
         let streams = Streams::new(entry.activity.clone(), self.worker.connections.clone());
         let service =
@@ -172,8 +173,8 @@ impl<H: Handler> Connection<H> {
             && !self.handler.serves_host(&self.worker, host).await
     }
 
-    /// The UDP port number equals the TCP port number, both on this host and on any router in front
-    /// of it.
+    /// Sets `Alt-Svc`. Assumes that the UDP port number equals the TCP port number, both on this
+    /// host and on any router in front of it.
     fn advertise_http3(&self, response: &mut Response, authority: &Authority) {
         if self.client.is_direct && self.worker.http3_services.load(Ordering::Relaxed) > 0 {
             let port = authority.port_u16().unwrap_or(HTTPS_PORT);

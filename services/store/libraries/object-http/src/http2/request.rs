@@ -18,7 +18,7 @@ pub(super) fn head_bytes<B>(request: &Request<B>) -> usize {
 }
 
 /// Moves `:authority` to `Host` (RFC 9113, 8.3.1), joins the cookies (8.2.3), and returns the
-/// authority. The error is the status of the response.
+/// authority. On failure, returns the HTTP status to respond with.
 pub(super) fn normalize<B>(request: &mut Request<B>) -> Result<Authority, StatusCode> {
     let invalid = StatusCode::BAD_REQUEST;
     let uri = std::mem::take(request.uri_mut()).into_parts();

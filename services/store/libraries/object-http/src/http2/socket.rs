@@ -37,7 +37,7 @@ impl BatchingSocket {
         Pin::new(&mut state.socket).poll_flush(context)
     }
 
-    /// `None` if another clone exists.
+    /// Returns the underlying connection; `None` if another clone exists.
     pub(super) fn into_stream(self) -> Option<ClientStream> {
         Some(Rc::into_inner(self.0)?.into_inner().socket.into_stream())
     }

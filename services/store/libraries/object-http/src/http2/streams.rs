@@ -101,7 +101,8 @@ impl Streams {
     }
 
     /// Cancels the streams whose responses the client does not read. Returns `false` if the
-    /// connection must close, because only that frees the last chunk of a response.
+    /// connection must close, because a stream cancelled earlier still has a chunk queued, which
+    /// only closing can free.
     pub(super) fn cancel_stalled(&self) -> bool {
         let open = Vec::from_iter(self.open.borrow().iter().filter_map(Weak::upgrade));
         // A proxied response also extends the write timeout of the socket.
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn unread_response_is_cancelled_before_its_connection() {
+    fn stalled_stream_is_cancelled_before_its_connection_closes() {
         with_streams(|streams| {
             let [unread, proxied, quiet] = [(); 3].map(|()| streams.open());
             proxied.on_response(Some(Box::new(())));

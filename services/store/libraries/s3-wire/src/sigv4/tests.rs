@@ -500,7 +500,10 @@ fn malformed_presigned_urls_get_aws_error_codes() {
 
     let version_2 = view("GET", "/k?AWSAccessKeyId=a&Signature=b&Expires=1", &headers);
     let parsed = parse_authorization(&version_2);
-    assert!(parsed.is_err(), "a one-character signature is invalid base64");
+    assert!(
+        parsed.is_err(),
+        "a one-character signature is invalid base64"
+    );
     let target = "/k?AWSAccessKeyId=a&Signature=YQ==&Expires=1";
     let parsed = parse_authorization(&view("GET", target, &headers)).unwrap();
     assert_eq!(parsed.access_key(), Some("a"));

@@ -79,7 +79,8 @@ impl ModelCluster {
                 }
                 for (name, storage_node) in std::mem::take(&mut self.staged) {
                     self.storage_nodes.remove(&name);
-                    self.storage_nodes.extend(storage_node.map(|storage_node| (name, storage_node)));
+                    self.storage_nodes
+                        .extend(storage_node.map(|storage_node| (name, storage_node)));
                 }
                 self.copies = self.staged_copies.take().unwrap_or(self.copies);
                 let sites: Vec<StorageNode> = self.storage_nodes.values().cloned().collect();
