@@ -15,8 +15,8 @@ RECOVERY_TIMEOUT = 90
 WRITE_DURATION_S = 40
 """Seconds: longer than the interval between two sweeps."""
 LEADER_MOVE_TIMEOUT = 300
-"""Seconds. A new leader keeps its shard for half a minute, and past requests lose their weight slowly
-(services/store/metadata/src/cluster/voter_changes.rs)."""
+"""Seconds. A new leader keeps its shard for half a minute, and past requests lose their weight
+slowly (services/store/metadata/src/cluster/voter_changes.rs)."""
 
 
 def cluster_status(home):
@@ -34,7 +34,8 @@ def is_healthy(home):
 
 
 def has_stable_leaders(home):
-    """The first node of a new cluster hands shards over to other leaders, so each is briefly leaderless."""
+    """The first node of a new cluster hands shards over to other leaders, so each is briefly
+    leaderless."""
     def leaders():
         return {node["node"]: sorted(node["leads"]) for node in cluster_status(home)["nodes"]}
 
@@ -143,9 +144,10 @@ def test_writes_raise_no_alarm_and_node_loss_advice_works(pause):
 @pytest.mark.parametrize("writers", [pytest.param([2], id="once"), long([2, 1], id="twice")])
 def test_shard_leaders_move_to_the_zone_that_writes(writers, report):
     with Cluster.of(3) as cluster:
-        # These shards hold a store's second to seventh buckets (`shard_of` in services/store/metadata/src/proposer.rs),
-        # so they are used whether or not `home` was created first. Shard 0 holds one of these buckets but is excluded,
-        # because it also gets other requests. The leadership of unused shards rotates.
+        # These shards hold a store's second to seventh buckets (`shard_of` in
+        # services/store/metadata/src/proposer.rs), so they are used whether or not `home` was
+        # created first. Shard 0 holds one of these buckets but is excluded, because it also gets
+        # other requests. The leadership of unused shards rotates.
         buckets, shards = [f"used-{number}" for number in range(7)], {1, 2, 3, 5, 6}
         for bucket in buckets:
             cluster[0].s3.create_bucket(Bucket=bucket)

@@ -26,7 +26,8 @@ def blocks(home):
 
 
 def wait_until_swept(homes, is_free, what):
-    """Waits until `is_free` is true. Triggers sweeps on these nodes instead of waiting for the scheduled ones."""
+    """Waits until `is_free` is true. Triggers sweeps on these nodes instead of waiting for the
+    scheduled ones."""
     def swept():
         for home in homes:
             result = home.trousseau("sweep")
@@ -106,8 +107,8 @@ def test_returning_disk_drops_deleted_blocks():
         assert blocks(restarted) >= garbage
 
         def is_clean():
-            """The scheduled sweep must remove the garbage. Meanwhile `status` must not report garbage as data
-            at risk."""
+            """The scheduled sweep must remove the garbage. Meanwhile `status` must not report
+            garbage as data at risk."""
             status = cluster[0].run_json("status")["cluster"]
             assert status["state"] in ("safe", "degraded", "not known yet"), status
             assert not any(blocks(home) & garbage for home in survivors), "no deleted block returns"

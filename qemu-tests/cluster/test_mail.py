@@ -40,8 +40,8 @@ NOISE = os.urandom(32).translate(EIGHT_BIT)
 
 
 def substitute_image():
-    """A substitute for the image in the Compose file, with the same name. It has only those of the real image's Debian
-    packages and accounts that the Compose file needs."""
+    """A substitute for the image in the Compose file, with the same name. It has only those of the
+    real image's Debian packages and accounts that the Compose file needs."""
     packages = ("dovecot-imapd", "dovecot-lmtpd", "postfix", "libsasl2-modules", "ca-certificates", "diffutils")
     accounts = ("postfix", "postdrop", "dovecot", "dovenull")
     return images.build(
@@ -184,7 +184,8 @@ def wait_for_empty_queue(home):
 
 
 class Senders:
-    """Delivers mail for both users through each node, as remote mail servers would, and records what was accepted."""
+    """Delivers mail for both users through each node, as remote mail servers would, and records
+    what was accepted."""
 
     def __init__(self, homes):
         self.homes, self.accepted, self.numbers = homes, [], itertools.count()

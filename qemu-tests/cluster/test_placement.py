@@ -15,10 +15,11 @@ from samples import bytes_of
 from variants import PAUSES
 
 MOVE_TIMEOUT = 30
-"""Seconds until a dead node's service runs elsewhere: the lease expires (11 s on the leader), shard 0 elects a new
-leader (5 s), that leader waits out another lease, and the service starts."""
+"""Seconds until a dead node's service runs elsewhere: the lease expires (11 s on the leader), shard
+0 elects a new leader (5 s), that leader waits out another lease, and the service starts."""
 LEASE_TIMEOUT = 14
-"""Seconds until an isolated node has stopped its services: the 10 s lease, plus a margin for a busy machine."""
+"""Seconds until an isolated node has stopped its services: the 10 s lease, plus a margin for a busy
+machine."""
 NAME = f"one-{random.randrange(10**6)}"
 """The name of the service: no other test on this machine has processes with this name."""
 

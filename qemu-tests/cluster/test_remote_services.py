@@ -1,9 +1,10 @@
 """A service runs on one of three nodes. Its clients on every node reach it, also after it has
 moved.
 
-The service and its clients run the qemu-tests/hostile program, which behaves normally here. The greeter tells each
-client which node it called from, as verified by the bus, and each node's caller logs every new response. All nodes run
-a caller. The third node also runs an intruder, which only that node's manifests allow.
+The service and its clients run the qemu-tests/hostile program, which behaves normally here. The
+greeter tells each client which node it called from, as verified by the bus, and each node's caller
+logs every new response. All nodes run a caller. The third node also runs an intruder, which only
+that node's manifests allow.
 """
 
 import re

@@ -1,4 +1,5 @@
-"""The current program reads all data written by earlier releases: single nodes, three-node clusters and backups."""
+"""The current program reads all data written by earlier releases: single nodes, three-node clusters
+and backups."""
 
 import pytest
 
@@ -54,7 +55,8 @@ def test_data_of_a_released_program_is_fully_readable(name):
 
 
 def test_function_server_and_backup_from_release_0_2_work():
-    """The server `count` responds with its request count. Its backup was made after the third request."""
+    """The server `count` responds with its request count. Its backup was made after the third
+    request."""
     with released("ad8588a") as (home, _):
         home.web_port = free_port()
         home.arguments += ["--web", f"127.0.0.1:{home.web_port}"]

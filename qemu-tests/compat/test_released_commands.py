@@ -102,8 +102,8 @@ REFUSED = ["bucket info absent", "node leave absent --force", "bucket quota", "f
 
 
 def differences(released, current, path):
-    """The paths at which `current` is missing a field of `released`, or has a different type. Each element of a list is
-    compared with the most similar element of the other list."""
+    """The paths at which `current` is missing a field of `released`, or has a different type. Each
+    element of a list is compared with the most similar element of the other list."""
     if released is None or current is None:
         return []
     if type(released) is not type(current) and {type(released), type(current)} != {int, float}:

@@ -1,5 +1,5 @@
-"""Nodes of a released program and of the current one form one cluster. It is updated node by node under client load,
-and a node of either release can join a cluster of the other.
+"""Nodes of a released program and of the current one form one cluster. It is updated node by node
+under client load, and a node of either release can join a cluster of the other.
 
 Run this after every change to the messages between nodes or to the data on their disks:
 

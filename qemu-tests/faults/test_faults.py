@@ -21,7 +21,8 @@ RECOVERY_TIMEOUT = 120
 @pytest.mark.parametrize("pause", PAUSES)
 @pytest.mark.parametrize("how", [long("killed"), "cut off"])
 def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
-    """The clients use botocore's default retries, and connect only to nodes outside the zone that will be lost."""
+    """The clients use botocore's default retries, and connect only to nodes outside the zone that
+    will be lost."""
     with Homes.of(4, zones=3, at_most=4) as homes:
         # Each bucket is in a different shard, and the zone that leads most of the shards is lost.
         buckets = [f"{BUCKET}-{number}" for number in range(SHARDS - 1)]
@@ -65,7 +66,8 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
 
         with ThreadPoolExecutor(len(buckets)) as threads:
             futures = [threads.submit(run_client, number) for number in range(len(buckets))]
-            # Keep this short: after a few seconds, each shard's leader moves to a zone that uses it.
+            # Keep this short: after a few seconds, each shard's leader moves to a zone that uses
+            # it.
             time.sleep(0.5)
             if how == "killed":
                 for number in lost:

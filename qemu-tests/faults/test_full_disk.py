@@ -25,7 +25,8 @@ def home_on_a_small_disk(request):
 
 
 def put_until_refused(home, prefix, size, limit):
-    """Puts objects from eight threads until one is refused; returns the acknowledged keys and the error responses."""
+    """Puts objects from eight threads until one is refused; returns the acknowledged keys and the
+    error responses."""
     stored, refusals = [], []
 
     def put(number):
@@ -89,7 +90,8 @@ def test_disk_without_free_inodes_is_a_full_disk():
 
 
 def test_small_objects_of_a_cluster_need_few_inodes():
-    """Three nodes share a file system that has too few inodes to store each copy of each object in its own file."""
+    """Three nodes share a file system that has too few inodes to store each copy of each object in
+    its own file."""
     objects, inodes = 800, 2_560
     with small_disk(inodes=inodes) as disk, Cluster() as cluster:
         for number in range(3):

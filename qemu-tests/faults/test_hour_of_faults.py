@@ -1,5 +1,5 @@
-"""Random faults in a three-node cluster: no acknowledged write is lost, clients see no impossible result, and `status`
-never wrongly reports "safe".
+"""Random faults in a three-node cluster: no acknowledged write is lost, clients see no impossible
+result, and `status` never wrongly reports "safe".
 
     pytest qemu-tests/faults/test_hour_of_faults.py
     SECONDS=3600 SEED=7 FAULTS=kill,stop,blocks pytest -s qemu-tests/faults/test_hour_of_faults.py
@@ -38,8 +38,8 @@ FAULTS = os.environ.get("FAULTS", ",".join(KINDS + disk_faults.KINDS)).split(","
 ROUND_S = 45
 CLIENTS = 6
 RECOVERY_TIMEOUT = 300
-"""A node that was offline may still have blocks that were deleted in the meantime. `status` needs three minutes to
-recognise them as garbage, and compares the nodes every 30 seconds."""
+"""A node that was offline may still have blocks that were deleted in the meantime. `status` needs
+three minutes to recognise them as garbage, and compares the nodes every 30 seconds."""
 DETECTION_TIMEOUT = 45
 """`status` has to report a node that is down within this time."""
 

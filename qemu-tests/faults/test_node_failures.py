@@ -173,8 +173,9 @@ def test_node_with_a_destroyed_database_serves_nothing(rng):
 
 
 def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
-    """The copy is made while the node runs or is stopped, and a sweep may follow. Writes acknowledged only by the
-    rolled-back node and one other must survive, whichever node fails next."""
+    """The copy is made while the node runs or is stopped, and a sweep may follow. Writes
+    acknowledged only by the rolled-back node and one other must survive, whichever node fails
+    next."""
 
     def is_healthy():
         status = cluster[0].run_json("status")["cluster"]

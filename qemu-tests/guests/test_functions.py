@@ -153,8 +153,8 @@ def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
     assert f":{home.web_port}/api" in owner("deploy", "api", probe)
     call(home, "api", "log", b"for the owner", bucket="club")
     wait_until(lambda: "for the owner" in owner("logs", "api"), 30, "the owner reads the log")
-    # Deploys through plain S3: more functions than the bucket may run at a time, each with a timeout above the bucket's
-    # limit.
+    # Deploys through plain S3: more functions than the bucket may run at a time, each with a
+    # timeout above the bucket's limit.
     metadata = {"public": "true", "seconds": "600"}
     for number, content in enumerate([b"no program"] + [probe.read_bytes()] * 40):
         s3.put_object(Bucket="functions-club", Key=f"programs/f{number}", Body=content, Metadata=metadata)

@@ -1,5 +1,6 @@
 """Popular home server programs, unmodified, from Debian and PyPI. Each performs one typical
-task. qemu-tests/all runs one from Debian and one from PyPI; test_servers.py covers the `install` options."""
+task. qemu-tests/all runs one from Debian and one from PyPI; test_servers.py covers the `install`
+options."""
 
 import io
 import json

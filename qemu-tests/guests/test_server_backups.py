@@ -1,5 +1,5 @@
-"""Installed servers whose data is on one node only: what `status` reports about them, and which of their backups a node
-may remove."""
+"""Installed servers whose data is on one node only: what `status` reports about them, and which of
+their backups a node may remove."""
 
 import pytest
 

@@ -170,8 +170,8 @@ def test_changed_and_hostile_images_are_refused(node, tmp_path):
         (docker_archive(pax.getvalue()), "headers of an entry"),
     ]:
         (tmp_path / "file").write_bytes(content)
-        # A container's volumes are stored outside its root file system, so only single-user mode has reserved
-        # paths.
+        # A container's volumes are stored outside its root file system, so only single-user mode
+        # has reserved paths.
         for options in [["--single-user"]] if "reserved" in error else [["--single-user"], []]:
             assert error in install(node, "bad", tmp_path / "file", *options, fails=True)
     (tmp_path / "file").write_bytes(docker_archive(layer))

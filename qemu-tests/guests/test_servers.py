@@ -199,8 +199,8 @@ def test_invalid_installation_restarts_nothing(home, tmp_path):
 
 @pytest.fixture(scope="module")
 def app(tmp_path_factory):
-    """Python with PostgreSQL, a bucket and the internet, in a home behind a router. All following tests run in that
-    home's network namespace."""
+    """Python with PostgreSQL, a bucket and the internet, in a home behind a router. All following
+    tests run in that home's network namespace."""
     source = tmp_path_factory.mktemp("app") / "app.tar"
     source.write_bytes(archive({"app.py": (REPOSITORY / "qemu-tests/harness/script_server.py").read_bytes()}))
     database, python = needed("postgresql", "dash"), needed("python3-psycopg2", "python3-botocore")

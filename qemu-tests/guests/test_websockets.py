@@ -97,7 +97,8 @@ def node(tmp_path_factory):
 
 @contextmanager
 def request(node, path, headers="", early=b"", scheme="http", method="GET"):
-    """Sends a request, followed by the bytes `early` in the same TCP segment. Yields the socket and a reader for it."""
+    """Sends a request, followed by the bytes `early` in the same TCP segment. Yields the socket and
+    a reader for it."""
     if scheme == "https":
         connection = connect(node.https_port, HOST, node.tls)
     else:

@@ -27,7 +27,8 @@ CLONE_NEWUSER, CAP_SYS_ADMIN = 0x1000_0000, 21
 CONTINUE, GET_REGISTERS, SET_REGISTERS, SEIZE = 7, 12, 13, 0x4206
 FOLLOW_CHILDREN_AND_SECCOMP, SECCOMP_EVENT = 0x8E, 7
 RESULT, THIRD, SECOND, FIRST, NUMBER = 10, 12, 13, 14, 15
-"""Indexes in `struct user_regs_struct`: a system call's result, its first three arguments, and its number."""
+"""Indexes in `struct user_regs_struct`: a system call's result, its first three arguments, and its
+number."""
 WAIT_ALL = 0x4000_0000
 
 

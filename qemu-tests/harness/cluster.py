@@ -104,8 +104,8 @@ class Cluster:
         for args in (("layout", "copies", str(copies)), ("layout", "apply")):
             result = first.trousseau(*args)
             assert result.returncode == 0, result.stderr
-        # Until the move is done, each block also needs a replica on the first node, and that node is the only voter in
-        # each shard.
+        # Until the move is done, each block also needs a replica on the first node, and that node
+        # is the only voter in each shard.
         wait_until(
             lambda: first.run_json("status")["cluster"]["done"], MEMBERSHIP_TIMEOUT, "blocks and voters are in place"
         )

@@ -10,8 +10,8 @@ import time
 from contextlib import contextmanager
 
 RIP, EFLAGS, CS = 16, 17, 18
-"""Register numbers in GDB's list for x86-64. The 16 general registers before them are 8 bytes each; these three are 8,
-4 and 4 bytes."""
+"""Register numbers in GDB's list for x86-64. The 16 general registers before them are 8 bytes each;
+these three are 8, 4 and 4 bytes."""
 INTERRUPTS = 1 << 9
 HALT_FOREVER = "f4ebfd"
 """`hlt`, and a jump back to it."""

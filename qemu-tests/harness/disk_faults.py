@@ -1,7 +1,8 @@
 """Damages the disk of one node, so that its replica is wrong or cannot grow: damaged files, no free
 space, an old copy of the disk.
 
-Only one disk is damaged at a time: three replicas survive two losses only if the first is repaired in between.
+Only one disk is damaged at a time: three replicas survive two losses only if the first is repaired
+in between.
 """
 
 import os

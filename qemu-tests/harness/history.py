@@ -1,5 +1,5 @@
-"""Clients that concurrently write, read and list the same keys through several nodes, and record each
-result for linearizable.py to check.
+"""Clients that concurrently write, read and list the same keys through several nodes, and record
+each result for linearizable.py to check.
 
 An operation is one request: these clients do not retry, because a retried put may happen twice.
 """

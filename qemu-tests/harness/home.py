@@ -334,7 +334,8 @@ class Home(Store):
         subprocess.run(["cp", "-a", self.data, to], check=True)
 
     def end(self):
-        """Kills the node if it is running, and removes its data. To test a clean shutdown, call stop() first."""
+        """Kills the node if it is running, and removes its data. To test a clean shutdown, call
+        stop() first."""
         if self.launcher and self.launcher.poll() is None:
             self.kill_tree()
         if self in Home.running:

@@ -135,7 +135,8 @@ def conda(*specifications: str) -> Path:
 
 
 def copied(name: str, sources: dict[str, Path]) -> Path:
-    """A layer with files and directories from the host. `sources` maps paths in the image to host paths."""
+    """A layer with files and directories from the host. `sources` maps paths in the image to host
+    paths."""
 
     def owned_by_root(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "root", "root"
@@ -150,7 +151,8 @@ def copied(name: str, sources: dict[str, Path]) -> Path:
 
 
 def own_files(name: str, users: dict[str, tuple[int, str]], directories: dict[str, str]) -> Path:
-    """A layer with guests/images/NAME and the users. `directories` maps extra directories to their owners."""
+    """A layer with guests/images/NAME and the users. `directories` maps extra directories to their
+    owners."""
     users = USERS | users
     files = {
         str(path.relative_to(FILES / name)): path.read_bytes() if path.is_file() else None

@@ -44,9 +44,9 @@ FIRMWARE_LINE = "BdsDxe: starting "
 WITHOUT_TSC = "-tsc,-tsc-deadline"
 BOARD = "q35,hpet=off"
 """Two clock sources are disabled, the TSC and the HPET. The kernel measures the speed of the time
-stamp counter against another timer. If the emulation is preempted, the result is far off, and so is the kernel's clock.
-An emulated HPET that misses its own first tick never ticks. Without them, the kernel uses the ACPI timer and the
-i8254."""
+stamp counter against another timer. If the emulation is preempted, the result is far off, and so is
+the kernel's clock. An emulated HPET that misses its own first tick never ticks. Without them, the
+kernel uses the ACPI timer and the i8254."""
 
 DISKS = {
     "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on"],
@@ -220,9 +220,9 @@ class Machine(Store):
         return match
 
     def wait_until_ready(self):
-        """Waits until the machine reports that it is ready, and records the boot times. `boot_s` is measured here, from
-        the kernel's first line. The machine measures `kernel_ms` from the start of the kernel, and `init_ms` from the
-        start of init."""
+        """Waits until the machine reports that it is ready, and records the boot times. `boot_s` is
+        measured here, from the kernel's first line. The machine measures `kernel_ms` from the start
+        of the kernel, and `init_ms` from the start of init."""
         self.wait_until_console(KERNEL_ENTRY)
         start = time.monotonic()
         self.firmware_s = start - self.switched_on

@@ -106,8 +106,8 @@ def rules(address, forwarded=False, udp=True, is_symmetric=False):
 
 
 class NatCluster(Cluster):
-    """Each node is named after its zone unless a name is given. A node's `computer` attribute is its network
-    namespace."""
+    """Each node is named after its zone unless a name is given. A node's `computer` attribute is
+    its network namespace."""
 
     def join(self, site, zone, name=None, inviter=0, invite=(), options=()):
         """Starts a node on a new computer at `site`. `invite` holds options for the `invite`

@@ -2,8 +2,8 @@
 flushes of a machine.
 
 QEMU's driver `blklogwrites` logs each write and each flush in the order in which the disk finished
-them (in the format of Linux's dm-log-writes). A disk may lose or keep any write since the last flush: `CutDisk.after`
-chooses at random.
+them (in the format of Linux's dm-log-writes). A disk may lose or keep any write since the last
+flush: `CutDisk.after` chooses at random.
 """
 
 import os

@@ -1,5 +1,5 @@
-"""A cluster whose nodes are behind home routers, with a CA and a name server on the simulated internet that connects
-the homes. Inside the `with` block, the test itself runs on that internet."""
+"""A cluster whose nodes are behind home routers, with a CA and a name server on the simulated
+internet that connects the homes. Inside the `with` block, the test itself runs on that internet."""
 
 import time
 from contextlib import ExitStack, contextmanager

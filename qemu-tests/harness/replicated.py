@@ -35,7 +35,8 @@ def shell(address, script, host="localhost", timeout=60):
 
 
 def output(address, script, **options):
-    """Retries a script until the application responds, and returns its output. The script must be idempotent."""
+    """Retries a script until the application responds, and returns its output. The script must be
+    idempotent."""
     status, text = wait_until(lambda: shell(address, script, **options), FAILOVER_TIMEOUT, f"a response to {script}")
     assert status == 0, text
     return text

@@ -15,8 +15,8 @@ QEMU_GROUPS = [
     ["test_profiles.py", "test_machine_guests.py", "test_power_cut.py", "test_three_machines.py"],
 ]
 """The files that run QEMU; their tests get the marker `qemu`. One worker runs each group, and no
-other test runs meanwhile: an emulated computer that is starved of CPU time misses timeouts, and its clock
-falls behind."""
+other test runs meanwhile: an emulated computer that is starved of CPU time misses timeouts, and its
+clock falls behind."""
 
 SLOW_FILES = [
     "test_soak.py", "test_failover.py", "test_volumes.py",

@@ -3,8 +3,8 @@ them, possibly with a different release.
 
     python3 qemu-tests/harness/stored.py NAME
 
-This command fills a single node and a three-node cluster using the built program (or TROUSSEAU), and saves their data
-in released/. Files there never change: each later release has to open them.
+This command fills a single node and a three-node cluster using the built program (or TROUSSEAU),
+and saves their data in released/. Files there never change: each later release has to open them.
 """
 
 import datetime

@@ -82,8 +82,9 @@ class Terminal(Network):
         assert self._status(ISOLATE.strip()) == 0
 
     def type(self, command):
-        """Runs a command. `trousseau up` returns when the node is ready, or at once if it ends with `&`, and leaves it
-        running as if in another window. `^C` stops that node, and so does the next `trousseau up`."""
+        """Runs a command. `trousseau up` returns when the node is ready, or at once if it ends with
+        `&`, and leaves it running as if in another window. `^C` stops that node, and so does the
+        next `trousseau up`."""
         if command == "^C":
             return Result(self._stop_node(), "", "")
         if STARTS_NODE.fullmatch(command):

@@ -12,7 +12,8 @@ def long(*values, **options):
 
 
 UNPRIVILEGED_THEN_ROOT = [USERS[-1], *map(long, USERS[:-1])]
-"""Use this instead of USERS in a costly test if other tests already cover the same feature as root."""
+"""Use this instead of USERS in a costly test if other tests already cover the same feature as
+root."""
 
 PAUSES = [pytest.param(0.25, id="light-load"), long(0, id="full-load")]
 """Seconds between the requests of each background client."""

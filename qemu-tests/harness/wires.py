@@ -2,10 +2,11 @@
 two that can be cut, slow or lossy.
 
 homes.py runs this as a separate process. Only this process refers to the namespaces, so they
-disappear with it, whatever happens to the tests. The network of the host does not change. Each node has a TUN device
-that this process reads: every packet between two nodes passes through `Wires.forward`. (tc-netem(8) is not an option:
-most test hosts' kernels do not have it, and it applies to a device, not to one direction between two nodes.) Each node
-also has a device that connects only to the clients, for S3.
+disappear with it, whatever happens to the tests. The network of the host does not change. Each node
+has a TUN device that this process reads: every packet between two nodes passes through
+`Wires.forward`. (tc-netem(8) is not an option: most test hosts' kernels do not have it, and it
+applies to a device, not to one direction between two nodes.) Each node also has a device that
+connects only to the clients, for S3.
 
 The process reads commands as lines of JSON from standard input, and writes one line for each to
 standard output.
@@ -47,8 +48,8 @@ def call(name, *arguments):
 
 
 def enter(namespace):
-    """Moves this thread, and any threads or processes that it starts later, to the network namespace of this
-    descriptor."""
+    """Moves this thread, and any threads or processes that it starts later, to the network
+    namespace of this descriptor."""
     call("setns", namespace, CLONE_NEWNET)
 
 

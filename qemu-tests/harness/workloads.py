@@ -1,5 +1,5 @@
-"""PostgreSQL, SQLite and maildir clients that write to one replicated application through every node, and check
-afterwards that no acknowledged write is missing."""
+"""PostgreSQL, SQLite and maildir clients that write to one replicated application through every
+node, and check afterwards that no acknowledged write is missing."""
 
 import hashlib
 import itertools

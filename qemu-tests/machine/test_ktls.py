@@ -1,5 +1,5 @@
-"""Kernel TLS between two processes that only received socket descriptors. The emulated machine runs nothing but
-qemu-tests/ktls."""
+"""Kernel TLS between two processes that only received socket descriptors. The emulated machine runs
+nothing but qemu-tests/ktls."""
 
 import os
 import subprocess

@@ -107,7 +107,8 @@ def test_postgresql_keeps_its_rows_after_a_power_cut(machine, tmp_path):
         args = ["-h", "127.0.0.1", "-p", str(machine.guest_ports[5432]), "-U", "postgres", "-qAtc", statement]
         return subprocess.run(["chroot", tree, f"{programs}/psql", *args], capture_output=True, text=True).stdout
 
-    # The emulated machine is slow, so PostgreSQL is unpacked and initialised on the host, without LLVM and Perl.
+    # The emulated machine is slow, so PostgreSQL is unpacked and initialised on the host, without
+    # LLVM and Perl.
     tree = tmp_path / "tree"
     for package in packages("postgresql", "dash"):
         if not re.search("llvm|libz3|perl|locales|l10n|tzdata", package.name):

@@ -1,8 +1,8 @@
 """The image on other disks, network cards and CPUs, each with a different node.toml.
 (test_machine_limits.py uses SATA, all other tests use virtio.)
 
-Each test ends by stopping the machine in a different way. Testing these shutdowns in test_machine.py would cost an
-extra boot each."""
+Each test ends by stopping the machine in a different way. Testing these shutdowns in
+test_machine.py would cost an extra boot each."""
 
 import hashlib
 import json

@@ -2,9 +2,9 @@
 recovers automatically.
 
 One machine runs under load on a disk that logs every write and flush. Then the log is replayed to
-build many disk images that a power cut may leave (power_cut.py). Some of them are booted in a machine. Most are checked
-faster: e2fsck replays the file system's journal and checks the result, and `trousseau up`, run directly on the host,
-starts the node on the extracted files.
+build many disk images that a power cut may leave (power_cut.py). Some of them are booted in a
+machine. Most are checked faster: e2fsck replays the file system's journal and checks the result,
+and `trousseau up`, run directly on the host, starts the node on the extracted files.
 """
 
 import random

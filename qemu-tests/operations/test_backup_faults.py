@@ -306,8 +306,8 @@ class Store(ThreadingHTTPServer):
 
     @contextmanager
     def stalled(self, method, node, *args):
-        """Runs a command until its first request for a pack with this method. The command is killed when the `with`
-        block ends."""
+        """Runs a command until its first request for a pack with this method. The command is killed
+        when the `with` block ends."""
         self.stalls, self.has_stalled, self.resume = method, threading.Event(), threading.Event()
         with self.start(node, *args) as command:
             try:

@@ -523,7 +523,8 @@ def test_host_key_survives_the_kill_of_debug_ssh(keys):
         assert home.ssh("members").returncode == 0
         for _ in range(3):
             home.kill("debug-ssh")
-            # The bus keeps the listener open, so the client waits in its backlog, and then verifies the known host key.
+            # The bus keeps the listener open, so the client waits in its backlog, and then verifies
+            # the known host key.
             result = wait_until(
                 lambda: (result := home.ssh("members")).returncode == 0 and result, 30, "ssh responds again"
             )

@@ -1,8 +1,9 @@
 """The shell examples of the README, the install page and the operations pages work as written.
 
 The test types each page's `sh` and `console` blocks into a new `Terminal`, from top to bottom, and
-every command must succeed. A new page or command runs by default. `PAGES` lists the steps and values that a reader
-would supply for each page, and the commands that cannot run here. `pytest -s` shows the whole session.
+every command must succeed. A new page or command runs by default. `PAGES` lists the steps and
+values that a reader would supply for each page, and the commands that cannot run here. `pytest -s`
+shows the whole session.
 """
 
 import re
@@ -42,7 +43,8 @@ FIRST_HOST = "lille"
 
 @dataclass
 class Page:
-    """The steps and values that a reader would supply for a page's commands. A *fragment* is any part of a command."""
+    """The steps and values that a reader would supply for a page's commands. A *fragment* is any
+    part of a command."""
 
     before: dict[str, str] = field(default_factory=dict)
     """Fragment → a script with the steps that the text describes or assumes. It runs before the

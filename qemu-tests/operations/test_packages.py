@@ -1,5 +1,5 @@
-"""The packages that packaging/build creates: each is installed into a temporary root, and its program is run from
-there."""
+"""The packages that packaging/build creates: each is installed into a temporary root, and its
+program is run from there."""
 
 import os
 import re

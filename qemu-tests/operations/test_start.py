@@ -1,4 +1,5 @@
-"""One command starts a node, as root and as an ordinary user; a signal stops it; its data survives."""
+"""One command starts a node, as root and as an ordinary user; a signal stops it; its data
+survives."""
 
 import io
 import json
@@ -279,7 +280,8 @@ def test_missing_limits_of_the_host_are_reported(own_home):
 
 
 def test_two_nodes_with_one_name_share_no_cgroup():
-    """Two nodes with the same name may belong to different clusters, and neither may use up the other's limits."""
+    """Two nodes with the same name may belong to different clusters, and neither may use up the
+    other's limits."""
     def groups(home):
         lines = [
             line

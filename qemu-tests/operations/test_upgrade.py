@@ -12,7 +12,8 @@ RESTART_TIMEOUT = 60
 
 
 def with_own_program(home):
-    """Gives a node its own copy of the program, which the test can replace. Call it before the node starts."""
+    """Gives a node its own copy of the program, which the test can replace. Call it before the node
+    starts."""
     home.program = home.own / "trousseau"
     install(home, program())
     return home

@@ -47,8 +47,9 @@ def test_default_presigned_urls_of_boto3_are_accepted(home, bucket):
     """Signature Version 2 in us-east-1: put, get with an overridden header, head and delete, in
     path and virtual-host style."""
     def send_to(url, method="GET", body=None):
-        # This connects to the node's address, because not every resolver resolves subdomains of localhost. It avoids
-        # urllib, which would add a Content-Type header that Signature Version 2 signs.
+        # This connects to the node's address, because not every resolver resolves subdomains of
+        # localhost. It avoids urllib, which would add a Content-Type header that Signature Version
+        # 2 signs.
         parts = urlsplit(url)
         local_url = urlunsplit(parts._replace(netloc=f"127.0.0.1:{home.port}"))
         return urllib3.request(method, local_url, body=body, headers={"Host": parts.netloc}, retries=False)
@@ -198,7 +199,8 @@ def test_connection_serves_several_requests(home, s3, bucket, key):
 
 
 def test_expect_100_continue(home, bucket, key):
-    """curl waits for `100 Continue` before it sends a large body; a refused request gets its error instead."""
+    """curl waits for `100 Continue` before it sends a large body; a refused request gets its error
+    instead."""
     body = bytes_of(50_000)
     request = Request("PUT", f"/{bucket}/k", headers={"Host": "h", "Expect": "100-continue"}, body=body).sign(key)
     with connect(home.address) as connection:
@@ -234,8 +236,8 @@ def test_final_response_without_100_continue_closes_connection(home, bucket, key
 
 
 def test_uploads_of_files_share_one_connection(home, bucket):
-    """boto3 waits for `100 Continue` whenever it uploads a file. Uploads must still work after an empty file or a
-    refused upload."""
+    """boto3 waits for `100 Continue` whenever it uploads a file. Uploads must still work after an
+    empty file or a refused upload."""
     s3 = home.client(max_pool_connections=1, read_timeout=15)
     for body in (b"", b"x" * 10, b"", b"x" * 200_000, b""):
         s3.put_object(Bucket=bucket, Key="k", Body=io.BytesIO(body))

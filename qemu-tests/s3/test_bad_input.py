@@ -1,5 +1,5 @@
-"""Bad input gets AWS's error and uses bounded memory; it stores nothing and crashes nothing (the `home` fixture checks
-that no process restarts)."""
+"""Bad input gets AWS's error and uses bounded memory; it stores nothing and crashes nothing (the
+`home` fixture checks that no process restarts)."""
 
 import contextlib
 import hashlib

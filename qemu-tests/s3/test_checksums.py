@@ -1,5 +1,5 @@
-"""Checksums and payload signing modes: a correct checksum is stored and returned, and a mismatch is refused and stores
-nothing."""
+"""Checksums and payload signing modes: a correct checksum is stored and returned, and a mismatch is
+refused and stores nothing."""
 
 import base64
 import hashlib
@@ -49,7 +49,8 @@ ALGORITHMS = {
 
 
 def checksum_arguments(algorithm, body):
-    """The arguments with which boto3 sends a checksum of `body`; for MD5, the caller must compute the value."""
+    """The arguments with which boto3 sends a checksum of `body`; for MD5, the caller must compute
+    the value."""
     return {"ChecksumMD5": ALGORITHMS["MD5"](body)} if algorithm == "MD5" else {"ChecksumAlgorithm": algorithm}
 
 

@@ -74,7 +74,8 @@ def test_encrypted_objects_are_returned_unchanged(s3, bucket, kind, size):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_any_range_can_be_read(s3, bucket, kind, rng):
-    """The ranges cover the boundaries of chunks (65,520 bytes of plaintext) and blocks (4 MiB of stored data)."""
+    """The ranges cover the boundaries of chunks (65,520 bytes of plaintext) and blocks (4 MiB of
+    stored data)."""
     put, get = KINDS[kind]
     size = 9 * MIB + 13
     body = bytes_of(size)

@@ -50,7 +50,8 @@ def test_presigned_upload_refuses_an_unsigned_copy_source(home, s3, bucket, app,
 
 
 def test_bucket_with_locked_objects_cannot_be_deleted(home, s3, bucket, key):
-    """GHSA-28w4-rp2p-636w: neither other servers' force-delete headers nor the CLI can delete the bucket."""
+    """GHSA-28w4-rp2p-636w: neither other servers' force-delete headers nor the CLI can delete the
+    bucket."""
     locked = f"{bucket}-locked"
     s3.create_bucket(Bucket=locked, ObjectLockEnabledForBucket=True)
     until = datetime.now(UTC) + timedelta(days=1)

@@ -1,4 +1,5 @@
-"""ListObjects and ListObjectsV2, compared with a small model, using keys that are easy to mishandle."""
+"""ListObjects and ListObjectsV2, compared with a small model, using keys that are easy to
+mishandle."""
 
 import threading
 
@@ -13,7 +14,8 @@ KEYS = sorted(set(ODD_KEYS + CONTROL_KEYS), key=lambda key: key.encode())
 
 
 def model(keys, prefix="", delimiter="", after=""):
-    """Everything that a listing has to show, in order: keys, and the common prefixes that replace groups of keys.
+    """Everything that a listing has to show, in order: keys, and the common prefixes that replace
+    groups of keys.
 
     After a common prefix, the listing continues after all keys with this prefix, as the next page
     of version 1 does. After a key, it continues with what follows that key, even if this is a
