@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Like `cargo test --workspace`, plus lints. Runs two test programs at once, as many mostly wait."""
+"""Like `cargo test --workspace`, plus lints. Runs two test programs at a time, since they often
+wait."""
 
 import json
 import subprocess

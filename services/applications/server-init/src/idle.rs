@@ -17,8 +17,8 @@ const NO_INODE: &str = "0";
 /// Tracks the client activity of a server.
 pub(crate) struct Activity {
     last_client: Cell<Instant>,
-    /// The source addresses of sockets passed to other processes, because this process cannot see
-    /// when they close. Cleared once all of those sockets are found to be closed.
+    /// The source addresses of sockets passed to other processes. They are tracked because this
+    /// process cannot see those sockets close. The set is cleared once all are found to be closed.
     passed_sources: Cell<BTreeSet<Ipv4Addr>>,
     is_stopping: Cell<bool>,
 }

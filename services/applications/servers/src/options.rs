@@ -19,12 +19,13 @@ pub(crate) const DISK_MB: u32 = 10 * 1_024;
 
 const NOT_ROOT: &str = "this node does not run as root, so the image runs as a single user with read-only files: chown, su, gosu and health checks do not work";
 
-/// The rights, limits and start of a server. An update keeps those that it does not specify.
+/// A server's rights, limits and start settings. An update keeps any that it does not specify.
 #[derive(Args, Debug, Default)]
 #[group(id = "server_options")]
 pub struct Options {
     /// Expose the server's main port, or its port INNER, at this address. Add /udp for UDP, or
-    /// /tls for TLS with the node's certificates. The addresses of an update replace the existing ones.
+    /// /tls for TLS with the node's certificates. Addresses given in an update replace the existing
+    /// ones.
     #[arg(long, value_name = "ADDRESS:PORT[:INNER]")]
     listen: Vec<Listen>,
     /// Expose its port at the web site address of a bucket with this name, including https.
@@ -64,7 +65,7 @@ pub struct Options {
     /// The user of an image's program. The default is the image's.
     #[arg(long, value_name = "USER[:GROUP]")]
     user: Option<String>,
-    /// Run an image as packages are run: as one user that is not root, with read-only files.
+    /// Run an image the same way as packages: as a single non-root user, with read-only files.
     #[arg(long)]
     single_user: bool,
     /// Socket activation, as in systemd: the listener is descriptor 3.
@@ -86,7 +87,7 @@ pub struct Options {
     /// Its limit on disk space, or the size of its volume. The default is 10240.
     #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
     pub disk: Option<u32>,
-    /// Its limit on disk reads, and on disk writes, per second.
+    /// Its disk throughput limit per second, applied separately to reads and writes.
     #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
     disk_rate: Option<u32>,
     /// Its share of CPU time under contention. The default is 100.
@@ -99,7 +100,7 @@ pub struct Options {
     /// of a struct that flattens another.
     #[arg(skip)]
     pub storage: StorageOptions,
-    /// How long to wait until it is ready. The default is 60, 7 for an update, and 300 for a
+    /// How long to wait until it is ready. The default is 60; it is 7 for an update, and 300 for a
     /// Compose file or an image with a health check.
     #[arg(long, value_name = "SECONDS", value_parser = number(1..=u32::MAX))]
     pub wait: Option<u32>,

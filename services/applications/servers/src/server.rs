@@ -17,8 +17,8 @@ pub const REPLICATED_USERS: std::ops::Range<u16> = 3_000..4_096;
 pub struct Server {
     /// The name of its service, and its host name for other servers.
     pub name: String,
-    /// Each installation increments it and gets its own root filesystem and its own copy of the
-    /// data.
+    /// Incremented by each installation. Each version has its own root filesystem and its own copy
+    /// of the data.
     pub version: u32,
     /// Its run state.
     pub state: State,
@@ -44,7 +44,7 @@ pub struct Server {
     /// The hosts outside of the cluster that it may connect to, as `HOST:PORT` or `*:PORT`.
     #[serde(default)]
     pub hosts: BTreeSet<String>,
-    /// Whether all its clients come from 127.0.0.1. Release 0.2 had no other mode, and its records
+    /// Whether it sees every client as 127.0.0.1. Release 0.2 had no other mode, and its records
     /// lack this field.
     #[serde(default = "yes")]
     pub loopback_clients: bool,
@@ -56,7 +56,7 @@ pub struct Server {
     pub(crate) disk_mb_per_s: Option<u32>,
     pub(crate) cpu_weight: Option<u32>,
     pub(crate) processes: Option<u32>,
-    /// It stops after this many seconds without a client; 0: never.
+    /// It stops after this many seconds without a client; 0 means never.
     #[serde(default)]
     pub idle_s: u32,
     /// The start settings that override the image's.
@@ -91,9 +91,9 @@ pub(crate) struct Containers {
     pub(crate) user: Option<String>,
     /// The passwords generated for its Compose file, by variable name.
     pub(crate) generated: BTreeMap<String, String>,
-    /// The `ports` of that file. An update opens only those that are new.
+    /// The Compose file's `ports`. An update opens only newly added ports.
     pub(crate) published: BTreeSet<PublishedPort>,
-    /// The files and directories next to that file which are copied or read.
+    /// The files and directories next to the Compose file that are copied or read.
     pub(crate) files: BTreeSet<String>,
     /// The options that the operator has set, which override the Compose file.
     pub(crate) chosen: Chosen,

@@ -20,12 +20,13 @@ pub struct StorageOptions {
     /// Keep its data in a volume of the store, even with fewer copies or zones.
     #[arg(long)]
     pub replicated: bool,
-    /// With a replicated volume: let fsync return before the data is replicated. The loss of its node
-    /// then loses the writes of this many milliseconds. The default is 1000, and 0 turns it off.
+    /// With a replicated volume: let fsync return before the data is replicated. If its node is
+    /// lost, up to this many milliseconds of writes are lost. The default is 1000, and 0 turns it
+    /// off.
     #[arg(long, value_name = "MS", num_args = 0..=1, default_missing_value = "1000", value_parser = command_syntax::number(0..=LAG_MS_MAX))]
     write_lag: Option<u32>,
-    /// With a replicated volume: the interval of its snapshots, of which 7 are kept, or `never`. The
-    /// default is 1d.
+    /// With a replicated volume: the snapshot interval, or `never`. The last 7 snapshots are kept.
+    /// The default is 1d.
     #[arg(long, value_name = "DURATION", value_parser = crate::options::seconds_or_never)]
     snapshots: Option<u32>,
 }
@@ -45,7 +46,7 @@ impl StorageOptions {
     /// The storage that the options and the `previous` version require.
     ///
     /// # Errors
-    /// They contradict each other.
+    /// The options contradict the previous version.
     pub fn demand(&self, previous: Option<&Server>) -> Result<Storage, String> {
         let wants_volume = self.replicated || self.write_lag.is_some() || self.snapshots.is_some();
         let Some(Server {

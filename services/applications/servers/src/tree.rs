@@ -232,7 +232,7 @@ fn complete(name: &str, start: &Start) -> io::Result<()> {
         move_to_initial(kept)?;
         symlink(Path::new("/data").join(kept), kept)?;
     }
-    // Checked afterwards, because a symlink in the image can alias this path.
+    // Checked after the moves, because a symlink in the image can alias this path.
     if Path::new(CONTROL_DIR).symlink_metadata().is_ok() {
         return Err(io::Error::other(format!(
             "/{CONTROL_DIR} is reserved: no volume or kept directory can be there"
@@ -289,7 +289,7 @@ fn accounts(file: &str) -> io::Result<String> {
     Ok(fs::read_to_string(file).unwrap_or_default())
 }
 
-/// Moves a directory below [`INITIAL`].
+/// Moves a directory to the same path under [`INITIAL`].
 fn move_to_initial(directory: &Path) -> io::Result<()> {
     let destination = Path::new(INITIAL).join(directory);
     fs::create_dir_all(directory)?;

@@ -4,9 +4,9 @@
 //! process with `CAP_SYS_RESOURCE`. Both jobs are simple with this layout. Unwritten parts of a
 //! volume read as zeros, so inode tables and the journal need no writes. Each block group has its
 //! own bitmaps and inode table (no `flex_bg`), and descriptors are stored in the groups that they
-//! describe (`meta_bg`), so growth only appends. The blocks for backups of the superblock stay
-//! empty, because the store already replicates the data. They are reserved, because the kernel
-//! cannot grow a file system with `sparse_super2`.
+//! describe (`meta_bg`), so growth only appends. The backup superblock blocks stay empty, because
+//! the store already replicates the data. They are still reserved, because the kernel cannot grow a
+//! file system with `sparse_super2`.
 //!
 //! Source: "ext4 Data Structures and Algorithms" in the kernel's documentation.
 
@@ -67,7 +67,7 @@ impl Superblock {
         self.0.get(INCOMPATIBLE_FEATURES) & NEEDS_RECOVERY != 0
     }
 
-    /// Adds block groups up to `bytes`. The superblock comes last, so a crash changes nothing.
+    /// Adds block groups up to `bytes`. The superblock is written last, so a crash changes nothing.
     pub(crate) fn grow(mut self, file: &File, bytes: u64) -> io::Result<()> {
         let blocks = u32::try_from(bytes / BLOCK_BYTES as u64).map_err(io::Error::other)?;
         if self.needs_recovery()
@@ -219,7 +219,7 @@ impl Group {
         Self(self.0 - self.0 % DESCRIPTORS_PER_BLOCK).first_block()
     }
 
-    /// Its first block after the superblock or a backup of it.
+    /// Its first block, not counting the superblock or a backup superblock.
     fn first_block(&self) -> u32 {
         let has_superblock = self.0 == 0
             || [3_u32, 5, 7]
@@ -228,8 +228,8 @@ impl Group {
         self.0 * GROUP_BLOCKS + u32::from(has_superblock)
     }
 
-    /// Its block bitmap, which the inode bitmap and the inode table follow. The first, second and
-    /// last group of a meta group reserve a block for descriptors.
+    /// Its block bitmap, which is followed by the inode bitmap and the inode table. The first,
+    /// second and last group of a meta group reserve a block for descriptors.
     fn bitmap_block(&self) -> u32 {
         let has_descriptors =
             [0, 1, DESCRIPTORS_PER_BLOCK - 1].contains(&(self.0 % DESCRIPTORS_PER_BLOCK));
@@ -267,7 +267,7 @@ impl Group {
             0,
         ];
         let mut bytes = Vec::from_iter(fields.into_iter().flat_map(u32::to_le_bytes));
-        bytes.extend((self.free_inodes() as u16).to_le_bytes()); // never used so far
+        bytes.extend((self.free_inodes() as u16).to_le_bytes()); // the number of inodes never used
         let checksum = crc16(&[uuid, &self.0.to_le_bytes(), &bytes].concat());
         bytes.extend(checksum.to_le_bytes());
         bytes
@@ -356,7 +356,7 @@ fn crc16(bytes: &[u8]) -> u16 {
 mod tests {
     use super::*;
 
-    /// Also fails for the problems that e2fsck reports without a failing exit status.
+    /// Runs e2fsck. Fails even for problems that e2fsck reports with a zero exit status.
     fn check(image: &tempfile::NamedTempFile) {
         let output = std::process::Command::new("/sbin/e2fsck")
             .arg("-fn")

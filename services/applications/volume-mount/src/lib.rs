@@ -1,9 +1,9 @@
 //! volume-mount: mounts one volume for `app-spawner`, and unmounts it when it is stopped.
 //!
-//! Given: `fuse`, the mount of a volume service, and `spawner`, a channel for the mount and then
-//! for the result of each resize: the new size, or 0 after a failure. The FUSE mount and the ext4
-//! mount are both detached, and the loop device between them clears itself. So nothing is left
-//! behind when the processes are killed.
+//! Given: `fuse`, the mount of a volume service, and `spawner`, a channel on which it sends the
+//! mount and then the result of each resize (the new size, or 0 after a failure). The FUSE mount
+//! and the ext4 mount are both detached, and the loop device between them clears itself. So nothing
+//! is left behind when the processes are killed.
 
 #![deny(unsafe_code)]
 

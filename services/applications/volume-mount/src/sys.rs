@@ -14,7 +14,7 @@ const EXT4_IOC_RESIZE_FS: libc::Ioctl = 0x4008_6610;
 /// `LO_FLAGS_AUTOCLEAR` and `LO_FLAGS_DIRECT_IO`.
 const FLAGS: u32 = 4 | 16;
 
-/// Another process can take a free device first.
+/// Attaching is retried, because another process can take the free device first.
 const ATTEMPTS_MAX: u32 = 32;
 
 /// `struct loop_config`.
@@ -29,7 +29,8 @@ struct Config {
     rest: [u64; 30],
 }
 
-/// Attaches a free loop device to `file`, until its last user closes it. Returns it with its path.
+/// Attaches a free loop device to `file`, until its last user closes it. Returns the device and its
+/// path.
 #[allow(
     clippy::disallowed_methods,
     reason = "the kernel offers loop devices only by path"
@@ -57,7 +58,7 @@ pub(crate) fn attach_loop_device(file: &File) -> io::Result<(File, String)> {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
             Err(error) => return Err(error),
             // A kernel without `CONFIG_BLK_DEV_WRITE_MOUNTED` does not mount a device that is open
-            // for writing. `device` keeps it attached until it is open for reading.
+            // for writing. `device` keeps it attached until it has been reopened read-only.
             Ok(_) => return Ok((File::open(&path)?, path)),
         }
     }

@@ -135,7 +135,7 @@ impl Broker {
                     SupervisorMessage::Packed(grants) => {
                         self.update(supervisor.update(grants, descriptors)?, built_in)?;
                     }
-                    // The runtime handles it.
+                    // The runtime handles trace messages.
                     SupervisorMessage::Trace { .. } => {}
                 }
             }
@@ -159,14 +159,13 @@ impl Broker {
             .chain(self.clients.values().map(AsFd::as_fd))
             .chain(self.membership.iter().map(AsFd::as_fd))
             .chain(self.host_names.resolver.iter().map(AsFd::as_fd))
-            .map(|waiting_call| PollFd::from_borrowed_fd(waiting_call, PollFlags::IN));
+            .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
         // poll(2) always reports hang-ups. The bus must not read the data of these connections.
         let watched = self
             .doors
             .descriptors()
             .chain(self.connections.descriptors());
-        let watched =
-            watched.map(|waiting_call| PollFd::from_borrowed_fd(waiting_call, PollFlags::empty()));
+        let watched = watched.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::empty()));
         let remote_nodes = self.remote_nodes.iter().zip(self.sockets.mesh());
         let sessions = remote_nodes
             .clone()
@@ -347,8 +346,7 @@ impl Broker {
     fn listen(&mut self, client: &str, id: u32, name: &str) -> Result<(), BusError> {
         let manifest = self.policy.get(client);
         let mut grants = manifest.iter().flat_map(|manifest| &manifest.grants);
-        let Some(grant) = grants
-            .find(|waiting_call| waiting_call.kind == Kind::Listener && waiting_call.name == name)
+        let Some(grant) = grants.find(|grant| grant.kind == Kind::Listener && grant.name == name)
         else {
             runtime::warn!("{client} asked for the listener {name}: denied by the manifests");
             return Err(BusError::Denied);

@@ -74,8 +74,8 @@ impl Connections {
         Ok(())
     }
 
-    /// Keeps duplicates of a node-to-node connection. The local service is either client or server.
-    /// There is none if this node only forwards the connection.
+    /// Keeps duplicates of a node-to-node connection. The local service is either the client or the
+    /// server. Both are `None` if this node only forwards the connection.
     pub(crate) fn keep_remote(
         &mut self,
         client: Option<&str>,

@@ -71,7 +71,8 @@ impl Broker {
         self.answer_dial(client, id, socket.map_err(system_error)?)
     }
 
-    /// Whether an address is public, and outside the local networks of this host and all members.
+    /// Whether an address is public, and outside the local networks of this host and of every
+    /// member.
     pub(crate) fn is_internet(&self, address: SocketAddr) -> bool {
         let nodes = self.remote_nodes.iter();
         let mut members = nodes.flat_map(|nodes| nodes.mesh.member_addresses());

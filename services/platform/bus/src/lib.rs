@@ -97,7 +97,7 @@ pub struct Settings {
     pub s3: SocketAddr,
     /// The address of membership's UDP socket.
     pub gossip: SocketAddr,
-    /// The address of the listener for other nodes; `None`: the node runs standalone.
+    /// The address of the listener for other nodes; `None` if the node runs standalone.
     pub mesh: Option<SocketAddr>,
     /// The other listeners that the operator has configured, by their names in manifests.
     pub listeners: BTreeMap<String, SocketAddr>,

@@ -194,7 +194,7 @@ impl Broker {
         }
     }
 
-    /// Gives membership the connection on which it asks for admission.
+    /// Gives membership the connection on which to request admission.
     pub(crate) fn request_admission(&self, remote_nodes: &mut RemoteNodes, end: &OwnedFd) {
         remote_nodes.mesh.stop_joining();
         // The request contains this node's address.

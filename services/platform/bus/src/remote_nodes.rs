@@ -40,8 +40,8 @@ const INCOMING_MAX: usize = 1_024;
 const FORWARDING_RELAYED_MAX: usize = RELAYED_MAX * 3 / 4;
 /// The maximum number of forwarded connections from and to one member.
 const FORWARDED_PER_NODE_MAX: usize = FORWARDING_RELAYED_MAX / 3;
-/// The maximum number of connections from non-members that request admission, and the time limit of
-/// each.
+/// The maximum number of connections from non-members that request admission, and the time limit
+/// for each connection.
 const UNKNOWN_MAX: usize = 8;
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -172,8 +172,8 @@ impl Broker {
         self.remote_nodes = Some(remote_nodes);
     }
 
-    /// Cuts the connections through a member that has failed or is no longer needed. Their clients
-    /// connect again, on the best path.
+    /// Cuts connections relayed through a member that has failed or is no longer needed as a relay.
+    /// Their clients connect again, on the best path.
     fn cut_outdated_relaying(&mut self, remote_nodes: &RemoteNodes) {
         let links = &remote_nodes.mesh.links;
         self.connections.cut_remote(|peer| {
@@ -182,8 +182,8 @@ impl Broker {
         });
     }
 
-    /// Hands a connection between two other members to the relay. Dropping it signals the failure
-    /// to both.
+    /// Hands a connection between two other members to the relay. On failure, the crossing is
+    /// dropped, so both members see a hang-up.
     fn forward(&mut self, remote_nodes: &mut RemoteNodes, crossing: &Crossing) {
         let (Some(relay), Some(roster)) = (&remote_nodes.relay, remote_nodes.mesh.roster()) else {
             return;

@@ -2,9 +2,9 @@
 //!
 //! The orchestrator provides the nodes of each service
 //! ([`SupplyCall::Elsewhere`](protocol::bus::SupplyCall::Elsewhere)). The list may be out of date,
-//! and a service may just be moving. A call therefore tries each node in turn, starting over when
-//! the list changes, until it connects or times out. Concurrent attempts are limited per service,
-//! so an unresponsive service cannot block clients of other services.
+//! and a service may be in the middle of a move. A call therefore tries each node in turn, starting
+//! over when the list changes, until it connects or times out. Concurrent attempts are limited per
+//! service, so an unresponsive service cannot block clients of other services.
 
 use crate::broker::{Broker, WaitingCall};
 use crate::mesh::{Dial, Purpose};
@@ -47,7 +47,7 @@ impl RemoteServices {
 
     fn runs_on(&self, service: &str, node: &str) -> bool {
         let remote = self.elsewhere.get(service);
-        remote.is_some_and(|remote| remote.nodes.iter().any(|waiting_call| waiting_call == node))
+        remote.is_some_and(|remote| remote.nodes.iter().any(|name| name == node))
     }
 }
 

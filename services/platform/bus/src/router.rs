@@ -13,7 +13,7 @@ use rustix::net::{
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
 
-/// The response contains one route.
+/// Large enough for a response, which contains one route.
 const RESPONSE_BYTES_MAX: usize = 4096;
 /// PCP and NAT-PMP.
 const PORT_CONTROL_PORT: u16 = 5351;

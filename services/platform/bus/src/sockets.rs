@@ -34,7 +34,7 @@ const BACKLOG: i32 = 1_024;
 const ACK_TIMEOUT_MS: u32 = 20_000;
 /// The interval of keepalive probes on an idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// The timeout for a loopback connection. It takes longer only if something is broken.
+/// The timeout for a loopback connection. Connecting takes longer only if something is broken.
 pub(crate) const LOOPBACK_TIMEOUT: Timespec = Timespec {
     tv_sec: 5,
     tv_nsec: 0,
@@ -59,7 +59,7 @@ pub(crate) struct Sockets {
     pub(crate) outside: Destinations,
     /// Per-service listeners by address, or the reason why a listener could not be opened.
     service_listeners: BTreeMap<Endpoint, Result<OwnedFd, String>>,
-    /// `None`: the operator has not enabled access to the router.
+    /// `None` if the operator has not enabled access to the router.
     pub(crate) router: Option<Router>,
 }
 
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn udp_address_of_the_former_bus_is_waited_for() {
+    fn bind_waits_for_the_previous_bus_udp_address() {
         let former = udp_socket(ANY_PORT).unwrap();
         let address = address_of(former.as_fd());
         let holder = std::thread::spawn(move || {

@@ -34,7 +34,7 @@ use std::thread::JoinHandle;
 
 pub(crate) const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// A running bus, with the ends of init and the orchestrator.
+/// A running bus, with the channel ends that init and the orchestrator would hold.
 pub(crate) struct TestBus {
     init: Channel,
     supply: Channel,
@@ -50,13 +50,13 @@ impl TestBus {
         Self::start_with("")
     }
 
-    /// With these webhooks: `NAME=IP:PORT`, separated by spaces.
+    /// Starts a bus with these webhooks: `NAME=IP:PORT`, separated by spaces.
     fn start_with(webhooks: &str) -> Self {
         Self::start_as(webhooks, None, &[])
     }
 
-    /// With connections to other nodes, as the node with this seed, and with additional services:
-    /// the names and contents of their manifests.
+    /// Starts a bus with the mesh enabled and a node key from this seed. `extra` has the manifest
+    /// names and contents of additional services.
     pub(crate) fn start_meshed(seed: [u8; 32], extra: &[(&str, &str)]) -> Self {
         Self::start_as("", Some(seed), extra)
     }
@@ -349,7 +349,7 @@ fn bus_sends_the_udp_descriptor_to_membership() {
     assert_eq!(descriptors.len(), 1);
 }
 
-/// One call of a daemon that `init` has started, on its restricted channel.
+/// Makes one call as a daemon started by `init`, on the daemon's restricted channel.
 fn ask_as_daemon(
     channel: &Channel,
     call: ConnectCall,

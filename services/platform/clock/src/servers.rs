@@ -1,5 +1,5 @@
 //! The time servers, and the intervals at which they may be queried (RFC 4330, sections 8 and 10;
-//! RFC 5905, section 7.4). Without I/O.
+//! RFC 5905, section 7.4). No I/O.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -47,7 +47,7 @@ impl Server {
         }
     }
 
-    /// The earliest time of the next request; `None` if there may be none.
+    /// The earliest time of the next request; `None` if the server must not be queried again.
     pub(crate) fn next_query_at(&self, now: Instant) -> Option<Instant> {
         let interval = self.interval?;
         Some(self.last_query.map_or(now, |last| last + interval))
@@ -69,7 +69,7 @@ impl Server {
     pub(crate) fn apply_refusal(&mut self, refusal: Refusal) {
         self.interval = match refusal {
             Refusal::Denied(_) => None,
-            // Longer than both the actual and the allowed interval.
+            // The new interval must exceed both the actual and the allowed interval.
             Refusal::RateLimited => self
                 .interval
                 .map(|interval| (interval.max(self.gap) * 2).min(INTERVAL_MAX)),
@@ -131,7 +131,7 @@ mod tests {
                 .windows(2)
                 .all(|two| two[1] == (two[0] * 2).min(INTERVAL_MAX))
         );
-        // The server was queried at the usual interval.
+        // If the server was queried at the usual interval, that interval is doubled.
         let (mut server, now) = (self::server(), Instant::now());
         server.record_query(now);
         server.record_query(now + INTERVAL);

@@ -1,5 +1,4 @@
-//! SNTP messages, and the evaluation of the responses (RFC 5905, section 14 and figure 8). Without
-//! I/O.
+//! SNTP messages, and the evaluation of the responses (RFC 5905, section 14 and figure 8). No I/O.
 
 use crate::servers::Refusal;
 
@@ -8,8 +7,8 @@ pub(crate) const MESSAGE_BYTES: usize = 48;
 /// Seconds from 1900, the beginning of NTP's era 0, to 1970.
 const UNIX_EPOCH_S: i128 = 2_208_988_800;
 const NANOS: i128 = 1_000_000_000;
-/// The largest accepted distance of a server from its reference clock, in nanoseconds. Beyond it,
-/// the server is no better than our own clock.
+/// The largest accepted root distance (the error relative to the server's reference clock), in
+/// nanoseconds. Beyond it, the server is no better than our own clock.
 const ROOT_DISTANCE_MAX: i128 = NANOS;
 /// The largest accepted round-trip time, in nanoseconds. Beyond it, the response is too inaccurate.
 const DELAY_MAX: i128 = NANOS;
@@ -47,7 +46,7 @@ pub(crate) fn request(cookie: u64) -> [u8; MESSAGE_BYTES] {
     bytes
 }
 
-/// Parses the response to the request with `cookie`. `sent` and `received` are times of our clock.
+/// Parses the response to the request with `cookie`. `sent` and `received` are local clock times.
 pub(crate) fn parse_response(
     bytes: &[u8],
     cookie: u64,
@@ -122,15 +121,15 @@ pub(crate) enum Correction {
     Step,
     /// Let the clock run slightly faster or slower.
     Slew,
-    /// Nothing yet. A large offset must be confirmed by the next round.
+    /// Do nothing yet. A large offset must be confirmed by the next round.
     Unconfirmed,
 }
 
 /// The largest offset, in nanoseconds, that slewing at 500 ppm corrects in acceptable time.
 const SLEW_MAX: i128 = 500_000_000;
 
-/// Chooses the correction. `before` is the previous offset, and `is_set` whether the clock was ever
-/// set.
+/// Chooses the correction. `before` is the previous offset, and `is_set` tells whether the clock
+/// was ever set.
 pub(crate) fn correction(offset: i128, before: Option<i128>, is_set: bool) -> Correction {
     if is_set && offset.abs() <= SLEW_MAX {
         return Correction::Slew;

@@ -34,7 +34,7 @@ pub(crate) struct Entry {
     at_ms: u64,
     caller: String,
     command: String,
-    /// `None`: it is still running, or the `console` service exited before it finished.
+    /// `None` if it is still running, or the `console` service exited before it finished.
     has_succeeded: Option<bool>,
 }
 

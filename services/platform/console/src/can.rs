@@ -27,7 +27,8 @@ impl CapsOptions {
     }
 }
 
-/// The exit status and the text: 0 for yes and for no, 1 for names that no manifest mentions.
+/// Returns the exit status and the text. The status is 0 whether the answer is yes or no, and 1 for
+/// names that no manifest mentions.
 pub fn can(policy: &Policy, from: &str, to: &str, json: bool) -> (u8, String) {
     CommandError::render(reach(policy, from, to), json)
 }

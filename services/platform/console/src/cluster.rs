@@ -1,4 +1,4 @@
-//! The nodes of the cluster: lists, drains and removes them.
+//! Commands that list, drain and remove cluster nodes.
 
 use crate::console::{Console, response};
 use crate::report::{Answer, CommandError, Report, done, format_bytes, insert};
@@ -72,7 +72,7 @@ fn row(member: &Member, draining: &[String]) -> Value {
         MemberState::Gone => "gone",
         MemberState::Left => "left",
     };
-    // The address for calls between nodes; a single node has only the one for gossip.
+    // The address for calls between nodes; a standalone node has only a gossip address.
     let address = match member.mesh.as_str() {
         "" => &member.address,
         mesh => mesh,
@@ -152,7 +152,7 @@ async fn remove(console: &Console, name: &str, standing: NodeStatus) -> Answer {
     done(message, fields)
 }
 
-/// The roster's entry of the node with this name.
+/// The roster entry for the node with this name.
 pub async fn roster_entry(console: &Console, name: &str) -> Result<NodeEntry, CommandError> {
     let roster = known_roster(console).await?;
     let node = roster.last_named(name).cloned();

@@ -37,7 +37,7 @@ pub(crate) enum Command {
     /// List all open descriptors.
     #[command(add = inspect("fds metadata"))]
     Fds {
-        /// Only those of this service.
+        /// Show only this service's descriptors.
         service: Option<String>,
     },
     /// Show the last log lines of all processes, or of one.
@@ -54,7 +54,7 @@ pub(crate) enum Command {
     Ban(bans::Command),
     /// Add a line to the audit log.
     ///
-    /// `restore`, `run` and `stop` add one when they begin.
+    /// `restore`, `run` and `stop` each add a note when they start.
     #[command(add = admin("note replaced the disk"))]
     Note {
         /// The line.
@@ -64,7 +64,7 @@ pub(crate) enum Command {
     /// Restart a service, this node, or all nodes.
     #[command(add = admin("restart s3-frontend\nrestart --rolling"))]
     Restart(RestartTarget),
-    /// Apply the stored servers and services of your own to the running node.
+    /// Apply the stored configuration of your servers and services to the running node.
     ///
     /// `install`, `run` and the other commands that change them do this themselves, and add the
     /// change to the audit log. Run it to roll back an update that was interrupted, or to retry a
@@ -92,7 +92,7 @@ pub(crate) enum Command {
     Reboot,
     /// Stop all processes in order, and power off an appliance.
     ///
-    /// On another host, only the node stops.
+    /// On a host that is not an appliance, only the node stops.
     #[command(add = admin("poweroff"))]
     Poweroff,
 }

@@ -28,7 +28,7 @@ pub struct Application {
     /// Adds their definitions to the platform's: [`command_syntax::extend`]. An application can
     /// replace a command, to add its own options and output fields.
     pub extend: fn(&clap::Command) -> clap::Command,
-    /// Runs a parsed command. `None`: the platform runs it.
+    /// Runs a parsed command. Returns `None` if the platform should run it instead.
     pub run: for<'a> fn(&'a Console, &'a ArgMatches, &'a OperatorCommand) -> Running<'a>,
 }
 
@@ -47,7 +47,7 @@ pub type Running<'a> = Pin<Box<dyn Future<Output = Option<Answer>> + 'a>>;
 /// The processes that supervise others.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Supervisor {
-    /// Supervises the platform's daemons, and knows the node.
+    /// Supervises the platform's daemons, and reports the node's state.
     Init,
     /// Supervises the installed servers.
     AppSpawner,
@@ -110,7 +110,7 @@ impl Console {
         self.grants.borrow().clone()
     }
 
-    /// Runs a command of `caller`. Returns its exit status and its text.
+    /// Runs a command for `caller`. Returns its exit status and its text.
     pub(crate) async fn run(&self, caller: &str, command: &OperatorCommand) -> (u8, String) {
         let answer = self.answer(Caller::Operator(caller), command).await;
         CommandError::render(answer, command.json)
@@ -170,7 +170,7 @@ impl Console {
     }
 
     /// Calls a service of the application on a new connection, in a scope that this service's
-    /// manifest is granted. Retried if the response is lost.
+    /// manifest grants. Retried if the response is lost.
     pub async fn call<C: Conversation>(
         &self,
         service: &'static str,

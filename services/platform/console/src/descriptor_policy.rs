@@ -90,7 +90,7 @@ fn may_have_peer(
         // The socket is in the empty network namespace of the services, or the host's kernel does
         // not show its other end.
         SocketEnd::EmptyNetwork | SocketEnd::Unknown => true,
-        // The bus opens all network sockets; membership gets the one for gossip.
+        // The bus opens all network sockets; membership gets the gossip socket.
         SocketEnd::Inet { .. } if matches!(name, "bus" | "membership") => true,
         SocketEnd::Inet { peer, .. } => {
             let (mut grants, mut dials) = (manifest.grants.iter(), manifest.dials.iter());

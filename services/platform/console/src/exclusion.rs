@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn node_knows_whether_it_was_admitted_or_removed() {
+    fn own_state_shows_missing_admission_or_removal() {
         let check = |founder: bool, states: &[MemberState], expected: Option<Exclusion>| {
             let node = Node {
                 founder,

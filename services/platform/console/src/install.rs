@@ -1,4 +1,4 @@
-//! `install` and `server`: installs a new system on an appliance, or guests. debug-ssh sends files
+//! `install` and `server`: install guests, or a new system on an appliance. debug-ssh sends files
 //! in base64 chunks, because commands are its only way to reach init.
 
 use crate::console::{Console, Supervisor};
@@ -21,7 +21,7 @@ const USAGE: &str = "usage, from another computer: ssh root@ADDRESS install < BO
 /// What debug-ssh sends for `install`.
 #[derive(Subcommand)]
 pub(crate) enum Step {
-    /// A file arrives in hundreds of pieces, so the audit log has only the command after them.
+    /// A file arrives in hundreds of pieces, so only the final command is audited.
     #[command(hide = true, add = admin_unaudited(""))]
     Piece { offset: u64 },
     #[command(hide = true)]
@@ -61,14 +61,14 @@ pub(crate) enum ServerCommand {
     /// See docs/operations/servers.md#over-ssh.
     #[command(add = admin("server upload < wiki.tar"))]
     Upload {
-        /// debug-ssh adds it after the last piece.
+        /// The file's hash, which debug-ssh sends after the last piece.
         #[arg(hide = true, value_parser = hash)]
         hash: Option<[u8; 32]>,
     },
-    /// Over ssh: begin `install` with the uploaded file, or with an image in a registry.
+    /// Over ssh: start `install` with the uploaded file, or with an image in a registry.
     #[command(add = admin("server install --name wiki --site wiki --yes\nserver install postgres:16 --yes"))]
     Install(Arguments),
-    /// Over ssh: begin `update`.
+    /// Over ssh: start `update`.
     #[command(add = admin("server update wiki"))]
     Update(Arguments),
     /// Over ssh: run `apps`.
@@ -77,25 +77,25 @@ pub(crate) enum ServerCommand {
     /// Over ssh: run `exec`, without input and for at most 10 minutes.
     #[command(add = admin("server exec cloud --service db -- ls /"))]
     Exec(Arguments),
-    /// Over ssh: begin `withdraw`.
+    /// Over ssh: start `withdraw`.
     #[command(add = admin("server withdraw wiki --internet"))]
     Withdraw(Arguments),
-    /// Over ssh: begin `uninstall`.
+    /// Over ssh: start `uninstall`.
     #[command(add = admin("server uninstall wiki"))]
     Uninstall(Arguments),
-    /// Over ssh: begin `volume replicate`, `volume grow` or `volume delete`.
+    /// Over ssh: start `volume replicate`, `volume grow` or `volume delete`.
     #[command(add = admin("server volume replicate wiki --yes"))]
     Volume(Arguments),
-    /// Over ssh: begin `backup --server`.
+    /// Over ssh: start `backup --server`.
     #[command(add = admin("server backup --server wiki"))]
     Backup(Arguments),
-    /// Over ssh: begin `restore --at`.
+    /// Over ssh: start `restore --at`.
     #[command(add = admin("server restore wiki --at now --yes"))]
     Restore(Arguments),
-    /// Over ssh: begin `run` with manifests in the uploaded tar archive.
+    /// Over ssh: start `run` with manifests in the uploaded tar archive.
     #[command(add = admin("server run hello/manifest.toml"))]
     Run(Arguments),
-    /// Over ssh: begin `stop`.
+    /// Over ssh: start `stop`.
     #[command(add = admin("server stop hello"))]
     Stop(Arguments),
     /// Show the result of the last `server` command.
@@ -105,7 +105,7 @@ pub(crate) enum ServerCommand {
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The arguments and options, as without `server`.
+    /// The same arguments and options as for the command without `server`.
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     argument: Vec<String>,
 }

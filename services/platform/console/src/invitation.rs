@@ -26,7 +26,7 @@ pub(crate) struct InviteOptions {
     /// How long the token is valid, from 1m to 30d. The default is 24h.
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime_ms)]
     for_ms: Option<u64>,
-    /// A further address of this node for the token, such as that of a router with port forwarding.
+    /// An extra address of this node to put in the token, such as a router's forwarded port.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = contact_address)]
     address: Option<SocketAddr>,
 }
@@ -36,7 +36,8 @@ pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer 
     let for_ms = options.for_ms.unwrap_or(INVITATION_MS_DEFAULT);
     let Invited { token, expires_ms } = console.change(request::Invite { for_ms }).await?;
     let mut token: Token = token.parse().or(Err(CommandError::Mismatch("metadata")))?;
-    // The token names the leader, at the address of its last start. The operator expects this node.
+    // The token names the leader, with the address that it had when it last started. Substitute
+    // this node, which is what the operator expects.
     let own = known_members(console).await?.into_iter().next();
     if let Some(contact) = own.and_then(|own| Some((own.key, address_of(&own.mesh)?))) {
         (token.key, token.mesh) = contact;
@@ -77,8 +78,8 @@ async fn mapped_address(console: &Console) -> Option<SocketAddr> {
     Some((address, mapping.port).into())
 }
 
-/// Returns the address that the operator has given. If the token's own address is not public, it
-/// adds the public addresses of this node and of other members.
+/// Returns the token's extra contacts: the address that the operator has given and, if the token's
+/// own address is not public, the public addresses of this node and of other members.
 fn other_contacts(
     token: &Token,
     given: Option<SocketAddr>,

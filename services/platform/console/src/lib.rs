@@ -3,8 +3,8 @@
 //! Given: `control` (the listening control socket), `door`, `bus`. Serves:
 //! `protocol::inspect::Operator`, to the node's owner on the control socket (any process with
 //! access to its directory), and to debug-ssh through the door. Calls: init, orchestrator,
-//! app-spawner, membership, metadata, and what the application's commands call. It keeps the audit
-//! log in the record `audit`, and has no other privileges.
+//! app-spawner, membership, metadata, and any service that the application's commands call. It
+//! keeps the audit log in the record `audit`, and has no other privileges.
 //!
 //! The application that runs on the platform adds its own commands: see [`Application`].
 #![forbid(unsafe_code)]
@@ -128,7 +128,7 @@ pub fn run(
             ended = control.serve(console.clone()) => ended.map_err(Error::Socket),
             ended = door.serve(console.clone()) => ended.map_err(Error::Door),
         }?;
-        // One of the commands may have requested this shutdown.
+        // Lets running commands finish, because one of them may have requested this shutdown.
         let _ = tokio::time::timeout(FINISH_TIMEOUT, console.in_flight.write()).await;
         Ok(())
     })

@@ -1,26 +1,26 @@
-//! `logs`: the last lines of the processes, or of the audit log.
+//! `logs`: the last lines of the process logs or of the audit log.
 
 use crate::audit::ENTRIES_MAX;
 use crate::console::{Console, Supervisor};
 use crate::report::{Answer, CommandError, Report};
 use protocol::inspect::{InspectAnswer, InspectCall, LIST_MAX};
 
-/// The options of `logs`. The group `source` has those that choose the log.
+/// The options of `logs`. The options in the `source` group select the log.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Only the lines of this service.
+    /// Show only this service's lines.
     #[arg(value_name = "SERVICE", group = "source")]
     name: Option<String>,
     /// The same as SERVICE.
     #[arg(long, group = "source")]
     service: Option<String>,
-    /// Show the audit log: who has changed what by a command on this node.
+    /// Show the audit log: who ran which modifying command on this node.
     #[arg(long, group = "source")]
     audit: bool,
-    /// The number of lines: at most 1,000, or 4,096 of the audit log.
+    /// The number of lines: at most 1,000, or 4,096 for the audit log.
     #[arg(long, value_name = "N", default_value = "100", value_parser = command_syntax::number(1..=ENTRIES_MAX))]
     lines: u32,
-    /// Keep printing new lines. Not over ssh.
+    /// Keep printing new lines. Not available over ssh.
     #[arg(long)]
     follow: bool,
 }

@@ -33,7 +33,8 @@ pub enum ClusterCommand {
     /// Contact the other nodes after all addresses have changed at once.
     #[command(add = command_syntax::admin("cluster reconnect attic=192.0.2.7:4000 cellar=192.0.2.8:4000"))]
     Reconnect {
-        /// Each other node with its new --mesh address or that of its router, or its --gossip address if it has one.
+        /// Each other node with its new address: its --gossip address if it has one, otherwise its
+        /// --mesh address or its router's address.
         #[arg(required = true, value_name = "NODE=ADDRESS:PORT", value_parser = addresses)]
         addresses: Vec<Addresses>,
     },

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_the_unit_of_their_names() {
+    fn field_name_suffix_selects_the_unit() {
         let row = json!({
             "bytes": 2_048, "max_bytes": null, "memory_kb": 3_072, "cpu_ms": 5_000, "rooms": 7,
             "created_ms": runtime::unix_ms() - 180_000,

@@ -27,7 +27,8 @@ pub(crate) fn nodes_of(schedule: Option<&ScheduleReport>, service: &str) -> Vec<
     found.map_or_else(Vec::new, |(_, nodes)| nodes.clone())
 }
 
-/// The state of the rolling restart, or why the last one stopped; `None`: there is neither.
+/// The state of the rolling restart, or why the last one stopped; `None` if there is nothing to
+/// report.
 pub(crate) fn progress(schedule: &ScheduleReport) -> Option<String> {
     let Some(rolling) = &schedule.rolling else {
         return schedule.stopped.clone();

@@ -98,8 +98,8 @@ impl Door {
     }
 }
 
-/// Answers commands until the client hangs up, or sends a message that this version does not know
-/// or that `granted` does not include.
+/// Answers commands until the client hangs up, or sends a message that this version does not
+/// support or that `granted` does not include.
 async fn serve_client(channel: &AsyncChannel, console: &Console, granted: &str) {
     while let Ok(Some(packet)) = channel.receive().await {
         let Ok(Numbered { id, mut body }) =

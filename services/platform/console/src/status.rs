@@ -17,7 +17,7 @@ pub struct NodeStatus {
     fields: Value,
     /// The cluster members, this node first; empty if membership does not respond.
     pub members: Vec<Member>,
-    /// Why this node belongs to no cluster; `None`: it belongs to one.
+    /// Why this node belongs to no cluster; `None` if it belongs to one.
     pub exclusion: Option<Exclusion>,
 }
 

@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::rc::Rc;
 
-/// Runs a test in a runtime of one thread, as the service does.
+/// Runs a test in a single-threaded runtime, as the service does.
 pub fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -87,7 +87,7 @@ pub async fn json(console: &Console, words: &[&str]) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-/// The rows of one page: few, so that tests read several pages.
+/// The number of rows per page. It is small, so that tests read several pages.
 const PAGE: usize = 5;
 
 /// Two members and two former members, one of which has the same name as a current member.
@@ -136,7 +136,7 @@ fn layout() -> LayoutReport {
     }
 }
 
-/// The state of a cluster of these nodes. All blocks are on attic (2).
+/// The state of a cluster of these nodes. All blocks are on node 2, `attic`.
 pub fn health(numbers: &[u8]) -> Health {
     let roster = roster();
     let node = |number: u8| NodeReport {
@@ -196,7 +196,7 @@ pub struct MockNode {
     pub joins: Cell<bool>,
     /// The cluster has one member.
     pub alone: Cell<bool>,
-    /// The cluster health that metadata reports; `None`: a cluster of two nodes.
+    /// The cluster health that metadata reports; `None` means a two-node cluster.
     pub health: RefCell<Option<Health>>,
     /// The other nodes that membership knows.
     pub others: RefCell<Vec<Member>>,
@@ -621,8 +621,8 @@ fn process(pid: u32, name: &str) -> Process {
     }
 }
 
-/// A connection on which `with` answers the calls; `None` closes it. Returns the end for the
-/// `console` service.
+/// Creates a connection whose calls `with` answers; returning `None` closes it. Returns the end for
+/// the `console` service.
 fn serve_calls<C: Conversation>(
     mut with: impl FnMut(C::Call) -> Option<C::Answer> + 'static,
 ) -> Channel {

@@ -59,7 +59,7 @@ fn status_of_an_appliance_has_its_addresses_and_memory() {
         let mock = MockNode::new();
         let console = console(&mock);
         let status = json(&console, &["status"]).await;
-        assert_eq!(status.get("machine"), None, "the host is not the node's");
+        assert_eq!(status.get("machine"), None, "the node is not an appliance");
         *mock.machine.borrow_mut() = Some(Machine {
             addresses: vec!["192.168.1.20".into(), "fd00::1".into()],
             memory_bytes: 500 << 20,

@@ -28,7 +28,7 @@ pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of tracked addresses; the one with the oldest window is dropped first.
 const ADDRESSES_MAX: usize = 1_024;
 
-/// The counts of all connections.
+/// The connection counters.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionLimits {
     counts: Mutex<Counts>,
@@ -216,7 +216,7 @@ mod tests {
             drop(limits.acquire(ip("2001:db8::1"), now).unwrap());
         }
         let acquire = |text: &str, at| limits.acquire(ip(text), at).map(drop);
-        let neighbour = "2001:db8::ffff:1"; // of the same /64
+        let neighbour = "2001:db8::ffff:1"; // in the same /64
         assert_eq!(
             acquire(neighbour, now),
             Err(Refusal::RateLimited { logged: false })

@@ -69,7 +69,7 @@ struct InteractiveSession {
     inputs: mpsc::Receiver<Input>,
     /// Bytes that have arrived and are not handled yet.
     pending: Vec<u8>,
-    /// Without a terminal: the incomplete line.
+    /// The incomplete line, if there is no terminal.
     line: Vec<u8>,
     ended: bool,
 }

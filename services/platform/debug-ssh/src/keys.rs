@@ -14,8 +14,8 @@ use russh::keys::{Algorithm, HashAlg, PrivateKey, PublicKey};
 pub(crate) const FILE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of keys.
 const KEYS_MAX: usize = 256;
-/// The shortest RSA modulus, in bits (`RequiredRSASize` since OpenSSH 9, where the default is 1024;
-/// NIST SP 800-57 says 2048).
+/// The shortest RSA modulus, in bits, as NIST SP 800-57 requires. (OpenSSH 9's `RequiredRSASize`
+/// defaults to 1024.)
 const RSA_BITS_MIN: u32 = 2_048;
 
 /// All authorised keys.
@@ -102,7 +102,8 @@ fn is_accepted(key: &PublicKey) -> bool {
     }
 }
 
-/// Whether signatures by `algorithm` are accepted: all except DSA, and RSA with SHA-1 (RFC 8332).
+/// Whether signatures by `algorithm` are accepted: only DSA and RSA-with-SHA-1 are refused (RFC
+/// 8332).
 pub(crate) fn is_strong(algorithm: &Algorithm) -> bool {
     !matches!(algorithm, Algorithm::Rsa { hash: None } | Algorithm::Dsa)
 }

@@ -106,7 +106,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             ended = runtime::supervise(&supervisor, || true) => ended.map_err(Error::Runtime),
             ended = server::serve(listener, config, server) => ended.map_err(Error::Listener),
         }?;
-        // A session may have requested this shutdown, and may still be waiting for its response.
+        // Waits briefly, because a session may have requested this shutdown, and may still be
+        // waiting for its response.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         Ok(())
     })

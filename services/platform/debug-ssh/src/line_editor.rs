@@ -7,7 +7,7 @@
 use crate::command_line::LINE_BYTES_MAX;
 use std::collections::VecDeque;
 
-/// The maximum number of lines of the history.
+/// The maximum number of lines in the history.
 const HISTORY_MAX: usize = 50;
 /// The longest key escape sequence (`ESC [ … letter`), in bytes.
 const SEQUENCE_BYTES_MAX: usize = 16;
@@ -305,7 +305,7 @@ mod tests {
         let mut editor = LineEditor::new(String::new());
         assert_eq!(editor.feed(3).1, Some(Event::Interrupt));
         editor.feed(b'x');
-        assert_eq!(editor.feed(4).1, None, "on a line it deletes");
+        assert_eq!(editor.feed(4).1, None, "on a non-empty line, Ctrl-D deletes");
         editor.feed(127);
         assert_eq!(editor.feed(4).1, Some(Event::End));
     }

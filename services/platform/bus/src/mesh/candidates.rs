@@ -32,7 +32,8 @@ impl Candidates {
     }
 }
 
-/// Orders working addresses, the best one first: the local network, then IPv6, which needs no NAT.
+/// The sort key for working addresses, best first: the local network, then IPv6, which needs no
+/// NAT.
 pub(super) fn rank(address: SocketAddr) -> impl Ord {
     (is_public_address(address.ip()), address.is_ipv4())
 }

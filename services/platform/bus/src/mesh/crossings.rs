@@ -20,7 +20,7 @@ struct End {
     socket: Option<OwnedFd>,
 }
 
-/// The incomplete crossings, each with the requesting end first, and with its deadline.
+/// The incomplete crossings with their deadlines. In each, the requester's end comes first.
 #[derive(Default)]
 pub(super) struct Crossings(Vec<([End; 2], Instant)>);
 

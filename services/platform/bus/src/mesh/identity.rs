@@ -1,6 +1,7 @@
 //! The node's key and the TLS configuration. Each side authenticates with an Ed25519 key (RFC 8446
 //! with the raw public keys of RFC 7250), and nothing else is exchanged or trusted. There is only
-//! one version, one cipher suite and one group, because both ends run this program.
+//! one TLS version, one cipher suite and one key exchange group, because both ends run this
+//! program.
 
 use super::MeshError;
 use protocol::cluster::NodeKey;

@@ -154,8 +154,9 @@ impl IncomingSessions {
         Ok(())
     }
 
-    /// Whether a session from `address` fits. One from an unknown address replaces the oldest such
-    /// session, because it may be a member whose address has changed.
+    /// Whether there is room for a session from `address`. At the limit for unknown addresses, a
+    /// new session evicts the oldest one, because the new peer may be a member whose address has
+    /// changed.
     fn make_room(&mut self, address: IpAddr, is_unknown: bool) -> bool {
         let all = self.all.iter();
         let same = all.filter(|entry| subscriber(entry.address) == subscriber(address));

@@ -25,7 +25,7 @@ impl Mesh {
                 self.links.send(&to, &LinkMessage::Gossip(datagram));
             }
             LinkMessage::CallBack(ticket) => {
-                // The address is the one that this node has verified, never one in the request.
+                // Only an address that this node has verified is used, never one from the request.
                 let address = self.links.direct_address(&sender)?;
                 if let Err(error) = self
                     .incoming
@@ -53,7 +53,7 @@ impl Mesh {
         None
     }
 
-    /// As the relay: expects the requester's connection, and asks `to` for the other one.
+    /// Runs on the relaying node: expects the requester's connection, and asks `to` to connect too.
     fn prepare_crossing(&mut self, from: (NodeKey, Ticket), to: NodeKey, now: Instant) -> bool {
         self.links.has_link(&to)
             && new_ticket().is_ok_and(|ticket| {

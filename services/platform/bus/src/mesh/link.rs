@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-/// The interval of pings. They also keep NAT mappings alive.
+/// The ping interval. Pings also keep NAT mappings alive.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A link is closed after this time without a message.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ pub(super) struct Link {
     /// When the outstanding ping was sent.
     ping: Option<Instant>,
     pub(super) round_trip: Duration,
-    /// Whether a view of this node was sent on the link.
+    /// Whether this node's view was sent on the link.
     pub(super) has_view: bool,
     /// Why a message could not be sent. The next [`Link::receive`] returns it.
     failure: Option<MeshError>,

@@ -34,7 +34,7 @@ pub(crate) struct Links {
     inviter: Option<Contact>,
     peers: BTreeMap<NodeKey, Peer>,
     topology: Topology,
-    /// The view that all neighbours have, without round-trip times, and when it was sent.
+    /// The view last sent to all neighbours, without round-trip times, and when it was sent.
     sent_view: Option<(View, Instant)>,
     only_relay: Option<(OnlyRelay, Instant)>,
     next_ping: Instant,
@@ -141,8 +141,8 @@ impl Links {
         links.map(|link| link.remote.ip())
     }
 
-    /// Sends a message over the link that last received data from the member. Returns whether there
-    /// is one.
+    /// Sends a message over the link that last received data from the member. Returns false if
+    /// there is no link.
     pub(super) fn send(&mut self, to: &NodeKey, message: &LinkMessage) -> bool {
         let peer = self.peers.get_mut(to).into_iter();
         let links = peer.flat_map(Peer::links_mut);
@@ -160,8 +160,8 @@ impl Links {
         };
     }
 
-    /// Reads all links, and closes those that have failed. Returns the messages with their senders,
-    /// except views.
+    /// Reads all links, and closes those that have failed. Applies received views, and returns all
+    /// other messages with their senders.
     pub(super) fn receive(&mut self, now: Instant) -> Vec<(NodeKey, LinkMessage)> {
         let mut received = Vec::new();
         for (key, peer) in &mut self.peers {
@@ -212,7 +212,8 @@ impl Links {
         true
     }
 
-    /// A listener on all addresses is reached at the source addresses of this host's routes.
+    /// Finds this node's addresses. For a wildcard listener, they are the source addresses of this
+    /// host's routes.
     fn find_own_addresses(&mut self) {
         self.is_outdated = true;
         if !self.bound.ip().is_unspecified() {
@@ -274,7 +275,7 @@ impl Links {
         }
     }
 
-    /// The members and addresses at which a link must be tried now.
+    /// The members and addresses for which a link attempt is due.
     pub(super) fn take_due_attempts(&mut self, now: Instant) -> Vec<Contact> {
         let mut due = Vec::new();
         for (key, peer) in &mut self.peers {

@@ -73,7 +73,7 @@ pub(crate) enum MeshError {
     /// An invalid message, more than one message, or too many bytes.
     #[error("invalid message")]
     InvalidMessage,
-    /// The session timed out: [`protocol::bus::REMOTE_TIMEOUT_MS`] or less.
+    /// The session timed out, after at most [`protocol::bus::REMOTE_TIMEOUT_MS`].
     #[error("timed out")]
     Timeout,
     /// The link that a reverse or relayed connection needs has failed, or the relay has refused.
@@ -227,7 +227,7 @@ impl Mesh {
         runtime::warn!("{why}");
     }
 
-    /// As [`Mesh::log_problem`], with a rate limit, for peers that are not known to be members.
+    /// Like [`Mesh::log_problem`], but rate-limited, for peers that are not known to be members.
     pub(crate) fn log_unknown_peer(&mut self, subject: &str, why: &str) {
         let (since, lines) = &mut self.unknown_lines;
         if since.elapsed() >= UNKNOWN_LINES_INTERVAL {
@@ -390,7 +390,7 @@ impl Mesh {
         Ok(Opened { socket, keys, path })
     }
 
-    /// Tries to open a link at this address, unless that is in progress.
+    /// Tries to open a link at this address, unless an attempt is already in progress.
     fn dial_link(&mut self, (key, address): Contact, now: Instant) {
         let calls = self.calls.iter();
         let mut pending =
@@ -432,7 +432,8 @@ impl Mesh {
         sessions.chain(self.links.poll_set())
     }
 
-    /// The next deadline of a session. The heartbeat of the bus is precise enough for the links.
+    /// The next deadline of a session. Links need no deadline, because the bus's heartbeat wakes it
+    /// often enough.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let calls = self.calls.iter().map(|call| call.until);
         calls.chain(self.incoming.deadline()).min()

@@ -64,7 +64,7 @@ pub(super) enum State {
     AwaitingCallback(Ticket),
     /// The relay was asked to expect this ticket.
     AwaitingRelay(Ticket),
-    /// The TCP connection is in progress; with a ticket if it goes to a relay.
+    /// The TCP connection is in progress. It has a ticket if it goes to a relay.
     Connecting(OwnedFd, Option<Ticket>),
     /// The TCP connection is ready for the handshake.
     Connected(OwnedFd),

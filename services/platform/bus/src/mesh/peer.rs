@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 /// The first delay between attempts to open a link. It doubles each time.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
-/// The longest delay while there is no path to the member, and while there is one.
+/// The longest delay while there is no path to the member.
 const RETRY_DELAY_UNREACHABLE_MAX: Duration = Duration::from_secs(5);
+/// The longest delay while there is a path.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The maximum number of incoming links. A member tries all addresses at once, and then closes the
 /// links that it does not need.
@@ -48,7 +49,7 @@ impl Peer {
             .min_by_key(|link| self.rank(link.remote))
     }
 
-    /// Orders addresses, the best one first. Ties go to the address in the roster.
+    /// The sort key for addresses, best first. Ties go to the address in the roster.
     fn rank(&self, address: SocketAddr) -> impl Ord + use<> {
         (rank(address), Some(address) != self.listed)
     }
@@ -130,7 +131,7 @@ impl Peer {
         (messages, has_failed)
     }
 
-    /// The addresses at which a link must be tried now, all at the same time.
+    /// The addresses for which a link attempt is due. They are all tried at the same time.
     pub(super) fn take_due_attempts(&mut self, has_path: bool, now: Instant) -> Vec<SocketAddr> {
         let delay_max = match has_path {
             true => RETRY_DELAY_MAX,
@@ -148,12 +149,13 @@ impl Peer {
         addresses
     }
 
-    /// Describes the links for this node's view; `None` if there are none. `view` is the member's.
+    /// Describes the links for this node's view; `None` if there are none. `view` is the view that
+    /// the member has sent.
     pub(super) fn describe(&self, view: Option<&View>, now: Instant) -> Option<Neighbour> {
         let round_trip = self.direct().or(self.incoming.last())?.round_trip;
-        // Includes only first-hand addresses, so that stale ones do not circulate: the addresses
-        // that work, those that the member advertises, and those from which it connects, with its
-        // port in case its router forwards that.
+        // Includes only first-hand addresses, so that stale ones do not circulate: working
+        // addresses, addresses that the member advertises, and the IPs that it connects from. Those
+        // IPs get the member's listening port, in case its router forwards that port.
         let named = view.map_or(&[][..], |view| &view.addresses);
         let port = named.first().map(SocketAddr::port);
         let incoming = self.incoming.iter();

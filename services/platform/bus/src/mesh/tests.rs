@@ -115,7 +115,7 @@ fn both_nodes_deny_calls_outside_their_manifests() {
         "a service can call itself only on other nodes"
     );
 
-    // A node whose bus accepts every request.
+    // Send requests directly, like a node whose own bus would allow them all.
     for (open, expected) in [
         (["metadata", "metadata", "metadata"], BusError::Denied),
         (["s3-frontend", "metadata", "objects"], BusError::Denied),
@@ -139,8 +139,8 @@ fn non_member_may_only_request_admission() {
     let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
     let (_, _) = b.accept_client();
-    // The roster of `b` does not contain this key. Nothing else matters, such as the cluster of the
-    // peer.
+    // The roster of `b` does not contain this key. Nothing else is checked, not even the peer's
+    // cluster.
     let non_member = [9; 32];
     for (open, expected) in [
         // Members may make these calls, and the peer may be a member in a roster that `b` does not
@@ -353,7 +353,7 @@ fn traffic_between_nodes_is_encrypted() {
     let mut via_proxy = b.entry();
     via_proxy.mesh = address;
     a.set_answer(roster(1, vec![a.entry(), via_proxy]));
-    // Otherwise `b` could connect back, past the recorder.
+    // Otherwise `b` could connect back, bypassing the recording proxy.
     b.set_answer(roster(1, vec![a.unreachable_entry(), b.entry()]));
     let client = a.open_with_retry("berta");
     let (_, server) = b.accept_client();
@@ -387,7 +387,7 @@ fn changed_byte_ends_the_connection_and_is_not_delivered() {
     let peers = ["metadata", "metadata", "peers"];
     let (socket, _) = a.request(&b.mesh, b.key, peers).unwrap().unwrap();
     let (_, server) = b.accept_client();
-    // A record with a valid header, encrypted with no valid key.
+    // A record with a valid header, but not encrypted with the session key.
     let mut record = vec![23, 3, 3, 0, 30];
     record.extend([5; 30]);
     let mut stream = TcpStream::from(socket);
@@ -509,7 +509,8 @@ fn connections_to_a_former_address_are_cut_at_once() {
     assert_transfers(&back, &theirs, b"still");
     // A connection to an unchanged address is not cut.
     a.set_answer(roster(3, vec![a.entry(), b.entry()]));
-    std::thread::sleep(Duration::from_millis(2_500)); // the reverse path works before it is applied
+    // Waits for the roster to be applied, because the reverse path already works before then.
+    std::thread::sleep(Duration::from_millis(2_500));
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
     a.set_answer(roster(4, vec![a.entry(), b.entry()]));

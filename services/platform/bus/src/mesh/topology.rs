@@ -55,9 +55,9 @@ impl Topology {
         public.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// Two members that reach each other only through one other zone.
+    /// Finds two members that can reach each other only through relays in a single third zone.
     pub(super) fn only_relay(&self, roster: &Roster) -> Option<OnlyRelay> {
-        // Only the links of a node with a view are known.
+        // A node's links are known only if it has sent its view.
         let has_view = |node: &&NodeEntry| self.views.contains_key(&node.key);
         let firsts = roster.members().filter(has_view);
         let mut pairs = firsts.flat_map(|one| roster.members().map(move |other| (one, other)));

@@ -1,4 +1,4 @@
-//! Commands about the nodes of the cluster.
+//! Tests of the commands that manage cluster nodes.
 
 use super::*;
 use protocol::cluster::NodeKey;

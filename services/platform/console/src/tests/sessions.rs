@@ -1,4 +1,4 @@
-//! Connections at the control socket.
+//! Tests of connections to the control socket.
 
 use super::*;
 use crate::sessions::ControlSocket;
@@ -49,7 +49,7 @@ fn send(client: &Channel, words: &[&str], json: bool) {
         .unwrap();
 }
 
-/// The chunks of one response; `None`: the `console` service has closed the connection.
+/// The chunks of one response; `None` if the `console` service has closed the connection.
 async fn receive(client: &Channel) -> Option<Vec<Outcome>> {
     let mut chunks = Vec::new();
     let mut buffer = ReceiveBuffer::new();

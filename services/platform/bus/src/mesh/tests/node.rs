@@ -45,7 +45,7 @@ impl Node {
         Self::start_with(name, seed, &[])
     }
 
-    /// With additional services: the names and contents of their manifests.
+    /// Starts a node with additional services. `extra` has their manifests' names and contents.
     pub(super) fn start_with(name: &str, seed: u8, extra: &[(&str, &str)]) -> Self {
         let seed = [seed; 32];
         let mut test_bus = TestBus::start_meshed(seed, extra);
@@ -71,7 +71,7 @@ impl Node {
         node
     }
 
-    /// Runs the relay in a thread. A former relay sees its supervisor hang up and exits.
+    /// Runs the relay in a thread. Any previous relay sees its supervisor hang up and exits.
     pub(super) fn start_relay(&mut self) {
         let door = self.test_bus.pack("relay").remove("door").unwrap();
         let (ours, theirs) = Channel::pair().unwrap();
@@ -156,7 +156,7 @@ impl Node {
         answer(&self.metadata["bus"]).map(blocking)
     }
 
-    /// As `open_on`, repeated until the other node is known and responds.
+    /// Like `open_on`, but retries until the other node is known and responds.
     pub(super) fn open_with_retry(&self, node: &str) -> UnixStream {
         let limit = Instant::now() + Duration::from_secs(60);
         loop {

@@ -43,7 +43,7 @@ fn two_nodes() -> (Node, Node, Channel) {
     two_nodes_for("caller")
 }
 
-/// As `two_nodes`, but the greeter on the second node accepts `client`.
+/// Like `two_nodes`, but the greeter on the second node accepts `client`.
 fn two_nodes_for(client: &str) -> (Node, Node, Channel) {
     let (mut a, b) = (node("a", 1, "caller"), node("b", 2, client));
     for node in [&a, &b] {
@@ -56,7 +56,7 @@ fn two_nodes_for(client: &str) -> (Node, Node, Channel) {
 }
 
 impl Node {
-    /// Sets the other nodes on which the greeter runs. `None`: it runs here.
+    /// Sets the other nodes on which the greeter runs. `None` means that it runs here.
     fn place_greeter(&mut self, nodes: Option<&[&str]>) {
         let nodes = nodes.map(|nodes| nodes.iter().map(|node| (*node).to_owned()).collect());
         let services = nodes.map(|nodes| ("greeter".to_owned(), nodes));
