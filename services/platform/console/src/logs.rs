@@ -20,7 +20,7 @@ pub struct Options {
     /// The number of lines: at most 1,000, or 4,096 for the audit log.
     #[arg(long, value_name = "N", default_value = "100", value_parser = command_syntax::number(1..=ENTRIES_MAX))]
     lines: u32,
-    /// Keep printing new lines. Not available over ssh.
+    /// Keep printing new lines. Not over ssh.
     #[arg(long)]
     follow: bool,
 }
