@@ -161,7 +161,7 @@ impl Request {
         json: bool,
         input: Option<String>,
     ) -> Result<Self, String> {
-        let path = data.join("run/control.sock"); // `run` is the root of the bus
+        let path = data.join("run/control.sock"); // `run` is the bus's root directory
         let context = |what: &str| format!("{}: {what}", path.display());
         let channel = connect_to(&path, data)?;
         let bounded = set_socket_timeout(&channel, Timeout::Recv, Some(RESPONSE_TIMEOUT));

@@ -51,7 +51,8 @@ impl<'a> Installer<'a> {
     /// `data`.
     pub(crate) fn open(data: &'a Path) -> Result<Self, String> {
         let mut installer = Self::open_local(data)?;
-        // Local servers do not depend on the cluster, and an outdated definition cannot be published.
+        // A failed sync is harmless: local servers do not depend on the cluster, and an outdated
+        // definition cannot be published.
         let _ = installer.sync(SYNC_TIMEOUT);
         Ok(installer)
     }
@@ -64,7 +65,7 @@ impl<'a> Installer<'a> {
         // announced.
         let running = servers.iter().filter(|one| one.state == State::Serves);
         for server in running.filter(|one| !change.is_announced(one)) {
-            let _ = change.announce(server); // the disk may be full, and `uninstall` must work
+            let _ = change.announce(server); // `uninstall` must work even on a full disk
         }
         reload(data)?;
         Ok(Self {
@@ -170,7 +171,8 @@ impl<'a> Installer<'a> {
                 .map_err(|why| format!("--bucket {bucket}: {why}"))?;
         }
         if let Some(folder) = &server.folder {
-            // A backup can specify a folder too, and an administrator can write backups.
+            // Checked here because a backup can also specify a folder, and an ssh administrator can
+            // write backups.
             if remote::is_active() && previous.is_none_or(|one| one.folder != server.folder) {
                 return Err(format!(
                     "--folder {folder:?}: only a command on the host can grant this"

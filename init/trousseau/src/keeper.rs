@@ -50,7 +50,7 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// `None`: this process has no keeper.
+    /// Returns `None` if this process has no keeper.
     pub(crate) fn from_environment() -> Option<Self> {
         let renewal = parse(&std::env::var(RENEWAL_ENV_VAR).ok()?)?;
         // Like the node itself, this process dies with the keeper, which the init system tracks.
@@ -110,7 +110,8 @@ pub(crate) fn path() -> std::io::Result<PathBuf> {
     Ok(removed.map_or(path.clone(), PathBuf::from))
 }
 
-/// Starts the node, which has just exited, with the installed program. Returns when it exits.
+/// Restarts the node with the installed program, after it has exited for an upgrade. Returns when
+/// the new node exits.
 pub(crate) fn renew(
     has_keeper: bool,
     mut number: u64,
@@ -141,7 +142,7 @@ pub(crate) fn renew(
     }
 }
 
-/// The same exit status; for a killed process, 128 plus the signal number, as in a shell.
+/// The child's exit code; for a killed process, 128 plus the signal number, as in a shell.
 fn exit_code(status: ExitStatus) -> ExitCode {
     let signal = || status.signal().map(|signal| 128 + signal);
     let code = status.code().or_else(signal);

@@ -1,6 +1,6 @@
 //! The node's client-facing listeners. The launcher opens them, because the bus has no privilege to
-//! bind ports below 1024. It keeps them open across upgrade restarts, so that clients wait instead
-//! of being refused.
+//! bind ports below 1024. The launcher keeps them open across upgrade restarts, so that clients
+//! wait instead of being refused.
 
 use manifests::Endpoint;
 use node_config::{Console, NodeConfig, Platform};
@@ -49,8 +49,8 @@ pub(crate) fn open(node: &NodeConfig, mut kept: Vec<OwnedFd>) -> Listeners {
     opened.collect()
 }
 
-/// Opens a guest's listener, unless the node needs the address. Init opens the listeners of guests
-/// before the bus opens those of the node, and a guest must not keep the node from starting.
+/// Opens a guest's listener, unless the node needs the address. Init opens the guests' listeners
+/// before the bus opens the node's own, and a guest must not keep the node from starting.
 pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<OwnedFd, String> {
     let wanted = endpoint.address;
     let overlaps = |(name, at): (_, SocketAddr)| {
@@ -77,7 +77,7 @@ pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<Ow
 pub(crate) const CONSOLE_PORT: u16 = 3909;
 
 /// Gives a node on the default S3 port a web console on the loopback interface, unless it is
-/// configured otherwise. It starts without one if the port is taken.
+/// configured otherwise. If the port is taken, the node starts without a console.
 pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>) {
     let port = |node: &NodeConfig| node.s3.listen.map(|address| address.port());
     if node.console.listen.is_some() || port(node) != port(&NodeConfig::defaults(Platform::Host)) {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn kept_sockets_of_one_address_keep_their_protocols() {
+    fn reused_sockets_are_matched_by_protocol_too() {
         let udp = OwnedFd::from(std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = address_of(&udp).unwrap();
         let text = format!("https.listen = '{address}'\nhttps.http3 = true");

@@ -22,7 +22,7 @@ impl<'a> LocalS3<'a> {
         })
     }
 
-    /// As [`LocalS3::bucket`], for a bucket that no user may own.
+    /// Like [`LocalS3::bucket`], but fails if a user owns the bucket.
     pub(crate) fn private_bucket(&self, path: &str, may_create: bool) -> Result<Bucket, String> {
         let name = path.split('/').next().unwrap_or(path);
         let info = match query(self.data, &["bucket", "info", name]) {
@@ -54,7 +54,7 @@ impl<'a> LocalS3<'a> {
     }
 }
 
-/// The URL at which a command reaches the S3 endpoint in the output of `status`.
+/// The URL that a local command uses to reach the S3 endpoint that `status` reports.
 pub(crate) fn endpoint(status: &Value) -> String {
     let endpoint = field(status, "s3").replace("//0.0.0.0:", "//127.0.0.1:");
     endpoint.replace("//[::]:", "//127.0.0.1:")

@@ -4,8 +4,9 @@ use nix::sched::CloneFlags;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use std::path::Path;
 
-/// Contains 1 where AppArmor denies all capabilities in the user namespaces of ordinary users,
-/// unless the program has a profile with the rule `userns` (Ubuntu 24.04 and later).
+/// This file contains 1 on hosts where AppArmor denies all capabilities in the user namespaces of
+/// ordinary users, unless the program has a profile with the rule `userns` (Ubuntu 24.04 and
+/// later).
 const APPARMOR_RESTRICTION: &str = "/proc/sys/kernel/apparmor_restrict_unprivileged_userns";
 
 /// The user who started the node.

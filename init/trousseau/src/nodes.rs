@@ -112,8 +112,8 @@ fn start_all(
     Ok(first)
 }
 
-/// Distributes the copies over all nodes: the configured number, or one for each zone and at most
-/// three.
+/// Applies a layout with all nodes. The number of copies is the configured one, or else one per
+/// zone, up to three. Three or more nodes in a single zone get three copies.
 fn apply_layout(options: &Options, nodes: &[Node], size: Size) -> Result<(), String> {
     for node in nodes {
         let args = ["layout", "assign", &node.name, "--zone", &node.zone];

@@ -1,7 +1,7 @@
 //! Reports on the standard output that a node is ready, with its first access key.
 //!
-//! In a cluster, the key needs a majority of the nodes, which can be unavailable indefinitely. The
-//! node runs meanwhile, and the launcher retries its request.
+//! In a cluster, reading the key needs a majority of the nodes, and that majority may be
+//! unavailable indefinitely. The node runs meanwhile, and the launcher retries its request.
 
 use crate::control::{Request, Response, with_data};
 use crate::listeners::local;

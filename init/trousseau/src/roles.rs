@@ -14,7 +14,7 @@ use std::process::ExitCode;
 /// What the program does when a supervisor starts it under this name.
 pub(crate) struct Role {
     name: &'static str,
-    /// `None`: `trousseau install` writes one for each server or runtime.
+    /// The manifest, or `None` if `trousseau install` generates one for each server or runtime.
     manifest: Option<&'static str>,
     /// Runs in the role's own process. All its capabilities come in [`Given`].
     entry: fn(Given) -> Result<(), Box<dyn Error>>,

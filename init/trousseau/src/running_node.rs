@@ -86,7 +86,7 @@ pub(crate) fn stop_process(data: &Path, name: &str) -> Result<(), String> {
         .ok_or(format!("{name} did not exit; see `trousseau logs`"))
 }
 
-/// Starts a server with `--idle` if it has stopped, and waits until it is ready.
+/// Starts a server that `--idle` has stopped, and waits until it is ready.
 pub(crate) fn wake(data: &Path, name: &str, timeout: Duration) -> Result<(), String> {
     let node = ServiceList::fetch(data)?;
     // A client may have started it already.

@@ -10,17 +10,17 @@ use std::os::unix::fs::FileExt;
 /// Ample for the program headers, which linkers place directly after the ELF header.
 const HEADERS_BYTES_MAX: usize = 4_096;
 
-/// The error for `trousseau` itself. The flags are those of `.cargo/config.toml`, which cargo reads
-/// in a checkout only, and ignores if RUSTFLAGS is set. qemu-tests/operations/test_packages.py
-/// compares them.
+/// The error shown if `trousseau` itself is dynamically linked. It repeats the flags in
+/// `.cargo/config.toml`, because cargo reads that file only in a checkout, and ignores it if
+/// RUSTFLAGS is set. qemu-tests/operations/test_packages.py checks that they match.
 pub(crate) const NOT_STATIC: &str = r#"this program is dynamically linked, and its sandboxed processes could not start. Build it in a checkout with RUSTFLAGS unset, or install it with
   RUSTFLAGS='-C target-feature=+crt-static -C relro-level=partial -C link-arg=-Wl,-z,now --cfg getrandom_backend="linux_getrandom"' \
     cargo install --locked --target x86_64-unknown-linux-gnu --git ADDRESS trousseau"#;
 
 /// Whether `program` needs a dynamic loader, which its program header PT_INTERP names (elf(5)).
 ///
-/// False for anything but 64-bit ELF files, and for unreadable ones: the steps that copy and
-/// execute the program report these.
+/// Returns false if the file is unreadable or is not a 64-bit ELF file. The steps that copy and
+/// execute the program report those errors.
 pub(crate) fn is_dynamically_linked(program: &File) -> bool {
     let mut start = vec![0; HEADERS_BYTES_MAX];
     let length = program.read_at(&mut start, 0).unwrap_or(0);

@@ -117,7 +117,8 @@ impl StoredServices {
         let store = || -> IoResult<()> {
             fs::create_dir_all(&self.directory)?;
             fs::set_permissions(&self.directory, Permissions::from_mode(0o700))?;
-            // The program first: a manifest without one would be a service that cannot start.
+            // Write the program first: a manifest without its program would be a service that
+            // cannot start.
             replace(&self.program(&service.name), |new| {
                 fs::copy(program, new).map(drop)
             })?;

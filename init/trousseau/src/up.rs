@@ -121,8 +121,8 @@ fn start(
 ) -> Result<Node, String> {
     let executable =
         File::open("/proc/self/exe").map_err(|error| format!("/proc/self/exe: {error}"))?;
-    // Checked before anything is written. Otherwise the supervisors would keep trying to start it
-    // forever.
+    // Checked before anything is written. Otherwise the supervisors would retry a dynamically
+    // linked program forever.
     if static_program::is_dynamically_linked(&executable) {
         return Err(static_program::NOT_STATIC.into());
     }

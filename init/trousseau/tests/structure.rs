@@ -1,5 +1,5 @@
-//! The order of the crates: each depends only on crates above it in the root manifest, where the
-//! platform comes first.
+//! Checks the layering: each crate depends only on crates listed before it in the root manifest,
+//! and the platform is listed first.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,

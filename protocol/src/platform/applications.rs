@@ -14,8 +14,8 @@ pub fn volume_service(user_number: u32) -> String {
     format!("{VOLUME_SERVICE}-{user_number}")
 }
 
-/// The conversation of metadata with `app-spawner`. A call without an assignment only reads. Calls
-/// are harmless to repeat.
+/// The conversation between metadata and `app-spawner`. A call without an assignment only reads the
+/// state. Calls are harmless to repeat.
 pub enum Applications {}
 
 impl Conversation for Applications {
@@ -31,7 +31,7 @@ impl Conversation for Applications {
 pub struct Assignment {
     /// The applications that this node must run.
     pub here: Vec<String>,
-    /// The others, each with its node if it has one.
+    /// The other applications, each with the node that it is assigned to, if any.
     pub elsewhere: Vec<(String, Vec<String>)>,
     /// The expiry of the lease, in milliseconds since boot. It also covers applications that are
     /// still stopping.

@@ -24,7 +24,7 @@ pub const REMOTE_TIMEOUT_MS: u64 = 10_000;
 /// The longest reason in an error, in bytes.
 pub const REASON_BYTES_MAX: usize = 256;
 
-/// The conversation of the orchestrator with the bus.
+/// The conversation between the orchestrator and the bus.
 pub enum Supply {}
 
 impl Conversation for Supply {
@@ -75,7 +75,7 @@ pub enum SupplyAnswer {
     Updated,
 }
 
-/// The conversation of a service with the bus, on the restricted channel that the service was
+/// The conversation between a service and the bus, on the restricted channel that the service was
 /// given. The bus identifies the service by the channel, never by the content of a message.
 pub enum Connect {}
 
@@ -104,9 +104,10 @@ pub enum ConnectCall {
         /// The conversation's name.
         conversation: String,
     },
-    /// The listener that the caller's manifest grants under this name: one descriptor. For daemons,
-    /// because `init` starts them and not the bus. A daemon repeats the call after each start.
-    /// Refused if the manifest has no such listener or the node does not listen there.
+    /// The listener that the caller's manifest grants under this name: one descriptor. Daemons need
+    /// this call, because `init` starts them without asking the bus for their descriptors. A daemon
+    /// repeats the call after each start. Refused if the manifest has no such listener or the node
+    /// does not listen there.
     Listen {
         /// The grant's name.
         name: String,
@@ -129,8 +130,8 @@ pub enum ConnectCall {
     /// the caller's manifest allows the call across nodes and the callee's manifest on the other
     /// node serves it across nodes. `NoSuchNode` if the roster has no such member. `Unreachable` if
     /// there is no connection within [`REMOTE_TIMEOUT_MS`]. The bus closes the connection when
-    /// either node stops being a member. With the name of this node and a built-in service, it is
-    /// [`ConnectCall::Open`].
+    /// either node stops being a member. If `node` is this node and the service is built in, this
+    /// behaves like [`ConnectCall::Open`].
     OpenOn {
         /// The node's name in the roster.
         node: String,
@@ -151,12 +152,13 @@ pub enum ConnectAnswer {
     Opened,
     /// Comes with one descriptor: a byte stream for frames ([`crate::stream`]) to a service of
     /// another node, which cannot carry descriptors. The value names the component that encrypts
-    /// its bytes. The service must shut it down before it closes it, as with a dialled connection.
+    /// its bytes. The service must call shutdown(2) before closing the stream, as with a dialled
+    /// connection.
     OpenedAcross(Sealing),
 }
 
-/// The conversation of the bus with a server. Each message announces a new, authorized connection
-/// and comes with one descriptor. There are no replies.
+/// The conversation between the bus and a server. Each message announces a new, authorized
+/// connection and comes with one descriptor. There are no replies.
 pub enum Door {}
 
 impl Conversation for Door {

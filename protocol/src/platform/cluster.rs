@@ -3,8 +3,8 @@
 //!
 //! A node is identified by its Ed25519 key (RFC 8032). Its name, zone and addresses may change, the
 //! key does not. The roster lists the keys that are trusted. Its authoritative copy is in shard 0
-//! of metadata. The membership service of each node keeps the newest copy that it has received on
-//! disk, because a node must know its trusted peers before metadata can connect to them.
+//! of metadata. The membership service of each node stores on disk the newest copy that it has
+//! received, because a node must know its trusted peers before metadata can connect to them.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -195,7 +195,7 @@ impl Roster {
     }
 }
 
-/// The conversation of a new node with the metadata service of a member, over a connection that the
+/// The conversation between a new node and a member's metadata service, over a connection that the
 /// new node's key has authenticated. It is the only conversation that a non-member may have, and it
 /// requires an invitation.
 pub enum Admission {}

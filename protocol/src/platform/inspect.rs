@@ -61,8 +61,9 @@ pub struct OperatorCommand {
 }
 
 impl OperatorCommand {
-    /// A leading argument that is followed by the caller's name. It is not a field, because the
-    /// command line of one release talks to the `console` service of another.
+    /// A leading argument that is followed by the caller's name. The caller is not a separate
+    /// field, because the format must stay compatible: the command line of one release may talk to
+    /// the `console` service of another.
     const BY: &str = "--by";
 
     /// Records on whose behalf a service forwards this command, for the audit log.
@@ -89,8 +90,8 @@ pub struct Outcome {
     pub more: bool,
 }
 
-/// The conversation of the `console` service with `init` and with the orchestrator, which the bus
-/// connects by name.
+/// The conversation that the `console` service has with `init` and with the orchestrator. It
+/// connects to both by name, through the bus.
 pub enum Inspect {}
 
 impl Conversation for Inspect {
@@ -139,7 +140,7 @@ pub enum InspectCall {
         service: String,
     },
     /// To `init`: stops all processes in order, then performs the action → [`InspectAnswer::Done`],
-    /// or [`InspectAnswer::Refused`] if the node cannot.
+    /// or [`InspectAnswer::Refused`] if the node cannot perform it.
     Power(Power),
     /// To `init`: stops all processes in order, and starts the node with the program that is
     /// installed now → [`InspectAnswer::Done`], or [`InspectAnswer::Refused`] if that program is
@@ -161,7 +162,7 @@ pub enum InspectCall {
         hash: [u8; 32],
     },
     /// To `init`: shuts the node down cleanly and restarts it → [`InspectAnswer::Done`], or
-    /// [`InspectAnswer::Refused`] if nothing would start it.
+    /// [`InspectAnswer::Refused`] if nothing would start the node again.
     RestartNode,
     /// To `init`: the file of [`InspectCall::ReceiveSystem`] is complete, and
     /// contains a server → [`InspectAnswer::Done`].

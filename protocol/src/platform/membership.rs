@@ -1,5 +1,5 @@
 //! The conversation with the membership service. The bus gives it a UDP descriptor and gets the
-//! trusted keys, metadata gives it the roster, and services with a grant get the list of members.
+//! trusted keys. Metadata gives it the roster. Services with a grant get the list of members.
 //!
 //! Like every server, membership gets a `door`, which delivers its connections
 //! ([`crate::bus::Accept`] names the client). The bus opens one connection itself, in the scope
@@ -59,8 +59,8 @@ pub mod scope {
 /// A call to membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipCall {
-    /// From the bus, whenever it or membership has started: replaces the UDP descriptor for gossip
-    /// with the one that comes with this call, which is bound and non-blocking. Harmless to repeat.
+    /// From the bus, whenever the bus or membership has started: replaces the gossip socket with
+    /// the bound, non-blocking UDP socket that is attached to this call. Harmless to repeat.
     Use {
         /// The address of the descriptor, as other nodes can reach it: `ip:port`.
         address: String,
@@ -121,8 +121,8 @@ pub enum MembershipAnswer {
     /// At most [`MEMBERS_MAX`].
     Members(Vec<Member>),
     /// The response to [`MembershipCall::Roster`]; `None` if the caller has the newest roster. The
-    /// addresses are the newest that this node knows. So membership returns the same version again
-    /// when an address has changed.
+    /// roster carries the newest addresses that this node knows, so membership returns the same
+    /// version again when an address has changed.
     Roster(Option<Roster>),
     /// The response to [`MembershipCall::Roster`] on a node that is in no cluster yet: the bus must
     /// connect to one of these nodes as a non-member, and return the stream with

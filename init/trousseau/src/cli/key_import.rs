@@ -24,7 +24,7 @@ use store_commands::KeyImportOptions;
 const BATCH_ITEMS_MAX: usize = 64;
 /// The maximum JSON size of a batch. The rest of the input limit is reserved for the variant name.
 const BATCH_BYTES_MAX: usize = INPUT_BYTES_MAX - 64;
-/// A bucket with rights for more keys is sent in several parts.
+/// A bucket with rights for more than this many keys is sent in several parts.
 const RIGHTS_PER_ITEM_MAX: usize = 64;
 /// Longer than any valid secret, so that the node reports the actual limit.
 const SECRET_BYTES_MAX: u64 = 1024;
@@ -151,7 +151,7 @@ fn import_one(options: &KeyImportOptions, sender: Sender<'_>) -> Result<ExitCode
     Ok(show_output((text, fields), sender.shared.json))
 }
 
-/// Reads the standard input; on a terminal, one line without echo.
+/// Reads a secret from standard input. On a terminal, it prompts and reads one line without echo.
 pub(super) fn read_secret(prompt: &str) -> io::Result<String> {
     let (stdin, mut secret) = (io::stdin(), String::new());
     let Ok(before) = tcgetattr(&stdin) else {

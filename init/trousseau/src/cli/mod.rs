@@ -37,7 +37,8 @@ use std::process::ExitCode;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A command that this process runs, at least with some options.
+/// A command that runs in this process. Some are still sent to the node, depending on their
+/// options.
 #[derive(Subcommand)]
 enum Command {
     /// Run a node in the foreground. This is the default command.

@@ -44,7 +44,8 @@ impl Options {
 
 fn new_service(name: &str, library: &str) -> Result<Output, String> {
     let dependency = dependency_on(library, "services/platform/libraries/runtime")?;
-    // Each service on a node needs unique values. Users change them if they collide.
+    // Rank and port must be unique on a node, so derive them from the name. Users can change them
+    // if they collide.
     let hash = blake3::hash(name.as_bytes());
     let [rank, port, ..] = *hash.as_bytes();
     let (rank, port) = (100 + u32::from(rank) % 150, 8_000 + u32::from(port));

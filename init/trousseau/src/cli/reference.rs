@@ -84,7 +84,7 @@ fn section(name: &str, command: &Command) -> String {
 fn reference_page_is_current() {
     let (root, node_commands) = (definitions(), store_commands::APPLICATION.definitions());
     let mut commands = runnable_commands("", &root);
-    // The command line has another command with this name.
+    // The node's `install` command is shadowed by the command line's own, so add it explicitly.
     commands.push((
         "install".into(),
         node_commands.find_subcommand("install").unwrap(),

@@ -1,5 +1,5 @@
-//! The commands that begin with `server`, which init runs for an administrator on ssh. Init stores
-//! their output, and derives their status from its last line.
+//! The commands that begin with `server`, which init runs for an administrator connected over ssh.
+//! Init stores their output, and derives their status from its last line.
 //!
 //! They run with the rights of the node's owner, which the administrator does not have, so they
 //! read only uploaded files.
@@ -43,7 +43,7 @@ pub(crate) fn run(mut arguments: impl Iterator<Item = String>) -> ExitCode {
 }
 
 fn run_command(data: &Path, mut cli_args: Vec<String>) -> Result<Output, Error> {
-    // The parser itself would open this file.
+    // Refuse this option before parsing, because the parser itself would open the file.
     if cli_args
         .iter()
         .take_while(|word| *word != "--")
@@ -143,7 +143,7 @@ fn check_update(data: &Path, name: &str) -> Result<(), String> {
     }
 }
 
-/// `manifests`: paths in the uploaded archive.
+/// Runs services from the uploaded archive. `manifests` are paths inside that archive.
 fn run_services(data: &Path, manifests: &[PathBuf]) -> Result<Output, String> {
     let directory = new_project(data)?;
     unpack::project(&data.join(UPLOAD), &directory)?;

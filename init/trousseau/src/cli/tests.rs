@@ -4,7 +4,7 @@
 use super::*;
 use command_syntax::{examples, runnable_commands};
 
-/// The command, if this process runs it.
+/// Parses a command line. The command is `None` if it would be sent to the node.
 pub(super) fn parse(arguments: &[&str]) -> Result<(Option<Command>, SharedOptions), Error> {
     let arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
     let (shared, args) = SharedOptions::extract(arguments)?;
@@ -59,7 +59,7 @@ fn every_command_has_help_and_a_valid_example() {
 }
 
 #[test]
-fn spellings_of_released_programs_are_accepted() {
+fn command_lines_of_earlier_releases_are_accepted() {
     for line in [
         "--s3 :1 --open-ports --name up up --zone a",
         "--service a.toml caps --can a b",
@@ -89,7 +89,7 @@ fn spellings_of_released_programs_are_accepted() {
 }
 
 #[test]
-fn two_values_for_an_option_with_one_are_refused() {
+fn single_value_option_given_twice_is_refused() {
     for (line, option) in [
         ("--data a --data b", "--data"),
         ("--data a status --data=b", "--data"),

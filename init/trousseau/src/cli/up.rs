@@ -291,7 +291,8 @@ fn cluster_size(
 }
 
 /// The value of an option that can contain a secret: `value` itself, or the content of FILE for
-/// `@FILE`, because every user of the host can read the arguments of a process.
+/// `@FILE`. The file form exists because every user of the host can read the arguments of a
+/// process.
 fn secret(value: &str) -> Result<String, String> {
     match value.strip_prefix('@') {
         None => Ok(value.to_owned()),

@@ -98,7 +98,8 @@ fn default_name(
 /// Whether the node runs as root, judging by the owner of `empty`, which init sets at each start.
 /// True for a node that has never run, since it can still be started as root.
 pub(super) fn is_run_by_root(data: &Path) -> bool {
-    // A `server` command runs in the node's user namespace, where the only mapped uid is 0.
+    // A `server` command runs in the node's user namespace. On an unprivileged node, the only uid
+    // mapped there is 0.
     let users = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     let is_single_user = matches!(Vec::from_iter(users.split_whitespace())[..], [_, _, "1"]);
     !is_single_user

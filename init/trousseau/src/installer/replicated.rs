@@ -1,8 +1,8 @@
 //! The installation steps that apply only to replicated volumes.
 //!
-//! Like any other change, it is first tried on this node. It is committed when its signed
-//! definition is in the vault ([`records`]). The other nodes then fetch its [`files`] and install
-//! it ([`sync`]).
+//! Like any other change, a new version is first tried on this node. It is committed when its
+//! signed definition is in the vault ([`records`]). The other nodes then fetch its [`files`] and
+//! install it ([`sync`]).
 
 mod data_transfer;
 mod files;
@@ -204,8 +204,9 @@ impl Installer<'_> {
         })
     }
 
-    /// Deletes stored root filesystems, selected by their version and by whether they belong to
-    /// `server`. Anything that a failure leaves behind is deleted after the next change.
+    /// Deletes the stored root filesystems for which `selects` returns true. It gets each one's
+    /// version, and whether it belongs to `server`. Anything that a failure leaves behind is
+    /// deleted after the next change.
     pub(super) fn delete_files(&self, server: &Server, selects: impl Fn(u32, bool) -> bool) {
         let delete = || {
             let s3 = LocalS3::open(self.data)?;
@@ -247,8 +248,8 @@ impl Installer<'_> {
             .previous(&server.name)
             .is_some_and(|previous| previous.volume.is_none())
         {
-            // The local server must never run again once other nodes may run this one. If publishing
-            // fails, `sync` repeats it.
+            // Commit locally first: the old local server must never run again once other nodes may
+            // run the replicated one. If publishing fails, `sync` repeats it.
             true => self
                 .commit(server)
                 .and_then(|()| self.publish(server, true)),
@@ -258,7 +259,8 @@ impl Installer<'_> {
         }
     }
 
-    /// Commits a change for the whole cluster. Its serial number has been incremented.
+    /// Commits a change for the whole cluster. The caller must already have incremented the serial
+    /// number.
     pub(super) fn publish(&self, server: &Server, is_installed: bool) -> Result<(), String> {
         let Some(VolumeSpec { serial, .. }) = server.volume else {
             return Ok(());

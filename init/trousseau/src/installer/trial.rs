@@ -41,7 +41,7 @@ impl Installer<'_> {
         make: impl FnOnce(&mut Server) -> Result<Prepared, String>,
     ) -> Result<Output, String> {
         let mut server = options.server.clone();
-        // From now on, Ctrl-C would leave the previous version stopped.
+        // Block signals: from here on, Ctrl-C would leave the previous version stopped.
         let _signals = up::catch_signals();
         self.change.discard(&server)?; // left by an interrupted command
         let mut filled = None;

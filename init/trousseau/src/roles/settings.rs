@@ -128,7 +128,8 @@ pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Setti
         },
         webhooks: node.webhooks.names(),
         console: node.console.address(),
-        // A command can add a local address for web sites, and changed settings restart S3.
+        // Leave out a loopback web address: a command can add one at any time, and changing these
+        // settings would restart S3.
         site_addresses: store_commands::PublicAddress {
             web: address.web.filter(|_| !node.web.domains.is_empty()),
             ..address
@@ -418,7 +419,8 @@ pub(super) fn web_domains(node: &NodeConfig) -> Vec<String> {
         .collect()
 }
 
-/// The names of wildcard certificates. dyndns2 cannot write the DNS challenge record for them.
+/// The names of the wildcard certificates; `None` if the DNS provider cannot publish challenge
+/// records (dyndns2).
 pub(super) fn wildcards(node: &NodeConfig) -> Option<Vec<String>> {
     node.dns.as_ref()?.propagation_s()?;
     let names = lowercase(&[node.https.domains.clone(), public_s3_hosts(node)].concat());

@@ -135,7 +135,7 @@ fn http3_runs_and_is_forwarded_only_if_it_is_enabled() {
 }
 
 #[test]
-fn settings_that_manifests_name_keep_their_formats() {
+fn manifest_variables_keep_their_formats() {
     on_node(NODE, &[], |facts| {
         for (name, expected) in [
             ("founder", "yes"),

@@ -60,7 +60,7 @@ fn reachability_is_proved_or_disproved() {
 }
 
 #[test]
-fn each_client_has_its_own_conversations_of_the_store() {
+fn each_client_gets_only_its_own_store_scopes() {
     let policy = built_in();
     let conversations_of = |client: &str, service: &str| -> Vec<&str> {
         let manifest = policy.get(client).unwrap();
@@ -132,7 +132,7 @@ fn each_client_has_its_own_conversations_of_the_store() {
 }
 
 #[test]
-fn each_kind_of_outside_addresses_has_one_client() {
+fn only_one_service_may_dial_each_kind_of_destination() {
     let policy = built_in();
     let kinds = [
         ("webhook", "notifier"),
@@ -163,7 +163,7 @@ fn each_kind_of_outside_addresses_has_one_client() {
 }
 
 #[test]
-fn importer_reaches_only_the_addresses_of_a_command() {
+fn importer_reaches_only_explicitly_allowed_addresses() {
     let hosts = |policy: &Policy| {
         let hosts = policy.get("importer").unwrap().hosts();
         Vec::from_iter(hosts.map(|host| host.to_string()))
@@ -221,7 +221,7 @@ fn nodes_outside_the_cluster_can_only_ask_for_admission() {
 }
 
 #[test]
-fn ranks_that_were_free_stay_free() {
+fn ranks_free_in_earlier_releases_stay_usable() {
     for rank in
         (0..=255_u8).filter(|rank| ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14].contains(rank))
     {

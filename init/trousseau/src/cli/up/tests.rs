@@ -59,7 +59,7 @@ fn flags_override_the_file_in_any_order() {
 }
 
 #[test]
-fn error_in_the_file_is_named_by_its_line() {
+fn config_file_error_reports_its_line() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(directory.path(), "name = \"attic\"\r\nzones = \"home\"\r\n");
     let Error::Failed(what) = error(&["up", "--config", &path]) else {
@@ -104,7 +104,7 @@ fn secrets_can_come_from_files() {
 }
 
 #[test]
-fn a_cluster_on_one_host_refuses_settings_of_one_node() {
+fn local_cluster_refuses_single_node_options() {
     let (options, size) = options(&["--nodes", "3", "--zones", "2", "--copies", "2"]).unwrap();
     assert_eq!(size, Some(nodes::Size { nodes: 3, zones: 2 }));
     assert_eq!(options.node.cluster.copies, Some(Copies(2)));

@@ -202,8 +202,8 @@ impl Installer<'_> {
     }
 }
 
-/// Fails if another node has undone an import before it was committed. That node has then taken
-/// over the volume, and no write through `root` succeeds.
+/// Fails if another node has undone an import before it was committed. That node would have taken
+/// over the volume, so a test write through `root` detects it.
 pub(crate) fn confirm_import(root: File) -> Result<(), String> {
     let written = root
         .set_modified(SystemTime::now())

@@ -13,12 +13,12 @@ use std::path::Path;
 
 const PART_BYTES: usize = 8 << 20;
 
-/// Larger than any entry, and than any chunk of a file.
+/// The maximum frame size, which is larger than any entry or file chunk.
 const FRAME_BYTES_MAX: u32 = 2 << 20;
 
 const INDEX: &str = "index";
 
-/// Encrypted objects.
+/// Storage for the encrypted parts.
 pub(super) trait Parts {
     fn put(&self, name: &str, plain: &[u8]) -> io::Result<()>;
     fn get(&self, name: &str) -> io::Result<Vec<u8>>;

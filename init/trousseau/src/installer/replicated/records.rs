@@ -1,6 +1,6 @@
 //! The cluster's definitions of replicated applications: signed entries in the vault.
 //!
-//! Metadata stores them, but cannot create one, because a node installs only what a trusted node has
+//! Metadata stores them, but cannot forge one, because a node installs only what a trusted node has
 //! signed. A node trusts the members in its own list, and the members in the signed lists of
 //! trusted nodes.
 

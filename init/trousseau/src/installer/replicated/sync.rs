@@ -91,7 +91,8 @@ impl Installer<'_> {
             .is_some_and(|signer| trusted.contains(&signer))
         {
             return match running {
-                // Its signer has left the cluster, and new nodes need a member's signature.
+                // Sign it again: its signer has left the cluster, and new nodes need a member's
+                // signature.
                 Some(server) if is_current => self.records().publish(
                     &Record {
                         server: server.clone(),
