@@ -142,7 +142,8 @@ def process_tree(pid: int) -> Iterator[int]:
 
 
 def cpu_seconds(pid: int) -> float:
-    """The CPU time of a process and its descendants. The clock ids are computed as in clock_getcpuclockid(3)."""
+    """The CPU time of a process and its descendants. The clock ids are computed as in
+    clock_getcpuclockid(3)."""
     return sum(time.clock_gettime(~member << 3 | 2) for member in process_tree(pid))
 
 

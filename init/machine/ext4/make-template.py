@@ -6,7 +6,8 @@ partition and then extends.
 
 This needs mke2fs 1.47 or later; the same version gives the same bytes.
 
-Format: a u32 count of the non-zero 64-byte pieces, then for each piece its u32 index and its 64 bytes. Little-endian.
+Format: a u32 count of the non-zero 64-byte pieces, then for each piece its u32 index and its
+64 bytes. All numbers are little-endian.
 """
 import os
 import struct
