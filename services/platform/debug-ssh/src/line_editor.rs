@@ -305,7 +305,11 @@ mod tests {
         let mut editor = LineEditor::new(String::new());
         assert_eq!(editor.feed(3).1, Some(Event::Interrupt));
         editor.feed(b'x');
-        assert_eq!(editor.feed(4).1, None, "on a non-empty line, Ctrl-D deletes");
+        assert_eq!(
+            editor.feed(4).1,
+            None,
+            "on a non-empty line, Ctrl-D deletes"
+        );
         editor.feed(127);
         assert_eq!(editor.feed(4).1, Some(Event::End));
     }

@@ -177,7 +177,10 @@ mod tests {
         let cache = BlockCache::new(100);
         cache.tick(7);
         cache.insert(&block(1), &file());
-        assert!(cache.get(&block(1)).is_none(), "a block is not cached on its first open");
+        assert!(
+            cache.get(&block(1)).is_none(),
+            "a block is not cached on its first open"
+        );
         for now_s in 8..7 + CACHE_TTL_S {
             cache.tick(now_s);
             cache.insert(&block(1), &file());
