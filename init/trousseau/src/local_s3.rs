@@ -3,22 +3,32 @@
 use crate::running_node::{allow, field, query};
 use s3_client::Bucket;
 use serde_json::Value;
-use std::path::Path;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+/// The name of a lock file in the data directory is this prefix and a temporary access key.
+const LOCK_PREFIX: &str = "command-key-";
 
 pub(crate) struct LocalS3<'a> {
     data: &'a Path,
     status: Value,
     key: Value,
+    /// See [`lock_key`].
+    _lock: Option<File>,
 }
 
 impl<'a> LocalS3<'a> {
     pub(crate) fn open(data: &'a Path) -> Result<Self, String> {
         let status = query(data, &["status"])?;
         let name = format!("command-{}-{}", runtime::unix_ms(), std::process::id());
+        delete_abandoned_keys(data);
+        let key = query(data, &["key", "create", &name])?;
+        let _lock = lock_key(data, field(&key, "access_key")).ok();
         Ok(Self {
             data,
             status,
-            key: query(data, &["key", "create", &name])?,
+            key,
+            _lock,
         })
     }
 
@@ -62,8 +72,39 @@ pub(crate) fn endpoint(status: &Value) -> String {
 
 impl Drop for LocalS3<'_> {
     fn drop(&mut self) {
-        // If this fails, the key remains, but nobody knows its secret.
-        let key = field(&self.key, "access_key");
-        let _ = query(self.data, &["key", "delete", key]);
+        delete_key(self.data, field(&self.key, "access_key"));
     }
+}
+
+fn lock_path(data: &Path, key: &str) -> PathBuf {
+    data.join(format!("{LOCK_PREFIX}{key}"))
+}
+
+/// Records that this process uses `key`. The file appears only once it is locked.
+fn lock_key(data: &Path, key: &str) -> std::io::Result<File> {
+    let temporary = data.join(format!("new-{LOCK_PREFIX}{key}"));
+    let file = File::create(&temporary)?;
+    file.lock()?;
+    fs::rename(temporary, lock_path(data, key))?;
+    Ok(file)
+}
+
+/// Deletes the keys of commands that were interrupted.
+fn delete_abandoned_keys(data: &Path) {
+    for entry in fs::read_dir(data).into_iter().flatten().flatten() {
+        if let Some(key) = entry
+            .file_name()
+            .to_string_lossy()
+            .strip_prefix(LOCK_PREFIX)
+            && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
+        {
+            delete_key(data, key);
+        }
+    }
+}
+
+/// If this fails, the key remains, but nobody knows its secret.
+fn delete_key(data: &Path, key: &str) {
+    let _ = query(data, &["key", "delete", key]);
+    let _ = fs::remove_file(lock_path(data, key));
 }
