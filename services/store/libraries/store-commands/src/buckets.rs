@@ -342,6 +342,9 @@ async fn info(console: &Console, name: &str) -> Answer {
     insert(&mut fields, "site_url", site_url);
     insert(&mut fields, "functions", kinds.has(SettingKind::Functions));
     insert(&mut fields, "public", is_public);
+    if kinds.has(SettingKind::SitePassword) {
+        insert(&mut fields, "site_password", true);
+    }
     insert(&mut fields, "logged", !kinds.has(SettingKind::Unlogged));
     Ok(Report::Facts(fields))
 }

@@ -113,6 +113,14 @@ fn rules(caller: &Authorized, object: &Object<'_>) -> Vec<Rule> {
         is_certain: true,
         text: text.into(),
     };
+    // See `excludes_public` in `object-http`.
+    let restrict_public = |mut rule: Rule| {
+        if rule.allows && documents.kinds.has(SettingKind::SitePassword) {
+            rule.is_certain = false;
+            rule.text += ", but only on the web site and with its password";
+        }
+        (!rule.allows || !object.key.starts_with(stored_sites::PREFIX)).then_some(rule)
+    };
     let mut rules = match (&documents.key_policy, key) {
         (Some(text), _) => policy_rules(&parse(text, PolicyOwner::Key), "key", &access_request),
         (None, Some(key)) if key.root => vec![allows("it is a root key")],
@@ -122,13 +130,30 @@ fn rules(caller: &Authorized, object: &Object<'_>) -> Vec<Rule> {
     if let Some(text) = &documents.bucket_policy {
         let policy = parse(text, PolicyOwner::Bucket(object.bucket));
         let is_blocked = key.is_none() && block.restrict_public_buckets && policy.is_public();
+        let anonymous = AccessRequest {
+            principal: None,
+            ..access_request
+        };
+        let is_public = policy_rules(&policy, "bucket", &anonymous)
+            .iter()
+            .any(|rule| rule.allows);
         let bucket_rules = policy_rules(&policy, "bucket", &access_request).into_iter();
-        rules.extend(bucket_rules.filter(|rule| !(rule.allows && is_blocked)));
+        let bucket_rules = bucket_rules.filter(|rule| !(rule.allows && is_blocked));
+        rules.extend(bucket_rules.filter_map(|rule| {
+            if is_public {
+                restrict_public(rule)
+            } else {
+                Some(rule)
+            }
+        }));
     }
     if let Some(list) = &object.list {
         let id = principal.map(|one| one.access_key);
-        if id == Some(&list.owner) || list.allows(id, Permission::Read, !block.ignore_public_acls) {
-            rules.push(allows("the object's access control list allows it"));
+        let rule = allows("the object's access control list allows it");
+        if id == Some(&list.owner) || list.allows(id, Permission::Read, false) {
+            rules.push(rule);
+        } else if list.allows(id, Permission::Read, !block.ignore_public_acls) {
+            rules.extend(restrict_public(rule));
         }
     }
     rules
