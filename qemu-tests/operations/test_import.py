@@ -229,7 +229,7 @@ def test_long_history_reads_through_as_its_newest_version(node, minio):
 def test_site_with_a_password_does_not_become_public(node):
     def set_password(home):
         command = [home.program, "--data", home.data, "site", "password", "--site", "members"]
-        subprocess.run(command, input=b"secret", check=True, capture_output=True)
+        subprocess.run([*command, "--create"], input=b"secret", check=True, capture_output=True)
 
     with Home.start() as old:
         set_password(old)
@@ -318,7 +318,9 @@ def test_garage_site_moves_while_a_client_and_visitors_continue(node, garage):
         old.delete_object(**bucket, Key="dir/")
         assert node.get("404.html", "blog") == b"changed there"
         assert status_of(s3.head_object, **bucket, Key="dir/") == 404
-        assert run_import(node, garage, "--all", "--finish")["finished"] == 1
+        node.run_json("bucket", "create", "not-granted")
+        report = run_import(node, garage, "--all", "--finish", status=1)
+        assert report["finished"] == 1 and [one.split(":")[0] for one in report["problems"]] == ["not-granted"]
         wait_for_turns(2)
 
     assert "importer" not in node.services()

@@ -240,7 +240,8 @@ fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {
         (Mode::Finish, 0) => format!("Finished the import of {finished}. The old store is no longer needed for them."),
         (Mode::Finish, problems) => format!("{}. Finished the import of {finished}; keep the old store for the others.", count(problems, "problem")),
         (Mode::Check, 0) => "No differences.".into(),
-        (Mode::ReadThrough, 0) => format!("Read-through is enabled for {buckets}. Switch the clients over, then run the command with --finish instead."),
+        (Mode::ReadThrough, 0) => format!("Read-through is enabled for {buckets}. Switch the clients over. Then copy the objects: run the command without --read-through, and last with --finish."),
+        (Mode::ReadThrough, problems) => format!("{}. Read-through is enabled for the other buckets; `trousseau status` lists them.", count(problems, "problem")),
         (Mode::Copy, 0) => "Once clients have stopped writing to the old store, run the command with --finish.".into(),
         (_, problems) => format!("{}.", count(problems, "problem")),
     });

@@ -156,6 +156,10 @@ async fn import(
         &arguments.buckets,
     )
     .await?;
+    if arguments.buckets.is_empty() {
+        let (endpoint, is_last_pass) = (&old.account().endpoint, arguments.mode == Mode::Finish);
+        plan::report_unlisted(node, endpoint, &targets, is_last_pass, progress).await?;
+    }
     progress.count(|report| report.buckets = targets.len() as u64);
     if arguments.mode == Mode::ReadThrough {
         let mut allowed = addresses(node, host).await?;

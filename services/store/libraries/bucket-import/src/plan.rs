@@ -3,7 +3,7 @@
 
 use crate::listing::{Page, parse_buckets};
 use crate::settings::Settings;
-use crate::{Failure, Node, Progress, Record, Result, Source, with_context};
+use crate::{Failure, Node, Progress, Record, Result, Source, records, with_context};
 use http::Method;
 use protocol::metadata::request::ListVersions;
 use protocol::metadata::{Bucket, BucketId};
@@ -133,19 +133,17 @@ pub(crate) async fn targets(
             "the key can list no bucket; give it rights in the old store".into(),
         ));
     }
-    if names.is_empty() {
-        report_unlisted(node, &store.account().endpoint, &targets, progress).await?;
-    }
     targets.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(targets)
 }
 
 /// Reports the buckets here that `--all` misses, because the old store does not list them for this
 /// key. Without this, a missing permission there would silently leave a bucket empty.
-async fn report_unlisted(
+pub(crate) async fn report_unlisted(
     node: &Node,
     endpoint: &str,
     targets: &[Target],
+    is_last_pass: bool,
     progress: &Progress,
 ) -> Result<()> {
     let listed = targets
@@ -159,11 +157,17 @@ async fn report_unlisted(
                 &bucket.name,
                 "its import is unfinished, but the old store no longer lists it; --abort keeps what was copied",
             ),
-            None if !has_objects(node, bucket.id).await? => progress.note(
+            Some(_) => {}
+            None if records::is_finished(node, bucket.id).await? => {}
+            // `key import` has probably created it, so the old store must not be turned off.
+            None if is_last_pass && !has_objects(node, bucket.id).await? => progress.problem(
                 &bucket.name,
-                "Empty here, and not imported, because the old store lists no bucket of this name for this key",
+                "it is empty here, and the old store does not list it for this key. If it exists there, give the key rights on it",
             ),
-            _ => {}
+            None => progress.note(
+                &bucket.name,
+                "Not imported, because the old store lists no bucket of this name for this key",
+            ),
         }
     }
     Ok(())
