@@ -6,6 +6,7 @@ import http.client
 import json
 import os
 import shutil
+import signal
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -123,7 +124,8 @@ def test_deploy_uploads_changes_and_rolls_back(home, site):
     assert states == [(second["id"], "kept"), (first["id"], "live")]
     assert site.run_json("prune", "--keep", "1")["removed"] == [second["id"]]
     assert len(site.objects()) == 4 and site.visit("/big.bin")[2] == files["big.bin"]
-    site.run_json("prune", "--keep", "0")
+    assert "deletes the live deploy" in site.run("prune", "--keep", "0").stderr
+    site.run_json("prune", "--keep", "0", "--force")
     assert (site.objects(), site.visit()[0]) == ([], 404)
 
 
@@ -142,6 +144,32 @@ def test_visitors_never_see_a_partial_deploy(site):
             time.sleep(0.005)
         deploys.result()
     assert seen == sorted(seen) and site.visit()[2] == b"3"
+
+
+def test_wrong_directory_is_not_published(site):
+    for files, reason in ({"hugo.toml": "", "public/index.html": ""}, "folder public"), ({"a.txt": "a"}, "live deploy"):
+        site.write(files)
+        assert reason in site.run("deploy", site.directory).stderr
+        site.deploy({"index.html": "live", "_worker.js": "secret"})
+    assert (site.visit()[2], site.visit("/_worker.js")[0]) == (b"live", 404)
+    site.deploy({"a.txt": "a"}, "--force")
+    assert site.visit()[0] == 404
+
+
+def test_key_of_an_interrupted_deploy_is_deleted(home, site):
+    def temporary_keys():
+        return [key for key in home.run_json("key", "list") if key["name"].startswith("command-")]
+
+    site.write({"index.html": "page", **{f"{number}.txt": str(number) for number in range(3000)}})
+    command = [home.program, "--data", home.data, "site", "deploy", site.directory, "--site", site.name]
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as deploy:
+        wait_until(lambda: list(home.data.glob("command-key-*")), 30, "the deploy has a key", interval_max=0.01)
+        deploy.send_signal(signal.SIGSTOP)
+        site.run_json("list")
+        assert len(temporary_keys()) == 1, "the key of a running command stays"
+        deploy.kill()
+    site.run_json("list")
+    assert temporary_keys() == []
 
 
 def test_rules_apply_and_mistakes_stop_the_deploy(site):
@@ -224,6 +252,7 @@ def test_preview_has_its_own_address_and_expires(home, key, site):
     other_member = home.client(site.new_key())
     for name in site.objects():
         assert preview["id"] not in name
+        assert home.run_json("explain", f"{site.name}/{name}")[0]["can_read"] == "no"
         assert (site.anonymous_status(name), site.visit(f"/{name}")[0]) == (403, 403)
         with refused("AccessDenied", 403):
             other_member.get_object(Bucket=site.name, Key=name)
@@ -241,9 +270,13 @@ def test_preview_has_its_own_address_and_expires(home, key, site):
 
 
 def test_password_protects_site_previews_and_objects(home, s3, site):
-    site.run_json("password", text="sé:same\r\n")
+    assert site.run("password", text="for a mistyped name").returncode == 1
+    site.run_json("password", "--create", text="sé:same\r\n")
     s3.put_object(Bucket=site.name, Key="page.html", Body=b"object")
     assert site.anonymous_status("page.html") == 403
+    everybody = home.run_json("explain", f"{site.name}/page.html")[0]
+    assert everybody["can_read"] == "sometimes" and "password" in everybody["because"]
+    assert home.run_json("bucket", "info", site.name)["site_password"]
     assert site.visit("/page.html", Authorization=basic("sé:same"))[2] == b"object"
     site.deploy({"index.html": "live", "_redirects": "/a /b"})
     preview = site.deploy({"index.html": "draft"}, "--preview", "1h")["id"]
@@ -257,7 +290,7 @@ def test_password_protects_site_previews_and_objects(home, s3, site):
     assert site.visit(Authorization=basic("sé:same"))[0] == 401
     assert site.run("password").returncode == 1, "an empty password is refused"
     site.key = site.new_key("--read", "--write")
-    assert "403" in site.run("password", "--none").stderr
+    assert "--owner" in site.run("password", "--none").stderr
     site.key = None
     site.run_json("password", "--none")
     assert (site.visit()[0], site.anonymous_status("page.html")) == (200, 200)

@@ -19,6 +19,9 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use stored_sites::{DEPLOYS_MAX, Deploy, Password};
 
+/// The hint after a denied request.
+const RIGHTS: &str = "The key needs --read and --write on the bucket, --owner to change the password, and --create-buckets for a new site";
+
 #[derive(Subcommand)]
 pub(super) enum Command {
     /// Upload what has changed in a directory or an archive, and switch the site to it atomically.
@@ -40,13 +43,16 @@ pub(super) enum Command {
     /// Delete old deploys, expired previews and the uploads of interrupted deploys.
     #[command(add = local("site prune --site blog --keep 1"))]
     Prune {
-        /// The number of deploys to keep, including the live one. With 0, the site serves the
-        /// bucket's ordinary objects again.
+        /// The number of deploys to keep, including the live one. With 0 and --force, the site
+        /// serves the bucket's ordinary objects again.
         #[arg(long, value_name = "N", default_value_t = DEPLOYS_MAX)]
         keep: usize,
         /// Also delete the previews that have not expired.
         #[arg(long)]
         previews: bool,
+        /// Allow --keep 0, which deletes the live deploy.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         target: Target,
     },
@@ -56,6 +62,9 @@ pub(super) enum Command {
         /// Remove the password.
         #[arg(long)]
         none: bool,
+        /// Create the site if it does not exist, so that it is never public without a password.
+        #[arg(long, conflicts_with = "none")]
+        create: bool,
         #[command(flatten)]
         target: Target,
     },
@@ -70,20 +79,38 @@ pub(super) struct DeployOptions {
     /// as 12h or 7d.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
     preview: Option<u64>,
+    /// Deploy although index.html is missing, and the directory may be the wrong one.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     target: Target,
 }
 
 impl Command {
     pub(super) fn run(self, data: &Path) -> Result<Output, String> {
+        self.execute(data).map_err(
+            |error| match error.contains("403 Forbidden Access Denied") {
+                true => format!("{error}. {RIGHTS}"),
+                false => error,
+            },
+        )
+    }
+
+    fn execute(self, data: &Path) -> Result<Output, String> {
         match self {
             Self::Deploy(options) => deploy(data, &options),
             Self::List(target) => list(&target.open(data)?),
             Self::Rollback { id, target } => rollback(&target.open(data)?, id.as_deref()),
             Self::Prune {
+                keep: 0,
+                force: false,
+                ..
+            } => Err("--keep 0 deletes the live deploy, too. Use --keep 1, or add --force".into()),
+            Self::Prune {
                 keep,
                 previews,
                 target,
+                ..
             } => prune(
                 &target.open(data)?,
                 Retention {
@@ -93,8 +120,9 @@ impl Command {
             ),
             Self::Password {
                 none: false,
+                create,
                 target,
-            } => set_password(data, &target),
+            } => set_password(data, &target, create),
             Self::Password { target, .. } => {
                 let site = target.open(data)?;
                 site.set_password(None)?;
@@ -122,6 +150,7 @@ fn deploy(data: &Path, options: &DeployOptions) -> Result<Output, String> {
         source: &source,
         random: u64::from_ne_bytes(random()?),
         preview_ms: options.preview,
+        is_forced: options.force,
         on_progress: &|progress| show_progress(progress, &last_printed),
     };
     let mut outcome = site_deploy::deploy(site.store(), &request)?;
@@ -246,7 +275,7 @@ fn prune(site: &Connection<'_>, kept: Retention) -> Result<Output, String> {
     ))
 }
 
-fn set_password(data: &Path, target: &Target) -> Result<Output, String> {
+fn set_password(data: &Path, target: &Target, may_create: bool) -> Result<Output, String> {
     let line = read_secret("Password: ").map_err(|error| os_error(&error))?;
     let password = line
         .trim_start_matches('\u{feff}')
@@ -256,7 +285,10 @@ fn set_password(data: &Path, target: &Target) -> Result<Output, String> {
             "the password must be one line on the standard input; --none removes it".into(),
         );
     }
-    let site = target.open_or_create(data)?;
+    let site = match may_create {
+        true => target.open_or_create(data)?,
+        false => target.open(data)?,
+    };
     site.set_password(Some(&Password::new(password.as_bytes(), random()?)))?;
     let text = format!(
         "Site {} now asks for this password, with any user name.\n",

@@ -92,6 +92,7 @@ impl Job {
                 source: &source,
                 random: self.random,
                 preview_ms: self.preview_ms,
+                is_forced: false,
                 on_progress: &|_| {},
             };
             site_deploy::deploy(&self, &request)

@@ -34,7 +34,7 @@ impl Account {
             .is_some_and(|host| !host.is_empty() && !host.contains(['/', '@', '?', '#']));
         if !is_valid || endpoint.parse::<Uri>().is_err() {
             return Err(Failure(format!(
-                "AWS_ENDPOINT_URL: {endpoint:?} is not a URL such as https://s3.example.org"
+                "the endpoint {endpoint:?} is not a URL such as https://s3.example.org"
             )));
         }
         Ok(Self {

@@ -83,7 +83,8 @@ pub enum Requested {
 
 /// Parses the encryption headers of a write.
 ///
-/// # Errors `InvalidArgument` if SSE-C is combined with SSE-S3 or SSE-KMS, and the errors of
+/// # Errors
+/// `InvalidArgument` if SSE-C is combined with SSE-S3 or SSE-KMS, and the errors of
 /// [`customer_key`]; `NotImplemented` for dual-layer encryption (DSSE-KMS).
 pub fn requested(headers: &dyn Headers) -> Result<Requested, S3Error> {
     let customer = customer_key(headers, &CUSTOMER)?;

@@ -26,6 +26,8 @@ pub struct Request<'a> {
     pub random: u64,
     /// Makes a preview that expires after this many milliseconds.
     pub preview_ms: Option<u64>,
+    /// Deploys the files even if they look like the wrong directory.
+    pub is_forced: bool,
     /// Called after each file.
     pub on_progress: &'a (dyn Fn(Progress) + Sync),
 }
@@ -112,6 +114,12 @@ impl<'a> Attempt<'a> {
             if !bases.contains_key(&deploy.id) {
                 bases.extend(manifest_of(store, deploy)?.map(|found| (deploy.id.clone(), found)));
             }
+        }
+        if !request.is_forced {
+            let replaced = state.live().filter(|_| request.preview_ms.is_none());
+            request
+                .source
+                .check_index(replaced.and_then(|live| bases.get(&live.id)))?;
         }
         let base_objects: HashSet<_> = bases.values().flat_map(Manifest::objects).collect();
         let mut shared = Shared::default();

@@ -15,6 +15,10 @@ use stored_sites::{
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 /// The maximum path length, the same as for an object key.
 const PATH_BYTES_MAX: usize = 1024;
+/// The configuration and server code of Netlify and Cloudflare Pages, which these do not publish.
+const FOREIGN_FILES: [&str; 3] = ["netlify.toml", "_routes.json", "_worker.js"];
+/// The folders into which site generators write.
+const OUTPUT_FOLDERS: [&str; 6] = ["public", "dist", "site", "_site", "build", "out"];
 
 /// The files to publish, with valid rule files.
 #[derive(Debug, Default)]
@@ -103,6 +107,13 @@ impl Source {
     pub(crate) fn finish(mut self) -> Result<Self> {
         self.redirects = self.take_text(REDIRECTS_FILE)?;
         self.headers = self.take_text(HEADERS_FILE)?;
+        for name in FOREIGN_FILES {
+            if self.files.remove(name).is_some() {
+                self.notes.push(format!(
+                    "Skipped {name}: it is for another host, and has no effect here."
+                ));
+            }
+        }
         if self.files.is_empty() && self.redirects.is_empty() {
             return Err("there are no files to deploy".into());
         }
@@ -118,6 +129,22 @@ impl Source {
                 .push("There is no index.html at the top level.".into());
         }
         Ok(self)
+    }
+
+    /// Fails if the files look like the wrong directory. `live` is the deploy that they replace.
+    pub(crate) fn check_index(&self, live: Option<&Manifest>) -> Result<()> {
+        let has_index = |folder: &&str| self.files.contains_key(&format!("{folder}/index.html"));
+        let reason = match OUTPUT_FOLDERS.into_iter().find(has_index) {
+            _ if self.files.contains_key("index.html") => return Ok(()),
+            Some(folder) => format!("but the folder {folder} has one"),
+            None if live.is_some_and(|live| live.files.contains_key("index.html")) => {
+                "but the live deploy has one".into()
+            }
+            None => return Ok(()),
+        };
+        Err(format!(
+            "there is no index.html at the top level, {reason}. If these are the right files, use `trousseau site deploy --force`"
+        ))
     }
 
     pub(crate) fn manifest(&self, files: BTreeMap<String, File>) -> Manifest {

@@ -91,6 +91,7 @@ fn deploy_page(store: &Memory, number: u64) -> Outcome {
         source: &Source::of_archive(&tar_of(&files)).unwrap(),
         random: number << 32,
         preview_ms: None,
+        is_forced: false,
         on_progress: &|_| {},
     };
     deploy(store, &request).unwrap()

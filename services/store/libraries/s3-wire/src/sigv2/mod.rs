@@ -206,7 +206,8 @@ impl SignatureV2 {
     /// bucket in its host name, if any, and `now_s` is the server's time. Signatures are compared
     /// in constant time.
     ///
-    /// # Errors `AccessDenied` after the expiration, `RequestTimeTooSkewed`, or
+    /// # Errors
+    /// `AccessDenied` after the expiration, `RequestTimeTooSkewed`, or
     /// `SignatureDoesNotMatch` with the string to sign.
     pub fn verify(
         &self,
