@@ -33,7 +33,7 @@ pub struct Devices {
     /// Resets the machine when init no longer pings it.
     pub watchdog: Option<Watchdog>,
     /// The kernel's boot time, up to the start of PID 1.
-    pub begun: Duration,
+    pub kernel_boot_time: Duration,
     /// The systems on the EFI partition.
     pub systems: Systems,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Appliance {
     systems: Systems,
     started: Instant,
     /// The kernel's boot time, up to the start of PID 1.
-    pub(crate) begun: Duration,
+    pub(crate) kernel_boot_time: Duration,
 }
 
 impl Appliance {
@@ -57,7 +57,7 @@ impl Appliance {
             last_healthy: Instant::now(),
             systems: devices.systems,
             started: Instant::now(),
-            begun: devices.begun,
+            kernel_boot_time: devices.kernel_boot_time,
         };
         (machine, devices.console)
     }
@@ -68,7 +68,7 @@ impl Appliance {
             console: Console::open(),
             buttons: self.buttons,
             watchdog: self.watchdog,
-            begun: self.begun,
+            kernel_boot_time: self.kernel_boot_time,
             systems: self.systems,
         }
     }

@@ -403,7 +403,7 @@ pub(crate) fn starts_services(daemon: &str) -> bool {
 /// message.
 fn attach<'a>(bus: &SupervisedProcess, listeners: impl Iterator<Item = (String, BorrowedFd<'a>)>) {
     for (name, listener) in listeners {
-        bus.order(&SupervisorMessage::Attach { name }, &[listener]);
+        bus.send(&SupervisorMessage::Attach { name }, &[listener]);
     }
 }
 

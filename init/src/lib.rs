@@ -10,7 +10,6 @@
 //! about S3.
 #![forbid(unsafe_code)]
 
-mod answers;
 mod appliance;
 mod appliance_facts;
 mod daemons;
@@ -19,6 +18,7 @@ mod files;
 mod guests;
 mod host;
 mod identity;
+mod inspect_calls;
 mod log;
 mod name_files;
 mod processes;
@@ -400,7 +400,7 @@ impl Init {
             let name = &self.identity.name;
             log.announce(&appliance_facts::privileges(&self.processes.all()));
             log.announce(&appliance_facts::executables());
-            log.announce(&appliance_facts::boot_time(appliance.begun));
+            log.announce(&appliance_facts::boot_time(appliance.kernel_boot_time));
             if let Some(hint) = appliance_facts::key_hint(&self.config.node, &s3) {
                 log.announce(&hint);
             }

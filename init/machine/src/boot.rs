@@ -92,7 +92,7 @@ pub struct Machine {
     /// The watchdog, if the machine has one.
     pub watchdog: Option<Watchdog>,
     /// The kernel's boot time, up to the start of the first stage.
-    pub begun: Duration,
+    pub kernel_boot_time: Duration,
     /// The systems on the EFI partition.
     pub systems: Systems,
 }
@@ -226,7 +226,7 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Ma
         notes,
         buttons: Buttons::open(),
         watchdog: Watchdog::open(),
-        begun: kernel_ms.map_or_else(since_boot, Duration::from_millis),
+        kernel_boot_time: kernel_ms.map_or_else(since_boot, Duration::from_millis),
         systems: Systems::find(boot_disk.efi, running),
     })
 }

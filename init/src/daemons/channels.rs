@@ -55,7 +55,7 @@ impl Channels {
             match running.find(|process| process.name() == peer.0) {
                 Some(process) => {
                     let name = peer.1.into();
-                    process.order(&SupervisorMessage::Attach { name }, &[theirs.as_fd()]);
+                    process.send(&SupervisorMessage::Attach { name }, &[theirs.as_fd()]);
                 }
                 None => drop(self.waiting.insert(peer, theirs)),
             }

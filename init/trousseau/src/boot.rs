@@ -51,7 +51,7 @@ fn run(machine: Machine) -> Result<Power, String> {
         console,
         buttons: machine.buttons,
         watchdog: machine.watchdog,
-        begun: machine.begun,
+        kernel_boot_time: machine.kernel_boot_time,
         systems: machine.systems,
     };
     let embedded = image_services()?;

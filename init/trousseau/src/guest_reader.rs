@@ -50,7 +50,7 @@ impl GuestReader {
         let mut programs =
             Vec::from_iter(fixed.map(|(one, file)| (one.name.clone(), file.clone())));
         let mut policy = self.policy.clone();
-        let mut warnings = self.stored.join(&mut services, &mut policy);
+        let mut warnings = self.stored.merge_into(&mut services, &mut policy);
         let mut earlier = std::mem::take(&mut self.sealed);
         let stored = services.iter().skip(self.fixed.len());
         for service in stored.filter(|service| service.program.is_some()) {

@@ -221,7 +221,7 @@ impl<'a> Installer<'a> {
         all.retain(|other| other.name != server.name);
         all.push(server.clone());
         let mut services = extra_services::from_servers(&all, &Secrets::of(self.data, &[]))?;
-        services.extend(StoredServices::of(self.data).read_own().0);
+        services.extend(StoredServices::of(self.data).read_custom_services().0);
         extra_services::check_sizes(&services)?;
         extra_services::policy_with(&services)
             .map(drop)

@@ -53,7 +53,7 @@ impl StoredServices {
     }
 
     /// Reads the stored services, with a warning for each unreadable one.
-    pub(crate) fn read_own(&self) -> (Vec<Service>, Vec<String>) {
+    pub(crate) fn read_custom_services(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = (Vec::new(), Vec::new());
         for path in self.manifests() {
             match self.load(&path) {
@@ -64,9 +64,9 @@ impl StoredServices {
         (services, warnings)
     }
 
-    /// Like [`Self::read_own`], but includes the installed servers.
+    /// Like [`Self::read_custom_services`], but includes the installed servers.
     pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
-        let (mut services, mut warnings) = self.read_own();
+        let (mut services, mut warnings) = self.read_custom_services();
         services.extend(crate::old_stores::service(&self.data));
         let secrets = Secrets::of(&self.data, &self.secret_files);
         let (installed, errors) = servers::Catalog(&self.data).readable();
@@ -91,7 +91,11 @@ impl StoredServices {
 
     /// Adds the stored services to `services` and `policy`. A conflicting service is skipped with a
     /// warning, so that the node still starts.
-    pub(crate) fn join(&self, services: &mut Vec<Service>, policy: &mut Policy) -> Vec<String> {
+    pub(crate) fn merge_into(
+        &self,
+        services: &mut Vec<Service>,
+        policy: &mut Policy,
+    ) -> Vec<String> {
         let (mut stored, mut warnings) = self.read();
         while !stored.is_empty() {
             let all: Vec<Service> = services.iter().chain(&stored).cloned().collect();
@@ -249,7 +253,7 @@ mod tests {
         fs::write(data.path().join(DIRECTORY).join("torn.toml"), "name =").unwrap();
         let mut services = vec![service(own.path(), "given", 150, "")];
         let mut policy = extra_services::policy_with(&services).unwrap();
-        let warnings = stored.join(&mut services, &mut policy);
+        let warnings = stored.merge_into(&mut services, &mut policy);
         assert_eq!(names(&services), ["given", "good"]);
         assert!(policy.get("good").is_some() && policy.get("taken").is_none());
         let about = |name: &str| {

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 /// The scope of [`ReachCall::Routes`].
 pub const ROUTES: &str = "routes";
-/// The scope of [`ReachCall::Leads`].
+/// The scope of [`ReachCall::CheckHost`].
 pub const LEADS: &str = "leads";
 /// The scope of the other calls.
 pub const TESTS: &str = "tests";
@@ -25,7 +25,7 @@ impl Conversation for Reach {
     fn is_in_scope(scope: &str, call: &ReachCall) -> bool {
         match call {
             ReachCall::Routes => scope == ROUTES,
-            ReachCall::Leads(_) => scope == LEADS,
+            ReachCall::CheckHost(_) => scope == LEADS,
             ReachCall::Last | ReachCall::Test(_) => scope == TESTS,
         }
     }
@@ -37,8 +37,8 @@ pub enum ReachCall {
     /// → [`ReachAnswer::Routes`].
     Routes,
     /// Checks whether a name can resolve to this cluster, or an address reaches this node →
-    /// [`ReachAnswer::Leads`].
-    Leads(String),
+    /// [`ReachAnswer::HostChecked`].
+    CheckHost(String),
     /// The latest test results for the node's own hosts → [`ReachAnswer::Tests`].
     Last,
     /// Queries the router, updates the DNS records, and tests a host now (`None`: the node's own
@@ -52,7 +52,7 @@ pub enum ReachAnswer {
     /// See [`Routes`].
     Routes(Routes),
     /// The error is a message.
-    Leads(Result<(), String>),
+    HostChecked(Result<(), String>),
     /// One result per host.
     Tests(Vec<Test>),
 }

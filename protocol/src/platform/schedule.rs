@@ -50,7 +50,7 @@ impl Conversation for Schedule {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleCall {
     /// The current state → [`ScheduleAnswer::Here`]. No side effect.
-    Look,
+    GetState,
     /// Runs the listed placed services and stops the others, unless the lease has already expired →
     /// [`ScheduleAnswer::Here`]. Harmless to repeat. A call never shortens a lease.
     Run {

@@ -23,7 +23,7 @@ impl Options {
         let (from, to) = self.of_node.question()?;
         let read = extra_services::read(&self.manifests).map_err(Error::Failed);
         Some(read.map(|(mut services, mut policy)| {
-            StoredServices::of(&shared.data).join(&mut services, &mut policy);
+            StoredServices::of(&shared.data).merge_into(&mut services, &mut policy);
             let (status, text) = console::can(&policy, from, to, shared.json);
             show(status, &text)
         }))

@@ -99,7 +99,7 @@ impl Installer<'_> {
         if !options.storage.local && self.has_volume(name)? {
             return self.restore_volume(name, time, options);
         }
-        if options.storage.demand(self.previous(name))? == Storage::Replicated {
+        if options.storage.required_storage(self.previous(name))? == Storage::Replicated {
             return Err(format!(
                 "a backup of a directory must be restored with --local; you can then run `trousseau volume replicate {name}`"
             ));
@@ -119,7 +119,7 @@ impl Installer<'_> {
                 &[self.change.tree(server), self.change.data(server)],
                 server.owners(),
             )?;
-            servers::adopt(&self.change.tree(server), server)?;
+            servers::update_access_key(&self.change.tree(server), server)?;
             Ok(Prepared {
                 timeout: server
                     .container_names()

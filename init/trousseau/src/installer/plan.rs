@@ -29,10 +29,11 @@ impl Plan {
         let mut installation = options.install(&name, installed).map_err(Error::Usage)?;
         installation.server.sources = sources.recorded.clone();
         let (has_image, is_compose) = (sources.has_image(), sources.compose.is_some());
-        let warning = installation.choose_sandbox(has_image, is_compose, is_run_by_root(data))?;
+        let warning =
+            installation.choose_sandbox(has_image, is_compose, node_runs_as_root(data))?;
         warning.into_iter().for_each(warn);
         let previous = installed.iter().find(|one| one.name == name);
-        let storage = installation.storage.demand(previous)?;
+        let storage = installation.storage.required_storage(previous)?;
         if storage == Storage::Replicated {
             installation
                 .storage
@@ -97,7 +98,7 @@ fn default_name(
 
 /// Whether the node runs as root, judging by the owner of `empty`, which init sets at each start.
 /// True for a node that has never run, since it can still be started as root.
-pub(super) fn is_run_by_root(data: &Path) -> bool {
+pub(super) fn node_runs_as_root(data: &Path) -> bool {
     // A `server` command runs in the node's user namespace. On an unprivileged node, the only uid
     // mapped there is 0.
     let users = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();

@@ -337,7 +337,7 @@ impl Installer<'_> {
 
 /// Fails if this node cannot mount volumes.
 fn check_node(data: &Path) -> Result<(), String> {
-    if !plan::is_run_by_root(data) {
+    if !plan::node_runs_as_root(data) {
         return Err("this node does not run as root".into());
     }
     match ["/dev/fuse", "/dev/loop-control"]

@@ -24,7 +24,7 @@ impl ProjectContext for SurveyContext<'_> {
         }
     }
 
-    fn kept(&self, _: &str) -> Option<String> {
+    fn previously_generated(&self, _: &str) -> Option<String> {
         None
     }
 

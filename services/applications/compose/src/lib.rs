@@ -36,7 +36,7 @@ pub trait ProjectContext {
     /// The file exists, but cannot be read.
     fn read(&self, path: &str) -> Result<Option<String>, String>;
     /// The value that an earlier installation generated for this variable.
-    fn kept(&self, name: &str) -> Option<String>;
+    fn previously_generated(&self, name: &str) -> Option<String>;
     /// Fills `bytes` from a secure random source.
     fn random(&self, bytes: &mut [u8]);
     /// The URL of the application's web site, such as `https://cloud.example.org`.
@@ -59,7 +59,8 @@ pub struct Project {
     /// Files that the Compose file itself contains, keyed by their
     /// [`container_spec::Source::Project`] path.
     pub inline_files: BTreeMap<String, String>,
-    /// The values of unset password variables, newly generated or [reused](ProjectContext::kept).
+    /// The values of unset password variables, newly generated or
+    /// [reused](ProjectContext::previously_generated).
     pub generated: BTreeMap<String, String>,
     /// One sentence for each key that has no effect or a limited one.
     pub warnings: Vec<String>,

@@ -101,7 +101,7 @@ impl<'a> Variables<'a> {
         let value = value.or_else(|| self.earlier_lines.get(name).cloned());
         let value = value.or_else(|| self.site(name));
         let value = value.or_else(|| self.generated.get(name).cloned());
-        let value = value.or_else(|| self.keep(name, self.context.kept(name)?));
+        let value = value.or_else(|| self.keep(name, self.context.previously_generated(name)?));
         let value =
             value.or_else(|| self.keep(name, generated::for_template(name, self.context)?))?;
         self.fits(value.len()).then_some(value)

@@ -129,7 +129,7 @@ impl Supervisor {
     }
 
     /// Whether a `trousseau exec` command is running.
-    pub fn runs_commands(&self) -> bool {
+    pub fn has_running_exec(&self) -> bool {
         self.commands.get() > 0
     }
 

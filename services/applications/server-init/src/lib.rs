@@ -154,7 +154,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
                 std::future::pending::<()>().await;
             }
             network
-                .wait_idle(Duration::from_secs(idle_s), || workload.runs_commands())
+                .wait_idle(Duration::from_secs(idle_s), || workload.has_running_exec())
                 .await;
             // New clients wait in the listen backlog, and trigger the next start.
             tasks.abort_all();

@@ -43,8 +43,8 @@ impl Workload {
     }
 
     /// Whether a `trousseau exec` command is running.
-    pub(crate) fn runs_commands(&self) -> bool {
-        matches!(self, Self::Containers(containers) if containers.runs_commands())
+    pub(crate) fn has_running_exec(&self) -> bool {
+        matches!(self, Self::Containers(containers) if containers.has_running_exec())
     }
 
     /// Marks this version as committed.

@@ -31,4 +31,4 @@ pub use options::{Installation, Options};
 pub use retention::{Origin, Retention};
 pub use server::{REPLICATED_USERS, Server, State};
 pub use storage::{Storage, StorageOptions};
-pub use tree::{add_volume_mount_point, adopt, unpack, unpack_project};
+pub use tree::{add_volume_mount_point, unpack, unpack_project, update_access_key};

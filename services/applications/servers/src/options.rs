@@ -1,6 +1,6 @@
 //! The options of `trousseau install`, and the server version that results from them.
 
-use crate::server::{Chosen, Containers};
+use crate::server::{Containers, ExplicitOptions};
 use crate::{Listen, REPLICATED_USERS, Server, State, StorageOptions};
 use clap::Args;
 use command_syntax::{VARIABLE, number, variable};
@@ -126,7 +126,7 @@ pub struct Installation {
     /// Whether the server has no data yet.
     pub(crate) is_first: bool,
     /// The options that this command set explicitly.
-    pub(crate) chosen: Chosen,
+    pub(crate) chosen: ExplicitOptions,
     /// Whether `--listen` was given.
     pub(crate) has_listen: bool,
     /// Whether an option requires single-user mode.
@@ -294,7 +294,7 @@ impl Options {
         Ok(Installation {
             is_first,
             storage: self.storage,
-            chosen: Chosen {
+            chosen: ExplicitOptions {
                 memory: self.memory.is_some(),
                 processes: self.processes.is_some(),
                 port: self.port.is_some(),

@@ -96,7 +96,7 @@ pub(crate) struct Containers {
     /// The files and directories next to the Compose file that are copied or read.
     pub(crate) files: BTreeSet<String>,
     /// The options that the operator has set, which override the Compose file.
-    pub(crate) chosen: Chosen,
+    pub(crate) chosen: ExplicitOptions,
     /// The TCP ports that the file and the images declare.
     pub(crate) ports: BTreeSet<u16>,
     /// The time allowed for stopping all containers.
@@ -106,7 +106,7 @@ pub(crate) struct Containers {
 /// Which options the operator has given.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Chosen {
+pub(crate) struct ExplicitOptions {
     pub(crate) memory: bool,
     pub(crate) processes: bool,
     pub(crate) port: bool,

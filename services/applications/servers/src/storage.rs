@@ -47,7 +47,7 @@ impl StorageOptions {
     ///
     /// # Errors
     /// The options contradict the previous version.
-    pub fn demand(&self, previous: Option<&Server>) -> Result<Storage, String> {
+    pub fn required_storage(&self, previous: Option<&Server>) -> Result<Storage, String> {
         let wants_volume = self.replicated || self.write_lag.is_some() || self.snapshots.is_some();
         let Some(Server {
             name,

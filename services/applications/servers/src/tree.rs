@@ -125,12 +125,12 @@ impl Server {
 ///
 /// # Errors
 /// `tree` is not a server's root filesystem.
-pub fn adopt(tree: &Path, server: &Server) -> Result<(), String> {
+pub fn update_access_key(tree: &Path, server: &Server) -> Result<(), String> {
     let file = tree.join(match server.containers {
         Some(_) => containers::APPLICATION_FILE,
         None => START_FILE.trim_start_matches('/'),
     });
-    let adopt = || {
+    let update = || {
         remove(&tree.join(CONTROL_DIR))?;
         if !file.symlink_metadata()?.is_file() {
             return Err(io::ErrorKind::InvalidData.into());
@@ -145,7 +145,7 @@ pub fn adopt(tree: &Path, server: &Server) -> Result<(), String> {
         start.environment.extend(server.s3_environment());
         fs::write(&file, serde_json::to_vec(&start)?)
     };
-    adopt().map_err(at(&file))
+    update().map_err(at(&file))
 }
 
 fn enter(tree: &Path) -> io::Result<()> {

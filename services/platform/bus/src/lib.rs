@@ -40,7 +40,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
 use broker::Broker;
-use mesh::{Identity, Records};
+use mesh::{Identity, TlsBackend};
 use remote_nodes::RemoteNodes;
 use router::Router;
 use sockets::Sockets;
@@ -54,9 +54,9 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 pub mod kernel_tls {
     /// Checks for kernel TLS, as the bus does at startup. The error says why it is unavailable.
     pub fn check_support() -> Result<(), String> {
-        match crate::mesh::Records::detect() {
-            crate::mesh::Records::Kernel => Ok(()),
-            crate::mesh::Records::Relay(missing) => Err(missing.to_string()),
+        match crate::mesh::TlsBackend::detect() {
+            crate::mesh::TlsBackend::Kernel => Ok(()),
+            crate::mesh::TlsBackend::Relay(missing) => Err(missing.to_string()),
         }
     }
 }
@@ -140,7 +140,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
         sockets.router = routes.map(|(_, socket)| Router::new(socket));
         sockets.apply_policy(&policy, unavailable);
         let remote_nodes = match sockets.mesh() {
-            Some(_) => Some((identity(&seed)?, Records::detect())),
+            Some(_) => Some((identity(&seed)?, TlsBackend::detect())),
             None => None,
         };
         Ok((policy, sockets, remote_nodes))
@@ -163,7 +163,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
 }
 
 /// The first line is for the log. Each further line names a feature missing from the host.
-fn ready_message(sockets: &Sockets, remote_nodes: Option<&(Identity, Records)>) -> String {
+fn ready_message(sockets: &Sockets, remote_nodes: Option<&(Identity, TlsBackend)>) -> String {
     let (s3, gossip) = (sockets.s3_address(), sockets.gossip_address());
     let addresses = format!("s3 {s3}, gossip {gossip}");
     let Some((identity, records)) = remote_nodes else {
@@ -171,10 +171,10 @@ fn ready_message(sockets: &Sockets, remote_nodes: Option<&(Identity, Records)>) 
     };
     let (mesh, key) = (sockets.mesh_address(), identity.key());
     match records {
-        Records::Kernel => {
+        TlsBackend::Kernel => {
             format!("{addresses}, mesh {mesh} with TLS in the kernel, node key {key}")
         }
-        Records::Relay(missing) => format!(
+        TlsBackend::Relay(missing) => format!(
             "{addresses}, mesh {mesh} with TLS in the relay, node key {key}\n\
              kernel TLS is unavailable ({}; try `modprobe tls`); using the slower relay",
             protocol::text::os_error(missing)

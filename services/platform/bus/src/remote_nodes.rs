@@ -6,7 +6,7 @@ use crate::connections::RemotePeer;
 use crate::membership::{JOINING_SERVICE, MembershipState};
 use crate::mesh::{
     Authorization, AuthorizedSession, Crossing, Dial, Event, Identity, Mesh, Opened, Purpose,
-    Records,
+    TlsBackend,
 };
 use protocol::Channel;
 use protocol::bus::{
@@ -48,17 +48,17 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The state of the connections to other nodes.
 pub(crate) struct RemoteNodes {
     pub(crate) mesh: Mesh,
-    records: Records,
+    tls_backend: TlsBackend,
     /// Our end of the connection to the relay.
     relay: Option<Channel>,
     pub(crate) membership: MembershipState,
 }
 
 impl RemoteNodes {
-    pub(crate) fn new(identity: Identity, records: Records, bound: SocketAddr) -> Self {
+    pub(crate) fn new(identity: Identity, tls_backend: TlsBackend, bound: SocketAddr) -> Self {
         Self {
             mesh: Mesh::new(identity, bound),
-            records,
+            tls_backend,
             relay: None,
             membership: MembershipState::new(),
         }
@@ -66,7 +66,7 @@ impl RemoteNodes {
 
     /// Whether a connection can be handed over after its handshake.
     pub(crate) fn can_hand_over(&self) -> bool {
-        matches!(self.records, Records::Kernel) || self.relay.is_some()
+        matches!(self.tls_backend, TlsBackend::Kernel) || self.relay.is_some()
     }
 
     /// Dials the member `node` for the call `id`, until `deadline`. For `until`, see
@@ -291,7 +291,7 @@ impl Broker {
         let peer = RemotePeer {
             key,
             member,
-            relayed: matches!(remote_nodes.records, Records::Relay(_)),
+            relayed: matches!(remote_nodes.tls_backend, TlsBackend::Relay(_)),
             via: None,
             until: (!member).then(|| Instant::now() + ADMISSION_TIMEOUT),
         };
@@ -334,7 +334,7 @@ impl Broker {
                 let peer = RemotePeer {
                     key,
                     member: !is_join,
-                    relayed: matches!(remote_nodes.records, Records::Relay(_)),
+                    relayed: matches!(remote_nodes.tls_backend, TlsBackend::Relay(_)),
                     via: match path {
                         Path::Relayed(relay) => Some(relay),
                         Path::Direct(_) | Path::Reverse => None,
@@ -360,7 +360,7 @@ impl Broker {
         };
         match (purpose, result) {
             (Purpose::Service { client, id, .. }, Ok(end)) => {
-                let opened = ConnectAnswer::OpenedAcross(remote_nodes.records.sealing());
+                let opened = ConnectAnswer::OpenedAcross(remote_nodes.tls_backend.sealing());
                 self.answer(&client, id, Ok(opened), Some(&Channel::from(end)));
             }
             (Purpose::Service { client, id, until }, Err(error)) => match until {
@@ -383,7 +383,7 @@ impl Broker {
         socket: OwnedFd,
         keys: SessionKeys,
     ) -> Result<OwnedFd, BusError> {
-        if let Records::Kernel = remote_nodes.records {
+        if let TlsBackend::Kernel = remote_nodes.tls_backend {
             if let Err(missing) = tls_records::enable_kernel_tls(socket.as_fd(), &keys) {
                 // Kernel TLS worked at startup. So this connection is lost, but the next may work.
                 runtime::error!("{about}: cannot enable kernel TLS: {missing}");

@@ -9,7 +9,7 @@
 
 use crate::Settings;
 use crate::broker::Broker;
-use crate::mesh::{Identity, Records};
+use crate::mesh::{Identity, TlsBackend};
 use crate::remote_nodes::RemoteNodes;
 use crate::sockets::Sockets;
 use manifests::{Destination, Destinations, Outside};
@@ -103,7 +103,7 @@ impl TestBus {
                 let identity = Identity::from_seed(&seed).unwrap();
                 RemoteNodes::new(
                     identity,
-                    Records::detect(),
+                    TlsBackend::detect(),
                     sockets.mesh_address().parse().unwrap(),
                 )
             });

@@ -285,7 +285,7 @@ pub(crate) fn response<T>(
 }
 
 /// The result of an optional query; `None` if it fails or takes longer than `limit`.
-pub async fn within<T>(
+pub async fn optional_with_timeout<T>(
     limit: Duration,
     query: impl Future<Output = Result<T, CommandError>>,
 ) -> Option<T> {

@@ -1,7 +1,7 @@
 //! `invite`: a token with the addresses at which a new node can reach the cluster.
 
 use crate::cluster::known_members;
-use crate::console::{Console, within};
+use crate::console::{Console, optional_with_timeout};
 use crate::report::{Answer, CommandError, done};
 use crate::{node, status};
 use clap::Args;
@@ -73,7 +73,7 @@ async fn mapped_address(console: &Console) -> Option<SocketAddr> {
     let services = node::supervised(console).await.ok()?;
     services.iter().find(|service| service.name == "portmap")?;
     let ports = console.call::<Ports>("portmap", "ports", &ListPorts::Mesh);
-    let mapping = within(PORTMAP_TIMEOUT, ports).await?.pop()?;
+    let mapping = optional_with_timeout(PORTMAP_TIMEOUT, ports).await?.pop()?;
     let address = mapping.public.filter(|_| mapping.problem.is_none())?;
     Some((address, mapping.port).into())
 }

@@ -37,7 +37,7 @@ mod trace;
 
 pub use audit::Caller;
 pub use can::{CapsOptions, can};
-pub use console::{Application, Console, Grants, Running, within};
+pub use console::{Application, Console, Grants, Running, optional_with_timeout};
 
 use manifests::{BuiltIn, Destinations, ENCODED_SETTINGS, ManifestError, Policy};
 use protocol::channel::MessageError;

@@ -62,7 +62,7 @@ impl CommandError {
 
 impl Report {
     /// The report as a JSON document.
-    pub fn facts(self) -> Value {
+    pub fn into_json(self) -> Value {
         match self {
             Self::Table(_, rows) => rows.into(),
             Self::Facts(facts) | Self::Done(_, facts) | Self::Page(_, facts) => facts,
@@ -73,7 +73,7 @@ impl Report {
     /// The text of the report.
     pub fn render(self, json: bool) -> String {
         match (self, json) {
-            (report, true) => format!("{}\n", report.facts()),
+            (report, true) => format!("{}\n", report.into_json()),
             (Self::Table(columns, rows), false) => table(columns, &rows),
             (Self::Facts(facts), false) => facts.as_object().map(describe).unwrap_or_default(),
             (Self::Lines(lines), false) => lines

@@ -1,6 +1,6 @@
 //! Services that run on some nodes only, drained nodes, and rolling restarts.
 
-use crate::console::{Console, Supervisor, within};
+use crate::console::{Console, Supervisor, optional_with_timeout};
 use crate::report::{Answer, CommandError, done};
 use crate::{cluster, node, status};
 use protocol::inspect::InspectCall;
@@ -17,7 +17,7 @@ const NOTHING_TO_UPGRADE: &str = "already running the installed version; install
 
 /// The schedule; `None` while shard 0 has no leader.
 pub(crate) async fn schedule(console: &Console) -> Option<ScheduleReport> {
-    within(SCHEDULE_TIMEOUT, console.read(request::Schedule)).await
+    optional_with_timeout(SCHEDULE_TIMEOUT, console.read(request::Schedule)).await
 }
 
 /// The nodes that run a placed service; empty for a service that runs on every node.

@@ -1,6 +1,6 @@
 //! `status`: this node, and whether it belongs to a cluster.
 
-use crate::console::{Console, response, within};
+use crate::console::{Console, optional_with_timeout, response};
 use crate::exclusion::{self, Exclusion};
 use crate::report::{CommandError, Report, insert};
 use crate::{cluster, node};
@@ -34,7 +34,7 @@ pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
 
 /// The members of the cluster, this node first; empty if membership does not respond.
 pub async fn members(console: &Console) -> Vec<Member> {
-    let members = within(MEMBERSHIP_TIMEOUT, cluster::known_members(console)).await;
+    let members = optional_with_timeout(MEMBERSHIP_TIMEOUT, cluster::known_members(console)).await;
     members.unwrap_or_default()
 }
 
@@ -46,7 +46,7 @@ pub async fn paths(console: &Console) -> Paths {
             console.membership.repeat(&MembershipCall::Paths).await,
         )
     };
-    match within(MEMBERSHIP_TIMEOUT, answer).await {
+    match optional_with_timeout(MEMBERSHIP_TIMEOUT, answer).await {
         Some(MembershipAnswer::Paths(paths)) => paths,
         _ => Paths::default(),
     }

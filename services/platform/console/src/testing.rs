@@ -222,7 +222,7 @@ pub struct MockNode {
     /// The arguments of each [`InspectCall::Trust`].
     pub trusted: RefCell<Vec<(Vec<NodeKey>, bool)>>,
     /// The number of calls to all services.
-    pub asked: Cell<u32>,
+    pub call_count: Cell<u32>,
     /// The error for all further changes.
     pub refuse: RefCell<Option<MetadataError>>,
     /// Applies changes, then closes the connection without a response.
@@ -347,7 +347,7 @@ impl MockNode {
     }
 
     fn count(&self) {
-        self.asked.set(self.asked.get() + 1);
+        self.call_count.set(self.call_count.get() + 1);
     }
 
     fn inspect(&self, init: bool, call: InspectCall) -> Option<InspectAnswer> {

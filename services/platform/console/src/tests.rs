@@ -115,7 +115,7 @@ fn inspect_role_changes_nothing_and_gets_the_reason() {
             assert_eq!(status, 1);
             assert!(error.contains("requires the admin role"), "{error}");
         }
-        assert_eq!((mock.asked.get(), mock.powers.borrow().len()), (0, 0));
+        assert_eq!((mock.call_count.get(), mock.powers.borrow().len()), (0, 0));
         let (status, _) = run_as(Role::Inspect, &console, &["status"], false).await;
         assert_eq!(status, 0);
     });

@@ -40,7 +40,7 @@ impl ClusterSchedule {
         now_ms: u64,
     ) -> ScheduleAnswer {
         match call {
-            ScheduleCall::Look => {}
+            ScheduleCall::GetState => {}
             ScheduleCall::Run {
                 services: here,
                 elsewhere,

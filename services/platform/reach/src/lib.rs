@@ -20,7 +20,7 @@ use runtime::{Conversations, Error, Given};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
-use visitor::Visitor;
+use visitor::Prober;
 use watch::Watch;
 
 /// The service's manifest, as TOML.
@@ -60,7 +60,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let tls = tls.map_err(|error| Error::Setting("authorities".into(), error.to_string()))?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
-        let members = Rc::new(Members::new(&bus, own, Visitor::new(bus.clone(), tls)));
+        let members = Rc::new(Members::new(&bus, own, Prober::new(bus.clone(), tls)));
         let watch = Rc::new(Watch::new(&bus, settings, members.clone()));
         supervisor.ready("")?;
         tokio::task::spawn_local(watch.clone().run());

@@ -1,7 +1,7 @@
 //! The client and server for calls between the `reach` services of different nodes.
 
 use crate::homes::{Homes, Node};
-use crate::visitor::Visitor;
+use crate::visitor::Prober;
 use futures_util::future::join_all;
 use protocol::bus::Accept;
 use protocol::membership::{
@@ -36,11 +36,11 @@ pub(crate) struct Members {
     resolver: Link<Names>,
     /// Links to the other nodes, keyed by node name.
     links: RefCell<BTreeMap<String, Rc<Link<Visits>>>>,
-    visitor: Visitor,
+    visitor: Prober,
 }
 
 impl Members {
-    pub(crate) fn new(bus: &Bus, own: Home, visitor: Visitor) -> Self {
+    pub(crate) fn new(bus: &Bus, own: Home, visitor: Prober) -> Self {
         Self {
             own: RefCell::new(own),
             bus: bus.clone(),

@@ -15,12 +15,12 @@ pub(crate) const KIND: &str = "public-web";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(8);
 
-pub(crate) struct Visitor {
+pub(crate) struct Prober {
     bus: Bus,
     tls: Tls,
 }
 
-impl Visitor {
+impl Prober {
     pub(crate) fn new(bus: Bus, tls: Tls) -> Self {
         Self { bus, tls }
     }

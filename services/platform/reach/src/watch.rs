@@ -322,7 +322,7 @@ impl Serve<Reach> for Watch {
     ) -> (ReachAnswer, Vec<OwnedFd>) {
         let answer = match call {
             ReachCall::Routes => ReachAnswer::Routes(self.homes.borrow().routes()),
-            ReachCall::Leads(host) => ReachAnswer::Leads(self.check_records(&host).await),
+            ReachCall::CheckHost(host) => ReachAnswer::HostChecked(self.check_records(&host).await),
             ReachCall::Last => ReachAnswer::Tests(self.last.borrow().clone()),
             ReachCall::Test(host) => {
                 let homes = self.refresh(ListPorts::Fresh).await;

@@ -159,7 +159,7 @@ impl<D: Disk> Files<D> {
         };
         // Pinned before it is published: from now on no sweep removes the block, even if it already
         // existed.
-        let local_id = LocalId::File(id);
+        let local_id = LocalId::ById(id);
         self.shared.pins.borrow_mut().pin(session, local_id);
         if let Err(error) = self.publish(number, id).await {
             self.shared.pins.borrow_mut().unpin(session, local_id);

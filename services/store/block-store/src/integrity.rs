@@ -133,7 +133,7 @@ impl DamagedBlocks {
     /// The damaged blocks that are addressed by id.
     pub(crate) fn files(&self) -> BTreeSet<BlockId> {
         let file = |local_id: &LocalId| match local_id {
-            LocalId::File(id) => Some(*id),
+            LocalId::ById(id) => Some(*id),
             LocalId::Record { .. } => None,
         };
         self.blocks.iter().filter_map(file).collect()
@@ -197,10 +197,10 @@ mod tests {
     #[test]
     fn damaged_block_counts_once_until_repaired() {
         let mut damaged = DamagedBlocks::default();
-        assert!(damaged.insert(LocalId::File(id(1))));
-        assert!(!damaged.insert(LocalId::File(id(1))));
+        assert!(damaged.insert(LocalId::ById(id(1))));
+        assert!(!damaged.insert(LocalId::ById(id(1))));
         assert_eq!((damaged.count(), damaged.files()), (1, [id(1)].into()));
-        assert!(damaged.remove(&LocalId::File(id(1))));
+        assert!(damaged.remove(&LocalId::ById(id(1))));
         assert_eq!((damaged.count(), damaged.files()), (0, BTreeSet::new()));
         let record = LocalId::Record { pack: 1, page: 2 };
         assert!(damaged.insert(record));

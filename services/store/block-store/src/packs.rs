@@ -278,7 +278,7 @@ impl<D: Disk> Packs<D> {
     fn local_id(&self, id: &BlockId, pack: u32, page: u32) -> LocalId {
         match self.kind {
             PackKind::Standalone => LocalId::Record { pack, page },
-            PackKind::Indexed => LocalId::File(*id),
+            PackKind::Indexed => LocalId::ById(*id),
         }
     }
 

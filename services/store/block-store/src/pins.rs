@@ -25,7 +25,7 @@ pub(crate) const MARKS_MAX: usize = 1 << 13;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum LocalId {
     /// A block that is addressed by id.
-    File(BlockId),
+    ById(BlockId),
     /// A record that is addressed by its position in a pack.
     Record {
         /// The pack's number.
@@ -38,7 +38,7 @@ pub(crate) enum LocalId {
 impl std::fmt::Display for LocalId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::File(id) => write!(f, "{id:?}"),
+            Self::ById(id) => write!(f, "{id:?}"),
             Self::Record { pack, page } => write!(f, "at page {page} of pack {pack:08x}"),
         }
     }
@@ -47,7 +47,7 @@ impl std::fmt::Display for LocalId {
 impl From<&BlockRef> for LocalId {
     fn from(block: &BlockRef) -> Self {
         match block.place {
-            BlockLocation::File => Self::File(block.id),
+            BlockLocation::File => Self::ById(block.id),
             BlockLocation::Packed { pack, page } => Self::Record { pack, page },
         }
     }
@@ -208,7 +208,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn file(number: u8) -> LocalId {
-        LocalId::File(BlockId([number; 32]))
+        LocalId::ById(BlockId([number; 32]))
     }
 
     #[test]

@@ -478,7 +478,7 @@ impl<D: Disk> Replication<D> {
         if !self.has_space_for(bytes.len())? {
             return Err(BlockError::Full);
         }
-        let _pin = ScopedPin::pin(self, LocalId::File(*id));
+        let _pin = ScopedPin::pin(self, LocalId::ById(*id));
         self.files.store_block(id, key, bytes).await?;
         drop(_pin);
         // No other task runs between unpinning and returning. So a caller that reads the epoch now

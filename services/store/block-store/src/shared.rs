@@ -72,7 +72,7 @@ pub(crate) struct DiskSpace {
     /// Bytes available for blocks, without the reserve.
     pub(crate) free_bytes: u64,
     /// Bytes available for transient blocks, which may use part of the reserve.
-    pub(crate) transient_bytes: u64,
+    pub(crate) free_bytes_for_transients: u64,
     /// `None` if the file system creates inodes on demand.
     pub(crate) inodes: Option<Inodes>,
     /// The configured capacity leaves less space than the file system does.
@@ -85,7 +85,8 @@ impl DiskSpace {
         Self {
             capacity_bytes,
             free_bytes: available_bytes.saturating_sub(reserve_bytes),
-            transient_bytes: available_bytes.saturating_sub(reserve_bytes / METADATA_DIVISOR),
+            free_bytes_for_transients: available_bytes
+                .saturating_sub(reserve_bytes / METADATA_DIVISOR),
             inodes: None,
             is_capped: false,
         }
@@ -118,7 +119,7 @@ impl DiskSpace {
             self.free_bytes = 0;
         }
         if available <= reserve / METADATA_DIVISOR {
-            self.transient_bytes = 0;
+            self.free_bytes_for_transients = 0;
         }
         self.inodes = Some(Inodes { total, free });
         self
@@ -228,12 +229,12 @@ impl Shared {
 
     /// Whether the block is known to be damaged.
     pub(crate) fn is_damaged(&self, id: &BlockId) -> bool {
-        self.damage.borrow().contains(&LocalId::File(*id))
+        self.damage.borrow().contains(&LocalId::ById(*id))
     }
 
     /// Stops tracking a block as damaged. Returns whether it was tracked.
     pub(crate) fn clear_damage(&self, id: &BlockId) -> bool {
-        self.damage.borrow_mut().remove(&LocalId::File(*id))
+        self.damage.borrow_mut().remove(&LocalId::ById(*id))
     }
 
     /// Records that an intact copy of the block is stored.
@@ -301,7 +302,10 @@ mod tests {
         ];
         for (capacity, available, free, transient) in cases {
             let space = DiskSpace::new(capacity, available);
-            assert_eq!((space.free_bytes, space.transient_bytes), (free, transient));
+            assert_eq!(
+                (space.free_bytes, space.free_bytes_for_transients),
+                (free, transient)
+            );
         }
     }
 
@@ -319,7 +323,7 @@ mod tests {
         ];
         for (total, available, free, transient, inodes) in cases {
             let space = DiskSpace::new(1 << 40, 1 << 39).with_inodes(total, available);
-            let bytes = (space.free_bytes > 0, space.transient_bytes > 0);
+            let bytes = (space.free_bytes > 0, space.free_bytes_for_transients > 0);
             let left = space.inodes.map(|inodes| inodes.free);
             assert_eq!((bytes, left), ((free, transient), inodes), "{available}");
         }

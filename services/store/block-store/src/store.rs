@@ -86,7 +86,7 @@ impl<D: Disk + Clone> Store<D> {
             .map_err(Error::Directory)?
         {
             if files.packs.locate(&id).map_err(Error::Packs)?.is_none() {
-                shared.damage.borrow_mut().insert(LocalId::File(id));
+                shared.damage.borrow_mut().insert(LocalId::ById(id));
             }
         }
         let replication = Replication::open(files.clone(), packs.clone(), peers).await;
@@ -197,7 +197,7 @@ impl<D: Disk> Store<D> {
         }
         // A position in a pack is valid on one node only. In a cluster, blocks are addressed by id.
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let local_id = LocalId::File(id);
+        let local_id = LocalId::ById(id);
         self.shared.pins.borrow_mut().pin(session.id, local_id);
         if let Err(error) = self.replication.store_block(&id, key, bytes).await {
             self.shared.pins.borrow_mut().unpin(session.id, local_id);

@@ -11,7 +11,7 @@
 
 mod downloads;
 
-use bucket_import::{Node, OldBucket, Progress, Record};
+use bucket_import::{BucketImport, Node, Progress, Record};
 use downloads::Downloads;
 use protocol::block::Blocks;
 use protocol::block::scope::OBJECT_BLOCKS;
@@ -140,20 +140,20 @@ impl Importer {
             .client()
             .await
             .map_err(with_context("block-store"))?;
-        let node = Node::over(metadata, blocks);
+        let node = Node::from_clients(metadata, blocks);
         let record = Record::load(&node, bucket)
             .await?
             .filter(|record| record.node.is_some());
         let record = record.ok_or_else(|| Failure("the bucket does not read through".into()))?;
         let progress = Progress::new(1, None);
-        let old = OldBucket::open(&node, &record, self.store(&record)?, &progress).await?;
+        let old = BucketImport::open(&node, &record, self.store(&record)?, &progress).await?;
         let answer = self.ask(&old, &record, bucket, request).await;
         answer.map_err(with_context(&record.bucket))
     }
 
     async fn ask(
         &self,
-        old: &OldBucket<'_>,
+        old: &BucketImport<'_>,
         record: &Record,
         bucket: BucketId,
         request: SourceRequest,

@@ -317,7 +317,7 @@ impl Proposer {
     ) -> Result<Leader, MetadataError> {
         let mut why = String::new();
         loop {
-            if group.leads() {
+            if group.is_leader() {
                 return Ok(Leader::Here);
             }
             if Instant::now() > until {

@@ -25,7 +25,7 @@ use acme::{Authority, Challenge};
 use hosts::Hosts;
 use local_authority::LocalAuthority;
 use manifests::ENCODED_SETTINGS;
-use orders::Orders;
+use orders::OrderScheduler;
 use outside::Tls;
 use protocol::certificates::Certificates;
 use protocol::metadata::scope::PUBLIC_OBJECTS;
@@ -112,7 +112,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         let orders = settings.acme.map(|acme| {
             let authority = Authority::new(acme, challenges, bus.clone(), tls, vault.clone());
             let (vault, hosts, names) = (vault.clone(), hosts.clone(), settings.preordered_names);
-            Rc::new(Orders::new(authority, vault, hosts, bus, names))
+            Rc::new(OrderScheduler::new(authority, vault, hosts, bus, names))
         });
         let service = Rc::new(Service {
             local: LocalAuthority::new(vault.clone()).map_err(Error::Crypto)?,

@@ -42,7 +42,7 @@ const FIRST_ORDER_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Schedules the certificate orders of this cluster.
-pub(crate) struct Orders {
+pub(crate) struct OrderScheduler {
     pub(crate) authority: Authority,
     vault: Rc<Vault>,
     hosts: Rc<Hosts>,
@@ -51,7 +51,7 @@ pub(crate) struct Orders {
     eager_hosts: Vec<String>,
 }
 
-impl Orders {
+impl OrderScheduler {
     pub(crate) fn new(
         authority: Authority,
         vault: Rc<Vault>,
@@ -283,8 +283,8 @@ impl Orders {
     }
 
     async fn check_records(&self, host: &str) -> Result<(), String> {
-        match self.reach.repeat(&ReachCall::Leads(host.into())).await {
-            Ok((ReachAnswer::Leads(answer), _)) => answer,
+        match self.reach.repeat(&ReachCall::CheckHost(host.into())).await {
+            Ok((ReachAnswer::HostChecked(answer), _)) => answer,
             // Without a result, leave the check to the CA.
             _ => Ok(()),
         }

@@ -3,7 +3,7 @@
 use crate::acme;
 use crate::hosts::{Audience, Hosts};
 use crate::local_authority::LocalAuthority;
-use crate::orders::Orders;
+use crate::orders::OrderScheduler;
 use crate::vault::Vault;
 use protocol::addresses::is_public_address;
 use protocol::bus::Accept;
@@ -20,7 +20,7 @@ pub(crate) struct Service {
     pub(crate) hosts: Rc<Hosts>,
     pub(crate) local: LocalAuthority,
     /// `None` if no CA is configured.
-    pub(crate) orders: Option<Rc<Orders>>,
+    pub(crate) orders: Option<Rc<OrderScheduler>>,
 }
 
 impl Serve<Certificates> for Service {

@@ -22,7 +22,7 @@ pub(crate) async fn serve(
     web: &Link<Clients>,
 ) -> Option<()> {
     let transport = Transport::new(quic);
-    let newest_end = transport.newest_end.clone();
+    let last_stream_end = transport.last_stream_end.clone();
     let mut builder = h3::server::builder();
     builder
         .max_field_section_size(HEAD_BYTES_MAX as u64)
@@ -40,7 +40,7 @@ pub(crate) async fn serve(
             Some(ended) = requests.join_next() => failures += usize::from(!matches!(ended, Ok(Some(())))),
             _closed = &mut upstream => break,
             accepted = http3.accept() => {
-                let (resolver, end) = (accepted.ok()??, newest_end.take()?);
+                let (resolver, end) = (accepted.ok()??, last_stream_end.take()?);
                 requests.spawn_local(request::serve(resolver, end, sender.clone()));
             }
         }

@@ -36,7 +36,7 @@ pub(crate) struct Transport {
     /// See [`Frames`].
     memory: Rc<Semaphore>,
     /// The [`StreamEnd`] of the most recently accepted request stream.
-    pub(crate) newest_end: Rc<Cell<Option<StreamEnd>>>,
+    pub(crate) last_stream_end: Rc<Cell<Option<StreamEnd>>>,
 }
 
 /// The sending half of a stream.
@@ -99,7 +99,7 @@ impl Transport {
             outgoing: repeat(&quic, |quic| async move { quic.open_uni().await }),
             quic,
             memory: Rc::new(Semaphore::new(INCOMPLETE_BYTES_MAX)),
-            newest_end: Rc::default(),
+            last_stream_end: Rc::default(),
         }
     }
 
@@ -133,7 +133,7 @@ impl quic::Connection<Bytes> for Transport {
         context: &mut Context<'_>,
     ) -> Poll<Result<Duplex, ConnectionErrorIncoming>> {
         let (send, receive) = ready!(poll_stream(&mut self.requests, context))?;
-        self.newest_end
+        self.last_stream_end
             .set(Some(send.stopped().map(drop).boxed_local()));
         Poll::Ready(Ok(Duplex(Sender::new(send)?, self.receiver(receive)?)))
     }

@@ -23,7 +23,7 @@ mod server_ports;
 
 use hand_over::{HandOver, Port};
 use manifests::ENCODED_SETTINGS;
-use passage::{Arrivals, Passages};
+use passage::{ForwardedClients, Forwarder};
 use protocol::bans::{ABUSE, Reason};
 use protocol::certificates::Certificates;
 use protocol::handshakes::Handshakes;
@@ -61,7 +61,7 @@ struct Shared {
     configs: Configs,
     hand_over: HandOver,
     routes: Rc<KnownRoutes>,
-    passages: Passages,
+    passages: Forwarder,
     abuse: AbuseReports,
 }
 
@@ -111,7 +111,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             certificates,
             hand_over: HandOver::new(&bus, known.clone()),
             routes: Rc::default(),
-            passages: Passages::new(bus.clone()),
+            passages: Forwarder::new(bus.clone()),
             abuse: AbuseReports::new(settings.has_netfilter, &bus, ABUSE),
         });
         if settings.is_public {
@@ -122,7 +122,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             known,
             sites: settings.tls_sites.into(),
         });
-        let arrivals = Conversations::of::<Passage, _>(Rc::new(Arrivals(shared.clone())))
+        let arrivals = Conversations::of::<Passage, _>(Rc::new(ForwardedClients(shared.clone())))
             .and::<Handshakes, _>(server_ports.clone());
         let apply_settings = |mut given: Given| {
             let settings: Settings =

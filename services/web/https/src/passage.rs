@@ -1,6 +1,6 @@
-//! Forwards connections for a domain that another node serves. The first node ([`Passages`]) reads
-//! the SNI name in the ClientHello and copies bytes; the second one ([`Arrivals`]) performs the
-//! handshake.
+//! Forwards connections for a domain that another node serves. The first node ([`Forwarder`]) reads
+//! the SNI name in the ClientHello and copies bytes; the second one ([`ForwardedClients`]) performs
+//! the handshake.
 //!
 //! Clients are multiplexed over inter-node connections, so a new client adds no setup round trip.
 
@@ -27,7 +27,7 @@ const FORWARDED_MAX: usize = 500;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The clients that this node forwards.
-pub(crate) struct Passages {
+pub(crate) struct Forwarder {
     bus: Bus,
     /// The links, by node name. Each client holds a reference to its link.
     links: RefCell<Vec<(String, Rc<Link<Passage>>)>>,
@@ -35,7 +35,7 @@ pub(crate) struct Passages {
     warning: LimitWarning,
 }
 
-impl Passages {
+impl Forwarder {
     pub(crate) fn new(bus: Bus) -> Self {
         Self {
             bus,
@@ -110,13 +110,13 @@ async fn proxy(
 }
 
 /// Serves the nodes that forward clients to this one.
-pub(crate) struct Arrivals(pub(crate) Rc<Shared>);
+pub(crate) struct ForwardedClients(pub(crate) Rc<Shared>);
 
 /// One end of a socket pair for each client, by its number. The other end goes to the service that
 /// handles the client.
 type Clients = RefCell<BTreeMap<u64, Rc<TcpStream>>>;
 
-impl Serve<Passage> for Arrivals {
+impl Serve<Passage> for ForwardedClients {
     type Session = Clients;
 
     fn connected(&self, _: Accept) -> Clients {
@@ -149,7 +149,7 @@ impl Serve<Passage> for Arrivals {
     }
 }
 
-impl Arrivals {
+impl ForwardedClients {
     async fn open(
         &self,
         clients: &Clients,

@@ -16,7 +16,7 @@ use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::settings::{Protocol, RedirectResponse};
 use std::rc::Rc;
 use std::sync::Arc;
-use stored_sites::{Encoding, File, Route, Site, Visit};
+use stored_sites::{Encoding, File, Route, Site, SiteRequest};
 
 /// The preview id and the site name, if `name` names an unexpired preview. A preview takes
 /// precedence over a bucket with that name, which anybody could create to impersonate the preview.
@@ -87,7 +87,7 @@ impl<'a> DeployRequest<'a> {
         error: Option<&str>,
     ) -> Result<Response, S3Error> {
         let sent = self.request.as_website_request();
-        let visit = Visit {
+        let visit = SiteRequest {
             uses_tls: sent.protocol == Protocol::Https,
             host: &bucket_of(sent.host, &[]),
             path: &["/", sent.key].concat(),

@@ -9,7 +9,7 @@ use object_http::admission::{self, Admission, Authentication};
 use object_http::blocks::ReadFailure;
 use object_http::encryption;
 use object_http::find_object::find_object;
-use object_http::limits::CHANGES_MAX;
+use object_http::limits::STALE_RETRIES_MAX;
 use object_http::parsed_request::ParsedRequest;
 use object_http::reading::{self, RequestedPart, Selection};
 use object_http::response::{self, Response};
@@ -44,7 +44,7 @@ pub(crate) async fn object(
 ) -> Result<Response, S3Error> {
     let admission = admit(request).await?;
     let key = request.resource.key.as_deref().unwrap_or_default();
-    for _ in 0..CHANGES_MAX {
+    for _ in 0..STALE_RETRIES_MAX {
         let object = find_object(&admission, admission.bucket()?, key, None).await?;
         if let (Purpose::Requested, Some(redirect)) = (purpose, redirect(&object)) {
             return Ok(redirect);

@@ -19,7 +19,7 @@ use http_body_util::Either;
 use hyper::body::{Body, Incoming};
 use object_http::client::{Client, Peer};
 use object_http::cors;
-use object_http::limits::CHANGES_MAX;
+use object_http::limits::STALE_RETRIES_MAX;
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
 use object_http::server::Handler;
@@ -215,7 +215,7 @@ impl<'a> WebRequest<'a> {
     /// not rely on the cache alone, so it is repeated with fresh data.
     async fn serve(&self) -> Response {
         let mut fresh = self.preview.is_some();
-        for _ in 0..CHANGES_MAX {
+        for _ in 0..STALE_RETRIES_MAX {
             let website = match Website::find(self.worker, &self.bucket, fresh).await {
                 Ok(website) => website,
                 Err(_) if !fresh => {

@@ -147,7 +147,7 @@ impl Installer<'_> {
             let tree = self.change.tree(server);
             file_trees::copy(&self.change.tree(current), &tree, server.owners())
                 .map_err(|error| error.to_string())?;
-            servers::adopt(&tree, server)?;
+            servers::update_access_key(&tree, server)?;
             Ok(Prepared {
                 import,
                 ..Prepared::slow()

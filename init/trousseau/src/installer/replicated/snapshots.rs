@@ -127,7 +127,7 @@ impl Installer<'_> {
         self.begin_deployment(&mut installation.server)?;
         let (mut text, _) = self.replace(&installation, |server| {
             self.download_files(&saved, &self.change.tree(server))?;
-            servers::adopt(&self.change.tree(server), server)?;
+            servers::update_access_key(&self.change.tree(server), server)?;
             Ok(Prepared::slow())
         })?;
         self.previous(name)

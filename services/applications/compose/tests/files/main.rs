@@ -39,7 +39,7 @@ impl ProjectContext for Given<'_> {
         Ok(find(self.files, path))
     }
 
-    fn kept(&self, name: &str) -> Option<String> {
+    fn previously_generated(&self, name: &str) -> Option<String> {
         find(self.kept, name)
     }
 

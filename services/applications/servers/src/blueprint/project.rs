@@ -45,7 +45,7 @@ impl compose::ProjectContext for ProjectContext<'_> {
         found.map(|path| read_text(&path)).transpose()
     }
 
-    fn kept(&self, name: &str) -> Option<String> {
+    fn previously_generated(&self, name: &str) -> Option<String> {
         self.server
             .containers
             .as_ref()?

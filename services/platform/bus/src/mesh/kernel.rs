@@ -18,13 +18,13 @@ fn failed_at(step: &'static str) -> impl Fn(Errno) -> KernelTlsError {
 
 /// The component that handles TLS records.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Records {
+pub(crate) enum TlsBackend {
     Kernel,
     /// The relay, because kernel TLS failed with this error.
     Relay(KernelTlsError),
 }
 
-impl Records {
+impl TlsBackend {
     /// Tests the kernel.
     pub(crate) fn detect() -> Self {
         test_kernel_tls().map_or_else(Self::Relay, |()| Self::Kernel)

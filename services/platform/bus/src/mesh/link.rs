@@ -28,7 +28,7 @@ pub(super) struct Link {
     ping: Option<Instant>,
     pub(super) round_trip: Duration,
     /// Whether this node's view was sent on the link.
-    pub(super) has_view: bool,
+    pub(super) has_sent_view: bool,
     /// Why a message could not be sent. The next [`Link::receive`] returns it.
     failure: Option<MeshError>,
 }
@@ -43,7 +43,7 @@ impl Link {
             last_received: now,
             ping: None,
             round_trip: Duration::ZERO,
-            has_view: false,
+            has_sent_view: false,
             failure: None,
         };
         link.ping(now);

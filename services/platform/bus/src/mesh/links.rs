@@ -265,9 +265,9 @@ impl Links {
         let message = LinkMessage::View(view);
         // Sent on all links, because one may be dead without having timed out.
         let links = self.peers.values_mut().flat_map(Peer::links_mut);
-        for link in links.filter(|link| is_due || !link.has_view) {
+        for link in links.filter(|link| is_due || !link.has_sent_view) {
             link.send(&message);
-            link.has_view = true;
+            link.has_sent_view = true;
         }
         match is_due {
             true => self.sent_view = Some((shape, now)),

@@ -23,7 +23,7 @@ mod topology;
 pub(crate) use crossings::Crossing;
 pub(crate) use identity::Identity;
 pub(crate) use incoming::{Authorization, AuthorizedSession};
-pub(crate) use kernel::Records;
+pub(crate) use kernel::TlsBackend;
 pub(crate) use outgoing::{Dial, Purpose};
 
 use crossings::Crossings;

@@ -9,7 +9,7 @@
 mod node;
 mod remote_services;
 
-use crate::mesh::Records;
+use crate::mesh::TlsBackend;
 use crate::tests::{answer, open, received};
 use node::{Node, ask_on, request_as, roster, two_nodes};
 use protocol::bus::{BusError, Origin, REMOTE_TIMEOUT_MS};
@@ -433,7 +433,7 @@ fn new_node_connects_to_the_inviting_node_until_admitted() {
 
 #[test]
 fn relay_restart_cuts_its_connections_and_new_ones_work() {
-    if matches!(Records::detect(), Records::Kernel) {
+    if matches!(TlsBackend::detect(), TlsBackend::Kernel) {
         return; // this kernel has TLS, so there is no relay
     }
     let (mut a, b) = two_nodes();

@@ -58,8 +58,8 @@ impl Topology {
     /// Finds two members that can reach each other only through relays in a single third zone.
     pub(super) fn only_relay(&self, roster: &Roster) -> Option<OnlyRelay> {
         // A node's links are known only if it has sent its view.
-        let has_view = |node: &&NodeEntry| self.views.contains_key(&node.key);
-        let firsts = roster.members().filter(has_view);
+        let has_sent_view = |node: &&NodeEntry| self.views.contains_key(&node.key);
+        let firsts = roster.members().filter(has_sent_view);
         let mut pairs = firsts.flat_map(|one| roster.members().map(move |other| (one, other)));
         pairs.find_map(|(one, other)| {
             if one.key == other.key || self.edge(&one.key, &other.key).is_some() {

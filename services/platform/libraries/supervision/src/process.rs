@@ -174,7 +174,7 @@ impl SupervisedProcess {
             .as_ref()
             .and_then(|trace| trace.resume_message(now))
         {
-            self.order(&order, &[]);
+            self.send(&order, &[]);
         }
         sent.map_err(StartError::GrantsNotSent)
     }
@@ -191,7 +191,7 @@ impl SupervisedProcess {
 
     /// Sends a message to the running process, for example one end of a new socket pair. Does
     /// nothing if no process runs: the next start message carries the same information.
-    pub fn order(&self, order: &SupervisorMessage, descriptors: &[BorrowedFd<'_>]) {
+    pub fn send(&self, order: &SupervisorMessage, descriptors: &[BorrowedFd<'_>]) {
         if let Some(running) = &self.running {
             let _ = running.send(order, descriptors);
         }
@@ -252,7 +252,7 @@ impl SupervisedProcess {
             return false;
         }
         let trace = Tracing::new(now, span, self.denied.clone());
-        self.order(&trace.trace_message(now), &[]);
+        self.send(&trace.trace_message(now), &[]);
         self.trace = Some(trace);
         true
     }

@@ -84,7 +84,7 @@ fn placed_service_runs_while_its_lease_is_held() {
         [true, false],
         "the service stops before the lease ends"
     );
-    let ScheduleAnswer::Here(here) = schedule.answer(&mut services, ScheduleCall::Look, last);
+    let ScheduleAnswer::Here(here) = schedule.answer(&mut services, ScheduleCall::GetState, last);
     assert_eq!(here.running, [""; 0]);
 
     let here = run(&mut schedule, &mut services, &["placed"], LEASE_MS, last);

@@ -73,14 +73,14 @@ impl<D: Disk> Files<D> {
                 return Err(length_mismatch(length, block.length));
             }
         }
-        let local_id = LocalId::File(block.id);
+        let local_id = LocalId::ById(block.id);
         let reason = "its file keeps changing during reads";
         Err(self.shared.report_damage(local_id, reason))
     }
 
     /// Opens the file of a block, and returns it with its current metadata.
     pub(super) fn find(&self, id: &BlockId) -> Result<(OwnedFd, Stat), BlockError> {
-        let local_id = LocalId::File(*id);
+        let local_id = LocalId::ById(*id);
         let found = self.shared.data_dir.open_block(id);
         let found = found.and_then(|file| rustix::fs::fstat(&file).map(|stat| (file, stat)));
         match found {
@@ -98,7 +98,7 @@ impl<D: Disk> Files<D> {
 
     /// Whether something other than a regular file occupies the block's path, so that the block
     /// cannot be stored.
-    pub(crate) fn is_name_taken(&self, id: &BlockId) -> bool {
+    pub(crate) fn is_path_obstructed(&self, id: &BlockId) -> bool {
         let stat = self.shared.data_dir.stat_block(id);
         stat.is_ok_and(|stat| stat.is_some_and(|stat| !is_file(&stat)))
     }
@@ -172,12 +172,12 @@ impl<D: Disk> Files<D> {
             }
             Some(Verdict::Damaged(reason)) => {
                 self.quarantine(id, file);
-                Err(self.shared.report_damage(LocalId::File(*id), reason))
+                Err(self.shared.report_damage(LocalId::ById(*id), reason))
             }
             Some(Verdict::Unreadable(errno)) => {
                 // The file stays in place, because the next read may succeed.
                 self.shared.check_cache.borrow_mut().remove(id);
-                Err(self.shared.read_error(LocalId::File(*id), errno))
+                Err(self.shared.read_error(LocalId::ById(*id), errno))
             }
             None => Err(BlockError::NoSuchBlock),
         }

@@ -100,8 +100,8 @@ impl Drop for TransientBlock {
 
 impl<D: Disk> Files<D> {
     /// Reserves space for a transient block of `length` bytes (see
-    /// [`DiskSpace::transient_bytes`](crate::shared::DiskSpace)). Called before the block is
-    /// requested, so that no block waits in memory.
+    /// [`DiskSpace::free_bytes_for_transients`](crate::shared::DiskSpace)). Called before the block
+    /// is requested, so that no block waits in memory.
     ///
     /// Fails with [`BlockError::Full`]: at once if no current reader could free space, otherwise
     /// after [`RESERVE_TIMEOUT`].
@@ -114,7 +114,7 @@ impl<D: Disk> Files<D> {
             let _permit = transient.lock.acquire().await;
             loop {
                 let total = transient.reserved.get() + bytes;
-                if self.shared.space()?.transient_bytes >= total {
+                if self.shared.space()?.free_bytes_for_transients >= total {
                     transient.reserved.set(total);
                     return Ok(SpaceReservation { transient, bytes });
                 }

@@ -56,7 +56,9 @@ impl<D: Disk> Index<D> {
             (from, entries) = (at, entries + run.count);
         }
         let is_small = entries * ENTRY_BYTES <= SMALL_MERGE_BYTES_MAX;
-        let fits = || Some(self.shared.space().ok()?.transient_bytes > 2 * entries * ENTRY_BYTES);
+        let fits = || {
+            Some(self.shared.space().ok()?.free_bytes_for_transients > 2 * entries * ENTRY_BYTES)
+        };
         let runs = runs.get(from..).filter(|runs| runs.len() > 1)?;
         (is_small || fits()?).then(|| runs.into())
     }

@@ -384,7 +384,7 @@ mod tests {
             let space = DiskSpace {
                 capacity_bytes,
                 free_bytes,
-                transient_bytes: free_bytes,
+                free_bytes_for_transients: free_bytes,
                 inodes: None,
                 is_capped: false,
             };

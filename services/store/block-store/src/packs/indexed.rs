@@ -173,7 +173,7 @@ impl<D: Disk> Packs<D> {
             if self.locate(id)? == Some(location) {
                 if error == BlockError::NoSuchBlock {
                     let reason = "its record is missing from the pack";
-                    self.shared.report_damage(LocalId::File(*id), reason);
+                    self.shared.report_damage(LocalId::ById(*id), reason);
                 }
                 if let Some(index) = &self.index {
                     index.insert(*id, None);
@@ -292,7 +292,7 @@ impl<D: Disk> Packs<D> {
         let is_newest = self.numbers.borrow().last() == Some(&number);
         Ok(!is_newest
             && allocated_bytes <= total_bytes / SPARSE_DIVISOR
-            && self.shared.space()?.transient_bytes > 2 * allocated_bytes)
+            && self.shared.space()?.free_bytes_for_transients > 2 * allocated_bytes)
     }
 
     /// Discards the records of a pack that have no index entry. With `move_others`, moves the live
@@ -324,7 +324,7 @@ impl<D: Disk> Packs<D> {
     /// Moves a record to the newest pack. The old record is discarded once the new one is on disk.
     async fn rewrite(self: &Rc<Self>, id: &BlockId, location: Location) -> Result<(), BlockError> {
         // Pinned during the move. Otherwise a removal in between would be undone.
-        let (session, local_id) = (self.reclaim_queue.session, LocalId::File(*id));
+        let (session, local_id) = (self.reclaim_queue.session, LocalId::ById(*id));
         self.shared.pins.borrow_mut().pin(session, local_id);
         let moved = match self
             .read(id, location.length, location.pack, location.page)

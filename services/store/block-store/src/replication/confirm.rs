@@ -98,7 +98,7 @@ impl<D: Disk> Replication<D> {
                 self.shared
                     .pins
                     .borrow_mut()
-                    .unmark(LocalId::File(block.id));
+                    .unmark(LocalId::ById(block.id));
                 holders.insert(own, self.shared.epochs.current());
             }
             candidates.insert(

@@ -60,7 +60,7 @@ impl<D: Disk> Replication<D> {
         fetched
             .get_or_init(|| async {
                 if !self.has_space_for(block.length as usize)?
-                    || self.files.is_name_taken(&block.id)
+                    || self.files.is_path_obstructed(&block.id)
                 {
                     let reservation = self.files.reserve_transient(block.length).await?;
                     let (_, bytes) = self.fetch_hedged(&replicas, block).await?;

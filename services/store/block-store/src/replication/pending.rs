@@ -124,7 +124,7 @@ impl<D: Disk> Replication<D> {
 
     async fn copy_pending_page(&self, page: Vec<BlockId>) {
         // While a client has pinned the block, its write may still be in progress.
-        let is_unpinned = |id: &BlockId| !self.shared.pins.borrow().is_pinned(LocalId::File(*id));
+        let is_unpinned = |id: &BlockId| !self.shared.pins.borrow().is_pinned(LocalId::ById(*id));
         let page: Vec<BlockId> = page.into_iter().filter(is_unpinned).collect();
         // Unreferenced blocks need no copies, so their markers are removed, too.
         let Remaining { missing, .. } = self.reconcile(&page, |id| self.local_block(id)).await;

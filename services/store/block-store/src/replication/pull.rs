@@ -91,7 +91,7 @@ impl<D: Disk> Replication<D> {
             return Err(BlockError::NoSuchBlock);
         }
         // The other node relies on this response, so no sweep in progress may remove the block.
-        let local_id = LocalId::File(block.id);
+        let local_id = LocalId::ById(block.id);
         self.shared.pins.borrow_mut().unmark(local_id);
         Ok(CopyAnswer::Kept(self.shared.epochs.current()))
     }

@@ -81,7 +81,7 @@ impl<D: Disk> Replication<D> {
             self.shared.clear_damage(id);
             return Ok(());
         }
-        if self.files.is_name_taken(id) {
+        if self.files.is_path_obstructed(id) {
             return Err(format!(
                 "the path of block {id:?} is not a regular file; remove it from blocks/files"
             ));

@@ -105,7 +105,7 @@ impl<D: Disk> Replication<D> {
                     match self.has_block(&id)? {
                         // The other node relies on this response, so no sweep in progress may
                         // remove the block.
-                        true => self.shared.pins.borrow_mut().unmark(LocalId::File(id)),
+                        true => self.shared.pins.borrow_mut().unmark(LocalId::ById(id)),
                         false => missing.push(id),
                     }
                 }

@@ -93,7 +93,7 @@ impl<D: Disk> Replication<D> {
             }
             // Keep tracking the stray until it is removed, at the back of the queue.
             self.strays.borrow_mut().add(id, length);
-            let local_id = LocalId::File(id);
+            let local_id = LocalId::ById(id);
             if !self.pending.contains(&id) && self.shared.pins.borrow_mut().mark(session, local_id)
             {
                 marked.push(block_ref(id, length));

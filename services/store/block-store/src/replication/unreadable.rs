@@ -52,7 +52,7 @@ impl<D: Disk> Replication<D> {
         for block in blocks {
             self.record_readable(block);
             match LocalId::from(block) {
-                LocalId::File(id) => self.files.forget_damage(&id),
+                LocalId::ById(id) => self.files.forget_damage(&id),
                 record => drop(self.shared.damage.borrow_mut().remove(&record)),
             }
         }

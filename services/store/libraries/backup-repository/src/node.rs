@@ -70,7 +70,7 @@ impl Node {
     }
 
     /// Uses existing connections, for a service that gets them from the bus.
-    pub fn over(metadata: Client<Metadata>, blocks: Client<Blocks>) -> Self {
+    pub fn from_clients(metadata: Client<Metadata>, blocks: Client<Blocks>) -> Self {
         Self {
             metadata,
             blocks,

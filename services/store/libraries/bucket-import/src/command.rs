@@ -6,7 +6,7 @@ use crate::content::{abort_uploads, random};
 use crate::plan::{self, Target};
 use crate::settings::Settings;
 use crate::{
-    Failure, Node, OldBucket, Progress, Record, Report, Result, Source, records, with_context,
+    BucketImport, Failure, Node, Progress, Record, Report, Result, Source, records, with_context,
 };
 use futures_util::{StreamExt, stream};
 use protocol::Channel;
@@ -239,7 +239,7 @@ impl Session<'_> {
         let before = record.clone();
         let has_settings = self
             .settings
-            .carry(&mut record, mode != Mode::Check)
+            .carry_over(&mut record, mode != Mode::Check)
             .await?;
         if mode == Mode::ReadThrough {
             record.read_through(
@@ -251,7 +251,7 @@ impl Session<'_> {
         if record != before && mode != Mode::Check {
             record.save(node, bucket.id).await?;
         }
-        let old = OldBucket::open(node, &record, self.old.clone(), self.progress).await?;
+        let old = BucketImport::open(node, &record, self.old.clone(), self.progress).await?;
         let local = Source {
             store: self.local.clone(),
             bucket: bucket.name.clone(),

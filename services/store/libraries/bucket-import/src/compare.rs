@@ -4,7 +4,7 @@ use crate::copy::CopyError;
 use crate::listing::Version;
 use crate::source::Description;
 use crate::walk::Pair;
-use crate::{Download, Failure, OldBucket, Progress, Result, Source, with_context};
+use crate::{BucketImport, Download, Failure, Progress, Result, Source, with_context};
 use futures_util::TryStreamExt;
 use futures_util::future::try_join;
 use protocol::import::Origin;
@@ -13,7 +13,7 @@ use std::cell::Cell;
 
 /// The comparison of one bucket.
 pub(crate) struct Comparison<'a> {
-    pub(crate) old: &'a OldBucket<'a>,
+    pub(crate) old: &'a BucketImport<'a>,
     /// The new bucket.
     pub(crate) local: Source,
     /// Whether to compare the contents of all objects too.

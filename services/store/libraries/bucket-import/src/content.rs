@@ -2,7 +2,7 @@
 
 use crate::copy::{CopyError, CopyResult};
 use crate::listing::Version;
-use crate::{Download, Failure, Node, OldBucket, Result, with_context};
+use crate::{BucketImport, Download, Failure, Node, Result, with_context};
 use md5::{Digest, Md5};
 use object_encryption::{Sealer, Secret};
 use protocol::block::{BLOCK_BYTES_MAX, BlockRef};
@@ -24,7 +24,7 @@ const UPLOAD_PREFIX: &str = "import-";
 
 /// The version that is being copied.
 struct Transfer<'a> {
-    to: &'a OldBucket<'a>,
+    to: &'a BucketImport<'a>,
     key: &'a str,
     version: &'a Version,
     size: u64,
@@ -41,7 +41,7 @@ struct Received {
     md5: String,
 }
 
-impl OldBucket<'_> {
+impl BucketImport<'_> {
     /// Adds the object to `stored`, and commits it. `false` if a client's change takes precedence.
     pub(crate) async fn copy_object(
         &self,

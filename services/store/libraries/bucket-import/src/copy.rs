@@ -22,7 +22,7 @@ const ORIGINS_MAX: usize = 100;
 const SOURCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A bucket of the old store, and the bucket that it is imported into.
-pub struct OldBucket<'a> {
+pub struct BucketImport<'a> {
     /// The old bucket.
     pub source: Source,
     /// The local node.
@@ -75,7 +75,7 @@ impl CopyError {
     }
 }
 
-impl<'a> OldBucket<'a> {
+impl<'a> BucketImport<'a> {
     /// Opens the source and destination buckets named in `record`. `store` is the old store.
     pub async fn open(
         node: &'a Node,

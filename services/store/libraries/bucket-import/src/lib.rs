@@ -1,5 +1,5 @@
 //! Imports buckets from another S3 store. `trousseau import` runs [`run`] in the command-line
-//! process, and the `importer` service uses [`OldBucket`] to serve the frontends.
+//! process, and the `importer` service uses [`BucketImport`] to serve the frontends.
 //!
 //! Code map: [`command`] runs the command's steps, [`plan`] chooses the buckets, [`records`] stores
 //! the state of each import, [`settings`] carries settings over, [`copy`] and [`content`] copy
@@ -24,7 +24,7 @@ mod walk;
 
 pub use backup_repository::Node;
 pub use command::{Arguments, Host, Mode, run};
-pub use copy::OldBucket;
+pub use copy::BucketImport;
 pub use download::Download;
 pub use records::Record;
 pub use report::{Progress, Report};

@@ -1,6 +1,6 @@
 //! Lists a read-through bucket: the old store's keys, overlaid with clients' local changes.
 
-use crate::{Failure, OldBucket, Result, with_context};
+use crate::{BucketImport, Failure, Result, with_context};
 use protocol::import::Origin;
 use protocol::metadata::request::ListObjects;
 use protocol::metadata::{After, Entries, Entry, PAGE_MAX};
@@ -14,7 +14,7 @@ const SEARCH_PAGE: u32 = 100;
 /// Maps a name to its entry in the old store and its entry in this store.
 type Candidates = BTreeMap<String, (Option<Entry>, Option<Entry>)>;
 
-impl OldBucket<'_> {
+impl BucketImport<'_> {
     /// A page as in [`ListObjects`]. It can be empty even if more entries follow.
     pub async fn list(
         &self,

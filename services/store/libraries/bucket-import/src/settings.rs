@@ -63,7 +63,7 @@ impl<'a> Settings<'a> {
 
     /// Carries over what has changed in the old store since the last pass, or only reports it.
     /// Returns whether nothing remains to be carried over.
-    pub(crate) async fn carry(&self, record: &mut Record, may_write: bool) -> Result<bool> {
+    pub(crate) async fn carry_over(&self, record: &mut Record, may_write: bool) -> Result<bool> {
         let (mut is_complete, mut is_website) = (true, false);
         for name in CARRIED {
             let document = self.read_old(&record.source, name).await;

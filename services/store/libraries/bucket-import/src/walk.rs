@@ -1,7 +1,7 @@
 //! Lists the keys of either store with their versions, and pairs up the two listings.
 
 use crate::listing::{Version, assign_orders};
-use crate::{Node, OldBucket, Result, Source};
+use crate::{BucketImport, Node, Result, Source};
 use futures_util::{Stream, stream};
 use protocol::metadata::request::ListVersions;
 use protocol::metadata::{AfterVersion, BucketId, PAGE_MAX, VersionEntry, VersionId};
@@ -141,7 +141,7 @@ fn local_version(entry: VersionEntry) -> Option<(String, Version)> {
     Some((key, version))
 }
 
-impl OldBucket<'_> {
+impl BucketImport<'_> {
     fn keys<'a>(&'a self, prefix: &'a str, page_size: u32) -> [Keys<'a>; 2] {
         let old = Side::Old(&self.source, (None, None));
         [old, Side::Local(self.node, self.bucket.id, None)].map(|side| Keys {

@@ -199,7 +199,7 @@ impl Group {
 
     /// Whether this node is the leader, as far as it knows. [`Consensus::read`] and
     /// [`Consensus::propose`] verify this.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.alone.get() || (self.raft.is_leader() && self.successor.borrow().is_none())
     }
 

@@ -15,7 +15,7 @@ const CURRENT_LAG_MAX: u64 = 1_024;
 impl Group {
     /// Returns the state of the shard, as this node knows it.
     pub fn health(&self) -> ShardHealth {
-        let leads = self.leads();
+        let leads = self.is_leader();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();

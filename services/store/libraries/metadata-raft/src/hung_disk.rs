@@ -42,7 +42,7 @@ impl Group {
     /// Transfers the leadership, if this node leads and the other voters form a majority without
     /// it.
     async fn resign(&self) {
-        let Some((raft_id, name)) = self.choose_successor().filter(|_| self.leads()) else {
+        let Some((raft_id, name)) = self.choose_successor().filter(|_| self.is_leader()) else {
             return;
         };
         let shard = self.number();

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 /// would rewrite each row more often.
 pub(super) const MERGE_THRESHOLD_FILES: usize = 8;
 /// Writes stall while this many flushed memtables are unmerged.
-pub(super) const FILES_WAITING_MAX: usize = 30;
+pub(super) const UNMERGED_FILES_MAX: usize = 30;
 /// The timeout for flushing the memtables. After that the merge starts without them.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first merge detects which blob files are unused. The second one removes them.
@@ -91,7 +91,7 @@ impl Merger {
                     .requests
                     .send(Request::MergeNext(tables.gc_watermark()));
             }
-            if files < FILES_WAITING_MAX {
+            if files < UNMERGED_FILES_MAX {
                 return Ok(());
             }
             std::thread::sleep(POLL_INTERVAL);

@@ -29,7 +29,9 @@ pub fn referenced_blocks<R: Rows>(
     });
     let mut blocks = Vec::new();
     scan_range(rows, &from, &rows::prefix_end(all), |key, _| {
-        blocks.push(rows::referenced_of(key).ok_or(Error::Damaged("block reference count"))?);
+        blocks.push(
+            rows::block_of_reference_row(key).ok_or(Error::Damaged("block reference count"))?,
+        );
         Ok(match blocks.len() < limit {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),

@@ -163,7 +163,7 @@ fn put<R: Rows>(
         // The import may only add versions that are older than the client's newest version.
         let newest = match head(changes.rows, bucket, key)? {
             Some(current) => Some(current.version),
-            None => versions::newest_older(changes.rows, bucket, key, None)?
+            None => versions::newest_noncurrent_row(changes.rows, bucket, key, None)?
                 .as_ref()
                 .map(OlderVersion::version),
         };

@@ -59,7 +59,7 @@ pub use error::Error;
 pub use expiry::{ExpiryTime, expiry_time_of};
 pub use kms::has_kms_keys;
 pub use layout::{Arrangement, Layout, LayoutChange, Moving, initial_copies, layout};
-pub use lifecycle::{Cursor, Due, Expired, LifecyclePage, scan_lifecycle};
+pub use lifecycle::{Cursor, Expired, ExpiredItem, LifecyclePage, scan_lifecycle};
 pub use listing::{PageBudget, common_prefix};
 pub use notifications::next_events;
 pub use policy_listing::policies;

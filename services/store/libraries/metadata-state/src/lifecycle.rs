@@ -8,7 +8,7 @@ use super::changes::{self, Changes, scan_prefix, scan_range};
 use super::notifications::Cause;
 use super::rows::{self, ObjectHead, OlderVersion, UploadRow};
 use super::store::Rows;
-use super::versions::newest_older;
+use super::versions::newest_noncurrent_row;
 use super::{AnyChange, ExpiryTime, Outcome, importing, objects};
 use crate::Error;
 use protocol::bucket_settings::{Expiration, Lifecycle, LifecycleRule, expiry_ms};
@@ -46,7 +46,7 @@ struct KeyHistory {
 
 /// An expired version or upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Due {
+pub enum ExpiredItem {
     /// A version or a delete marker.
     Version {
         /// Its key.
@@ -63,7 +63,7 @@ pub enum Due {
     },
 }
 
-impl Due {
+impl ExpiredItem {
     /// The change that removes it.
     pub fn removal(self, bucket: BucketId) -> AnyChange {
         match self {
@@ -104,7 +104,7 @@ pub enum Expired {
 #[derive(Debug, Default)]
 pub struct LifecyclePage {
     /// The expired versions and uploads.
-    pub due: Vec<Due>,
+    pub due: Vec<ExpiredItem>,
     /// The number of rows that were read.
     pub rows: u64,
     /// Where the next step continues; `None` at the end.
@@ -220,7 +220,7 @@ impl<R: Rows> Scanner<'_, R> {
     }
 
     fn add_due(&mut self, key: String, what: Expired) {
-        self.page.due.push(Due::Version { key, what });
+        self.page.due.push(ExpiredItem::Version { key, what });
     }
 
     fn object(&mut self, row: &[u8], value: &[u8]) -> Result<(), Error> {
@@ -328,7 +328,7 @@ impl<R: Rows> Scanner<'_, R> {
                     .is_some_and(|days| self.is_older(initiated_ms, days))
         });
         if is_due {
-            self.page.due.push(Due::Upload { key, upload });
+            self.page.due.push(ExpiredItem::Upload { key, upload });
         }
         Ok(())
     }
@@ -401,7 +401,7 @@ pub(super) fn expire<R: Rows>(
             // A noncurrent version has a newer one: either the current object or, if the key is
             // deleted, the current delete marker.
             let has_newer = current.is_some()
-                || newest_older(rows, bucket, key, None)?
+                || newest_noncurrent_row(rows, bucket, key, None)?
                     .is_none_or(|newest| newest.version().order != order);
             older
                 .filter(|_| has_newer)

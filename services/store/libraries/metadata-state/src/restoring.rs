@@ -160,11 +160,11 @@ pub(super) fn restore<R: Rows>(
     if exists {
         return Ok(Err(MetadataError::PreconditionFailed));
     }
-    let newest_older = match is_versioned {
-        true => versions::newest_older(changes.rows, bucket, key, None)?,
+    let newest_noncurrent_row = match is_versioned {
+        true => versions::newest_noncurrent_row(changes.rows, bucket, key, None)?,
         false => None,
     };
-    let newest = current_version.or(newest_older.map(|older| older.version()));
+    let newest = current_version.or(newest_noncurrent_row.map(|older| older.version()));
     let is_newest = newest.is_none_or(|newest| newest.order < version.order);
     let before = target.row.usage;
     let older = match &restored.object {

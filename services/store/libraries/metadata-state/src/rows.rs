@@ -80,7 +80,7 @@ mod snapshots;
 mod uploads;
 
 pub(crate) use blocks::{
-    all_references, barrier, garbage, garbage_from, garbage_of, referenced_of, references,
+    all_references, barrier, block_of_reference_row, garbage, garbage_from, garbage_of, references,
     references_of,
 };
 pub(crate) use cluster::{Invitation, cluster, initial_copies, invitation, invitations, schedule};

@@ -166,7 +166,7 @@ pub fn check_invariants(store: &MemoryStore) {
                 }
             }
             b'r' => {
-                let block = rows::referenced_of(key).unwrap();
+                let block = rows::block_of_reference_row(key).unwrap();
                 counted.insert(block, rows::decode(value, "count").unwrap());
             }
             b'b' => {

@@ -53,7 +53,7 @@ fn absence_error<R: Rows>(rows: &R, bucket: BucketId, key: &str) -> Result<Metad
     if target.row.versioning == Versioning::Off {
         return Ok(MetadataError::NoSuchKey);
     }
-    Ok(match newest_older(rows, bucket, key, None)? {
+    Ok(match newest_noncurrent_row(rows, bucket, key, None)? {
         Some(OlderVersion::Marker {
             version,
             modified_ms,
@@ -91,7 +91,7 @@ pub(super) fn older<R: Rows>(
 }
 
 /// The newest version in the `v` rows of a key, except the one with the order `except`.
-pub(super) fn newest_older<R: Rows>(
+pub(super) fn newest_noncurrent_row<R: Rows>(
     rows: &R,
     bucket: BucketId,
     key: &str,
@@ -231,7 +231,7 @@ fn promote<R: Rows>(
     if target.row.versioning == Versioning::Off {
         return Ok(());
     }
-    let newest = newest_older(changes.rows, target.bucket, target.key, except)?;
+    let newest = newest_noncurrent_row(changes.rows, target.bucket, target.key, except)?;
     if let Some(OlderVersion::Object(newest)) = newest {
         delete_older(changes, target, newest.version);
         changes.put(rows::object(target.bucket, target.key), &newest)?;

@@ -6,7 +6,7 @@ use crate::access::{self, RequiredRight, Target};
 use crate::access_lists;
 use crate::blocks::Hold;
 use crate::credentials::{ACCESS_LISTS, Authorized, Setting};
-use crate::limits::CHANGES_MAX;
+use crate::limits::STALE_RETRIES_MAX;
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
 use crate::read_through;
@@ -658,7 +658,7 @@ impl Admission {
     async fn call(&self, operation: Operation, changes: bool) -> Result<Reply, Failure> {
         let metadata = &self.worker.metadata;
         let mut call = Call::from(operation);
-        for _ in 0..CHANGES_MAX {
+        for _ in 0..STALE_RETRIES_MAX {
             if self.reads_through.get()
                 && let Some(reply) = Box::pin(read_through::prepare(self, &call.operation)).await?
             {
@@ -699,7 +699,7 @@ impl Admission {
     /// revision.
     async fn renew(&self) -> Result<(), Failure> {
         let checked_rights: Vec<CheckedRight> = self.checked_rights.borrow().clone();
-        for _ in 0..CHANGES_MAX {
+        for _ in 0..STALE_RETRIES_MAX {
             let mut revisions = Vec::with_capacity(checked_rights.len());
             for right in &checked_rights {
                 let name = right.bucket_name.as_deref();

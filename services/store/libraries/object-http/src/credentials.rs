@@ -7,7 +7,7 @@
 //! right is never used. A request is never *denied* based on a cached reply (see
 //! [`crate::admission`]), because no later call would detect that it is stale.
 
-use crate::limits::{CHANGES_MAX, CREDENTIALS_MAX, POLICIES_BYTES_MAX};
+use crate::limits::{CREDENTIALS_MAX, POLICIES_BYTES_MAX, STALE_RETRIES_MAX};
 use crate::metadata::MetadataLink;
 use protocol::bucket_settings::{Lifecycle, SettingKind, SettingKinds};
 use protocol::metadata::request::{Authorize, GetBucketSetting};
@@ -306,7 +306,7 @@ impl Credentials {
         setting: &Setting<T>,
     ) -> Result<(Rc<Authorized>, Option<Rc<T>>), MetadataError> {
         let mut cached = self.cached(None, Some(bucket_name)).filter(|_| !fresh);
-        for _ in 0..CHANGES_MAX {
+        for _ in 0..STALE_RETRIES_MAX {
             let anonymous = match cached.take() {
                 Some(known) => known,
                 None => self.fetch(metadata, None, Some(bucket_name)).await?,

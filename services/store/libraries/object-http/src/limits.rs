@@ -82,7 +82,7 @@ const TLS_KIB: usize = 33;
 /// and one that is being opened.
 pub const FILES_PER_CONNECTION: usize = 3;
 /// The capacity of each thread's queue of accepted sockets.
-pub const HANDED_OVER_MAX: usize = 128;
+pub const ACCEPT_QUEUE_MAX: usize = 128;
 /// The maximum combined request and response body size of a *small* request. Up to this size,
 /// metadata and the block-store do much of the work.
 pub const SMALL_BYTES_MAX: u64 = protocol::block::PACKED_BYTES_MAX as u64;
@@ -98,7 +98,7 @@ const _: () = assert!(
 /// Descriptors that do not belong to connections: event loops, channels to other services, sockets
 /// that are being handed over or closed, cached block files.
 pub const FILES_SPARE: usize = 2_000;
-const _: () = assert!(WORKERS_MAX * (HANDED_OVER_MAX + CACHED_FILES_MAX + 32) <= FILES_SPARE);
+const _: () = assert!(WORKERS_MAX * (ACCEPT_QUEUE_MAX + CACHED_FILES_MAX + 32) <= FILES_SPARE);
 /// `open_files` in the manifests.
 const FILES: usize = 20_000;
 /// `open_files_max` in the manifest of `web`.
@@ -239,7 +239,7 @@ pub const CREDENTIALS_MAX: usize = 1_024;
 /// Bytes of policy text in the cache of one thread.
 pub const POLICIES_BYTES_MAX: usize = 512 * 1024;
 /// How many times a call is retried because keys, buckets or the source of a copy have changed.
-pub const CHANGES_MAX: u32 = 8;
+pub const STALE_RETRIES_MAX: u32 = 8;
 /// How long a read is retried while metadata has no leader: as long as the bus waits for a service
 /// that restarts.
 pub const UNAVAILABLE_TIMEOUT: Duration = Duration::from_millis(protocol::bus::RESTART_TIMEOUT_MS);

@@ -232,8 +232,8 @@ impl ParsedRequest {
 fn grants_to_others(headers: &HeaderMap, authorized: &Authorized) -> bool {
     let owner = authorized.owner_id();
     let owners = Owners {
-        own: owner,
-        of_bucket: owner,
+        resource_owner: owner,
+        bucket_owner: owner,
     };
     let is_for_owner = |grant: &acl::Grant| {
         grant.permission == Permission::FullControl

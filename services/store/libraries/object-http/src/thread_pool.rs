@@ -13,7 +13,7 @@ use crate::connections::Connections;
 use crate::http2;
 use crate::lending::Partner;
 use crate::limits::{
-    BUDGET_KIB, CACHED_KIB, ConnectionLimits, FILES_PER_CONNECTION, FREED_KIB, HANDED_OVER_MAX,
+    ACCEPT_QUEUE_MAX, BUDGET_KIB, CACHED_KIB, ConnectionLimits, FILES_PER_CONNECTION, FREED_KIB,
     SHUTDOWN_TIMEOUT, TRIM_INTERVAL_S, TRIM_PARKED, WATCHDOG_TIMEOUT_S, WORKERS_MAX,
 };
 use crate::relay;
@@ -123,7 +123,7 @@ impl ThreadPool {
             buses: Vec::new(),
             ended,
         };
-        let queues = (0..count).map(|_| mpsc::channel(HANDED_OVER_MAX));
+        let queues = (0..count).map(|_| mpsc::channel(ACCEPT_QUEUE_MAX));
         let (senders, receivers): (Vec<_>, Vec<_>) = queues.unzip();
         for (number, (sockets, accepted)) in senders.iter().cloned().zip(receivers).enumerate() {
             let (ours, theirs) =

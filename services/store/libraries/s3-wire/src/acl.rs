@@ -119,9 +119,9 @@ fn grant(grantee: Grantee, permission: Permission) -> Grant {
 #[derive(Clone, Copy, Debug)]
 pub struct Owners<'a> {
     /// The owner of the object or the bucket that the ACL applies to.
-    pub own: &'a str,
+    pub resource_owner: &'a str,
     /// The owner of the bucket.
-    pub of_bucket: &'a str,
+    pub bucket_owner: &'a str,
 }
 
 /// Parses the grants in the request headers. `None` if there are no ACL headers.
@@ -163,7 +163,7 @@ pub fn private(owner: &str) -> Vec<Grant> {
 
 /// The grants of a canned ACL.
 fn canned(name: &str, owners: Owners<'_>) -> Result<Vec<Grant>, S3Error> {
-    let bucket_owner = || Grantee::Account(owners.of_bucket.to_owned());
+    let bucket_owner = || Grantee::Account(owners.bucket_owner.to_owned());
     let more: Vec<(Grantee, Permission)> = match name {
         // `aws-exec-read` also grants access to an AWS service that does not exist here.
         "" | "private" | "aws-exec-read" => Vec::new(),
@@ -181,7 +181,7 @@ fn canned(name: &str, owners: Owners<'_>) -> Result<Vec<Grant>, S3Error> {
         ],
         other => return Err(S3Error::argument("", "x-amz-acl", other)),
     };
-    let mut grants = private(owners.own);
+    let mut grants = private(owners.resource_owner);
     for (grantee, permission) in more {
         let new = grant(grantee, permission);
         if !grants.contains(&new) {
@@ -456,8 +456,8 @@ mod tests {
     };
 
     const OWNERS: Owners<'_> = Owners {
-        own: "me",
-        of_bucket: "you",
+        resource_owner: "me",
+        bucket_owner: "you",
     };
 
     fn parse_headers(

@@ -1,12 +1,12 @@
 //! Collects the files of a directory. Follows only the links that stay inside it.
 
 use crate::Result;
-use crate::source::{Content, FILE_BYTES_MAX, Source, at, hidden_part};
+use crate::source::{Content, FILE_BYTES_MAX, Source, hidden_part, with_path};
 use std::path::Path;
 
 impl Source {
     pub(crate) fn of_directory(path: &Path) -> Result<Self> {
-        let root = path.canonicalize().map_err(at(path))?;
+        let root = path.canonicalize().map_err(with_path(path))?;
         let mut source = Self::default();
         source.add_directory(&root, &[&root], "")?;
         source.finish()
@@ -15,8 +15,8 @@ impl Source {
     /// Adds the files of the last directory in `ancestors`. `prefix` is its path in the site.
     fn add_directory(&mut self, root: &Path, ancestors: &[&Path], prefix: &str) -> Result<()> {
         let directory = ancestors.last().unwrap_or(&root);
-        for entry in directory.read_dir().map_err(at(directory))? {
-            let entry = entry.map_err(at(directory))?;
+        for entry in directory.read_dir().map_err(with_path(directory))? {
+            let entry = entry.map_err(with_path(directory))?;
             let (name, path) = (entry.file_name(), entry.path());
             let refuse = |why: &str| Err(format!("{}: {why}", path.display()));
             let in_site = format!("{prefix}{}", name.to_string_lossy());
@@ -26,13 +26,13 @@ impl Source {
             if name.to_str().is_none() {
                 return refuse("the name is not UTF-8");
             }
-            let target = path.canonicalize().map_err(at(&path))?;
+            let target = path.canonicalize().map_err(with_path(&path))?;
             match target.strip_prefix(root).map(Path::to_string_lossy) {
                 Ok(inside) if hidden_part(&inside).is_none() => {}
                 Ok(_) => return refuse("the link's target is hidden"),
                 Err(_) => return refuse("this link points outside the directory"),
             }
-            let metadata = target.metadata().map_err(at(&path))?;
+            let metadata = target.metadata().map_err(with_path(&path))?;
             if ancestors.contains(&target.as_path()) {
                 return refuse("this link forms a loop");
             } else if metadata.is_dir() {

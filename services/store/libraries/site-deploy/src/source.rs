@@ -41,14 +41,14 @@ pub(crate) enum Content {
 impl Content {
     pub(crate) fn read(&self) -> Result<Cow<'_, [u8]>> {
         match self {
-            Self::File(path) => Ok(std::fs::read(path).map_err(at(path))?.into()),
+            Self::File(path) => Ok(std::fs::read(path).map_err(with_path(path))?.into()),
             Self::Bytes(bytes) => Ok(bytes.as_slice().into()),
         }
     }
 }
 
 /// For `map_err`: prefixes an error with its path.
-pub(crate) fn at(path: &Path) -> impl Fn(std::io::Error) -> String {
+pub(crate) fn with_path(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {}", path.display(), os_error(&error))
 }
 
@@ -77,13 +77,16 @@ pub(crate) fn hidden_part(path: &str) -> Option<String> {
 impl Source {
     /// Reads a directory, or a tar, tar.gz or zip archive.
     pub fn open(path: &Path) -> Result<Self> {
-        if path.metadata().map_err(at(path))?.is_dir() {
+        if path.metadata().map_err(with_path(path))?.is_dir() {
             return Self::of_directory(path);
         }
-        let (file, mut bytes) = (std::fs::File::open(path).map_err(at(path))?, Vec::new());
+        let (file, mut bytes) = (
+            std::fs::File::open(path).map_err(with_path(path))?,
+            Vec::new(),
+        );
         file.take(ARCHIVE_BYTES_MAX + 1)
             .read_to_end(&mut bytes)
-            .map_err(at(path))?;
+            .map_err(with_path(path))?;
         Self::of_archive(&bytes).map_err(|why| format!("{}: {why}", path.display()))
     }
 

@@ -3,7 +3,7 @@
 use crate::QUERY_TIMEOUT;
 use crate::safety::{Finding, Level};
 use console::report::{Answer, CommandError, done, format_date, format_duration};
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::metadata::{CLOCK_TOLERANCE_MS, ClockReport, request};
 use serde_json::json;
 
@@ -42,7 +42,7 @@ pub(crate) async fn accept(console: &Console, is_downtime: bool) -> Answer {
 
 /// The findings about the clocks of all nodes. Empty if metadata is unavailable.
 pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
-    let clocks = within(QUERY_TIMEOUT, console.read(request::Clocks)).await;
+    let clocks = optional_with_timeout(QUERY_TIMEOUT, console.read(request::Clocks)).await;
     assess(&clocks.unwrap_or_default())
 }
 

@@ -5,7 +5,7 @@
 use crate::{disk, requests};
 use console::report::{Answer, Report};
 use console::slots::Slots;
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::traffic::Counts;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -63,7 +63,7 @@ pub(crate) async fn record(console: Rc<Console>) {
             let increase = combine(now, before, u64::saturating_sub);
             added = combine(added, increase, u64::saturating_add);
         }
-        let usage = within(requests::METRICS_TIMEOUT, disk::usage(&console)).await;
+        let usage = optional_with_timeout(requests::METRICS_TIMEOUT, disk::usage(&console)).await;
         let used = usage.map(|usage| usage.capacity_bytes.saturating_sub(usage.free_bytes));
         let written = add(history, runtime::unix_ms(), added, used);
         if let (Err(error), false) = (&written, has_failed) {

@@ -207,7 +207,7 @@ async fn apply(console: &Console, version: Option<u64>) -> Answer {
         let line = "Blocks are moving; `trousseau layout` shows the progress.";
         parts.push(Report::Lines(vec![line.into()]));
     }
-    Ok(Report::Page(parts, page(&layout, &roster).facts()))
+    Ok(Report::Page(parts, page(&layout, &roster).into_json()))
 }
 
 async fn edit(console: &Console, edit: LayoutEdit, roster: &Roster) -> Answer {

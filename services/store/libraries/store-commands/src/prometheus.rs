@@ -6,7 +6,7 @@
 use crate::requests::{self, METRICS_TIMEOUT};
 use crate::{disk, status};
 use console::report::{Answer, Report};
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::metadata::request;
 use protocol::traffic::{Counts, DURATIONS_US};
 use serde_json::Value;
@@ -195,8 +195,8 @@ pub(crate) async fn metrics(console: &Console) -> Answer {
         disk::metric_rows(console),
         requests::counts(console),
         status::status(console),
-        within(METRICS_TIMEOUT, console.read(request::Shards)),
-        within(METRICS_TIMEOUT, console.read(request::Schedule)),
+        optional_with_timeout(METRICS_TIMEOUT, console.read(request::Shards)),
+        optional_with_timeout(METRICS_TIMEOUT, console.read(request::Schedule)),
     );
     let mut samples = Samples::default();
     for row in rows? {
@@ -205,7 +205,7 @@ pub(crate) async fn metrics(console: &Console) -> Answer {
     for (service, counts) in counts {
         samples.add_requests(service, &counts);
     }
-    samples.add_status(&status?.facts());
+    samples.add_status(&status?.into_json());
     for shard in shards.unwrap_or_default() {
         let labels: &[Label] = &[("shard", &shard.number)];
         samples.add("shard_leader", labels, u8::from(shard.leader));

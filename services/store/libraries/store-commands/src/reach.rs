@@ -4,7 +4,7 @@ use crate::publish::address;
 use crate::safety::{Finding, Level};
 use crate::{QUERY_TIMEOUT, router};
 use console::report::{Answer, CommandError, Report};
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, TESTS, Test};
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -32,7 +32,7 @@ pub(crate) async fn test(console: &Console, host: Option<&str>) -> Result<Vec<Te
 
 /// The tests of the last ten minutes.
 pub(crate) async fn recent(console: &Console) -> Vec<Test> {
-    let tests = within(QUERY_TIMEOUT, query(console, ReachCall::Last)).await;
+    let tests = optional_with_timeout(QUERY_TIMEOUT, query(console, ReachCall::Last)).await;
     let mut tests = tests.unwrap_or_default();
     // Ignore an IP address that serves no page: it has no certificate until something is published
     // there.

@@ -1,7 +1,7 @@
 //! This node's S3 and web site request log (`logs --requests`) and request counters.
 
 use console::report::{Answer, CommandError, Report, format_date};
-use console::{Console, logs, within};
+use console::{Console, logs, optional_with_timeout};
 use protocol::Conversation;
 use protocol::inspect::LIST_MAX;
 use protocol::traffic::{
@@ -34,7 +34,7 @@ async fn query(
 pub(crate) async fn counts(console: &Console) -> Vec<(&'static str, Counts)> {
     let mut all = Vec::new();
     for service in services() {
-        let answer = within(
+        let answer = optional_with_timeout(
             METRICS_TIMEOUT,
             query(console, service, TrafficCall::Counts),
         )

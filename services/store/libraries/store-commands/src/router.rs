@@ -3,7 +3,7 @@
 use crate::QUERY_TIMEOUT;
 use crate::publish::address;
 use crate::safety::{Finding, Level};
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
 use protocol::reach::Test;
 use serde_json::{Value, json};
@@ -15,7 +15,9 @@ pub(crate) async fn ports(console: &Console) -> Vec<PortMapping> {
         return Vec::new();
     }
     let ports = console.call::<Ports>("portmap", "ports", &ListPorts::Last);
-    within(QUERY_TIMEOUT, ports).await.unwrap_or_default()
+    optional_with_timeout(QUERY_TIMEOUT, ports)
+        .await
+        .unwrap_or_default()
 }
 
 /// The ports as JSON; `None` if there are none.

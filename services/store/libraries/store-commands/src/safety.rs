@@ -367,7 +367,7 @@ impl<'a> Assessor<'a> {
     /// Reports partitions that one more failure could destroy.
     fn few_copies(&mut self, count: &Copies, all: usize) {
         if count.single > 0 {
-            let names = self.names(&count.last);
+            let names = self.names(&count.sole_holders);
             self.add_alert(
                 Level::AtRisk,
                 "single copies",
@@ -378,12 +378,12 @@ impl<'a> Assessor<'a> {
                 "Do not stop or restart that node before the others are back and have caught up.",
             );
         }
-        if count.uneven > 0 {
+        if count.incomplete_everywhere > 0 {
             let names = self.names(&count.differing);
             self.add_alert(
                 Level::AtRisk,
                 "incomplete copies",
-                format!("{} of {all} partitions are complete on no reachable node: {names} each have some of the blocks.", count.uneven),
+                format!("{} of {all} partitions are complete on no reachable node: {names} each have some of the blocks.", count.incomplete_everywhere),
                 "Do not stop or restart any of them: they copy the missing blocks to each other within a few minutes.",
             );
         }

@@ -139,7 +139,7 @@ impl Signer {
             false => Caller::User(&caller),
         };
         Ok(match console.answer(caller, &command).await {
-            Ok(report) => SignedAnswer::Done(report.facts()),
+            Ok(report) => SignedAnswer::Done(report.into_json()),
             Err(error) => SignedAnswer::Failed(error.to_string()),
         })
     }

@@ -16,7 +16,7 @@ use console::report::{
     Answer, CommandError, Report, format_bytes, format_duration, format_past, insert,
 };
 use console::status::NodeStatus as OwnStatus;
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::backlog::Backlog;
 use protocol::cluster::{NodeEntry, NodeStatus};
 use protocol::damage::Damage;
@@ -165,8 +165,8 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
     let (clocks, policies, backups, imports, survey, ports, tests) = tokio::join!(
         crate::clock::findings(console),
         crate::policy_status::findings(console),
-        within(QUERY_TIMEOUT, console.read(request::BackupTimes)),
-        within(QUERY_TIMEOUT, crate::imports::findings(console)),
+        optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes)),
+        optional_with_timeout(QUERY_TIMEOUT, crate::imports::findings(console)),
         Survey::recent(console),
         router::ports(console),
         reach::recent(console)
@@ -243,7 +243,8 @@ pub(crate) async fn with_usage(console: &Console) -> Answer {
         objects = usage.objects.saturating_add(objects);
         bytes = usage.bytes.saturating_add(bytes);
     });
-    let (mut report, sum) = tokio::join!(status(console), within(QUERY_TIMEOUT, sum));
+    let (mut report, sum) =
+        tokio::join!(status(console), optional_with_timeout(QUERY_TIMEOUT, sum));
     if let (Ok(Report::Page(parts, _)), Some(())) = (&mut report, sum)
         && let Some(Report::Lines(verdict)) = parts.first_mut()
     {

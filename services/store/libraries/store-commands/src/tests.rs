@@ -403,7 +403,7 @@ fn inspect_role_may_run_exactly_these_commands() {
                 "{error}"
             );
         }
-        assert_eq!(mock.asked.get(), 0);
+        assert_eq!(mock.call_count.get(), 0);
     });
 }
 
@@ -460,7 +460,7 @@ fn usage_error_exits_2_and_calls_no_service() {
         assert!(why.contains("`help` lists the commands"), "{why}");
         let help = text(&console, &["help"]).await;
         assert!(help.contains("status") && help.contains("bucket"));
-        assert_eq!(mock.asked.get(), 0);
+        assert_eq!(mock.call_count.get(), 0);
     });
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Source: <https://developers.cloudflare.com/pages/configuration/headers/>
 
-use crate::pattern::{Pattern, Template, Visit, each_line, split_url};
+use crate::pattern::{Pattern, SiteRequest, Template, each_line, split_url};
 use crate::site::HEADERS_FILE;
 use http::header::STRICT_TRANSPORT_SECURITY;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -59,7 +59,7 @@ impl Headers {
     }
 
     /// The headers of all rules that match, in their order.
-    pub(crate) fn of(&self, visit: Visit<'_>) -> HeaderMap {
+    pub(crate) fn of(&self, visit: SiteRequest<'_>) -> HeaderMap {
         let (mut headers, mut bytes) = (HeaderMap::new(), 0);
         for rule in &self.0 {
             let Some(captures) = rule.pattern.matches(visit) else {

@@ -21,7 +21,7 @@ pub use addresses::{Addresses, split_preview_name};
 pub use encoding::Encoding;
 pub use manifest::{FILES_MAX, File, MANIFEST_BYTES_MAX, Manifest};
 pub use password::Password;
-pub use pattern::Visit;
+pub use pattern::SiteRequest;
 pub use site::{HEADERS_FILE, REDIRECTS_FILE, Route, Site};
 pub use state::{DEPLOYS_MAX, Deploy, Description, ID_DIGITS, STATE_BYTES_MAX, State};
 

@@ -10,7 +10,7 @@ const ERRORS_MAX: usize = 20;
 
 /// The parts of a request that rules depend on.
 #[derive(Clone, Copy, Debug)]
-pub struct Visit<'a> {
+pub struct SiteRequest<'a> {
     /// Whether the browser uses https.
     pub uses_tls: bool,
     /// The host name, without the port.
@@ -138,7 +138,7 @@ impl Pattern {
         })
     }
 
-    pub(crate) fn matches<'a>(&'a self, visit: Visit<'a>) -> Option<Captures<'a>> {
+    pub(crate) fn matches<'a>(&'a self, visit: SiteRequest<'a>) -> Option<Captures<'a>> {
         if self.is_http_only && visit.uses_tls {
             return None;
         }

@@ -2,7 +2,7 @@
 //!
 //! Source: <https://docs.netlify.com/routing/redirects>
 
-use crate::pattern::{Fragment, Pattern, Template, Visit, each_line, split_url};
+use crate::pattern::{Fragment, Pattern, SiteRequest, Template, each_line, split_url};
 use crate::site::REDIRECTS_FILE;
 use s3_wire::location::{self, Location};
 use s3_wire::query::{Query, decode};
@@ -62,7 +62,7 @@ impl Redirects {
     }
 
     /// The action of the first rule that matches, with or without a trailing slash.
-    pub(crate) fn apply(&self, visit: Visit<'_>, has_file: bool) -> Option<Action> {
+    pub(crate) fn apply(&self, visit: SiteRequest<'_>, has_file: bool) -> Option<Action> {
         if has_file && self.forced.is_empty() {
             return None;
         }
@@ -164,8 +164,8 @@ impl Rule {
         (300..400).contains(&self.status)
     }
 
-    fn apply(&self, visit: Visit<'_>, other_path: &str, query: &Query<'_>) -> Option<Action> {
-        let other = Visit {
+    fn apply(&self, visit: SiteRequest<'_>, other_path: &str, query: &Query<'_>) -> Option<Action> {
+        let other = SiteRequest {
             path: other_path,
             ..visit
         };

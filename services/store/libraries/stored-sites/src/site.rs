@@ -2,7 +2,7 @@
 
 use crate::headers::Headers;
 use crate::manifest::{File, Manifest};
-use crate::pattern::Visit;
+use crate::pattern::SiteRequest;
 use crate::redirects::{Action, Redirects};
 use http::HeaderMap;
 use s3_wire::location;
@@ -72,7 +72,7 @@ impl Site {
     }
 
     /// `index` and `error` are the documents in the bucket's website configuration.
-    pub fn route(&self, visit: Visit<'_>, index: &str, error: Option<&str>) -> Route<'_> {
+    pub fn route(&self, visit: SiteRequest<'_>, index: &str, error: Option<&str>) -> Route<'_> {
         let files = &self.files;
         let found = match files.find(visit.path, index) {
             Some(entry) => Some(Route::File(200, entry)),
@@ -91,7 +91,7 @@ impl Site {
     }
 
     /// The headers that `_headers` sets for a request.
-    pub fn headers(&self, visit: Visit<'_>) -> HeaderMap {
+    pub fn headers(&self, visit: SiteRequest<'_>) -> HeaderMap {
         self.headers.of(visit)
     }
 }

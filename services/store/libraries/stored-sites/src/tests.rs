@@ -21,11 +21,11 @@ fn site(redirects: &str, headers: &str) -> Result<Site, String> {
     })
 }
 
-fn visit(target: &str) -> Visit<'_> {
+fn visit(target: &str) -> SiteRequest<'_> {
     let (path, query) = target
         .split_once('?')
         .map_or((target, None), |(a, b)| (a, Some(b)));
-    Visit {
+    SiteRequest {
         uses_tls: true,
         host: "www.example.org",
         path,
@@ -146,7 +146,7 @@ fn headers_of_all_matching_rules_apply() {
     assert_eq!(values(visit("/"), "x-b"), "https://b");
     assert_eq!(values(visit("/m/a\r\n"), "x-title"), "is a%0D%0A");
     assert_eq!(values(visit("/"), "strict-transport-security"), "max-age=9");
-    let plain = Visit {
+    let plain = SiteRequest {
         uses_tls: false,
         ..visit("/")
     };

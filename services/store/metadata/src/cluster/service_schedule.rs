@@ -106,7 +106,7 @@ impl ServiceSchedule {
             if has_no_offers && self.proposer.is_alone() && !self.app_spawner.has_offers().await {
                 continue;
             }
-            if self.proposer.registry().leads()
+            if self.proposer.registry().is_leader()
                 && let Err(Failure::Failed(error)) = self.plan().await
             {
                 runtime::warn!("scheduling failed: {error}");
@@ -145,7 +145,7 @@ impl ServiceSchedule {
     /// Sends one report, and passes the response to the orchestrator and to `app-spawner`.
     async fn report(&self) -> Result<LocalServices, String> {
         let requested_ms = runtime::since_boot_ms();
-        let here = self.call_orchestrator(&ScheduleCall::Look).await?;
+        let here = self.call_orchestrator(&ScheduleCall::GetState).await?;
         let report = Report {
             life: self.life,
             number: self.reports.replace(self.reports.get() + 1),
@@ -217,7 +217,7 @@ impl ServiceSchedule {
     fn leads(&self) -> Vec<LedShard> {
         let groups = self.proposer.groups().iter();
         groups
-            .filter(|group| group.leads())
+            .filter(|group| group.is_leader())
             .map(led_shard)
             .collect()
     }

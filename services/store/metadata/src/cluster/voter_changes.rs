@@ -165,7 +165,7 @@ impl Executor {
 
     async fn check_shards(&self, roster: Roster, states: &mut [ShardState]) {
         let groups = self.service.proposer.groups();
-        if !groups.iter().any(|group| group.leads()) {
+        if !groups.iter().any(|group| group.is_leader()) {
             states.fill_with(ShardState::default);
             return;
         }
@@ -197,7 +197,7 @@ impl Executor {
 
     async fn check_shard(&self, group: &Rc<Group>, plan: &Plan, state: &mut ShardState) {
         let Some(mut members) = group.members() else {
-            if !group.leads() {
+            if !group.is_leader() {
                 *state = ShardState::default();
             }
             return;

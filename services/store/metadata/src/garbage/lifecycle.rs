@@ -10,7 +10,7 @@ use crate::proposer::Proposer;
 use crate::serving::registry_lease::RegistryLease;
 use futures_util::StreamExt;
 
-use metadata_state::{Cursor, Due};
+use metadata_state::{Cursor, ExpiredItem};
 use protocol::bucket_settings::Lifecycle;
 use protocol::metadata::{BucketId, MetadataError, Reply};
 use std::rc::Rc;
@@ -79,13 +79,13 @@ impl Worker {
         }
         let mut total = PassResult::default();
         for (bucket, lifecycle) in buckets {
-            if !self.proposer.shard(bucket.id).leads() {
+            if !self.proposer.shard(bucket.id).is_leader() {
                 // The worker on the leader's node handles this bucket.
                 continue;
             }
             let result = match self.process_bucket(bucket.id, Arc::new(lifecycle)).await {
                 // Another node has become the leader.
-                Err(_) if !self.proposer.shard(bucket.id).leads() => continue,
+                Err(_) if !self.proposer.shard(bucket.id).is_leader() => continue,
                 result => result?,
             };
             if result.removed > 0 {
@@ -136,7 +136,11 @@ impl Worker {
     }
 
     /// Removes the expired versions and uploads, and returns the number of removals.
-    async fn remove(&self, bucket: BucketId, expired: Vec<Due>) -> Result<u64, MetadataError> {
+    async fn remove(
+        &self,
+        bucket: BucketId,
+        expired: Vec<ExpiredItem>,
+    ) -> Result<u64, MetadataError> {
         let shard = self.proposer.shard(bucket);
         let mut removals = futures_util::stream::iter(expired)
             .map(|expired| self.proposer.propose(shard, expired.removal(bucket)))

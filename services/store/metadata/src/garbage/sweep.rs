@@ -296,7 +296,7 @@ impl Sweep {
         let mut removed = 0;
         let mut full = None;
         for group in self.proposer.groups() {
-            if !group.leads() {
+            if !group.is_leader() {
                 continue;
             }
             match self.collect_shard(group, grace_ms, &mut full).await {
@@ -544,7 +544,7 @@ impl Sweep {
         }
         let until = search_deadline();
         loop {
-            if group.leads() {
+            if group.is_leader() {
                 match referenced(&self.proposer, group, blocks, since).await {
                     Err(Failure::NotLeader(leader)) => {
                         self.proposer.back_off(group, leader, until).await?;

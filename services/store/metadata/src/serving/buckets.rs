@@ -148,7 +148,7 @@ impl Buckets {
     pub(crate) async fn run_repairs(&self) {
         let registry = self.proposer.registry();
         loop {
-            if registry.leads() {
+            if registry.is_leader() {
                 if let Err(error) = self.repair().await {
                     runtime::warn!("cannot check for interrupted bucket deletions: {error}");
                 } else if self.proposer.is_alone() {

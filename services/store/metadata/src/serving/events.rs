@@ -27,7 +27,7 @@ pub(crate) async fn next_from_cluster(proposer: &Proposer, webhook: &str) -> Out
     let mut pages = vec![events];
     let mut asked = BTreeSet::new();
     for group in proposer.groups() {
-        let leader = group.leader().filter(|_| !group.leads());
+        let leader = group.leader().filter(|_| !group.is_leader());
         let Some(leader) = leader.filter(|leader| !asked.contains(leader)) else {
             continue;
         };
@@ -58,7 +58,7 @@ pub(crate) async fn next(proposer: &Proposer, webhook: &str) -> Outcome {
     let mut queues = Vec::new();
     let mut lost: u64 = 0;
     for (shard, group) in (0_u32..).zip(proposer.groups()) {
-        if !group.leads() {
+        if !group.is_leader() {
             continue;
         }
         let rows = match proposer.read(group).await {

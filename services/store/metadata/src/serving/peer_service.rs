@@ -156,7 +156,7 @@ impl PeerService {
                 from,
             } => match group(shard)? {
                 _ if blocks.len() > REFERENCED_MAX => refused("too many blocks"),
-                group if !group.leads() => PeersAnswer::NotLeader {
+                group if !group.is_leader() => PeersAnswer::NotLeader {
                     leader: group.leader(),
                 },
                 group => to_answer(

@@ -115,7 +115,7 @@ impl RegistryLease {
     /// The rows of shard 0, read by its leader or under the lease.
     pub(crate) async fn registry(&self) -> Result<&Shard, Failure> {
         let registry = self.proposer.registry();
-        if !registry.leads() && self.is_held() {
+        if !registry.is_leader() && self.is_held() {
             return Ok(registry.rows());
         }
         self.proposer.read(registry).await
@@ -175,7 +175,7 @@ impl RegistryLease {
             self.drain_writes().await;
             self.drained_revision.set(Some(revision));
         }
-        let answer = if registry.leads() {
+        let answer = if registry.is_leader() {
             self.lease(self.proposer.store().raft_id(), None, revision)
                 .await
         } else {

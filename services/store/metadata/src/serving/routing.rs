@@ -54,7 +54,7 @@ impl Service {
         }
         let Some(group) = self.group(&call.operation) else {
             self.registry_lease.wait_for_revision(call.revision).await;
-            let result = self.execute(scope, call, BlockGuard::Here).await;
+            let result = self.execute(scope, call, BlockGuard::LocalFence).await;
             return Ok(self.answer_with(Ok(result?)));
         };
         let blocks = match &call.operation {
@@ -119,7 +119,7 @@ impl Service {
         loop {
             let is_local_read =
                 matches!(read, Some(ReadTarget::Registry)) && self.registry_lease.is_held();
-            let found = if is_local_read || group.leads() {
+            let found = if is_local_read || group.is_leader() {
                 Ok(Leader::Here)
             } else {
                 let (client, call) = (scope.into(), call.clone());
@@ -196,7 +196,7 @@ impl Service {
         let Some(group) = self.group(&call.operation) else {
             return fail(refused("this call cannot be forwarded"));
         };
-        if !group.leads() {
+        if !group.is_leader() {
             let leader = group.leader();
             return PeersAnswer::NotLeader { leader };
         }
@@ -264,7 +264,7 @@ impl Service {
         };
         let until = search_deadline();
         loop {
-            if !group.leads() && scope == OBJECTS {
+            if !group.is_leader() && scope == OBJECTS {
                 return Ok(BucketUsage::default());
             }
             match self.proposer.ask_leader(group, &ask, true, until).await? {

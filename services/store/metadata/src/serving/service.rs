@@ -127,7 +127,7 @@ impl Service {
             let answer = Box::pin(self.route(scope, call)).await;
             return answer.unwrap_or_else(|error| self.answer_with(Err(error)));
         }
-        let result = self.execute(scope, call, BlockGuard::Here).await;
+        let result = self.execute(scope, call, BlockGuard::LocalFence).await;
         self.answer_with(result.map_err(MetadataError::from))
     }
 
@@ -343,7 +343,7 @@ impl Service {
             return self.proposer.propose_locally(group, change).await;
         }
         match guard {
-            BlockGuard::Here => {}
+            BlockGuard::LocalFence => {}
             BlockGuard::Witnessed(witness) => {
                 let witnessed = AnyChange::Witnessed { change, witness };
                 return self.proposer.propose_locally(group, witnessed).await;
@@ -407,7 +407,7 @@ impl Service {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BlockGuard {
     /// The local fence, on a standalone node.
-    Here,
+    LocalFence,
     /// Several nodes share the blocks, and enough stores had each of them at these epochs.
     Witnessed(Vec<Epoch>),
     /// No protection. A write that references new blocks is refused.

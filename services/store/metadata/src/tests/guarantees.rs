@@ -507,7 +507,7 @@ fn node_without_capacity_loses_its_votes_and_still_serves() {
                 .store
                 .groups()
                 .iter()
-                .all(|group| !group.leads())
+                .all(|group| !group.is_leader())
         };
         world.wait_until("n4 has the votes of n3", drained).await;
         for (number, node) in (0..).zip(["n3", "n5"]) {

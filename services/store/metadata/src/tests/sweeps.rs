@@ -130,7 +130,7 @@ fn forwarded_write_with_blocks_needs_a_witness() {
         let asked = async move {
             let mut answers = Vec::new();
             for group in service.proposer.groups() {
-                if group.leads() {
+                if group.is_leader() {
                     let call = Call {
                         revision: 0,
                         operation: change.clone().into(),

@@ -47,8 +47,8 @@ pub(super) async fn acl_for_new_object(
     let writer = Some(admission.access_key()).filter(|key| !key.is_empty());
     let writer = writer.unwrap_or(bucket_owner);
     let owners = Owners {
-        own: writer,
-        of_bucket: bucket_owner,
+        resource_owner: writer,
+        bucket_owner,
     };
     let grants = acl::requested(headers, owners)?.unwrap_or_else(|| acl::private(writer));
     let grants = with_stored_ids(admission, grants, owners);
@@ -74,10 +74,10 @@ pub(super) fn with_stored_ids(
 ) -> Vec<Grant> {
     for grant in &mut grants {
         if let Grantee::Account(id) = &mut grant.grantee
-            && id != owners.own
+            && id != owners.resource_owner
             && admission.is_owner_id(id)
         {
-            *id = owners.of_bucket.to_owned();
+            *id = owners.bucket_owner.to_owned();
         }
     }
     grants
@@ -86,8 +86,8 @@ pub(super) fn with_stored_ids(
 /// The owners in a bucket with ACLs disabled.
 pub(super) fn single_owner(admission: &Admission) -> Owners<'_> {
     Owners {
-        own: admission.owner_id(),
-        of_bucket: admission.owner_id(),
+        resource_owner: admission.owner_id(),
+        bucket_owner: admission.owner_id(),
     }
 }
 

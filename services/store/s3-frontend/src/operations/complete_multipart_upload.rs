@@ -81,23 +81,24 @@ pub(super) async fn complete(request: &mut Request<'_>) -> Result<Response, S3Er
 
     let (key, name) = (request.key(), input.upload_id);
     let (mut headers, mut tags, mut is_repeated) = (None, Vec::new(), false);
-    let (etag, mut checksum) =
-        match find_parts(&admission, key, name, 0, usize::from(PARTS_MAX)).await {
-            Ok((upload, parts)) => {
-                headers = encryption::for_whole_upload(input.customer_key.as_ref(), &upload)?;
-                let whole = assemble(&input, &upload, &wanted, &parts)?;
-                tags = upload.attributes.tags;
-                whole
-            }
-            // The upload may be complete already: metadata knows whether the object still consists of
-            // these parts.
-            Err(Failure::Metadata(MetadataError::NoSuchUpload)) => {
-                wanted.check_order()?;
-                is_repeated = true;
-                (claimed_etag(&wanted)?, None)
-            }
-            Err(failure) => return Err(failure.into()),
-        };
+    let (etag, mut checksum) = match find_parts(&admission, key, name, 0, usize::from(PARTS_MAX))
+        .await
+    {
+        Ok((upload, parts)) => {
+            headers = encryption::check_upload_encryption(input.customer_key.as_ref(), &upload)?;
+            let whole = assemble(&input, &upload, &wanted, &parts)?;
+            tags = upload.attributes.tags;
+            whole
+        }
+        // The upload may be complete already: metadata knows whether the object still consists of
+        // these parts.
+        Err(Failure::Metadata(MetadataError::NoSuchUpload)) => {
+            wanted.check_order()?;
+            is_repeated = true;
+            (claimed_etag(&wanted)?, None)
+        }
+        Err(failure) => return Err(failure.into()),
+    };
 
     let change = CompleteUpload {
         bucket: admission.bucket()?.id,

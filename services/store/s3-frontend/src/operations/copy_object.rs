@@ -18,7 +18,7 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::blocks::{Hold, ReadFailure, Reader};
 use object_http::encryption::{self, Cipher};
-use object_http::limits::CHANGES_MAX;
+use object_http::limits::STALE_RETRIES_MAX;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
 use object_http::version_id;
@@ -101,7 +101,7 @@ pub(super) async fn copy_object(request: &mut Request<'_>) -> Result<Response, S
     let (admission, key) = (&request.admission, request.key());
     check_precondition(admission, bucket.id, key, &input.precondition).await?;
 
-    for _ in 0..CHANGES_MAX {
+    for _ in 0..STALE_RETRIES_MAX {
         // A new cipher for each attempt, because a salt must not be used twice.
         let cipher = encryption::for_new_object(&input.object.encryption, admission).await?;
         let source = input.source.find(request, &source_bucket).await?;

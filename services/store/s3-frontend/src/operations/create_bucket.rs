@@ -151,8 +151,8 @@ async fn access_lists(request: &Request<'_>) -> Result<Option<BucketAcl>, S3Erro
     };
     let owner = request.admission.access_key();
     let owners = Owners {
-        own: owner,
-        of_bucket: owner,
+        resource_owner: owner,
+        bucket_owner: owner,
     };
     let grants = acl::requested(headers, owners)?.unwrap_or_else(|| acl::private(owner));
     let list = AccessList {

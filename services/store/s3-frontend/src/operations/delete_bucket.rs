@@ -4,7 +4,7 @@
 
 use crate::request::Request;
 use http::StatusCode;
-use object_http::limits::CHANGES_MAX;
+use object_http::limits::STALE_RETRIES_MAX;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
 use protocol::metadata::request::{AbortUpload, DeleteBucket, ListUploads, ListVersions};
@@ -14,7 +14,7 @@ use s3_wire::error::{ErrorCode, S3Error};
 /// Handles a DeleteBucket request.
 pub(super) async fn delete_bucket(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?.clone();
-    for _ in 0..CHANGES_MAX {
+    for _ in 0..STALE_RETRIES_MAX {
         let name = bucket.name.clone();
         match request.admission.write(DeleteBucket { name }).await {
             Ok(()) => return Ok(response::empty(StatusCode::NO_CONTENT)),

@@ -11,7 +11,7 @@ use http::StatusCode;
 use object_http::blocks::ReadFailure;
 use object_http::encryption;
 use object_http::find_object::find_object;
-use object_http::limits::CHANGES_MAX;
+use object_http::limits::STALE_RETRIES_MAX;
 use object_http::reading::{self, RequestedPart, Selection, set_stored_header, set_validators};
 use object_http::response::{self, Response};
 use object_http::version_id;
@@ -55,7 +55,7 @@ impl<'a> Input<'a> {
 pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters)?;
     let bucket = request.admission.bucket()?;
-    for _ in 0..CHANGES_MAX {
+    for _ in 0..STALE_RETRIES_MAX {
         let mut object = find(request, input.version).await?;
         let unlocked = encryption::unlock(input.customer_key.as_ref(), &object)?;
         let selection = match reading::begin(&input.conditions, bucket, &object, &input.wanted)? {

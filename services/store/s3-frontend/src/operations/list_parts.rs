@@ -50,7 +50,7 @@ pub(super) async fn list_parts(request: &mut Request<'_>) -> Result<Response, S3
     // Fetch one extra part to detect whether there is another page.
     let wanted = max_parts as usize + 1;
     let (upload, mut parts) = find_parts(&request.admission, key, name, after, wanted).await?;
-    encryption::for_whole_upload(input.customer_key.as_ref(), &upload)?;
+    encryption::check_upload_encryption(input.customer_key.as_ref(), &upload)?;
     let is_truncated = parts.len() > max_parts as usize && max_parts > 0;
     parts.truncate(max_parts as usize);
     let last = parts.last().map(|(number, _)| u32::from(*number));

@@ -13,7 +13,7 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::blocks::{Hold, ReadFailure};
 use object_http::encryption::{self, Cipher};
-use object_http::limits::CHANGES_MAX;
+use object_http::limits::STALE_RETRIES_MAX;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
 use protocol::metadata::request::PutPart;
@@ -57,7 +57,7 @@ pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Respon
     let algorithm = chosen.unwrap_or(DEFAULT_ALGORITHM);
     let source_bucket = input.source.admit(request).await?;
 
-    for _ in 0..CHANGES_MAX {
+    for _ in 0..STALE_RETRIES_MAX {
         // A new cipher for each attempt, because a salt must not be used twice.
         let cipher = encryption::for_part(input.customer_key.as_ref(), &upload)?;
         let cipher = cipher.as_ref();

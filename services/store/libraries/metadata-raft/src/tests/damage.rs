@@ -166,7 +166,7 @@ fn damaged_cluster_member_records_the_loss_of_its_shards() {
             for group in store.groups() {
                 let why = group.loss_reason().unwrap();
                 assert!(why.contains("000000000001"), "{why}");
-                assert!(!group.leads(), "it must not bootstrap a new group");
+                assert!(!group.is_leader(), "it must not bootstrap a new group");
                 assert!(rows(group.rows()).rows.is_empty());
             }
             store.close().await;

@@ -1,6 +1,6 @@
 //! Tests of the writer thread's waits: for the database's worker, and for further records.
 
-use crate::merger::{FILES_WAITING_MAX, MERGE_THRESHOLD_FILES, Merger};
+use crate::merger::{MERGE_THRESHOLD_FILES, Merger, UNMERGED_FILES_MAX};
 use crate::queue::{Queue, Record, Write};
 use crate::tables::Tables;
 use fjall::AbstractTree;
@@ -38,15 +38,15 @@ fn memtables_do_not_pile_up_while_the_worker_is_busy() {
 fn writes_resume_after_a_merge_of_too_many_files() {
     let (_directory, tables) = tables_without_worker();
     let tree = &tables.state.tree;
-    for number in 0..u8::try_from(FILES_WAITING_MAX).unwrap() {
+    for number in 0..u8::try_from(UNMERGED_FILES_MAX).unwrap() {
         store_memtable(&tables, number);
         tree.flush(&tree.get_flush_lock(), 0).unwrap();
     }
-    assert_eq!(tree.l0_run_count(), FILES_WAITING_MAX);
+    assert_eq!(tree.l0_run_count(), UNMERGED_FILES_MAX);
     let merger = Merger::start(tables.state.clone(), tables.batch_lock().clone()).unwrap();
     merger.throttle(&tables).unwrap();
     assert!(tree.l0_run_count() < MERGE_THRESHOLD_FILES);
-    assert_eq!(tables.state.len().unwrap(), 2 * FILES_WAITING_MAX);
+    assert_eq!(tables.state.len().unwrap(), 2 * UNMERGED_FILES_MAX);
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(crate) fn references_of(id: &BlockId) -> Vec<u8> {
 }
 
 /// The block, from the key of an `r` row.
-pub(crate) fn referenced_of(key: &[u8]) -> Option<BlockRef> {
+pub(crate) fn block_of_reference_row(key: &[u8]) -> Option<BlockRef> {
     block_of(key.get(1..)?)
 }
 

@@ -32,7 +32,7 @@ fn days(days: u32) -> LifecycleRule {
 }
 
 /// Everything that has expired at `now_ms`, found in steps of `limit` rows.
-fn due(store: &MemoryStore, lifecycle: &Lifecycle, now_ms: u64, limit: u64) -> Vec<Due> {
+fn due(store: &MemoryStore, lifecycle: &Lifecycle, now_ms: u64, limit: u64) -> Vec<ExpiredItem> {
     let (mut found, mut next) = (Vec::new(), Some(Cursor::start(BUCKET)));
     while let Some(cursor) = next {
         let page = scan_lifecycle(store, BUCKET, lifecycle, cursor, now_ms, limit).unwrap();
@@ -45,7 +45,7 @@ fn due(store: &MemoryStore, lifecycle: &Lifecycle, now_ms: u64, limit: u64) -> V
 
 fn due_keys(store: &MemoryStore, lifecycle: &Lifecycle, now_ms: u64) -> Vec<String> {
     let key = |due| match due {
-        Due::Version { key, .. } | Due::Upload { key, .. } => key,
+        ExpiredItem::Version { key, .. } | ExpiredItem::Upload { key, .. } => key,
     };
     due(store, lifecycle, now_ms, 100)
         .into_iter()
@@ -149,7 +149,7 @@ fn object_that_was_rewritten_since_the_search_is_kept() {
     put_at(&mut store, 0, "k", 1);
     let found = due(&store, &rule(days(1)), 9 * DAY, 10);
     put_at(&mut store, 9 * DAY, "k", 2);
-    let [Due::Version { key, what }] = found.as_slice() else {
+    let [ExpiredItem::Version { key, what }] = found.as_slice() else {
         panic!("{found:?}");
     };
     let (bucket, key, what) = (BUCKET, key.clone(), *what);
@@ -230,7 +230,7 @@ fn marker_expires_only_as_the_only_version() {
     put_at(&mut store, DAY, "alone", 1);
     let before = versions(&store).len();
     for due in found {
-        let Due::Version { key, what } = due else {
+        let ExpiredItem::Version { key, what } = due else {
             panic!()
         };
         let bucket = BUCKET;
@@ -294,7 +294,7 @@ fn upload_expiry_counts_days_from_its_start() {
     assert!(due(&store, &lifecycle, 2 * DAY - 1, 1).is_empty());
     let found = due(&store, &lifecycle, 6 * DAY, 1);
     let (key, upload) = ("a/k".to_owned(), "u1".to_owned());
-    assert_eq!(found, [Due::Upload { key, upload }]);
+    assert_eq!(found, [ExpiredItem::Upload { key, upload }]);
 }
 
 proptest! {

@@ -270,7 +270,7 @@ fn counts(store: &MemoryStore) -> Vec<(u8, u64)> {
         .filter(|(key, _)| key.first() == Some(&b'r'));
     referenced
         .map(|(key, value)| {
-            let block = rows::referenced_of(key).unwrap();
+            let block = rows::block_of_reference_row(key).unwrap();
             (block.id.0[0], rows::decode(value, "count").unwrap())
         })
         .collect()

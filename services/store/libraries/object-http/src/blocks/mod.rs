@@ -6,7 +6,7 @@ mod reader;
 mod writer;
 
 pub(crate) use pins::Pins;
-use pins::{Connection, Placement};
+use pins::{Connection, UploadResources};
 pub use reader::{Extent, ReadFailure, Reader, copy_into};
 pub(crate) use reader::{find_part, for_each_chunk, overlaps, read_at};
 pub use writer::{BlockWriter, Hold, StoredData};
@@ -116,9 +116,9 @@ impl BlockLink {
     }
 
     /// Begins an upload on the current connection.
-    async fn placement(&self) -> Result<Rc<Placement>, Failure> {
+    async fn resources(&self) -> Result<Rc<UploadResources>, Failure> {
         let connection = self.connection().await?;
-        Ok(Placement::new(
+        Ok(UploadResources::new(
             connection,
             self.writers.clone(),
             self.pins.clone(),

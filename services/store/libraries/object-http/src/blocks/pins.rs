@@ -2,10 +2,10 @@
 //! blocks, and files that are being written.
 //!
 //! Block-store keeps unreferenced blocks as long as the connection that created them pins them.
-//! [`Placement`] records the pins and writers of one upload and releases them when it is dropped,
-//! whether the object was written, the client disconnected or a digest was wrong. Calls that
-//! create pins run in tasks that hold the placement, so no pin leaks if the upload ends before the
-//! reply.
+//! [`UploadResources`] records the pins and writers of one upload and releases them when it is
+//! dropped, whether the object was written, the client disconnected or a digest was wrong. Calls
+//! that create pins run in tasks that hold the resources, so no pin leaks if the upload ends before
+//! the reply.
 
 use super::Failure;
 use protocol::block::{
@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 /// One connection to the block-store. Its pins and writers end with it.
 pub(crate) type Connection = Client<Blocks>;
 
-/// Resources of a dropped placement that must be released.
+/// Resources of a dropped upload that must be released.
 struct Release {
     connection: Rc<Connection>,
     blocks: Vec<BlockRef>,
@@ -85,7 +85,7 @@ pub(crate) struct OpenWriter {
 }
 
 /// The resources that one upload holds on one connection.
-pub(crate) struct Placement {
+pub(crate) struct UploadResources {
     connection: Rc<Connection>,
     pinned: RefCell<Vec<BlockRef>>,
     /// Files that are neither committed nor abandoned.
@@ -94,7 +94,7 @@ pub(crate) struct Placement {
     pins: Pins,
 }
 
-impl Placement {
+impl UploadResources {
     pub(crate) fn new(connection: Rc<Connection>, permits: Arc<Semaphore>, pins: Pins) -> Rc<Self> {
         Rc::new(Self {
             connection,
@@ -198,7 +198,7 @@ impl Placement {
     }
 }
 
-impl Drop for Placement {
+impl Drop for UploadResources {
     fn drop(&mut self) {
         let blocks = self.pinned.take();
         let writers = self.writers.take();

@@ -2,7 +2,7 @@
 //! [`WRITE_BYTES`] in memory.
 
 use super::Failure;
-use super::pins::{OpenWriter, Placement};
+use super::pins::{OpenWriter, UploadResources};
 use crate::limits::{COMMIT_WAIT_MAX, COMMITS_MAX, SLOW_COMMITS_MAX, WRITE_BYTES};
 use crate::worker::Worker;
 use protocol::block::{BLOCK_BYTES_MAX, BlockId, BlockRef, HashKey, PACKED_BYTES_MAX};
@@ -28,7 +28,7 @@ pub struct BlockWriter {
     open_ended: bool,
     /// Whether a small object may be stored in its metadata row.
     may_inline: bool,
-    placement: Option<Rc<Placement>>,
+    resources: Option<Rc<UploadResources>>,
     current: Current,
     /// Blocks that are being written to disk, oldest first.
     placing: VecDeque<JoinHandle<Result<BlockRef, Failure>>>,
@@ -66,22 +66,22 @@ pub struct StoredData {
 /// Pins on blocks that metadata does not reference yet. Drop this after metadata has replied.
 #[derive(Default)]
 pub struct Hold {
-    placement: Option<Rc<Placement>>,
+    resources: Option<Rc<UploadResources>>,
 }
 
 impl Hold {
     /// Whether the hold has no pins, as with inline content.
     pub fn is_empty(&self) -> bool {
-        self.placement.is_none()
+        self.resources.is_none()
     }
 
     /// Whether the pins are lost because the connection to block-store ended. Garbage collection
     /// may have removed the blocks, so they must not enter metadata, and a write that happened
     /// meanwhile must not be acknowledged.
     pub fn is_lost(&self) -> bool {
-        self.placement
+        self.resources
             .as_ref()
-            .is_some_and(|placement| placement.is_lost())
+            .is_some_and(|resources| resources.is_lost())
     }
 }
 
@@ -94,7 +94,7 @@ impl BlockWriter {
             unassigned_bytes: bytes,
             open_ended: false,
             may_inline: may_inline && bytes <= INLINE_BYTES_MAX as u64,
-            placement: None,
+            resources: None,
             current: Current::None,
             placing: VecDeque::new(),
             blocks: Vec::new(),
@@ -169,7 +169,7 @@ impl BlockWriter {
             self.wait_for_oldest().await?;
         }
         let hold = Hold {
-            placement: self.placement,
+            resources: self.resources,
         };
         Ok(StoredData {
             content: Content::Blocks(self.blocks),
@@ -180,7 +180,7 @@ impl BlockWriter {
     /// Ends an object whose length was not known in advance.
     async fn close(&mut self) -> Result<(), S3Error> {
         self.unassigned_bytes = 0;
-        let inline = self.placement.is_none() && self.placing.is_empty() && self.blocks.is_empty();
+        let inline = self.resources.is_none() && self.placing.is_empty() && self.blocks.is_empty();
         match std::mem::replace(&mut self.current, Current::None) {
             Current::Small { bytes, length } if inline && bytes.len() <= INLINE_BYTES_MAX => {
                 self.current = Current::Small { bytes, length };
@@ -247,9 +247,9 @@ impl BlockWriter {
                     ..
                 } = *block;
                 let id = BlockId(*hasher.finalize().as_bytes());
-                let placement = self.placement.clone().ok_or(ErrorCode::InternalError)?;
+                let resources = self.resources.clone().ok_or(ErrorCode::InternalError)?;
                 self.placing
-                    .push_back(placement.commit(writer, id, self.key, length));
+                    .push_back(resources.commit(writer, id, self.key, length));
                 self.limit_commits().await
             }
         }
@@ -288,8 +288,8 @@ impl BlockWriter {
     async fn create(&mut self, length: u32) -> Result<OpenWriter, S3Error> {
         let mut attempts = 0;
         loop {
-            let placement = self.placement().await?;
-            let created = placement
+            let resources = self.resources().await?;
+            let created = resources
                 .create(length)
                 .await
                 .map_err(|_| ErrorCode::InternalError)?;
@@ -298,7 +298,7 @@ impl BlockWriter {
                 Err(Failure::Call(CallError::NotSent | CallError::Lost))
                     if self.has_stored_nothing() && attempts < ATTEMPTS_MAX =>
                 {
-                    self.placement = None;
+                    self.resources = None;
                 }
                 other => return other.map_err(S3Error::from),
             }
@@ -309,14 +309,14 @@ impl BlockWriter {
         let id = BlockId(*blake3::keyed_hash(&self.key.0, &bytes).as_bytes());
         if !self.has_stored_nothing() {
             // The last block of a larger object is written in parallel with the block before it.
-            let placement = self.placement().await?;
-            self.placing.push_back(placement.store(id, self.key, bytes));
+            let resources = self.resources().await?;
+            self.placing.push_back(resources.store(id, self.key, bytes));
             return Ok(());
         }
         let mut attempts = 0;
         loop {
-            let placement = self.placement().await?;
-            let stored = placement.store(id, self.key, bytes.clone());
+            let resources = self.resources().await?;
+            let stored = resources.store(id, self.key, bytes.clone());
             attempts += 1;
             match stored.await.map_err(|_| ErrorCode::InternalError)? {
                 // Storing the same bytes twice is safe: garbage collection removes the unreferenced
@@ -324,7 +324,7 @@ impl BlockWriter {
                 Err(Failure::Call(CallError::NotSent | CallError::Lost))
                     if attempts < ATTEMPTS_MAX =>
                 {
-                    self.placement = None;
+                    self.resources = None;
                 }
                 other => {
                     self.blocks.push(other?);
@@ -334,13 +334,13 @@ impl BlockWriter {
         }
     }
 
-    async fn placement(&mut self) -> Result<Rc<Placement>, S3Error> {
-        if let Some(placement) = &self.placement {
-            return Ok(placement.clone());
+    async fn resources(&mut self) -> Result<Rc<UploadResources>, S3Error> {
+        if let Some(resources) = &self.resources {
+            return Ok(resources.clone());
         }
-        let placement = self.worker.blocks.placement().await?;
-        self.placement = Some(placement.clone());
-        Ok(placement)
+        let resources = self.worker.blocks.resources().await?;
+        self.resources = Some(resources.clone());
+        Ok(resources)
     }
 }
 

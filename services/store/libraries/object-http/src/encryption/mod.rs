@@ -283,7 +283,7 @@ fn find_key(
 ///
 /// # Errors
 /// As [`for_part`], if there are parameters.
-pub fn for_whole_upload(
+pub fn check_upload_encryption(
     sent: Option<&CustomerKey>,
     upload: &Upload,
 ) -> Result<Option<EncryptionHeaders>, S3Error> {

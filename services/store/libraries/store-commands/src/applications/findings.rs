@@ -5,7 +5,7 @@ use super::PROBLEM;
 use crate::safety::{Assessment, Finding, Level};
 use crate::{QUERY_TIMEOUT, vault};
 use console::report::format_past;
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::applications::ApplicationStatus;
 use protocol::metadata::request;
 use protocol::volumes::{Header, RECORD_PREFIX};
@@ -54,7 +54,9 @@ impl Applications {
                 zones: members.map(|one| (one.name, one.zone)).collect(),
             })
         };
-        within(QUERY_TIMEOUT, read).await.unwrap_or_default()
+        optional_with_timeout(QUERY_TIMEOUT, read)
+            .await
+            .unwrap_or_default()
     }
 
     /// The `applications` field of `status`; `None` if there are no applications.

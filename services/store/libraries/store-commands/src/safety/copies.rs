@@ -22,11 +22,11 @@ pub(super) struct Copies {
     /// Partitions that are complete on one reachable node only.
     pub(super) single: usize,
     /// The nodes that hold the only copy of a `single` partition.
-    pub(super) last: BTreeSet<NodeKey>,
+    pub(super) sole_holders: BTreeSet<NodeKey>,
     /// Partitions that are complete on no reachable node, because each node lacks blocks that
     /// another node has.
-    pub(super) uneven: usize,
-    /// The nodes that hold parts of the `uneven` partitions.
+    pub(super) incomplete_everywhere: usize,
+    /// The nodes that hold parts of the `incomplete_everywhere` partitions.
     pub(super) differing: BTreeSet<NodeKey>,
     /// Zones whose loss would destroy the last complete copy, each with the number of partitions
     /// affected.
@@ -116,12 +116,12 @@ impl Copies {
                 return;
             }
             (2.., true) => {
-                self.uneven += 1;
+                self.incomplete_everywhere += 1;
                 self.differing.extend(keys(candidates));
             }
             (1, _) => {
                 self.single += 1;
-                self.last.extend(keys(candidates));
+                self.sole_holders.extend(keys(candidates));
             }
             _ => {}
         }

@@ -2,7 +2,7 @@
 //! others know its servers even while it is offline.
 
 use crate::{QUERY_TIMEOUT, vault};
-use console::{Console, within};
+use console::{Console, optional_with_timeout};
 use protocol::metadata::VaultEntry;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
@@ -53,7 +53,7 @@ pub(super) fn own(console: &Console) -> Vec<Installed> {
 
 /// Reloads the server lists of all nodes. Returns true on success.
 pub(super) async fn refresh(console: &Console) -> bool {
-    let entries = within(QUERY_TIMEOUT, vault::list(console, PREFIX)).await;
+    let entries = optional_with_timeout(QUERY_TIMEOUT, vault::list(console, PREFIX)).await;
     entries.map(|entries| ENTRIES.set(entries)).is_some()
 }
 

@@ -175,10 +175,13 @@ async fn object_acl(request: &Request<'_>) -> Result<AccessList, S3Error> {
 /// The grants in the headers or in the body of a request.
 async fn requested(
     request: &mut Request<'_>,
-    own: &str,
-    of_bucket: &str,
+    resource_owner: &str,
+    bucket_owner: &str,
 ) -> Result<Vec<Grant>, S3Error> {
-    let owners = Owners { own, of_bucket };
+    let owners = Owners {
+        resource_owner,
+        bucket_owner,
+    };
     let header_grants = acl::requested(request.parameters.headers, owners)?;
     let document = request.document(SETTING_BYTES_MAX).await?;
     let grants = match (header_grants, document.is_empty()) {
