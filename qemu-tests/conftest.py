@@ -33,12 +33,12 @@ def pytest_runtest_makereport(item, call):
     if report.failed:
         for home in Home.running:
             tail = "\n".join(home.log().splitlines()[-150:])
-            report.sections.append((f"log of the node {home.own.name}", tail))
+            report.sections.append((f"log of the node {home.directory.name}", tail))
         if Home.last_output:
             report.sections.append(("log of a node that has ended", Home.last_output))
         for machine in Machine.running:
             report.sections.append(
-                (f"console of the machine {machine.own.name}", "\n".join(machine.console().splitlines()[-200:]))
+                (f"console of the machine {machine.directory.name}", "\n".join(machine.console().splitlines()[-200:]))
             )
         if Machine.last_output:
             report.sections.append(("console of a machine that has ended", Machine.last_output))
@@ -46,7 +46,7 @@ def pytest_runtest_makereport(item, call):
 
 
 @pytest.fixture(scope="module", params=COMMITS)
-def former(request):
+def old_program(request):
     """The path of a released program."""
     return released_program(request.param)
 

@@ -188,7 +188,7 @@ def test_node_refuses_an_unmounted_or_foreign_disk():
         home.put("kept", bytes_of(MIB))
         assert home.stop() == other.stop() == 0
         for part in ("blocks", "metadata"):
-            mount_point, disk = home.data / part, home.own / "disk"
+            mount_point, disk = home.data / part, home.directory / "disk"
             mount_point.rename(disk)
             mount_point.mkdir()
             assert_refuses_to_start(home, f"{mount_point} is empty or missing")

@@ -266,7 +266,7 @@ def check_mailbox_encryption(home, count):
 def files_with(home, *patterns):
     """The files in a node's data directory, and its log, that contain one of these patterns."""
     result = subprocess.run(
-        ["grep", "-rlaFf", "-", home.own], input=b"\n".join(patterns), capture_output=True, env={"LC_ALL": "C"}
+        ["grep", "-rlaFf", "-", home.directory], input=b"\n".join(patterns), capture_output=True, env={"LC_ALL": "C"}
     )
     # Files that a running node deletes during the search are not an error.
     assert all(b"No such file" in line for line in result.stderr.splitlines()), result.stderr

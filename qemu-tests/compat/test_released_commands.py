@@ -150,39 +150,39 @@ def test_comparison_finds_missing_fields_and_changed_types():
     ]
 
 
-def test_commands_keep_their_status_and_json_form(former, tmp_path):
-    script = SCRIPTS[commit_of(former)]
-    released = run_script(script, former, tmp_path / "released")
+def test_commands_keep_their_status_and_json_form(old_program, tmp_path):
+    script = SCRIPTS[commit_of(old_program)]
+    released = run_script(script, old_program, tmp_path / "released")
     current = run_script(script, program(), tmp_path / "current")
     statuses = [{line: status for line, (status, _) in outputs.items()} for outputs in (released, current)]
     assert statuses[0] == statuses[1]
     assert [item for line in released for item in differences(released[line][1], current[line][1], line)] == []
 
 
-def test_every_released_flag_is_still_in_the_help(former):
+def test_every_released_flag_is_still_in_the_help(old_program):
     def flags(*command):
         return set(re.findall(r"(?<![\w-])--?[a-z][a-z-]*", subprocess.check_output(command, text=True)))
 
-    released = flags(former, "--help")
+    released = flags(old_program, "--help")
     assert {"--join", "--max-size", "-o"} <= released
     overview = subprocess.check_output([program(), "--help"], text=True)
     commands = re.findall(r"^  ([a-z][a-z-]*(?: [a-z]+(?= |$))*)", overview.partition("Commands:")[2], re.MULTILINE)
     assert released - set().union(*(flags(program(), "help", *name.split()) for name in commands)) == set()
 
 
-def written_for(former, kind):
-    return RELEASED / f"{commit_of(former)}-{kind}.toml"
+def written_for(old_program, kind):
+    return RELEASED / f"{commit_of(old_program)}-{kind}.toml"
 
 
-def test_released_node_toml_is_valid(former):
-    command = [program(), "image", "--node", written_for(former, "node"), "--check"]
+def test_released_node_toml_is_valid(old_program):
+    command = [program(), "image", "--node", written_for(old_program, "node"), "--check"]
     result = subprocess.run(command, capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
 
 
 @pytest.mark.parametrize("is_released", [True, False])
-def test_released_manifest_runs(former, is_released, tmp_path):
+def test_released_manifest_runs(old_program, is_released, tmp_path):
     manifest = tmp_path / "manifest.toml"
-    manifest.write_text(written_for(former, "manifest").read_text().replace("PROGRAM", str(program("hostile"))))
-    with Home.start(built=former if is_released else None, services=[manifest]) as home:
+    manifest.write_text(written_for(old_program, "manifest").read_text().replace("PROGRAM", str(program("hostile"))))
+    with Home.start(built=old_program if is_released else None, services=[manifest]) as home:
         wait_until(lambda: home.services()["mine"]["state"] == "ready", 30, "it serves")

@@ -89,10 +89,10 @@ class ExpectedObjects:
 
 
 @pytest.mark.parametrize(
-    "former, pause", [(RELEASE_0_2, 1), long(RELEASE_0_2, 0.25), long(RELEASE_0_1, 0.25)], indirect=["former"]
+    "old_program, pause", [(RELEASE_0_2, 1), long(RELEASE_0_2, 0.25), long(RELEASE_0_1, 0.25)], indirect=["old_program"]
 )
-def test_cluster_is_updated_node_by_node_during_use(former, pause, report):
-    with MixedCluster.of(3, builds=[former] * 3) as cluster:
+def test_cluster_is_updated_node_by_node_during_use(old_program, pause, report):
+    with MixedCluster.of(3, builds=[old_program] * 3) as cluster:
         cluster[0].s3.create_bucket(Bucket="home")
         expected = ExpectedObjects(cluster, pause)
         with Writers(CLIENTS, expected.work) as writers:
@@ -122,8 +122,8 @@ def test_cluster_is_updated_node_by_node_during_use(former, pause, report):
             assert cluster[0].get(key) == body, key
 
 
-def test_nodes_of_two_releases_join_each_other(former):
-    with MixedCluster.of(3, builds=[program(), former, program()]) as cluster:
+def test_nodes_of_two_releases_join_each_other(old_program):
+    with MixedCluster.of(3, builds=[program(), old_program, program()]) as cluster:
         for number, home in enumerate(cluster):
             for size in SIZES:
                 home.put(f"{number}/{size}", bytes_of(size, number))
@@ -133,7 +133,7 @@ def test_nodes_of_two_releases_join_each_other(former):
                 for size in SIZES:
                     assert home.get(f"{number}/{size}") == bytes_of(size, number)
         check_that_imports_wait_for_the_upgrade(cluster[0])
-        if commit_of(former) == RELEASE_0_1:
+        if commit_of(old_program) == RELEASE_0_1:
             check_that_release_0_1_gets_nothing_new(cluster)
 
 

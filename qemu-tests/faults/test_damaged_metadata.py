@@ -46,7 +46,7 @@ def test_damaged_metadata_page_loses_no_object_silently(report):
         for number in range(OBJECTS):
             home.put(f"{number:03}", bytes_of(2_000, number))
         assert home.stop() == 0
-        original = home.own / "whole"
+        original = home.directory / "whole"
         home.data.rename(original)
         examples = {kind(path): path for path in files(original / "metadata") if path.name != "encryption-keys"}
         assert any("log/" in name for name in examples) and any("tables" in name for name in examples)

@@ -186,7 +186,7 @@ def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
         for running, swept in [(True, False), (False, True)]:
             case = f"running-{running}-swept-{swept}"
             wait_until(is_healthy, RECOVERY_TIMEOUT, "the cluster is healthy")
-            copy = old.own / "copy"
+            copy = old.directory / "copy"
             if running:
                 with old.paused():
                     old.copy_data(copy)

@@ -61,7 +61,7 @@ def node():
 def box(node):
     """The address of a container that starts as root, as many images do."""
     address = f"127.0.0.1:{free_port()}"
-    file = image(node.own / "box.tar", ENTRY_POINT, ACCOUNTS | {"srv/initial": b"from the image"})
+    file = image(node.directory / "box.tar", ENTRY_POINT, ACCOUNTS | {"srv/initial": b"from the image"})
     install(node, "box", file, "--listen", f"{address}:80", "--memory", 64)
     return address
 
@@ -231,9 +231,9 @@ def test_containers_share_a_directory_but_cannot_redirect_a_mount(node, tmp_path
 
 def test_unprivileged_node_explains_what_is_unsupported(tmp_path):
     with Home.start(user="nobody") as home:
-        (compose := home.own / "compose.yaml").write_text("services: {a: {image: 'a:1'}}")
+        (compose := home.directory / "compose.yaml").write_text("services: {a: {image: 'a:1'}}")
         assert "needs a node that runs as root" in install(home, "a", compose, fails=True)
-        assert "chown, su, gosu" in install(home, "a", image(home.own / "a.tar", HTTPD))
+        assert "chown, su, gosu" in install(home, "a", image(home.directory / "a.tar", HTTPD))
 
 
 def test_cluster_pulls_each_layer_once(tmp_path):

@@ -59,8 +59,10 @@ def processes(home):
 
 def test_example_responds_at_the_printed_address(own_home):
     [source] = re.findall(r"```c\n(.*?)```", (REPOSITORY / "docs/operations/functions.md").read_text(), re.DOTALL)
-    (own_home.own / "hello.c").write_text(source)
-    deployed = own_home.trousseau("function", "deploy", "hello", compiled(own_home.own / "hello.c", own_home.own))
+    (own_home.directory / "hello.c").write_text(source)
+    deployed = own_home.trousseau(
+        "function", "deploy", "hello", compiled(own_home.directory / "hello.c", own_home.directory)
+    )
     assert deployed.returncode == 0, deployed.stderr
     for _ in range(2):
         assert subprocess.check_output(["curl", "-sS", "--noproxy", "*", deployed.stdout.split()[-1]]) == b"Hello!\n"
@@ -104,7 +106,7 @@ def test_new_version_loses_no_request(home, probe):
 
 def test_limits_kill_a_function_and_the_next_request_is_served(own_home):
     home = own_home
-    url = deploy(home, "greedy", probe_in(home.own), "--seconds", 2, "--memory", 16)["url"]
+    url = deploy(home, "greedy", probe_in(home.directory), "--seconds", 2, "--memory", 16)["url"]
     home.web_port = int(re.search(r":(\d+)", url)[1])
     assert call(home, "greedy", "escape") == "Function not implemented\n" * 6
     for query, status in [("loop", 504), ("eat", 502)]:

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from guests import HTTPD, archive, get, image, install, needed, wheels
+from guests import HTTPD, archive, get, image, install, minimal_packages, wheels
 from home import Home, free_port, wait_until
 
 
@@ -32,7 +32,7 @@ def serve(node, tmp_path):
         address, extra = f"127.0.0.1:{free_port()}", tmp_path / "own.tar"
         extra.write_bytes(archive({"start": script.encode()} | (files or {})))
         options = ["--port", 8000, "--listen", address, "--wait", 240, "--env", "PYTHONPATH=/app", *args]
-        install(node, "app", *needed(*names.split(), "dash"), extra, *options, "--", "sh", "-e", "/start")
+        install(node, "app", *minimal_packages(*names.split(), "dash"), extra, *options, "--", "sh", "-e", "/start")
         return address
 
     return serve

@@ -19,7 +19,7 @@ SLOW_CGI = {"srv/cgi-bin/wait": b"#!/bin/busybox sh\nsleep 4; printf 'Content-Ty
 def node():
     with Home.start(web_domains=[]) as home:
         home.listener, home.echo = f"127.0.0.1:{free_port()}", free_port()
-        file = image(home.own / "nap.tar", SLOW_TO_STOP, SLOW_CGI)
+        file = image(home.directory / "nap.tar", SLOW_TO_STOP, SLOW_CGI)
         options = ["--listen", home.listener, "--listen", f"127.0.0.1:{home.echo}:7", "--site", "nap"]
         install(home, "nap", file, *options, "--idle", "1s")
         yield home

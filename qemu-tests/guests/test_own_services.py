@@ -71,14 +71,14 @@ def test_new_project_builds_runs_and_connects_to_s3(tmp_path):
 
 def test_service_in_c_keeps_its_data_and_runs_until_it_is_stopped(own_home):
     home = own_home
-    manifest, port = counter_in(home.own)
+    manifest, port = counter_in(home.directory)
     manifest.write_text(manifest.read_text(), encoding="utf-8-sig", newline="\r\n")
     home.run_json("run", manifest)
     assert [visit(port), visit(port)] == ["1\n", "2\n"]
     assert [process["alarm"] for process in home.run_json("caps") if process["name"] == "counter"] == [False]
     assert home.stop() == 0
     assert "counter has stopped" in home.log()
-    (home.own / "counter").unlink()
+    (home.directory / "counter").unlink()
     home.run()
     assert visit(port) == "3\n"
     home.run_json("stop", "counter")

@@ -31,7 +31,7 @@ def node():
     """A node with https at `https_port`. The file `authority` holds the certificate of its CA."""
     port = free_port()
     with Home.start(options=["--https", f"127.0.0.1:{port}"]) as home:
-        home.https_port, home.authority = port, home.own / "authority.pem"
+        home.https_port, home.authority = port, home.directory / "authority.pem"
         home.authority.write_text(home.certificate_authority())
         yield home
 
@@ -49,7 +49,7 @@ def run(*args, fails=False, **options):
 
 def curl(node, url, *options):
     """Fetches a page with the cookies of earlier calls."""
-    cookies = node.own / "cookies"
+    cookies = node.directory / "cookies"
     common = ["-sSL", "--fail-with-body", "--noproxy", "*", "--cacert", node.authority, "-b", cookies, "-c", cookies]
     return run("curl", *common, *options, url)
 

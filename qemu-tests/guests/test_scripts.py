@@ -58,7 +58,7 @@ def node():
 
 
 def deploy(node, file, source, *options):
-    (path := node.own / file).write_text(source)
+    (path := node.directory / file).write_text(source)
     node.run_json("function", "deploy", path.stem, path, "--seconds", 60, *options)
     return path.stem
 
@@ -143,7 +143,7 @@ def test_runtime_is_updated_and_removed(node, tmp_path):
     assert node.run_json("status")["ready"] and run(node, name, "1") == 1
     node.run_json("uninstall", "python")
     wait_until(lambda: b"no runtime for python" in call(node, name)[2], 30, node.log)
-    assert "--runtime python" in node.trousseau("function", "deploy", name, node.own / "uses.py").stderr
+    assert "--runtime python" in node.trousseau("function", "deploy", name, node.directory / "uses.py").stderr
 
 
 def test_static_build_of_a_python_script_needs_no_runtime(node, tmp_path):

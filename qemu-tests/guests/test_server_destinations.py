@@ -43,7 +43,7 @@ def node():
         for name, address in {"mx": SERVERS, "v6": SERVERS_V6, "lan": "192.168.7.1", "lan6": "2a01:9:7::1"}.items():
             internet.set_records(name, address)
         with router.lan.entered(), Home.start(options=["--nameserver", internet.nameserver]) as home:
-            file = image(home.own / "image.tar", HTTPD)
+            file = image(home.directory / "image.tar", HTTPD)
             install(home, "mail", file, "--connect", "*:25", "--internet")
             install(home, "sender", file, "--connect", f"far.{DOMAIN}:587", "--connect", f"[{SERVERS_V6}]:26")
             yield home

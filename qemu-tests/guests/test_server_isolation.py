@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from guests import HTTPD, archive, compiled, get, image, install, needed
+from guests import HTTPD, archive, compiled, get, image, install, minimal_packages
 from home import REPOSITORY, Home, wait_until
 from internet import Network
 
@@ -64,7 +64,7 @@ def test_image_sees_real_addresses_and_never_loopback(node, tmp_path):
 
 def test_protected_mode_of_redis_admits_only_this_host(node):
     command = ["redis-server", "--protected-mode", "yes", "--bind", "127.0.0.1", "--dir", "/data"]
-    install(node, "redis", *needed("redis-server"), "--port", 6379, "--listen", "[::]:6379", "--", *command)
+    install(node, "redis", *minimal_packages("redis-server"), "--port", 6379, "--listen", "[::]:6379", "--", *command)
     for source, response in [(REMOTE, "-DENIED"), (REMOTE_V6, "-DENIED"), ("127.0.0.1", "+PONG"), ("::1", "+PONG")]:
         assert exchange(source, 6379, b"PING\r\n").startswith(response), source
 
@@ -73,7 +73,7 @@ def test_server_from_release_0_2_keeps_loopback_but_not_secrets(node, tmp_path):
     file = image(tmp_path / "old.tar", "echo folder has $(ls /folder) only; exec /peer ipv4", node.peer)
     install(node, "old", file, "--listen", "[::]:8003", "--single-user")
     path = node.data / "servers.d/old.json"
-    record = json.loads(path.read_text()) | {"folder": str(node.own)}
+    record = json.loads(path.read_text()) | {"folder": str(node.directory)}
     later = {"loopback_clients", "has_no_image", "hosts", "sources", "containers"}
     path.write_text(json.dumps({name: record[name] for name in record.keys() - later}))
     node.stop()
@@ -128,7 +128,7 @@ def test_memory_limit_includes_swap(node):
 def test_folder_with_secrets_is_refused(node, tmp_path):
     file = image(tmp_path / "box.tar", HTTPD)
     (tmp_path / "link").symlink_to(node.data / "metadata")
-    for folder in (node.data, node.own, tmp_path / "link", "/", node.config.parent):
+    for folder in (node.data, node.directory, tmp_path / "link", "/", node.config.parent):
         assert "holds secrets" in install(node, "box", file, "--folder", folder, fails=True), folder
     assert "box" not in node.services()
 
@@ -137,7 +137,7 @@ def test_link_that_appears_in_a_folder_is_not_followed(node, tmp_path):
     (music := tmp_path / "disk/data").mkdir(parents=True)
     install(node, "music", image(tmp_path / "box.tar", HTTPD), "--folder", music)
     music.parent.rename(tmp_path / "moved")
-    music.parent.symlink_to(node.own)
+    music.parent.symlink_to(node.directory)
     node.run_json("restart", "music")
     wait_until(lambda: "symbolic links" in node.services()["music"]["last_reason"], 30, node.log)
     node.run_json("uninstall", "music")

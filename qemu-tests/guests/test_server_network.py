@@ -43,7 +43,7 @@ def node():
     with Network() as network, network.entered():
         network.ip(f"address add {REMOTE} dev lo")
         with Home.start() as home:
-            (source := home.own / "echo.tar").write_bytes(archive({"echo.py": ECHO}))
+            (source := home.directory / "echo.tar").write_bytes(archive({"echo.py": ECHO}))
             listeners = ["0.0.0.0:7", "127.0.0.1:2222:22", f"{REMOTE}:53:53000/udp"]
             options = ["--port", 7000, *(word for item in listeners for word in ("--listen", item))]
             install(home, "echo", python(), source, *options, "--", "python3", "/echo.py")

@@ -18,7 +18,7 @@ ECHO_SERVER = "printf '#!/bin/busybox sh\\necho ready; cat' >/serve; chmod +x /s
 def node():
     with Home.start(options=["--https", f"127.0.0.1:{free_port()}"]) as home:
         https, home.imaps = home.pid("https"), free_port()
-        file = image(home.own / "mail.tar", ECHO_SERVER)
+        file = image(home.directory / "mail.tar", ECHO_SERVER)
         rights = install(home, "mail", file, "--listen", f"127.0.0.1:{home.imaps}:143/tls")
         assert "accept TLS connections for the host names of the site mail" in rights and home.pid("https") == https
         home.root = home.certificate_authority()

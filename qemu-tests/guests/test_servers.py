@@ -15,7 +15,7 @@ import pytest
 
 from browser import browse
 from cluster import Cluster
-from guests import HTTPD, POSTGRES, archive, get, image, install, needed, packages
+from guests import HTTPD, POSTGRES, archive, get, image, install, minimal_packages, packages
 from home import REPOSITORY, Home, free_port, wait_until
 from internet import SERVERS, Internet
 from outside import DOMAIN
@@ -47,7 +47,7 @@ def test_nginx_serves_many_clients(tmp_path):
 
 def test_image_update_succeeds_or_changes_nothing(own_home):
     home, address = own_home, f"127.0.0.1:{free_port()}"
-    file, outside = home.own / "image.tar", home.own / "outside"
+    file, outside = home.directory / "image.tar", home.directory / "outside"
     lower = {"srv/kept": b"1", "srv/old": b"", "srv/all/old": b"", "up": Path("../../../.."), "up/outside": b""}
     upper = {"srv/.wh.old": b"", "srv/all/new": b"", "srv/all/.wh..wh..opq": b"", str(outside): b""}
     image(file, f"cd /srv; echo $WORD * all/* >/tmp/x; cp -n /tmp/x seen; {HTTPD}", lower, upper)
@@ -111,10 +111,10 @@ def test_update_that_hangs_or_fills_the_disk_changes_nothing(tmp_path, report):
 
 def test_folder_is_read_only_and_rights_are_revoked_at_runtime(own_home):
     home, port = own_home, free_port()
-    (music := home.own / "music").mkdir()
+    (music := home.directory / "music").mkdir()
     music.chmod(0o777)
     (music / "song").write_text("la")
-    file = image(home.own / "image.tar", f"(cat /folder/song; touch /folder/new) >/srv/seen 2>&1; {HTTPD}")
+    file = image(home.directory / "image.tar", f"(cat /folder/song; touch /folder/new) >/srv/seen 2>&1; {HTTPD}")
     install(home, "box", file, "--folder", music, "--listen", f"127.0.0.1:{port}")
     assert get(f"127.0.0.1:{port}", "seen") == "latouch: /folder/new: Read-only file system\n"
     home.run_json("withdraw", "box", "--folder")
@@ -203,7 +203,7 @@ def app(tmp_path_factory):
     tests run in that home's network namespace."""
     source = tmp_path_factory.mktemp("app") / "app.tar"
     source.write_bytes(archive({"app.py": (REPOSITORY / "qemu-tests/harness/script_server.py").read_bytes()}))
-    database, python = needed("postgresql", "dash"), needed("python3-psycopg2", "python3-botocore")
+    database, python = minimal_packages("postgresql", "dash"), minimal_packages("python3-psycopg2", "python3-botocore")
     with (
         Internet() as internet,
         Router(internet) as router,

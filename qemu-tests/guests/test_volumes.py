@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from cluster import Cluster
-from guests import archive, image, install, needed, python
+from guests import archive, image, install, minimal_packages, python
 from home import Home, free_port, wait_until
 from replicated import SERVE, append_and_sync, output, owner, shell, shell_image, state_of
 
@@ -154,7 +154,7 @@ def test_rights_follow_the_application(cluster, tmp_path):
     address = f"127.0.0.1:{free_port()}"
     options = ["--port", 9000, "--disk", 128, "--write-lag", "--", "busybox", "sh", "-c"]
     script = "ls -A /data > /data/index.html; exec busybox httpd -f -p 9000 -h /data"
-    install(first, "back", *needed("busybox-static"), *options, script)
+    install(first, "back", *minimal_packages("busybox-static"), *options, script)
     install(second, "front", shell_image(tmp_path / "front.tar"), "--use", "back", "--listen", address)
     assert (owner(cluster, "back"), owner(cluster, "front")) == (0, 1)
     fetch = "wget -qO- http://back:9000/"

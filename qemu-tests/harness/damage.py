@@ -76,7 +76,7 @@ class Debugger:
 def stopped(machine):
     """Stops all CPUs at a moment when each is in kernel mode, as an idle CPU is."""
     while True:
-        debugger = Debugger(machine.own / "debugger")
+        debugger = Debugger(machine.directory / "debugger")
         try:
             if all(debugger.registers()[2] & 3 == 0 for _ in debugger.processors()):
                 yield debugger

@@ -85,7 +85,7 @@ def python():
     return cached("python", unpack) / "python.tar"
 
 
-def needed(*names):
+def minimal_packages(*names):
     """Like `packages`, but quicker to install: omits UNUSED, and uses `python()` for Python."""
     files = [package for package in packages(*names) if not UNUSED.match(package.name)]
     if not any(package.name.startswith("python3_") for package in files):

@@ -211,9 +211,9 @@ class Home(Store):
         self.user = user
         self.open_files = open_files
         self.host, self.inside = host, list(inside)
-        self.own = Path(tempfile.mkdtemp(prefix="trousseau-"))
-        self.own.chmod(0o755)
-        self.data = Path(data) if data else self.own / "data"
+        self.directory = Path(tempfile.mkdtemp(prefix="trousseau-"))
+        self.directory.chmod(0o755)
+        self.data = Path(data) if data else self.directory / "data"
         self.port = port or free_port()
         self.arguments = [arg for manifest in services for arg in ("--service", str(manifest))]
         self.web_port = free_port() if web_domains is not None else None
@@ -228,9 +228,9 @@ class Home(Store):
         self.program = built = built or program()
         if user == "nobody":
             # An ordinary user may have no access to the build directory.
-            self.program = Path(shutil.copy(built, self.own / "trousseau"))
-            os.chown(self.own, NOBODY, NOBODY)
-        self.log_path = self.own / "log"
+            self.program = Path(shutil.copy(built, self.directory / "trousseau"))
+            os.chown(self.directory, NOBODY, NOBODY)
+        self.log_path = self.directory / "log"
         self.log_path.touch()
         self.launcher = None
         self.ready = None
@@ -340,7 +340,7 @@ class Home(Store):
             self.kill_tree()
         if self in Home.running:
             Home.running.remove(self)
-        shutil.rmtree(self.own, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     def __enter__(self):
         return self
@@ -451,11 +451,11 @@ class Home(Store):
         """Saves the log for the failure report, because this node is removed before the report is
         written."""
         Home.last_output = (
-            (Home.last_output or "") + f"{self.own.name}:\n" + "\n".join(self.log().splitlines()[-150:]) + "\n"
+            (Home.last_output or "") + f"{self.directory.name}:\n" + "\n".join(self.log().splitlines()[-150:]) + "\n"
         )
         if LOGS:
             Path(LOGS).mkdir(exist_ok=True)
-            shutil.copy(self.log_path, Path(LOGS) / f"{self.name or self.own.name}.log")
+            shutil.copy(self.log_path, Path(LOGS) / f"{self.name or self.directory.name}.log")
 
     name = None
     last_output = None

@@ -49,7 +49,7 @@ class Network(ExitStack):
     def __init__(self):
         super().__init__()
         self.inside = []
-        self.own = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
         holder = self.start("unshare", "--net", "sh", "-c", "echo; exec sleep infinity", stdout=subprocess.PIPE)
         assert holder.stdout.readline()
         self.pid = holder.pid
@@ -64,7 +64,7 @@ class Network(ExitStack):
         self.ip("link set lo up")
 
     def start(self, *args, stdout=None):
-        with (self.own / "log").open("a") as log:
+        with (self.directory / "log").open("a") as log:
             process = subprocess.Popen(
                 [*self.inside, *args], stdin=subprocess.DEVNULL, stdout=stdout or log, stderr=log
             )
@@ -100,15 +100,15 @@ class Internet(Network):
             f"address add {SERVERS_V6}/64 dev net nodad",
             "route add 100.64.0.0/10 dev net",
         )
-        (self.own / "zone").write_text(
+        (self.directory / "zone").write_text(
             f"@ 60 SOA ca ca 1 60 60 60 1\n@ 60 NS ca\nca 60 A {SERVERS}\ndyndns 60 A {SERVERS}\n"
         )
-        (self.own / "knot.conf").write_text(f"""\
+        (self.directory / "knot.conf").write_text(f"""\
 server:
   listen: {SERVERS}@53
-  rundir: {self.own}
+  rundir: {self.directory}
 database:
-  storage: {self.own}
+  storage: {self.directory}
 key:
   - id: homes
     algorithm: hmac-sha256
@@ -119,11 +119,11 @@ acl:
     action: update
 zone:
   - domain: {DOMAIN}
-    file: {self.own}/zone
+    file: {self.directory}/zone
     acl: homes
 """)
-        self.start(KNOT, "-c", self.own / "knot.conf")
-        wait_until(lambda: self.records("ca"), 30, (self.own / "log").read_text)
+        self.start(KNOT, "-c", self.directory / "knot.conf")
+        wait_until(lambda: self.records("ca"), 30, (self.directory / "log").read_text)
 
     def records(self, name, kind="A"):
         """The records of a name below DOMAIN."""
@@ -139,9 +139,9 @@ zone:
 
     def client(self, *args, check=True):
         """Runs a program that uses this name server."""
-        (self.own / "resolv.conf").write_text(f"nameserver {SERVERS}\n")
-        script = f"mount --bind {self.own}/resolv.conf /etc/resolv.conf"
-        script += f' && exec env -i PATH="$PATH" HOME={self.own} "$@"'
+        (self.directory / "resolv.conf").write_text(f"nameserver {SERVERS}\n")
+        script = f"mount --bind {self.directory}/resolv.conf /etc/resolv.conf"
+        script += f' && exec env -i PATH="$PATH" HOME={self.directory} "$@"'
         return self.run("unshare", "--mount", "sh", "-c", script, "sh", *args, check=check)
 
     def fetch(self, *args):

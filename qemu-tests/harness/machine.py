@@ -145,18 +145,18 @@ class Machine(Store):
     ):  # fmt: skip
         """`bus` is a key of DISKS. `card` and `model` are QEMU's names for the network card and the
         CPU. `write_log` is a file that records every write and flush."""
-        self.own = Path(tempfile.mkdtemp(prefix="trousseau-machine-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="trousseau-machine-"))
         self.disk = Path(disk)
         self.bus, self.card, self.model, self.write_log = bus, card, model, write_log
         self.memory_mb, self.processors, self.devices = memory_mb, processors, list(devices)
         self.port, self.ssh_port, self.https_port, self.pages_port = (free_port() for _ in range(4))
         self.guest_ports = {inside: free_port() for inside in (80, 5432, 8080)}
-        self.console_path = self.own / "console"
+        self.console_path = self.directory / "console"
         self.process = None
         self._s3 = None
         self.seen = 0
         # The firmware writes its settings (the boot order) to this copy of the empty template.
-        shutil.copy(FIRMWARE / "OVMF_VARS_4M.fd", self.own / "settings")
+        shutil.copy(FIRMWARE / "OVMF_VARS_4M.fd", self.directory / "settings")
 
     def switch_on(self):
         """Starts the machine without waiting for it."""
@@ -170,7 +170,7 @@ class Machine(Store):
         ports = {self.port: 3900, self.ssh_port: 22, self.https_port: 443, self.pages_port: 3909}
         ports |= {port: inside for inside, port in self.guest_ports.items()}
         forwards = ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{inside}" for port, inside in ports.items())
-        settings = self.own / "settings"
+        settings = self.directory / "settings"
         # QEMU truncates this file, but not immediately: a reader must not find the output of the
         # previous boot.
         self.console_path.unlink(missing_ok=True)
@@ -187,10 +187,10 @@ class Machine(Store):
             "-blockdev", block, *DISKS[self.bus],
             "-netdev", f"user,id=net,{forwards}", "-device", f"{self.card},netdev=net,romfile=",
             "-serial", f"file:{self.console_path}",
-            "-qmp", f"unix:{self.own / 'qmp'},server=on,wait=off",
-            "-gdb", f"unix:{self.own / 'debugger'},server=on,wait=off",
+            "-qmp", f"unix:{self.directory / 'qmp'},server=on,wait=off",
+            "-gdb", f"unix:{self.directory / 'debugger'},server=on,wait=off",
             *self.devices,
-        ], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=(self.own / "qemu").open("w"))
+        ], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=(self.directory / "qemu").open("w"))
         self.switched_on = time.monotonic()
         if self not in Machine.running:
             Machine.running.append(self)
@@ -210,7 +210,7 @@ class Machine(Store):
             match = re.compile(pattern).search(self.console(), self.seen)
             if not match and self.process.poll() is not None:
                 raise AssertionError(
-                    f"QEMU exited ({self.process.returncode}): {(self.own / 'qemu').read_text()}\n"
+                    f"QEMU exited ({self.process.returncode}): {(self.directory / 'qemu').read_text()}\n"
                     f"{self.console()[-3000:]}"
                 )
             return match
@@ -236,7 +236,7 @@ class Machine(Store):
     def wait_until_serving(self, within=BOOT_TIMEOUT):
         """Waits until an object can be written and read, whatever the serial console shows."""
         def serves():
-            assert self.is_on(), f"QEMU exited: {(self.own / 'qemu').read_text()}"
+            assert self.is_on(), f"QEMU exited: {(self.directory / 'qemu').read_text()}"
             try:
                 self.put("until-serving", b"x" * 40_000)
                 return self.get("until-serving") == b"x" * 40_000
@@ -250,7 +250,7 @@ class Machine(Store):
     def _monitor(self, command, **arguments):
         with socket.socket(socket.AF_UNIX) as monitor:
             monitor.settimeout(30)
-            monitor.connect(str(self.own / "qmp"))
+            monitor.connect(str(self.directory / "qmp"))
             lines = monitor.makefile("rw")
             lines.readline()  # the greeting
             for message in ({"execute": "qmp_capabilities"}, {"execute": command, "arguments": arguments}):
@@ -306,7 +306,7 @@ class Machine(Store):
             self.cut_power()
         if self in Machine.running:
             Machine.running.remove(self)
-        shutil.rmtree(self.own, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     last_output = None
 
@@ -315,7 +315,7 @@ class Machine(Store):
 
     def __exit__(self, *failure):
         if failure[0]:
-            Machine.last_output = f"console of {self.own.name}:\n" + "\n".join(self.console().splitlines()[-200:])
+            Machine.last_output = f"console of {self.directory.name}:\n" + "\n".join(self.console().splitlines()[-200:])
         self.end()
 
     # The client's view.

@@ -24,18 +24,18 @@ class PublicHomes(Cluster):
         self.outside = stack.enter_context(Outside())
         self.outside.nameserver = self.internet.nameserver
         self.authority = stack.enter_context(Authority(self.outside, 80, 443, SERVERS))
-        self.roots = self.internet.own / "roots.pem"
+        self.roots = self.internet.directory / "roots.pem"
         self.roots.write_text(self.outside.authorities.read_text() + self.authority.root.read_text())
 
     def add_home(self, domain=None, config="", listen="0.0.0.0", **router):
         """`domain` is the home's label below DOMAIN, and `config` is the text of its node.toml."""
         self.router = self.stack.enter_context(Router(self.internet, len(self) + 2, **router))
-        (self.router.own / "node.toml").write_text(config)
+        (self.router.directory / "node.toml").write_text(config)
         home = self.add(
             f"z{len(self)}",
             https=f"{listen}:443",
             http=f"{listen}:80",
-            config=self.router.own / "node.toml",
+            config=self.router.directory / "node.toml",
             domain=[f"{domain}.{DOMAIN}"] if domain else [],
             nameserver=self.internet.nameserver,
             authorities=self.roots,

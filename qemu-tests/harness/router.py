@@ -69,14 +69,16 @@ class Router(Network):
             "ext_ifname": "wan", "listening_ip": "lan", "http_port": 5555, "secure_mode": "yes", "ipv6_disable": "no",
             "enable_natpmp": "yes" if self.port_control else "no", "enable_upnp": "yes" if self.upnp else "no",
         }
-        (self.own / "conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()) + self.rules)
+        (self.directory / "conf").write_text(
+            "".join(f"{name}={value}\n" for name, value in settings.items()) + self.rules
+        )
         if self.port_control or self.upnp:
             # -d keeps it in the foreground, but then it takes seconds to log each forbidden port.
             command = [*IN_PID_NAMESPACE, DAEMON] if self.rules else [DAEMON, "-d"]
-            (self.own / "pid").unlink(missing_ok=True)
-            self.daemon = self.start(*command, "-f", self.own / "conf", "-P", self.own / "pid")
+            (self.directory / "pid").unlink(missing_ok=True)
+            self.daemon = self.start(*command, "-f", self.directory / "conf", "-P", self.directory / "pid")
             port = ":5351" if self.port_control else ":1900"
-            wait_until(lambda: port in self.run("ss", "-uln"), 30, (self.own / "log").read_text)
+            wait_until(lambda: port in self.run("ss", "-uln"), 30, (self.directory / "log").read_text)
 
     def add_temporary_address(self):
         """The node's host gets an IPv6 privacy address, and prefers it."""

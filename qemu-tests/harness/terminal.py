@@ -57,7 +57,7 @@ class Result(NamedTuple):
 class Terminal(Network):
     def __init__(self):
         super().__init__()
-        self.home = self.own / "home"
+        self.home = self.directory / "home"
         for name, content in FILES.items():
             (self.home / name).parent.mkdir(parents=True, exist_ok=True)
             (self.home / name).write_text(content)

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 
 import pg8000.native
 
-from guests import POSTGRES, archive, install, needed
+from guests import POSTGRES, archive, install, minimal_packages
 from home import wait_until
 from replicated import FAILOVER_TIMEOUT, SHELL, output, shell
 
@@ -51,8 +51,8 @@ def query(home, statements):
 
 def install_workloads(home):
     """Installs `db`, with PostgreSQL and a shell, and creates the tables and the maildir."""
-    (scripts := home.own / "shell.tar").write_bytes(archive({"www/cgi-bin/sh": SHELL}))
-    files = [*needed("postgresql", "dash", "sqlite3", "busybox-static"), scripts]
+    (scripts := home.directory / "shell.tar").write_bytes(archive({"www/cgi-bin/sh": SHELL}))
+    files = [*minimal_packages("postgresql", "dash", "sqlite3", "busybox-static"), scripts]
     listeners = ["--listen", "0.0.0.0:5432", "--listen", f"0.0.0.0:{SHELL_PORT}:{SHELL_PORT}", "--loopback-clients"]
     options = ["--port", 5432, *listeners, "--stop", "SIGINT", "--wait", 240]
     install(home, "db", *files, *options, "--", "sh", "-c", f"busybox httpd -fp {SHELL_PORT} -h /www & {POSTGRES}")

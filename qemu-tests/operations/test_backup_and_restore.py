@@ -80,14 +80,14 @@ def test_restored_node_looks_the_same_to_clients(user, tmp_path):
         fill(home)
         key = home.run_json("key", "create", "reader")
         home.run_json("key", "allow", "reader", "--bucket", "plain", "--read")
-        chain, private = home.own / "chain.pem", home.own / "key.pem"
+        chain, private = home.directory / "chain.pem", home.directory / "key.pem"
         with Outside() as outside:
             outside.write_certificate("own.example.test", chain, private)
         private.chmod(0o644)
         home.run_json("certificate", "add", "--file", chain, "--file", private)
         before = contents(home.s3)
         # The directory belongs to the user who runs the command.
-        backup = home.own / "backup"
+        backup = home.directory / "backup"
         first = home.run_json("backup", backup)
         assert first["versions"] == VERSIONS and first["written_bytes"] > PART
         again = home.run_json("backup", backup)

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import pytest
 
-from guests import HTTPD, cached, image, needed, python, wheels
+from guests import HTTPD, cached, image, minimal_packages, python, wheels
 from home import REPOSITORY
 from outside import Outside
 from terminal import Terminal
@@ -106,7 +106,7 @@ def write_certificate(home):
 
 
 def unpack_postgresql(directory):
-    for package in needed("postgresql", "dash"):
+    for package in minimal_packages("postgresql", "dash"):
         subprocess.run(["dpkg-deb", "-x", package, directory / "tree"], check=True)
         if package.name.startswith(("postgresql-client", "libpq")):
             subprocess.run(["dpkg-deb", "-x", package, directory / "client"], check=True)

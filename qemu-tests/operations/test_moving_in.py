@@ -24,12 +24,12 @@ FILES = {"style.css": 20 * KIB, "app.js": 100 * KIB, **{f"posts/{number}.html": 
 
 def follow(page, home, old, replace, switch):
     """Types the page's blocks into one shell, and calls `switch` where the text says so."""
-    environment = old.tool_environment | {"PATH": f"{home.own}/bin:{old.tool_environment['PATH']}"}
-    (home.own / "bin").mkdir()
-    (home.own / "bin/trousseau").write_text(f'#!/bin/sh\nexec {home.program} --data {home.data} "$@"\n')
-    (home.own / "bin/trousseau").chmod(0o755)
-    log, pipes = home.own / "shell.log", {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(["bash", "-e", "-o", "pipefail"], cwd=home.own, env=environment, **pipes) as shell:
+    environment = old.tool_environment | {"PATH": f"{home.directory}/bin:{old.tool_environment['PATH']}"}
+    (home.directory / "bin").mkdir()
+    (home.directory / "bin/trousseau").write_text(f'#!/bin/sh\nexec {home.program} --data {home.data} "$@"\n')
+    (home.directory / "bin/trousseau").chmod(0o755)
+    log, pipes = home.directory / "shell.log", {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen(["bash", "-e", "-o", "pipefail"], cwd=home.directory, env=environment, **pipes) as shell:
         for _, script in blocks(f"docs/operations/{page}"):
             text, begin = script, time.monotonic()
             for placeholder, value in replace.items():

@@ -156,7 +156,7 @@ def processes_left(home):
     found = []
     for entry in Path("/proc").iterdir():
         try:
-            if entry.name.isdigit() and str(home.own).encode() in (entry / "cmdline").read_bytes():
+            if entry.name.isdigit() and str(home.directory).encode() in (entry / "cmdline").read_bytes():
                 found.append(entry.name)
         except (FileNotFoundError, ProcessLookupError):
             continue
@@ -182,7 +182,7 @@ def test_unusable_data_directory_is_refused(obstacle):
 def test_data_directory_can_have_a_long_path():
     """The path is longer than the 107 bytes that a socket address can have."""
     with Home() as home:
-        deep = home.own / ("d" * 100) / ("e" * 100)
+        deep = home.directory / ("d" * 100) / ("e" * 100)
         with Home.start(data=deep) as other:
             other.put("k", b"x")
             assert other.run_json("status")["ready"] is True
@@ -213,10 +213,10 @@ def test_program_without_arguments_starts_a_node():
         if probe.connect_ex(("127.0.0.1", 3900)) == 0:
             pytest.skip("port 3900 of this machine is in use")
     with Home() as home:  # Only for its directory and its log.
-        output = home.own / "output"
+        output = home.directory / "output"
         with output.open("wb") as out, home.log_path.open("ab") as log:
             home.launcher = subprocess.Popen(
-                [home.program], cwd=home.own, stdin=subprocess.DEVNULL, stdout=out, stderr=log
+                [home.program], cwd=home.directory, stdin=subprocess.DEVNULL, stdout=out, stderr=log
             )
         home.launcher.stdout = io.BytesIO()
         text = wait_until(
@@ -224,12 +224,12 @@ def test_program_without_arguments_starts_a_node():
         )
         assert "http://127.0.0.1:3900" in text
         assert b"<title>Trousseau" in urllib.request.urlopen(re.search(r"console +(\S+:3909)", text)[1]).read()
-        assert (home.own / "trousseau-data").is_dir()
+        assert (home.directory / "trousseau-data").is_dir()
         # The printed commands work.
         commands = [line.strip() for line in text.splitlines() if re.match(r"\s+(export|aws|echo) ", line)]
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         result = subprocess.run(
-            ["sh", "-ec", "\n".join(commands)], cwd=home.own, env={"PATH": path, "HOME": str(home.own)},
+            ["sh", "-ec", "\n".join(commands)], cwd=home.directory, env={"PATH": path, "HOME": str(home.directory)},
             stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120,
         )
         assert result.returncode == 0, (commands, result.stderr)
@@ -331,7 +331,7 @@ def test_other_users_have_no_access():
     with Home.start(user="root") as home:
         home.put("k", BODIES["file"])
         switch_user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
-        copy = Path(shutil.copy(program(), home.own / "trousseau"))
+        copy = Path(shutil.copy(program(), home.directory / "trousseau"))
         result = subprocess.run(
             [*switch_user, copy, "--data", home.data, "status"], capture_output=True, text=True, timeout=60
         )

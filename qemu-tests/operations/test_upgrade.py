@@ -14,14 +14,14 @@ RESTART_TIMEOUT = 60
 def with_own_program(home):
     """Gives a node its own copy of the program, which the test can replace. Call it before the node
     starts."""
-    home.program = home.own / "trousseau"
+    home.program = home.directory / "trousseau"
     install(home, program())
     return home
 
 
 def install(home, source):
     """Replaces the program as a package manager does: with a new file of the same name."""
-    new = home.own / "trousseau.new"
+    new = home.directory / "trousseau.new"
     shutil.copy(source, new)
     new.rename(home.program)
 
@@ -67,7 +67,7 @@ def test_upgrade_starts_the_new_program_or_rolls_back(user):
         # The commands need a program that works.
         working, home.program = home.program, program()
         if user == "nobody":
-            home.program = shutil.copy(program(), home.own / "working")
+            home.program = shutil.copy(program(), home.directory / "working")
         upgrade(home)
         message = home.run_json("status")["upgrade"]
         assert "rolled back, because" in message and "exit status: 1" in message, message

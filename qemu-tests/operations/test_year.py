@@ -52,7 +52,7 @@ class Year(Cluster):
         return wait_until(lambda: re.search(f"{finding}.*\n  -> (.*)", self.status()), TIMEOUT, self.status)[1]
 
     def run_pasted(self, command):
-        result = subprocess.run(f"{self[0].own}/{command}", shell=True, capture_output=True, text=True)
+        result = subprocess.run(f"{self[0].directory}/{command}", shell=True, capture_output=True, text=True)
         assert result.returncode == 0, result
         return result.stdout
 

@@ -36,7 +36,7 @@ BATCHES = [CALLS[begin:begin + BATCH_SIZE] for begin in range(0, len(CALLS), BAT
 
 
 def manifest(home, number, attempt, profile, **settings):
-    return hostile_manifest(home.own, f"hostile-{number}", number, attempt, profile, **settings)
+    return hostile_manifest(home.directory, f"hostile-{number}", number, attempt, profile, **settings)
 
 
 def start_with(home, manifests, *more):

@@ -122,7 +122,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
         reports += exercise_volume(learner, tmp_path)
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
-        command = [learner / "examples/learn", *others, f"orchestrator={home.own / 'calls'}"]
+        command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
     print(done.stdout)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -132,7 +132,7 @@ def exercise_orchestrator(home):
     """Records the orchestrator's calls with strace. Its supervisor cannot report them, because the
     orchestrator's children have their own supervisors. Tracing slows down every call of every
     service, so this runs while the node is idle."""
-    with traced(home.pid("orchestrator"), home.own / "calls"):
+    with traced(home.pid("orchestrator"), home.directory / "calls"):
         # Make a client of the orchestrator hang up. Kill two, as metadata may not be connected yet.
         for name in "console", "metadata":
             home.kill(name)
@@ -389,7 +389,7 @@ def exercise_commands(home):
     assert fetch(home, "/")[0] == scrape(home, home.ready)[0] == 200
     home.run_json("bucket", "delete", "second")
     home.run_json("key", "delete", key["access_key"])
-    home.run_json("backup", home.own / "backup")
+    home.run_json("backup", home.directory / "backup")
 
 
 def delete_everything(home):

@@ -48,7 +48,7 @@ def home(outside, authority, provider):
     """A node that has not been started."""
     name = type(provider).__name__.lower()
     with WebServer("127.0.0.1", outside.tls(), provider.respond, keep_alive=name != "gandi") as server, Home() as home:
-        config = home.own / "node.toml"
+        config = home.directory / "node.toml"
         config.write_text(
             f'[dns]\nprovider = "{name}"\n{provider.CREDENTIALS}\nzone = "{DOMAIN}"\npropagation_seconds = 1\n'
             f'url = "https://api.{DOMAIN}:{server.server_port}{provider.PATH}"\n'

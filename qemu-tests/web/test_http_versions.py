@@ -275,7 +275,7 @@ def test_http3_is_off_by_default_and_reports_a_port_in_use():
 
 
 def test_http3_serves_only_sites(node):
-    (pages := node.own / "draft").mkdir()
+    (pages := node.directory / "draft").mkdir()
     (pages / "index.html").write_text("draft")
     preview = node.run_json("site", "deploy", pages, "--site", "drafts", "--preview", "1h")
     with client(node, Http3, f"{preview['id']}--drafts.example.org") as browser:

@@ -44,7 +44,7 @@ class HttpsHome(Home):
             done = self.trousseau("certificate", "authority")
             return done.returncode == 0 and done.stdout
 
-        root = self.own / "root.pem"
+        root = self.directory / "root.pem"
         root.write_text(wait_until(written, 30, "the local CA is created"))
         return root
 
@@ -383,7 +383,7 @@ MAC_KEY = "c2VjcmV0LW9mLXRoZS1leHRlcm5hbC1hY2NvdW50LS0t"
 
 
 def configure_account(home, user, key=MAC_KEY):
-    config = home.own / "node.toml"
+    config = home.directory / "node.toml"
     if not config.exists():
         home.arguments += ["--config", config]
     config.write_text(

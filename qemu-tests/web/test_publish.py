@@ -129,7 +129,7 @@ def read_with_clients(homes, url):
     )
     remote = f":s3,provider=AWS,env_auth,endpoint='{endpoint}':photos/index.html"
     assert client(*login, "rclone", "--ca-cert", root, "cat", remote) == PAGE
-    store = homes.internet.own / ".pki/nssdb"
+    store = homes.internet.directory / ".pki/nssdb"
     store.mkdir(parents=True)
     client("certutil", "-d", f"sql:{store}", "-A", "-t", "C,,", "-n", "test", "-i", root)
     assert PAGE in client(

@@ -64,7 +64,7 @@ def test_http3_is_reached_through_the_router_and_over_ipv6(internet):
         with router.lan.entered():
             home.put("index.html", b"hello")
         home.run_json("bucket", "website", "home", "--public")
-        root = home.own / "root.pem"
+        root = home.directory / "root.pem"
         root.write_text(wait_until(lambda: home.trousseau("certificate", "authority").stdout, 30, home.log))
         for address in (router.public, router.node_v6):
             with internet.entered(), Http3(443, "home.web.localhost", root, address) as browser:
@@ -73,7 +73,8 @@ def test_http3_is_reached_through_the_router_and_over_ipv6(internet):
 
 def test_ipv6_firewall_is_opened_for_https_only(internet):
     with Router(internet) as router, node_behind(router, https="[::]:443") as home:
-        assert router.node_v6 in [port["public_address"] for port in router_of(home)], (router.own / "log").read_text()
+        addresses = [port["public_address"] for port in router_of(home)]
+        assert router.node_v6 in addresses, (router.directory / "log").read_text()
         assert "AccessDenied" in internet.fetch("-k", f"https://[{router.node_v6}]/")
         router.restart()
         assert internet.fetch("-k", f"https://[{router.node_v6}]/") is None
