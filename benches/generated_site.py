@@ -26,7 +26,7 @@ from playwright.sync_api import Browser, sync_playwright
 
 HOST = "site.example.org"
 ROUND_TRIP = 0.05
-ROUNDS = 5
+ROUNDS = 9
 CLIENTS = 50
 VISITS = 1000
 TEXT = {".html", ".css", ".js", ".json", ".svg"}
