@@ -20,4 +20,4 @@ pub use efi::unified_image;
 pub use error::Error;
 pub use initramfs::{Extra, initramfs};
 pub use kernel::Kernel;
-pub use program::loadable_segments;
+pub use program::{erase_unwind_tables, loadable_segments};

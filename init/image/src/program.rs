@@ -5,7 +5,8 @@ use crate::Error;
 use object::LittleEndian as LE;
 use object::elf::{EM_X86_64, FileHeader64, PT_INTERP, SHN_UNDEF};
 use object::pod::{bytes_of, from_bytes};
-use object::read::elf::{FileHeader, ProgramHeader};
+use object::read::elf::{ElfFile64, FileHeader, ProgramHeader};
+use object::read::{Object, ObjectSection};
 
 /// The bytes of `program` up to the end of its last segment. This drops the section table and the
 /// symbols, which come after the segments.
@@ -54,6 +55,20 @@ pub fn loadable_segments(program: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(loaded)
 }
 
+/// Overwrites the unwind tables with zeros, which takes a tenth off the compressed size. Only for a
+/// program that aborts on a panic. The linker keeps them for debuggers, which an appliance lacks.
+pub fn erase_unwind_tables(program: &mut [u8]) {
+    let Ok(file) = ElfFile64::<LE>::parse(&*program) else {
+        return;
+    };
+    let tables =
+        [".eh_frame", ".eh_frame_hdr"].map(|name| file.section_by_name(name)?.file_range());
+    for (start, length) in tables.into_iter().flatten() {
+        let range = start as usize..start.saturating_add(length) as usize;
+        program.get_mut(range).unwrap_or_default().fill(0);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,7 +82,9 @@ mod tests {
 
     #[test]
     fn the_loaded_part_of_a_program_runs() {
-        let whole = this_program();
+        let mut whole = this_program();
+        erase_unwind_tables(&mut whole);
+        assert!(whole != this_program());
         let loaded = loadable_segments(&whole).unwrap();
         assert!(loaded.len() < whole.len());
         let directory = tempfile::tempdir().unwrap();

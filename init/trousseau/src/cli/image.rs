@@ -52,7 +52,10 @@ impl Options {
             None => Kernel::build(),
         }
         .map_err(text)?;
-        let executable = read(Path::new("/proc/self/exe"))?;
+        let mut executable = read(Path::new("/proc/self/exe"))?;
+        if cfg!(panic = "abort") {
+            ::image::erase_unwind_tables(&mut executable);
+        }
         let program = ::image::loadable_segments(&executable).map_err(text)?;
         let initramfs = ::image::initramfs(&program, &kernel.loader, &extras).map_err(text)?;
         let efi = ::image::unified_image(&kernel.stub, &kernel.bz_image, &initramfs, &program);
