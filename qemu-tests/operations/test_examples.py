@@ -287,7 +287,8 @@ PAGES = {
             "--endpoint": "echo two >public/index.html && trousseau key create author\n"
             f"trousseau key allow KEY --bucket blog --read --write && {EXPORT_KEY}",
         },
-        replace={"https://s3.example.org": "http://127.0.0.1:3900"},
+        # The `fail` in the session's .curlrc conflicts with --fail-with-body.
+        replace={"https://s3.example.org": "http://127.0.0.1:3900", "curl": "curl --disable"},
         copy=keys_from("key create"),
     ),
     "docs/operations/https.md": Page(
@@ -478,6 +479,7 @@ def test_skipped_commands_are_not_usage_errors():
     assert own
     with Session(Page(), print) as session:
         session.run(parse(f"{AUTHORIZE_SSH_KEY}\necho Port 2222 >>.ssh/config\ntrousseau up --ssh 127.0.0.1:2222"))
+        session.run(parse("export AWS_ACCESS_KEY_ID=admin"))  # as from-minio.md does
         for text in own:
             no_build = " --kernel missing" if "trousseau image" in text else ""
             # With `command`, the terminal keeps this node running, and another `up` is refused.

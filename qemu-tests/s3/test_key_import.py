@@ -189,15 +189,15 @@ def test_imported_minio_keys_have_the_same_permissions(home, tmp_path):
             "key banned",
             "key objects/disabled (disabled)",
         ]
-        admins = {minio.url: minio.s3, home.url: home.s3}
-        for client in admins.values():
+        for client in minio.s3, home.s3:
             for bucket in ("photos", "other"):
                 client.create_bucket(Bucket=bucket)
             client.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
         for name in (*POLICIES, "member", "banned", *accounts):
-            on_minio, on_node = (
-                allowed_requests(s3_client(url, name, secret, "us-east-1"), admins[url]) for url in admins
-            )
+            # MinIO sometimes resets a connection after it has denied a request.
+            retrying = s3_client(minio.url, name, secret, "us-east-1", retries={"total_max_attempts": 3})
+            on_minio = allowed_requests(retrying, minio.s3)
+            on_node = allowed_requests(s3_client(home.url, name, secret, "us-east-1"), home.s3)
             assert on_node == on_minio and bool(on_node) == (name not in ("network", "banned", "disabled")), name
     assert home.run_json(*command)["changes"] == []
 

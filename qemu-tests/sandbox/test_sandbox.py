@@ -247,6 +247,8 @@ def test_caps_show_declared_and_actual_descriptors(home):
     for name in FILTERED:
         granted = {f"{grant['name']}:{grant['kind']}" for grant in MANIFESTS[name].get("grant", [])}
         dials = {f"{dial['kind']}:outside" for dial in MANIFESTS[name].get("dials", [])}
+        if name == "importer":  # `import --read-through` adds the old store to its manifest.
+            dials.add("host:outside")
         calls = {
             f"{call['service']}/{call['conversation']}:across"
             for call in MANIFESTS[name].get("calls", [])
