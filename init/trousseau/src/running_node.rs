@@ -49,7 +49,7 @@ pub(crate) fn query_with(
     fields.ok_or_else(|| text.trim_end().trim_start_matches("trousseau: ").into())
 }
 
-/// Gives an access key the `rights` of `key allow` on a bucket.
+/// Grants an access key rights on a bucket. `rights` are flags of `key allow`.
 pub(crate) fn allow(data: &Path, key: &str, bucket: &str, rights: &[&str]) -> Result<(), String> {
     let args = [&["key", "allow", key, "--bucket", bucket], rights].concat();
     query(data, &args).map(drop)

@@ -167,7 +167,7 @@ impl Roster {
     }
 
     /// The first rule that the roster violates, as a message. It checks the bounds and the entries,
-    /// and that all keys and all names of members are unique.
+    /// that keys are unique, and that no two members share a name.
     pub fn validation_error(&self) -> Option<String> {
         if self.nodes.len() > NODES_MAX {
             return Some(format!("more than {NODES_MAX} nodes"));
@@ -247,7 +247,7 @@ pub enum AdmissionError {
     /// The cluster has [`NODES_MAX`] nodes.
     #[error("the cluster has reached the limit of {NODES_MAX} nodes")]
     Full,
-    /// The call is invalid: the reason.
+    /// The call is invalid, for the given reason.
     #[error("refused: {0}")]
     Refused(String),
     /// No node can decide at the moment. The caller may retry later.

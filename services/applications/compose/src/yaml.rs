@@ -118,7 +118,7 @@ impl Value {
         }
     }
 
-    /// The entries of a mapping, or the single name that is its short form.
+    /// The entries of a mapping. A bare string counts as one key with a null value.
     pub(crate) fn named(&self) -> Outcome<Vec<(&str, &Self)>> {
         if let Self::Text(name) = self {
             return Ok(vec![(name, &Self::Null)]);

@@ -151,7 +151,7 @@ mod tests {
         }
         assert!(
             interval(false, 9, false) < INTERVAL_MIN,
-            "a new link is noticed quickly"
+            "a restored network is noticed quickly"
         );
     }
 }

@@ -97,7 +97,7 @@ impl Refusals {
         let (code, address) = (words.next().unwrap_or_default(), words.next());
         let mut stop_domain = |why| drop(self.domains.insert(domain.into(), why));
         match (status, code, address) {
-            // The second form means that the update was ignored.
+            // `good 127.0.0.1` means that the update was ignored.
             (_, "badagent", _) | (200, "good", Some("127.0.0.1")) => {
                 self.account = Some("it does not accept this client (badagent)".into());
             }

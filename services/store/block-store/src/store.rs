@@ -259,7 +259,7 @@ impl<D: Disk> Store<D> {
         if !may_be_elsewhere || !self.replication.is_clustered()? {
             return Err(local_error);
         }
-        // Other nodes store this node's packed records by id, and such a copy may exist here too.
+        // Replicas of a packed block are stored by id. This node may have such a replica too.
         let place = BlockLocation::File;
         let file = BlockRef { place, ..*block };
         let opened = match self.open_local(&file).await {

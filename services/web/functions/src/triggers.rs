@@ -29,7 +29,7 @@ const MINUTE_MS: u64 = 60_000;
 /// The maximum number of concurrent triggered calls per bucket. The bucket's remaining instances
 /// are reserved for visitors.
 const PER_BUCKET_MAX: usize = 4;
-/// After a function has failed for this many events, its remaining events wait until the next
+/// Once this many deliveries to a function have failed, its remaining events wait until the next
 /// minute.
 const FAILURES_MAX: usize = 100;
 

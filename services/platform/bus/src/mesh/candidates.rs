@@ -52,8 +52,8 @@ mod tests {
         let mut candidates = Candidates::default();
         let stable = address("192.168.1.20:3901");
         assert!(candidates.learn(stable));
-        for night in 1..=30 {
-            assert!(candidates.learn(([9, 9, 0, night], 3901).into()));
+        for last_octet in 1..=30 {
+            assert!(candidates.learn(([9, 9, 0, last_octet], 3901).into()));
             assert!(!candidates.learn(stable));
         }
         assert_eq!(candidates.sorted().len(), ADDRESSES_MAX);

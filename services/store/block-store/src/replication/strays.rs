@@ -1,8 +1,8 @@
 //! Strays: blocks on this disk that belong to other nodes only. They come from writes and reads
 //! through this node, and from moved partitions.
 //!
-//! Some are kept, because a recently read block is often read again. The others are removed in
-//! steps like garbage, under the control of metadata:
+//! Some are kept, because a recently read block is often read again. The metadata service removes
+//! the others in steps, as it does in garbage collection:
 //!
 //! 1. The strays are condemned.
 //! 2. From then on the shards refuse writes that rely on an earlier confirmation by this node.

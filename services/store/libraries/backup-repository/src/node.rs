@@ -1,4 +1,4 @@
-//! Calls to the node, over the two connections from the `backup` service.
+//! A client for metadata and the block-store, over connections that the `backup` service provides.
 
 use crate::secret::random;
 use crate::{Failure, Result, with_context};

@@ -55,9 +55,9 @@ fn requirement(action: &str) -> Option<Requirement> {
     })
 }
 
-/// Whether ACLs grant the caller access to `target`. Always `false` in a bucket without ACLs. As
-/// with tags, the check is not atomic: if another request replaces the object before the operation
-/// runs, the result still reflects the old object.
+/// Whether ACLs grant the caller access to `target`. Always `false` in a bucket without ACLs. Like
+/// a policy's check of object tags, this check is not atomic: if another request replaces the
+/// object before the operation runs, the result still reflects the old object.
 ///
 /// # Errors
 /// The call to metadata failed.

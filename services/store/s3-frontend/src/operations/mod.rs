@@ -163,7 +163,7 @@ pub(crate) async fn dispatch(
 /// A running operation.
 type RunningOperation<'a> = Pin<Box<dyn Future<Output = Result<Response, S3Error>> + 'a>>;
 
-/// Converts algorithm and type of a stored checksum.
+/// Parses the stored algorithm name and composite flag of a checksum.
 fn algorithm_of<T: AsRef<str>>(stored: &(T, bool)) -> Option<(Algorithm, ChecksumType)> {
     let (name, composite) = stored;
     Some((Algorithm::from_name(name.as_ref())?, type_of(*composite)))

@@ -1,4 +1,4 @@
-//! Tests of the writer thread's waits: for the database's worker, and for further records.
+//! Tests how the writer thread waits for the database's worker and for more records.
 
 use crate::merger::{MERGE_THRESHOLD_FILES, Merger, UNMERGED_FILES_MAX};
 use crate::queue::{Queue, Record, Write};

@@ -1,4 +1,4 @@
-//! The decisions of a recovery, for replicas that a running cluster produces only by chance.
+//! Tests recovery decisions on replica states that are hard to reproduce in a running cluster.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
