@@ -280,6 +280,15 @@ pub(crate) async fn caps(console: &Console) -> Answer {
             lines.push(format!("  {:13} {}", manifest.name, grants.join(" ")));
         }
     }
+    let idle = services.iter().filter(|service| service.state == IDLE);
+    let idle = idle.filter_map(|service| policy.get(&service.name));
+    for manifest in idle.filter(|manifest| manifest.is_built_in()) {
+        let reached = [calls(manifest), outside(&grants.addresses, manifest)].concat();
+        lines.extend([
+            format!("  {:13} {}", manifest.name, declared(manifest).join(" ")),
+            format!("  {:13} is idle; it may reach {}", "", reached.join(" ")),
+        ]);
+    }
     let parts = vec![Report::Table(columns, table), Report::Lines(lines)];
     Ok(Report::Page(parts, rows))
 }
@@ -329,7 +338,7 @@ async fn other_nodes(console: &Console) -> Vec<IpAddr> {
 /// The grants of a manifest, and the conversations that leave the node.
 fn declared(manifest: &Manifest) -> Vec<String> {
     let grants = manifest.grants.iter();
-    let dials = manifest.dials.iter();
+    let (dials, host_root) = (manifest.dials.iter(), manifest.host_root.iter());
     // The service's calls to other nodes, and the conversations that it serves to them.
     let calls = manifest.calls.iter().filter(|call| call.across);
     let serves = manifest.serves.iter();
@@ -340,6 +349,7 @@ fn declared(manifest: &Manifest) -> Vec<String> {
     });
     grants
         .map(|grant| format!("{}:{}", grant.name, grant.kind.as_str()))
+        .chain(host_root.map(|name| format!("{name}:host-directory")))
         .chain(dials.map(|dial| format!("{}:outside", dial.kind.as_str())))
         .chain(calls.map(|call| format!("{}/{}:across", call.service, call.conversation)))
         .chain(served)

@@ -50,6 +50,8 @@ impl ManagedService {
         };
         if !service.runs_locally() {
             service.process.stop(STOP_TIMEOUT);
+        } else if service.manifest().stops_when_idle && service.manifest().is_built_in() {
+            service.process.wait_for_client();
         }
         service
     }
@@ -153,11 +155,13 @@ impl ManagedService {
     }
 
     /// Whether the service is in its desired state: ready if it should run here, otherwise exited.
-    /// The node does not wait for a failing operator-supplied program, or for an installed server.
+    /// The node does not wait for a failing operator-supplied program, an installed server, or a
+    /// service that runs only while it has clients.
     pub(crate) fn is_settled(&self) -> bool {
         let has_failed = self.process.restarts() > 0 || self.process.has_failed();
         match self.runs_locally() {
             true if self.definition.manifest.tree.is_some() => true,
+            true if self.definition.manifest.stops_when_idle => true,
             true => {
                 self.process.is_ready()
                     || (self.definition.manifest.program.is_some() && has_failed)

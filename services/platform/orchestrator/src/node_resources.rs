@@ -1,7 +1,8 @@
 //! Opens the directories and records that a service's manifest declares.
 
-use manifests::Manifest;
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat, openat2};
+use manifests::{HostDirectory, Manifest};
+use protocol::text::os_error;
+use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, openat, openat2, statat};
 use std::os::fd::OwnedFd;
 use supervision::Spawner;
 
@@ -30,6 +31,36 @@ impl NodeResources {
             Ok(directory) => Ok(Some(directory)),
             Err(errno) => Err(format!("cannot open directory {name}: {errno}")),
         }
+    }
+
+    /// Opens the `host_root` of a manifest, if it has one, and replaces its path in `settings` with
+    /// the result. The service also starts without the directory, so that it can report the reason.
+    pub(crate) fn host_root(
+        &self,
+        manifest: &Manifest,
+        settings: &mut [(String, String)],
+    ) -> Option<OwnedFd> {
+        let wanted = manifest.host_root.as_ref()?;
+        let is_path =
+            |(name, path): &&mut (String, String)| name == wanted && path.starts_with('/');
+        let (_, path) = settings.iter_mut().find(is_path)?;
+        let device = |at: &OwnedFd, name: &str| {
+            statat(at, name, AtFlags::EMPTY_PATH).map(|found| found.st_dev)
+        };
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let opened = openat(&self.data, path.as_str(), flags, Mode::empty());
+        let opened = opened.and_then(|directory| Ok((device(&directory, "")?, directory)));
+        let is_own = |found: u64| {
+            let mut own = ["/", "", "blocks", "metadata"].into_iter();
+            own.any(|name| device(&self.data, name) == Ok(found))
+        };
+        let state = match &opened {
+            Ok((found, _)) if is_own(*found) => HostDirectory::Local,
+            Ok(_) => HostDirectory::External,
+            Err(errno) => HostDirectory::Unavailable(os_error(errno)),
+        };
+        *path = state.to_string();
+        opened.ok().map(|(_, directory)| directory)
     }
 
     /// The service's records, by grant name. A record that cannot be opened is skipped.

@@ -317,6 +317,7 @@ fn start(
         }
         volume => volume.flatten(),
     };
+    let host_root = resources.host_root(manifest, &mut settings);
     let started = match [&manifest.root, &manifest.tree, &manifest.folder]
         .map(|name| resources.directory(name.as_ref()))
     {
@@ -326,7 +327,7 @@ fn start(
                 manifest,
                 isolation: Isolation::Full,
                 program,
-                root: root.as_ref().map(AsFd::as_fd),
+                root: root.or(host_root).as_ref().map(AsFd::as_fd),
                 tree: tree.as_ref().map(AsFd::as_fd),
                 folder: folder.as_ref().map(AsFd::as_fd),
                 volume: volume.as_ref().map(AsFd::as_fd),

@@ -8,6 +8,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod endpoint;
+mod host_directory;
 mod manifest;
 mod outside;
 mod policy;
@@ -15,6 +16,7 @@ mod policy;
 pub mod testing;
 
 pub use endpoint::Endpoint;
+pub use host_directory::HostDirectory;
 pub use manifest::{
     CONTAINER_PROFILE, Call, Diagnostic, Dial, Grant, Kind, Limits, Manifest, ManifestError,
     Placement, SCRIPT_PROFILE, Serve, first_container_id,

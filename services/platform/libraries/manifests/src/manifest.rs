@@ -47,6 +47,12 @@ pub struct Manifest {
     /// an empty directory.
     #[serde(default)]
     pub root: Option<String>,
+    /// The name of one of its `settings`. If that holds the path of a host directory, the directory
+    /// is its root filesystem, and it runs as the directory's owner. The supervisor opens the path
+    /// at each start, and replaces the setting with a [`HostDirectory`](crate::HostDirectory). For
+    /// built-in manifests only.
+    #[serde(default)]
+    pub host_root: Option<String>,
     /// Init starts it, not the orchestrator. For built-in services only, because init knows the
     /// daemons by name.
     #[serde(default)]
@@ -83,7 +89,8 @@ pub struct Manifest {
     /// With `tree`: the site whose certificates `https` presents to the server's clients.
     #[serde(default)]
     pub tls_site: Option<String>,
-    /// With `tree`: after an exit with status 0, the server starts again only for its next client.
+    /// After an exit with status 0, an installed server starts again only for its next client. A
+    /// built-in service also waits for its first client.
     #[serde(default)]
     pub stops_when_idle: bool,
     /// With `tree`: the server's data is a replicated volume, and it runs on one node at a time.

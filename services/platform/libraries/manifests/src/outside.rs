@@ -22,6 +22,8 @@ pub enum Outside {
     S3,
     /// The server that changes the DNS records of the operator's domains: `[dns]` in node.toml.
     DnsProvider,
+    /// The S3 store that receives scheduled backups: `endpoint` in `[backup]` of node.toml.
+    BackupStore,
     /// The [`WEB_PORTS`] on any public address.
     PublicWeb,
     /// The same ports on any host name that resolves to a public address outside the members' home
@@ -85,11 +87,12 @@ impl Destination {
 
 impl Outside {
     /// The kinds whose addresses the operator configures.
-    pub const CONFIGURED: [Self; 5] = [
+    pub const CONFIGURED: [Self; 6] = [
         Self::Webhook,
         Self::Nameserver,
         Self::Authority,
         Self::DnsProvider,
+        Self::BackupStore,
         Self::S3,
     ];
 
@@ -101,6 +104,7 @@ impl Outside {
             Self::Authority => "authority",
             Self::Router => "router",
             Self::DnsProvider => "dns-provider",
+            Self::BackupStore => "backup-store",
             Self::PublicWeb => "public-web",
             Self::Internet => "internet",
             Self::S3 => "s3",
@@ -116,6 +120,7 @@ impl Outside {
             Self::Authority => "authority",
             Self::Router => "router",
             Self::DnsProvider => "dns_provider",
+            Self::BackupStore => "backup-store",
             Self::PublicWeb => "https",
             // Every node has this setting. A host name that cannot be resolved fails when it is
             // dialled.

@@ -89,6 +89,12 @@ impl SupervisedProcess {
         self.last_reason = None;
     }
 
+    /// Makes a process that has not started yet idle, so that it waits for its first client.
+    pub fn wait_for_client(&mut self) {
+        self.starts.cancel();
+        self.last_reason = Some(Reason::Idle);
+    }
+
     /// Schedules an idle process to start now.
     pub fn wake(&mut self) {
         if self.is_idle() {

@@ -7,6 +7,7 @@ use manifests::Manifest;
 use protocol::Channel;
 use protocol::channel::MessageError;
 use protocol::start::StartupGrants;
+use rustix::fs::{AtFlags, statat};
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use rustix::process::{Resource, getrlimit};
@@ -131,7 +132,7 @@ impl Spawner {
             },
             network: (options.isolation == Isolation::Full).then(|| self.network.as_fd()),
             separate,
-            user: (separate && self.first_user > 0).then(|| manifest.host_user(self.first_user)),
+            user: self.user_of(options)?.filter(|_| separate),
             cgroup: cgroup.unified(),
             cgroups_v1: &cgroup.controllers(),
             limits: Limits {
@@ -144,6 +145,20 @@ impl Spawner {
             start,
         })
         .map_err(|error| error.to_string())
+    }
+
+    /// The user of a process; `None`: the supervisor's.
+    fn user_of(&self, options: &StartOptions<'_>) -> Result<Option<u32>, String> {
+        if self.first_user == 0 {
+            return Ok(None);
+        }
+        let manifest = options.manifest;
+        let Some(root) = options.root.filter(|_| manifest.host_root.is_some()) else {
+            return Ok(Some(manifest.host_user(self.first_user)));
+        };
+        // The operator's own commands use the same files, and FAT and exFAT have only one owner.
+        let root = statat(root, "", AtFlags::EMPTY_PATH).map_err(|errno| errno.to_string())?;
+        Ok(Some(root.st_uid).filter(|owner| *owner != 0))
     }
 }
 

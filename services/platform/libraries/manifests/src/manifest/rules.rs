@@ -165,6 +165,9 @@ impl Manifest {
         if self.helper && !self.is_built_in() {
             return Some("only a built-in service can be a `helper`".into());
         }
+        if self.host_root.is_some() && !self.is_built_in() {
+            return Some("only a built-in service can have a `host_root`".into());
+        }
         if self.live_settings && !self.is_built_in() {
             return Some("only a built-in service can have `live_settings`".into());
         }

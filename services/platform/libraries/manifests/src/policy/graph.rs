@@ -27,6 +27,7 @@ impl Policy {
     /// - `elsewhere:<service>`: a service on another node. All nodes have the same policy, so its
     ///   own steps have the same names as here.
     /// - `directory:<root>`, `listener:<name>`, `file:<name>`: granted descriptors.
+    /// - `host-directory:<setting>`: the directory of a `host_root`.
     /// - `outside:<kind>`: the addresses of that kind that the operator has configured.
     /// - `network`: any socket (the bus). `spawn`: any process (the orchestrator).
     /// - [`STRANGER`]: a node outside of the cluster.
@@ -52,6 +53,12 @@ impl Policy {
         if let Some(root) = &manifest.root {
             let how = format!("{from} has the directory {root} as its whole file system");
             steps.push((format!("directory:{root}"), how));
+        }
+        if let Some(name) = &manifest.host_root {
+            let how = format!(
+                "{from} has the host directory that is configured as its {name} as its whole file system"
+            );
+            steps.push((format!("host-directory:{name}"), how));
         }
         if let Some(volume) = manifest.volume_service() {
             let how = format!("{from} has the file system on the volume that {volume} serves");
