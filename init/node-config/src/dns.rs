@@ -245,7 +245,7 @@ pub(crate) fn https_destination(url: &str) -> Option<Destination> {
 }
 
 /// The host and port of `HOST[:PORT]`.
-fn destination(text: &str, default_port: u16) -> Option<Destination> {
+pub(crate) fn destination(text: &str, default_port: u16) -> Option<Destination> {
     let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
         Some((host, port)) => (host, port.parse().ok()?),
         None => (text, default_port),

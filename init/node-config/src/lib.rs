@@ -7,6 +7,7 @@
 //! `docs/reference/node-toml.md` has all keys, with an example.
 
 mod authorities;
+mod backup;
 mod cluster;
 mod console;
 mod dns;
@@ -17,6 +18,7 @@ mod values;
 mod webhooks;
 
 pub use authorities::Authorities;
+pub use backup::Backup;
 pub use cluster::{Capacity, Cluster, Copies, Invitation, PeerAddress};
 pub use console::{Console, ConsoleAddress};
 pub use dns::{Dns, DnsProvider};
@@ -97,6 +99,8 @@ pub struct NodeConfig {
     pub cluster: Cluster,
     /// The ssh service.
     pub ssh: Ssh,
+    /// Scheduled backups; `None`: the node makes none.
+    pub backup: Option<Backup>,
 }
 
 /// Network settings. Without a static address, the node uses DHCP. IPv6 is always autoconfigured.
@@ -249,6 +253,7 @@ impl NodeConfig {
             },
             https: self.https.overridden_by(overrides.https),
             dns: overrides.dns.or(self.dns),
+            backup: overrides.backup.or(self.backup),
             console: Console {
                 listen: overrides.console.listen.or(self.console.listen),
             },
@@ -379,13 +384,17 @@ impl NodeConfig {
             .or_else(|| self.web.validation_error(self.https.listen.is_some()))
             .or_else(|| self.https.validation_error())
             .or_else(|| self.dns.as_ref()?.validation_error(&self.https))
+            .or_else(|| self.backup.as_ref()?.validation_error())
             .or_else(|| self.shared_address())
             .or_else(|| self.cluster.validation_error())
     }
 
-    /// Whether the node has to query DNS servers: for a webhook, or for public https.
+    /// Whether the node has to query DNS servers: for a webhook, for public https, or for backups.
     pub fn uses_host_names(&self) -> bool {
-        self.webhooks.have_host_names() || self.https.is_public()
+        let store = self.backup.as_ref().and_then(Backup::destination);
+        self.webhooks.have_host_names()
+            || self.https.is_public()
+            || matches!(store, Some(manifests::Destination::Host { .. }))
     }
 
     /// Reports two services that are configured with the same address.
