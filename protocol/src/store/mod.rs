@@ -2,6 +2,7 @@
 
 pub mod backlog;
 pub mod backup_access;
+pub mod backup_writer;
 pub mod block;
 pub mod bucket_settings;
 pub mod copies;

@@ -45,12 +45,7 @@ impl OutsideStream {
                 Ok(stream) => return Ok(stream),
                 Err(error) => os_error(&error),
             },
-            Err(CallError::Bus(BusError::System(errno))) => {
-                os_error(&io::Error::from_raw_os_error(errno))
-            }
-            // The host name does not resolve.
-            Err(CallError::Bus(BusError::Unreachable(why))) => why,
-            Err(error) => error.to_string(),
+            Err(error) => dial_error(error),
         };
         Err(format!("no connection: {why}"))
     }
@@ -126,6 +121,16 @@ impl OutsideStream {
             Layer::Tcp(socket) => Pin::new(socket),
             Layer::Tls(stream) => Pin::new(stream),
         }
+    }
+}
+
+/// Why [`Bus::dial`] has failed, as a message for the operator.
+pub fn dial_error(error: CallError) -> String {
+    match error {
+        CallError::Bus(BusError::System(errno)) => os_error(&io::Error::from_raw_os_error(errno)),
+        // The host name does not resolve.
+        CallError::Bus(BusError::Unreachable(why)) => why,
+        error => error.to_string(),
     }
 }
 

@@ -11,6 +11,6 @@ mod datagrams;
 mod tls;
 pub mod xml;
 
-pub use connection::OutsideStream;
+pub use connection::{OutsideStream, dial_error};
 pub use datagrams::OutsideDatagrams;
 pub use tls::Tls;

@@ -24,8 +24,6 @@ const CHUNK_BYTES_MIN: usize = 32 * 1024;
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// On average, one in this many keys ends a chunk, chosen by its hash.
 const KEYS_PER_BOUNDARY: u8 = 64;
-/// The interval between progress messages.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of a backup.
 pub(crate) struct BackupResult {
@@ -41,6 +39,7 @@ pub(crate) async fn backup(
     repository: &mut Repository,
     snapshots: &Snapshots,
     chosen: &[String],
+    progress_interval: Duration,
 ) -> Result<BackupResult> {
     let buckets = node.buckets().await?;
     for name in chosen {
@@ -53,7 +52,10 @@ pub(crate) async fn backup(
         .into_iter()
         .partition(|bucket| chosen.is_empty() || chosen.contains(&bucket.name));
     let origin = node.create_origin().await?;
-    let mut progress = Progress::default();
+    let mut progress = Progress {
+        interval: progress_interval,
+        ..Progress::default()
+    };
     let copied = copy_all(node, repository, snapshots, buckets, &mut progress).await;
     snapshots.drop_all(node).await;
     let (mut backup, unsaved) = (copied?, progress.unsaved);
@@ -175,13 +177,15 @@ struct Progress {
     versions: u64,
     bytes: u64,
     unsaved: Vec<Loss>,
+    /// The time between two messages.
+    interval: Duration,
     printed_at: Option<Instant>,
 }
 
 impl Progress {
     fn print(&mut self, bucket: &str) {
         let printed_at = self.printed_at.get_or_insert_with(Instant::now);
-        if printed_at.elapsed() > PROGRESS_INTERVAL {
+        if printed_at.elapsed() > self.interval {
             *printed_at = Instant::now();
             let (versions, mib) = (count(self.versions, "object version"), self.bytes >> 20);
             eprintln!("{versions}, {mib} MiB so far; now in bucket {bucket}");

@@ -12,9 +12,12 @@ use protocol::Channel;
 use protocol::text::count;
 use serde_json::{Value, json};
 use std::path::Path;
+use std::time::Duration;
 
 const READER_ACTIVE: &str = "a restore or a check is reading the backups";
 const VERSION: &str = "object version";
+/// The interval between progress messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Connects to the `backup` service's socket in a data directory.
 type Connect = fn(&Path) -> std::result::Result<Channel, String>;
@@ -58,14 +61,25 @@ pub fn back_up(arguments: &Arguments, data: &Path, connect: Connect) -> Result<R
     let storage = Storage::parse(&arguments.target)?;
     let target = Target::check(data, &storage, arguments.is_new)?;
     let mut repository = Repository::for_writing(storage, arguments.passphrase.as_deref())?;
-    let mut warnings = target.remember();
+    let warnings = target.remember();
     let snapshots = interruption.snapshots(&repository.id_of(target.address.as_bytes()));
-    let mut result = Node::run(socket, async |node| {
-        backup::backup(node, &mut repository, &snapshots, &arguments.buckets).await
+    let result = Node::run(socket, async |node| {
+        let chosen = &arguments.buckets;
+        backup::backup(node, &mut repository, &snapshots, chosen, PROGRESS_INTERVAL).await
     })?;
+    finish_backup(repository, result, arguments.keep, warnings)
+}
+
+/// Cleans up after a backup, and describes it. The first line of the report is the summary.
+pub(crate) fn finish_backup(
+    mut repository: Repository,
+    mut result: backup::BackupResult,
+    keep: Option<usize>,
+    mut warnings: Vec<String>,
+) -> Result<Report> {
     let (name, written) = (&result.name, repository.written);
 
-    let cleanup = clean_up(&mut repository, &result, arguments.keep);
+    let cleanup = clean_up(&mut repository, &result, keep);
     let cleanup = cleanup.map_err(with_context(format!(
         "backup {name} was created, but cleanup failed"
     )))?;

@@ -3,7 +3,7 @@
 //!
 //! This code runs in the CLI process. The `backup` service passes it connections to the metadata
 //! and block-store services. Bucket snapshots provide a point-in-time view while clients keep
-//! writing.
+//! writing. For backups on a schedule, the `backup-writer` service runs it through [`scheduled`].
 //!
 //! Code map: [`command`] runs the commands, [`backup`] and [`restore`] copy the data, [`catalog`]
 //! finds backups, [`maintenance`] checks them and removes old ones, [`records`] defines their
@@ -28,6 +28,7 @@ mod process;
 mod records;
 mod repository;
 mod restore;
+mod scheduled;
 mod secret;
 mod snapshots;
 mod storage;
@@ -39,5 +40,6 @@ pub use arguments::{Arguments, read_passphrase};
 pub use command::{Report, back_up, check, delete, list, restore_from};
 pub use directories::{DirectoryBackup, DirectoryBackups};
 pub use node::{Node, call_metadata};
+pub use scheduled::{ScheduledBackup, ScheduledTarget};
 
 use s3_client::{Failure, Result, with_context};

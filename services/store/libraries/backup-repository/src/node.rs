@@ -69,6 +69,19 @@ impl Node {
         })
     }
 
+    /// Like [`Node::run`], over connections to metadata and to the block-store from the bus.
+    pub(crate) fn run_over<T>(
+        [metadata, blocks]: [Channel; 2],
+        command: impl AsyncFnOnce(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let event_loop = runtime::event_loop().map_err(with_context("event loop"))?;
+        LocalSet::new().block_on(&event_loop, async {
+            let metadata = Client::new(metadata).map_err(with_context("metadata"))?;
+            let blocks = Client::new(blocks).map_err(with_context("block-store"))?;
+            command(&Self::from_clients(metadata, blocks)).await
+        })
+    }
+
     /// Uses existing connections, for a service that gets them from the bus.
     pub fn from_clients(metadata: Client<Metadata>, blocks: Client<Blocks>) -> Self {
         Self {

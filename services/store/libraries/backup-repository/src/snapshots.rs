@@ -16,7 +16,8 @@ const SNAPSHOT_TTL_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Pairs of bucket ID and snapshot number.
 type SnapshotList = Arc<Mutex<Vec<(BucketId, u64)>>>;
 
-/// Handles termination signals.
+/// Handles termination signals. The default handles none.
+#[derive(Default)]
 pub(crate) struct Interruption(SnapshotList);
 
 impl Interruption {

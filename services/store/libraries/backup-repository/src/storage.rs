@@ -28,10 +28,13 @@ impl Storage {
         let Some(path) = text.strip_prefix("s3://") else {
             return Ok(Self::Directory(text.into()));
         };
-        let bucket = Bucket::parse(path)?;
-        // Probe without the long retries, so that a wrong address fails within seconds.
+        Self::probed(&Bucket::parse(path)?)
+    }
+
+    /// Probes a bucket without the long retries, so that a wrong address fails within seconds.
+    pub(crate) fn probed(bucket: &Bucket) -> Result<Self> {
         bucket.probe()?;
-        Ok(Self::from_bucket(&bucket))
+        Ok(Self::from_bucket(bucket))
     }
 
     pub(crate) fn from_bucket(bucket: &Bucket) -> Self {

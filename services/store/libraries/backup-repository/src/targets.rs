@@ -28,10 +28,7 @@ impl Target {
     /// Refuses a target that seems to be unmounted. `is_new` ignores the target's recorded state.
     pub(crate) fn check(data: &Path, storage: &Storage, is_new: bool) -> Result<Self> {
         let (address, is_local) = match storage {
-            Storage::Bucket(bucket) => (
-                format!("{} at {}", bucket.object_url(""), bucket.endpoint()),
-                false,
-            ),
+            Storage::Bucket(bucket) => (bucket_address(bucket), false),
             Storage::Directory(directory) => {
                 let path = resolve(directory)?;
                 (path.display().to_string(), is_local(data, &path)?)
@@ -98,6 +95,11 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// The address of a target in a bucket.
+pub(crate) fn bucket_address(bucket: &s3_client::Bucket) -> String {
+    format!("{} at {}", bucket.object_url(""), bucket.endpoint())
 }
 
 /// The canonical path of a target, with symlinks and `..` resolved. Fails if its parent directory

@@ -1,14 +1,17 @@
 //! The HTTP client: trusted CAs, proxy and timeouts.
 
+use crate::dialled::{Dial, Dialler};
 use crate::{Result, with_context};
 use std::sync::Arc;
 use std::time::Duration;
+use ureq::config::Config;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, DefaultConnector, NextTimeout, Transport,
+    Buffers, ConnectionDetails, Connector, DefaultConnector, NextTimeout, RustlsConnector,
+    Transport,
 };
-use ureq::{Agent, Error};
+use ureq::{Agent, Error, Proxy};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -23,30 +26,51 @@ pub(crate) fn new(
         None => RootCerts::WebPki,
         Some(file) => {
             let text = std::fs::read(&file).map_err(with_context(&file))?;
-            let mut certificates: Vec<Certificate<'static>> = Vec::new();
-            for item in parse_pem(&text) {
-                if let PemItem::Certificate(certificate) = item.map_err(with_context(&file))? {
-                    certificates.push(certificate);
-                }
-            }
-            RootCerts::new_with_certs(&certificates)
+            RootCerts::new_with_certs(&certificates(&text).map_err(with_context(&file))?)
         }
     };
+    let config = config(roots, Proxy::try_from_env().filter(|_| !is_direct));
+    let connector = DefaultConnector::new().chain(StallTimeout(stall_timeout));
+    let resolver = DefaultResolver::default();
+    Ok(Agent::with_parts(config, connector, resolver))
+}
+
+/// A client that gets its sockets from `dial`. It trusts Mozilla's root CAs and `authorities` (PEM).
+pub(crate) fn dialled(dial: Dial, authorities: &str, stall_timeout: Duration) -> Result<Agent> {
+    let private = certificates(authorities.as_bytes()).map_err(with_context("authorities"))?;
+    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+    let roots = public.map(|one| Certificate::from_der(one)).chain(private);
+    let dialler = Dialler(dial);
+    let connector = (dialler.clone())
+        .chain(StallTimeout(stall_timeout))
+        .chain(RustlsConnector::default());
+    let config = config(roots.into(), None);
+    Ok(Agent::with_parts(config, connector, dialler))
+}
+
+fn certificates(pem: &[u8]) -> std::result::Result<Vec<Certificate<'static>>, Error> {
+    let mut certificates = Vec::new();
+    for item in parse_pem(pem) {
+        if let PemItem::Certificate(certificate) = item? {
+            certificates.push(certificate);
+        }
+    }
+    Ok(certificates)
+}
+
+fn config(roots: RootCerts, proxy: Option<Proxy>) -> Config {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = TlsConfig::builder()
         .root_certs(roots)
         .unversioned_rustls_crypto_provider(provider)
         .build();
-    let config = Agent::config_builder()
+    Agent::config_builder()
         .tls_config(tls)
-        .proxy(ureq::Proxy::try_from_env().filter(|_| !is_direct))
+        .proxy(proxy)
         .http_status_as_error(false)
         .max_redirects(0)
         .timeout_connect(Some(CONNECT_TIMEOUT))
-        .build();
-    let connector = DefaultConnector::new().chain(StallTimeout(stall_timeout));
-    let resolver = DefaultResolver::default();
-    Ok(Agent::with_parts(config, connector, resolver))
+        .build()
 }
 
 /// A timeout for each read and write. ureq's own timeouts cover whole request phases, so they would

@@ -4,12 +4,14 @@
 
 mod account;
 mod agent;
+mod dialled;
 mod failure;
 pub mod streaming;
 #[cfg(test)]
 mod tests;
 
 pub use account::Account;
+pub use dialled::Dial;
 pub use failure::{Failure, Result, with_context};
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -79,6 +81,27 @@ impl Bucket {
 
     /// Like [`Self::parse`], with the settings that `variable` returns.
     pub fn with(path: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+        let setting = |name: &str| variable(name).filter(|value| !value.is_empty());
+        let account = || Account::with(&format!("s3://{path}"), &variable);
+        Self::new(path, account, |endpoint| {
+            let is_direct = endpoint.starts_with("http://127.")
+                || setting("NO_PROXY").is_some_and(|hosts| hosts == "*");
+            agent::new(setting("AWS_CA_BUNDLE"), is_direct, STALL_TIMEOUT)
+        })
+    }
+
+    /// A client for a confined service. It gets its sockets from `dial`, and also trusts the CAs in
+    /// `authorities` (PEM).
+    pub fn dialled(path: &str, account: Account, dial: Dial, authorities: &str) -> Result<Self> {
+        let agent = |_: &str| agent::dialled(dial, authorities, STALL_TIMEOUT);
+        Self::new(path, || Ok(account), agent)
+    }
+
+    fn new(
+        path: &str,
+        account: impl FnOnce() -> Result<Account>,
+        agent: impl FnOnce(&str) -> Result<Agent>,
+    ) -> Result<Self> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         s3_wire::names::validate_bucket_name(bucket)
             .map_err(with_context(format!("s3://{path}")))?;
@@ -86,14 +109,11 @@ impl Bucket {
             "" => String::new(),
             prefix => format!("{prefix}/"),
         };
-        let setting = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let account = Account::with(&format!("s3://{path}"), &variable)?;
+        let account = account()?;
         let host = HeaderValue::from_str(account.host()).map_err(with_context(account.host()))?;
         let endpoint = account.endpoint;
-        let is_direct = endpoint.starts_with("http://127.")
-            || setting("NO_PROXY").is_some_and(|hosts| hosts == "*");
         Ok(Self {
-            agent: agent::new(setting("AWS_CA_BUNDLE"), is_direct, STALL_TIMEOUT)?,
+            agent: agent(&endpoint)?,
             retry_timeout: RETRY_TIMEOUT,
             retry_delay: RETRY_DELAY,
             endpoint,

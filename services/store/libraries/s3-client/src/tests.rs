@@ -44,6 +44,30 @@ fn stalled_upload_fails() {
     assert!(error.0.contains("timeout"), "{error}");
 }
 
+/// Like [`scripted_bucket`], with the sockets of a confined service.
+fn dialled_bucket(responses: &'static [&'static str]) -> Bucket {
+    let bucket = scripted_bucket(responses);
+    let address = bucket.host.to_str().unwrap().to_owned();
+    let dial: Dial = std::sync::Arc::new(move || {
+        let socket = std::net::TcpStream::connect(&address).unwrap();
+        socket.set_nonblocking(true).unwrap();
+        Ok(socket.into())
+    });
+    Bucket {
+        agent: agent::dialled(dial, "", Duration::from_secs(1)).unwrap(),
+        ..bucket
+    }
+}
+
+#[test]
+fn dialled_connections_time_out_and_are_replaced() {
+    let bucket = dialled_bucket(&[""]).with_retry_timeout(Duration::ZERO);
+    let error = bucket.put("pack", &vec![0; 32 << 20]).unwrap_err();
+    assert!(error.0.contains("timeout"), "{error}");
+    let bucket = dialled_bucket(&["HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhe", HELLO]);
+    assert_eq!(bucket.get("pack", None).unwrap().unwrap(), b"hello");
+}
+
 #[test]
 fn stalled_download_is_retried() {
     let bucket = scripted_bucket(&["HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhe", HELLO]);

@@ -1,0 +1,58 @@
+//! The conversation in which `console` asks `backup-writer` for a scheduled backup.
+
+use crate::wire::Conversation;
+use serde::{Deserialize, Serialize};
+
+/// The name of the service.
+pub const SERVICE: &str = "backup-writer";
+/// The longest message in an answer, in bytes.
+pub const MESSAGE_BYTES_MAX: usize = 1_000;
+
+/// Marker of this conversation. The answer comes when the backup has ended, and closing the
+/// connection interrupts it. A repeated call reuses the data that the interrupted one has written.
+pub enum BackupWriter {}
+
+impl Conversation for BackupWriter {
+    type Call = WriteBackup;
+    /// The error says why no backup was created.
+    type Answer = Result<WrittenBackup, String>;
+    const NAME: &'static str = "write-backup";
+    const NUMBER: u8 = 57;
+    const VERSION: u8 = 1;
+}
+
+/// Backs up the whole store to the target in `[backup]`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteBackup {
+    /// The target to which the other fields refer. The call fails if another one is configured.
+    pub target: String,
+    /// Where the target was at the last backup; `None` before the first.
+    pub previous: Option<TargetLocation>,
+    /// The operator accepts a target without its earlier backups, or on the node's own disk.
+    pub is_new: bool,
+}
+
+/// Where a target is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TargetLocation {
+    /// On a file system that holds the node's data or its operating system.
+    Local,
+    /// On another file system, or in another store.
+    External,
+}
+
+/// A backup that was created.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenBackup {
+    /// Its name.
+    pub name: String,
+    /// A sentence with its name and size.
+    pub summary: String,
+    /// Whether it has all objects, and the cleanup has succeeded.
+    pub is_success: bool,
+    /// What needs the operator's attention: unreadable objects, or damage in the target.
+    pub problem: Option<String>,
+    /// Where it is.
+    pub location: TargetLocation,
+}

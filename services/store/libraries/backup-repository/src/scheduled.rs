@@ -1,0 +1,135 @@
+//! A backup that the `backup-writer` service makes. No operator reads its warnings as it runs, so it
+//! refuses a target that the command would only warn about.
+
+use crate::files::Files;
+use crate::node::Node;
+use crate::repository::Repository;
+use crate::snapshots::Interruption;
+use crate::storage::Storage;
+use crate::targets::bucket_address;
+use crate::{Failure, Result, backup, command, process};
+use protocol::Channel;
+use protocol::backup_writer::{TargetLocation, WriteBackup, WrittenBackup};
+use s3_client::Bucket;
+use std::time::Duration;
+
+/// The interval between progress messages, which go to the node's log.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const ACCEPT: &str = "run `trousseau backup now --new`";
+
+/// Where a scheduled backup goes.
+pub enum ScheduledTarget {
+    /// A prefix in a bucket.
+    Bucket(Box<Bucket>),
+    /// The root directory of this process.
+    Root(TargetLocation),
+}
+
+/// One backup of the whole store.
+pub struct ScheduledBackup {
+    /// The configured target.
+    pub target: ScheduledTarget,
+    /// The passphrase of an encrypted target.
+    pub passphrase: Option<String>,
+    /// The number of backups to keep.
+    pub keep: Option<usize>,
+    /// Identifies the locks and snapshots that an interrupted backup of this node has left.
+    pub node_key: String,
+    /// The connections to metadata and to the block-store.
+    pub connections: [Channel; 2],
+}
+
+impl ScheduledBackup {
+    /// Makes the backup, and blocks until it has ended. Only one may run on a node at a time.
+    ///
+    /// # Errors
+    /// No backup was created.
+    pub fn run(self, call: &WriteBackup) -> Result<WrittenBackup> {
+        process::set_service_tag(&self.node_key);
+        let (storage, address, location) = match &self.target {
+            ScheduledTarget::Bucket(bucket) => (
+                Storage::probed(bucket)?,
+                bucket_address(bucket),
+                TargetLocation::External,
+            ),
+            ScheduledTarget::Root(location) => (
+                Storage::Directory("/".into()),
+                call.target.clone(),
+                *location,
+            ),
+        };
+        check_target(&storage, location, call)?;
+        let mut repository = Repository::for_writing(storage, self.passphrase.as_deref())?;
+        let snapshots = Interruption::default().snapshots(&repository.id_of(address.as_bytes()));
+        let result = Node::run_over(self.connections, async |node| {
+            backup::backup(node, &mut repository, &snapshots, &[], PROGRESS_INTERVAL).await
+        })?;
+        let name = result.name.clone();
+        let (lines, is_success) =
+            match command::finish_backup(repository, result, self.keep, Vec::new()) {
+                Ok(report) => (report.lines, report.is_success),
+                Err(error) => (vec![format!("Created backup {name}."), error.0], false),
+            };
+        let mut lines = lines.iter().map(|line| line.trim());
+        Ok(WrittenBackup {
+            name,
+            summary: lines.next().unwrap_or_default().into(),
+            problem: Some(Vec::from_iter(lines).join(" ")).filter(|text| !text.is_empty()),
+            is_success,
+            location,
+        })
+    }
+}
+
+/// Refuses a target that may be the mount point of a missing disk, or that has lost its backups.
+fn check_target(storage: &Storage, location: TargetLocation, call: &WriteBackup) -> Result<()> {
+    let problem = match (call.previous, location) {
+        _ if call.is_new => return Ok(()),
+        (None | Some(TargetLocation::External), TargetLocation::Local) => format!(
+            "the directory is on this node's own file system. Is its disk mounted? To back up there anyway, {ACCEPT}"
+        ),
+        (Some(_), _) if !Files::exist(storage)? => {
+            let question = match storage {
+                Storage::Directory(_) => " Is its disk mounted?",
+                Storage::Bucket(_) => "",
+            };
+            format!("the earlier backups are missing.{question} To start over there, {ACCEPT}")
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure(problem))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use TargetLocation::{External, Local};
+
+    #[test]
+    fn mount_point_without_its_disk_is_refused() {
+        let [empty, used] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        Repository::for_writing(Storage::Directory(used.path().into()), None).unwrap();
+        for (directory, previous, location, is_accepted) in [
+            (&empty, None, External, true),
+            (&empty, None, Local, false),
+            (&empty, Some(External), External, false),
+            (&empty, Some(Local), Local, false),
+            (&used, None, Local, false),
+            (&used, Some(External), Local, false),
+            (&used, Some(External), External, true),
+            (&used, Some(Local), Local, true),
+        ] {
+            let accepts = |is_new| {
+                let call = WriteBackup {
+                    target: String::new(),
+                    previous,
+                    is_new,
+                };
+                let storage = Storage::Directory(directory.path().into());
+                check_target(&storage, location, &call).is_ok()
+            };
+            assert_eq!(accepts(false), is_accepted, "{previous:?} {location:?}");
+            assert!(accepts(true));
+        }
+    }
+}
