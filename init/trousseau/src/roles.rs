@@ -64,6 +64,7 @@ const ROLES: &[Role] = &[
     role!("http3", http3::MANIFEST, http3::run),
     role!("notifier", notifier::MANIFEST, notifier::run, settings::notifier),
     role!("backup", backup::MANIFEST, backup::run),
+    role!("backup-writer", backup_writer::MANIFEST, backup_writer::run, settings::backup_writer),
     role!("importer", importer::MANIFEST, importer::run),
     role!("volume", volume::MANIFEST, volume::run),
     role!("volume-mount", volume_mount::MANIFEST, volume_mount::run),

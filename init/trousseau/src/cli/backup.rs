@@ -43,6 +43,8 @@ pub(super) struct Options {
 
 #[derive(Subcommand)]
 enum Command {
+    #[command(flatten)]
+    Scheduled(store_commands::BackupCommand),
     /// List the backups, oldest first.
     #[command(add = local("backup list /mnt/usb/trousseau"))]
     List(Target),
@@ -79,12 +81,17 @@ pub(super) struct Passphrase {
 }
 
 impl Options {
-    pub(super) fn run(self, shared: &SharedOptions) -> Result<ExitCode, Error> {
+    pub(super) fn run(
+        self,
+        shared: &SharedOptions,
+        send_to_node: impl FnOnce() -> Result<ExitCode, Error>,
+    ) -> Result<ExitCode, Error> {
         if self.server.is_some() {
             return Ok(show_output(self.back_up_server(&shared.data)?, shared.json));
         }
         let to_arguments = |target: Target| arguments(target.target, target.passphrase, Vec::new());
         let report = match self.command {
+            Some(Command::Scheduled(_)) => return send_to_node(),
             Some(Command::List(target)) => backup_repository::list(&to_arguments(target)),
             Some(Command::Check(target)) => backup_repository::check(&to_arguments(target)),
             Some(Command::Delete { target, backup }) => {

@@ -98,7 +98,11 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 fn read_config(file: &Path) -> Result<String, String> {
     let text = text_file::read(file)?;
     let checked = NodeConfig::parse(&text);
-    checked.map_err(|error| error.in_file(file))?;
+    let backup = checked.map_err(|error| error.in_file(file))?.backup;
+    if backup.is_some_and(|backup| backup.directory().is_some()) {
+        let problem = "target in [backup]: an appliance needs an s3:// target";
+        return Err(format!("{}: {problem}", file.display()));
+    }
     Ok(text)
 }
 

@@ -237,7 +237,7 @@ fn dispatch(
     }
     let result: Output = match command {
         Command::Up(options) => return options.run(shared),
-        Command::Backup(options) => return options.run(shared),
+        Command::Backup(options) => return options.run(shared, send_to_node),
         Command::Restore(options) => return options.run(shared),
         Command::Import(options) => return options.run(shared),
         Command::Caps(options) => return options.answer(shared).unwrap_or_else(send_to_node),

@@ -233,6 +233,36 @@ pub(super) fn notifier(&Facts { node, .. }: &Facts<'_>) -> notifier::Settings {
     }
 }
 
+pub(super) fn backup_writer(facts: &Facts<'_>) -> backup_writer::Settings {
+    let backup = facts.node.backup.clone().unwrap_or_default();
+    let expose = |secret: &Option<node_config::Secret>| Some(secret.as_ref()?.expose().to_owned());
+    let bucket = |path: &str| backup_writer::BucketSettings {
+        path: path.into(),
+        endpoint: backup.endpoint().unwrap_or_default().into(),
+        region: backup.region().into(),
+        access_key: backup.access_key.clone().unwrap_or_default(),
+        secret_key: expose(&backup.secret_key).unwrap_or_default(),
+    };
+    backup_writer::Settings {
+        target: backup.address(),
+        bucket: backup.bucket().map(bucket),
+        passphrase: expose(&backup.passphrase),
+        keep: backup.keep.map(usize::from),
+        node_key: facts.node_key.to_string(),
+    }
+}
+
+fn backup_schedule(backup: &node_config::Backup) -> store_commands::BackupSchedule {
+    store_commands::BackupSchedule {
+        target: backup.address(),
+        is_shared: backup.bucket().is_some(),
+        timing: match backup.time_ms() {
+            Some(time_ms) => store_commands::BackupTiming::Daily(time_ms),
+            None => store_commands::BackupTiming::Interval(backup.interval_ms()),
+        },
+    }
+}
+
 /// The server list is empty if the node never needs to resolve a host name.
 pub(super) fn resolver(facts: &Facts<'_>) -> resolver::Settings {
     let (node, policy) = (facts.node, facts.policy);
@@ -308,6 +338,7 @@ pub(super) fn console(facts: &Facts<'_>) -> store_commands::Settings {
         },
         root_key: node.s3.access_key.clone().zip(node.s3.secret_key.clone()),
         address: public_address(node),
+        backup: node.backup.as_ref().map(backup_schedule),
     }
 }
 
@@ -369,6 +400,9 @@ pub(super) fn destinations(facts: &Facts<'_>) -> Destinations {
     }
     if let Some(server) = node.dns.as_ref().and_then(|dns| dns.destination()) {
         all.add(Outside::DnsProvider, "dns", server);
+    }
+    if let Some(server) = node.backup.as_ref().and_then(|backup| backup.destination()) {
+        all.add(Outside::BackupStore, backup_writer::STORE, server);
     }
     let s3 = listeners::local(s3_address(node));
     all.add(Outside::S3, OWN_S3, Destination::Address(s3));

@@ -21,6 +21,13 @@ http = "[::]:8080"
 domains = ["A.org"]
 open_ports = true
 
+[backup]
+target = "s3://backups"
+endpoint = "https://c.org"
+access_key = "backups"
+secret_key = "secret-of-backups"
+passphrase = "passphrase-of-backups"
+
 [webhooks]
 hook = "https://b.org/secret-of-hook"
 mail = "smtps://u:p@10.0.0.25/me@a.org"
@@ -57,6 +64,8 @@ fn each_secret_goes_to_one_service() {
             ("secret-of-root", "console"),
             ("secret-of-hook", "notifier"),
             ("secretOfDns0", "names"),
+            ("secret-of-backups", "backup-writer"),
+            ("passphrase-of-backups", "backup-writer"),
             ("[1,2,3,4,5,6]", "certificates"),
         ] {
             let has_secret =
@@ -81,7 +90,12 @@ settings = { place = "$zone", other = "$unknown" }
     on_node(NODE, &[("own.toml", own)], |facts| {
         let settings = settings::orchestrator(facts);
         assert_eq!(settings.services.get("names"), Some(&None));
-        assert!(settings.variables.keys().eq(["authorities", "zone"]));
+        assert!(
+            settings
+                .variables
+                .keys()
+                .eq(["authorities", "backup-directory", "zone"])
+        );
     });
 }
 

@@ -24,7 +24,7 @@ fn each_role_has_the_name_in_its_manifest() {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 18);
+    assert_eq!(policy.services().len(), 19);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
@@ -81,6 +81,7 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("http3", &[], &[]),
         ("metadata", &["peers"], &["upkeep"]),
         ("backup", &["backup"], &["object-blocks"]),
+        ("backup-writer", &["backup"], &["object-blocks"]),
         ("importer", &["import"], &["object-blocks"]),
     ] {
         assert_eq!(
@@ -104,6 +105,8 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("console", "metadata:keys", true),
         ("console", "metadata:objects", false),
         ("console", "metadata:backup", false),
+        ("console", "host-directory:backup-directory", false),
+        ("backup-writer", "host-directory:backup-directory", true),
         ("debug-ssh", "metadata:backup", false),
         ("debug-ssh", "metadata:keys", true),
         ("web", "block-store:object-blocks", false),
@@ -141,6 +144,7 @@ fn only_one_service_may_dial_each_kind_of_destination() {
         ("router", "portmap"),
         ("dns-provider", "names"),
         ("public-web", "reach"),
+        ("backup-store", "backup-writer"),
     ];
     for (manifest, (kind, client)) in policy
         .all()

@@ -7,13 +7,13 @@
 use super::settings::{self, lowercase};
 use init::Facts;
 use manifests::{Manifest, Outside};
-use node_config::{AcmeDirectory, Authorities};
+use node_config::{AcmeDirectory, Authorities, Backup};
 use std::fmt::Display;
 
 /// The value of the setting with this name; empty if it is not set, `None` if the name is unknown.
 pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
     let (node, https) = (facts.node, &facts.node.https);
-    let dns = node.dns.as_ref();
+    let (dns, backup) = (node.dns.as_ref(), node.backup.as_ref());
     let flag = |is_set: bool| join_spaced(is_set.then_some("yes"));
     let destinations = |kind| pairs(settings::destinations(facts).of(kind));
     Some(match name {
@@ -64,6 +64,12 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         "dns_login" => join_spaced(dns.and_then(|dns| dns.login())),
         "dns_url" => join_spaced(dns.and_then(|dns| dns.url())),
         "dns_zone" => join_spaced(dns.and_then(|dns| dns.zone.as_ref())),
+
+        "backup-target" => join_spaced(backup.map(Backup::address)),
+        "backup-store" => destinations(Outside::BackupStore),
+        // An appliance mounts no other disk.
+        "backup-directory" if settings::is_appliance(facts) => String::new(),
+        "backup-directory" => join_spaced(backup.and_then(Backup::directory)),
 
         "old-stores" => join_spaced(
             facts

@@ -22,7 +22,7 @@ pub(crate) fn overdue(times: Option<BackupTimes>, now_ms: u64) -> Option<Finding
             format_duration(age_ms),
             format_duration(interval_ms)
         ),
-        remedy: "Check why backups have stopped (with the package's timer: `systemctl status trousseau-backup`), or run `trousseau backup TARGET`.".into(),
+        remedy: "Check why backups have stopped (with [backup]: `trousseau status` on its node; with the package's timer: `systemctl status trousseau-backup`), or run `trousseau backup TARGET`.".into(),
     })
 }
 

@@ -1,6 +1,7 @@
 //! The store's commands: their definitions, and the function that runs each.
 
 use crate::buckets::functions::FunctionCommand;
+use crate::scheduled_backups::BackupCommand;
 use crate::{
     access_keys, applications, buckets, certificates, clock, disk, explain, history, kms, layout,
     leaving, maintenance, prometheus, publish, reach, recovery, requests, signed, snapshots,
@@ -69,6 +70,9 @@ pub(crate) enum Command {
     /// Manage the snapshots of a bucket.
     #[command(subcommand)]
     Snapshot(snapshots::Command),
+    /// Control the scheduled backups.
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Manage the KMS keys for encryption at rest.
     #[command(subcommand)]
     Kms(kms::Command),
@@ -185,6 +189,7 @@ impl Command {
                 path: (bucket, key),
             } => explain::explain(console, &bucket, &key).await,
             Self::Snapshot(command) => command.run(console).await,
+            Self::Backup(command) => command.run().await,
             Self::Kms(command) => command.run(console).await,
             Self::Publish { bucket } => publish::publish(console, &bucket).await,
             Self::Reach { host } => reach::reach(console, host.as_deref()).await,

@@ -37,6 +37,7 @@ mod requests;
 mod roles;
 mod router;
 mod safety;
+mod scheduled_backups;
 pub mod server_backups;
 mod servers;
 mod signed;
@@ -49,6 +50,7 @@ mod vault;
 pub use buckets::functions::{FunctionCommand, LimitOptions};
 pub use commands::APPLICATION;
 pub use key_import::Options as KeyImportOptions;
+pub use scheduled_backups::{BackupCommand, BackupSchedule, BackupTiming};
 
 use console::Console;
 use manifests::BuiltIn;
@@ -71,6 +73,8 @@ pub struct Settings {
     pub root_key: Option<(String, String)>,
     /// Where this node serves web sites and https.
     pub address: PublicAddress,
+    /// When this node makes backups; `None`: never.
+    pub backup: Option<BackupSchedule>,
 }
 
 /// Runs the `console` service with the store's commands. Creates the access key from `node.toml`
@@ -83,11 +87,13 @@ pub fn run(
 ) -> Result<(), console::Error> {
     let has_https = settings.address.https_port.is_some();
     publish::set_address(settings.address);
+    scheduled_backups::configure(settings.backup);
     history::open(given.descriptor("history").ok());
     let prepare = async |console: &Rc<Console>| {
         tokio::task::spawn_local(history::record(console.clone()));
         tokio::task::spawn_local(applications::follow(console.clone()));
         tokio::task::spawn_local(servers::inventory::publish(console.clone()));
+        tokio::task::spawn_local(scheduled_backups::follow(console.clone()));
         if has_https {
             tokio::task::spawn_local(certificate_status::Survey::repeat(console.clone()));
         }
@@ -105,6 +111,7 @@ pub fn run(
         let settings: Settings = serde_json::from_str(encoded).ok()?;
         publish::set_address(settings.address);
         tokio::task::spawn_local(servers::inventory::publish(console.clone()));
+        scheduled_backups::configure(settings.backup);
         Some(settings.console)
     };
     console::run(

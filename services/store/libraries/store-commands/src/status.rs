@@ -162,10 +162,11 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
 /// Output fields and notes that are unrelated to replication: backups, certificates, port
 /// forwarding, reachability, clocks and policies.
 async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
-    let (clocks, policies, backups, imports, survey, ports, tests) = tokio::join!(
+    let (clocks, policies, backups, (schedule, failed_backups), imports, survey, ports, tests) = tokio::join!(
         crate::clock::findings(console),
         crate::policy_status::findings(console),
         optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes)),
+        crate::scheduled_backups::status(console),
         optional_with_timeout(QUERY_TIMEOUT, crate::imports::findings(console)),
         Survey::recent(console),
         router::ports(console),
@@ -178,6 +179,7 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
             .iter()
             .map(|at| ("last_backup_ms", at.last_ms.into())),
     );
+    fields.extend(schedule);
     fields.extend(router::to_json(&ports).map(|ports| ("router", ports)));
     if !tests.is_empty() {
         fields.push(("public", tests.iter().map(reach::sentence).collect()));
@@ -186,6 +188,7 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
     let overdue = Vec::from_iter(backup_times::overdue(backups, runtime::unix_ms()));
     let (ports, tests) = (router::findings(&ports, &tests), reach::findings(&tests));
     let notes = [
+        failed_backups,
         overdue,
         imports.unwrap_or_default(),
         survey.findings,

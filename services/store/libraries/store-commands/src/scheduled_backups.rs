@@ -1,0 +1,289 @@
+//! The backups of `[backup]`: starts `backup-writer` when one is due, and `backup now`.
+//!
+//! Each node keeps a [`Record`] in the vault. So the schedule survives a restart, nodes with the
+//! same bucket take turns, and the node that sends the alerts knows the failures of all others.
+
+mod record;
+
+pub use record::{BackupSchedule, BackupTiming};
+
+use crate::safety::Finding;
+use crate::{QUERY_TIMEOUT, vault};
+use clap::Subcommand;
+use command_syntax::admin;
+use console::report::{Answer, CommandError, done};
+use console::{Console, optional_with_timeout};
+use protocol::backup_writer::{BackupWriter, SERVICE, WriteBackup, WrittenBackup};
+use protocol::membership::{Member, MemberState};
+use protocol::metadata::request::DeleteVaultEntry;
+use protocol::wire::Conversation;
+use record::{Peer, Record};
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::timeout;
+
+/// Vault entries are named with this prefix plus a node's key. The value is a [`Record`] in JSON.
+/// Backups leave out everything below `backup/`.
+const PREFIX: &str = "backup/schedule/";
+/// The longest pause, after which a change of the clock or of another node's record is noticed.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The first pause while the vault is unavailable. It doubles up to [`POLL_INTERVAL`].
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// How long `backup now` waits for the result.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
+
+thread_local! {
+    static STATE: RefCell<State> = RefCell::default();
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` without `[backup]`.
+    schedule: Option<BackupSchedule>,
+    /// This node's record, once it has been loaded. It can be newer than the one in the vault.
+    own: Option<Record>,
+    request: Option<Request>,
+    wake: Rc<Notify>,
+}
+
+/// A `backup now` that has not started yet.
+struct Request {
+    is_new: bool,
+    reply: oneshot::Sender<Result<WrittenBackup, String>>,
+}
+
+/// The commands for scheduled backups.
+#[derive(Subcommand)]
+pub enum BackupCommand {
+    /// Start a backup to the target in `[backup]` of node.toml.
+    ///
+    /// The command waits 20 seconds for the result. A longer backup continues, and `status` shows
+    /// its result. See docs/operations/backup.md#scheduled-backups.
+    #[command(add = admin("backup now"))]
+    Now {
+        /// Accept a target whose earlier backups are gone, or a directory on the node's own file
+        /// system.
+        #[arg(long)]
+        new: bool,
+    },
+}
+
+impl BackupCommand {
+    pub(crate) async fn run(self) -> Answer {
+        let Self::Now { new: is_new } = self;
+        let (reply, result) = oneshot::channel();
+        STATE
+            .with_borrow_mut(|state| {
+                let is_running = state.own.as_ref().is_some_and(|own| own.is_running);
+                if state.schedule.is_none() {
+                    return Err("this node has no [backup] section in its node.toml");
+                }
+                if is_running || state.request.is_some() {
+                    return Err("a backup is already running; `trousseau status` shows its result");
+                }
+                state.request = Some(Request { is_new, reply });
+                state.wake.notify_one();
+                Ok(())
+            })
+            .map_err(|reason| CommandError::Failed(reason.into()))?;
+        let Ok(result) = timeout(RESULT_TIMEOUT, result).await else {
+            let message = "The backup is still running. `trousseau status` shows its result.";
+            return done(message, json!({"running": true}));
+        };
+        let result = result.unwrap_or_else(|_| Err("[backup] has been removed".into()));
+        let written = result.map_err(CommandError::Failed)?;
+        let lines = std::iter::once(&written.summary).chain(&written.problem);
+        let text = Vec::from_iter(lines.map(String::as_str)).join("\n");
+        if !written.is_success {
+            return Err(CommandError::Failed(text));
+        }
+        let facts = json!({"running": false, "backup": written.name, "warning": written.problem});
+        done(text, facts)
+    }
+}
+
+/// Applies the node's configuration.
+pub(crate) fn configure(schedule: Option<BackupSchedule>) {
+    STATE.with_borrow_mut(|state| {
+        if state.schedule != schedule {
+            state.schedule = schedule;
+            state.wake.notify_one();
+        }
+    });
+}
+
+/// Runs the backups until the process exits.
+pub(crate) async fn follow(console: Rc<Console>) {
+    let wake = STATE.with_borrow(|state| state.wake.clone());
+    let mut retry_delay = RETRY_DELAY;
+    loop {
+        let (schedule, mut request) =
+            STATE.with_borrow_mut(|state| (state.schedule.clone(), state.request.take()));
+        let pause = match schedule {
+            Some(schedule) => step(&console, &schedule, &mut request).await,
+            None => forget(&console).await.map(|()| Duration::MAX),
+        };
+        if let (Some(request), Err(error)) = (request, &pause) {
+            let _ = request.reply.send(Err(error.to_string()));
+        }
+        retry_delay = match pause {
+            Ok(_) => RETRY_DELAY,
+            Err(_) => POLL_INTERVAL.min(retry_delay * 2),
+        };
+        let _ = timeout(pause.unwrap_or(retry_delay), wake.notified()).await;
+    }
+}
+
+/// Makes a backup if one is due or requested. Returns the time until the next step.
+async fn step(
+    console: &Console,
+    schedule: &BackupSchedule,
+    request: &mut Option<Request>,
+) -> Result<Duration, CommandError> {
+    let Records {
+        node_key,
+        stored,
+        peers,
+    } = Records::read(console).await?;
+    let loaded = STATE.with_borrow(|state| state.own.clone());
+    let loaded = loaded.or_else(|| stored.clone().map(Record::after_restart));
+    let mut own = Record::for_target(loaded, schedule);
+    let peers = own.sharing_target(peers);
+    own.plan(schedule.timing, &peers, runtime::unix_ms());
+    remember(&own);
+    if stored.as_ref() != Some(&own) {
+        store(console, &node_key, &own).await?;
+    }
+
+    if let Some(Peer { node, .. }) = peers.iter().find(|peer| peer.is_writing()) {
+        let reason = format!("the node {node} is writing a backup to this target now");
+        request.take().map(|one| one.reply.send(Err(reason)));
+        return Ok(POLL_INTERVAL);
+    }
+    let wait_ms = own.next_ms.saturating_sub(runtime::unix_ms());
+    if request.is_none() && wait_ms > 0 {
+        return Ok(POLL_INTERVAL.min(Duration::from_millis(wait_ms)));
+    }
+
+    let call = WriteBackup {
+        target: own.target.clone(),
+        previous: own.location,
+        is_new: request.as_ref().is_some_and(|request| request.is_new),
+    };
+    own.start(runtime::unix_ms());
+    // The attempt is stored first, so that a backup that crashes the node is retried with backoff.
+    store(console, &node_key, &own).await?;
+    remember(&own);
+    let result = write(console, &call).await;
+    own.finish(&result, runtime::unix_ms());
+    own.plan(schedule.timing, &peers, runtime::unix_ms());
+    remember(&own);
+    let stored = store(console, &node_key, &own).await;
+    request.take().map(|one| one.reply.send(result));
+    stored.map(|()| Duration::ZERO)
+}
+
+/// Has `backup-writer` make a backup, and logs the result.
+async fn write(console: &Console, call: &WriteBackup) -> Result<WrittenBackup, String> {
+    let target = &call.target;
+    runtime::info!("starting a backup to {target}");
+    let result = console.call::<BackupWriter>(SERVICE, BackupWriter::NAME, call);
+    let no_answer = |_| format!("{SERVICE} has crashed or does not start; see `trousseau logs`");
+    let result = result.await.map_err(no_answer).flatten();
+    let result = result.map_err(|reason| format!("cannot back up to {target}: {reason}"));
+    match &result {
+        Ok(written) => {
+            runtime::info!("{}", written.summary);
+            (written.problem.iter()).for_each(|problem| runtime::warn!("{problem}"));
+        }
+        Err(reason) => runtime::warn!("{reason}"),
+    }
+    result
+}
+
+fn remember(own: &Record) {
+    STATE.with_borrow_mut(|state| state.own = Some(own.clone()));
+}
+
+async fn store(console: &Console, node_key: &str, own: &Record) -> Result<(), CommandError> {
+    let name = format!("{PREFIX}{node_key}");
+    let existing = vault::get(console, name.clone()).await?;
+    let value = serde_json::to_vec(own).unwrap_or_default();
+    vault::put(console, name, existing, value).await
+}
+
+/// Removes the record of a node that no longer has `[backup]`, and with it its findings.
+async fn forget(console: &Console) -> Result<(), CommandError> {
+    STATE.with_borrow_mut(|state| state.own = None);
+    let (own, _) = members(console).await?;
+    let name = format!("{PREFIX}{}", own.key);
+    let Some(entry) = vault::get(console, name.clone()).await? else {
+        return Ok(());
+    };
+    let revision = entry.revision;
+    console.change(DeleteVaultEntry { name, revision }).await
+}
+
+/// This node, and the other members.
+async fn members(console: &Console) -> Result<(Member, Vec<Member>), CommandError> {
+    let mut members = console::status::members(console).await.into_iter();
+    let own = members.next();
+    let own = own.ok_or_else(|| CommandError::Failed("membership does not respond".into()))?;
+    let others = members.filter(|member| member.state != MemberState::Left);
+    Ok((own, others.collect()))
+}
+
+/// The records in the vault.
+struct Records {
+    node_key: String,
+    /// That of this node.
+    stored: Option<Record>,
+    peers: Vec<Peer>,
+}
+
+impl Records {
+    async fn read(console: &Console) -> Result<Self, CommandError> {
+        let (members, entries) = tokio::join!(members(console), vault::list(console, PREFIX));
+        let ((own, others), entries) = (members?, entries?);
+        let record_of = |member: &Member| -> Option<Record> {
+            let name = format!("{PREFIX}{}", member.key);
+            let entry = entries.iter().find(|entry| entry.name == name)?;
+            serde_json::from_slice(&entry.value).ok()
+        };
+        let peer = |member: &Member| {
+            Some(Peer {
+                record: record_of(member)?,
+                node: member.name.clone(),
+                is_alive: member.state == MemberState::Alive,
+                has_priority: member.key.0 < own.key.0,
+            })
+        };
+        Ok(Self {
+            node_key: own.key.to_string(),
+            stored: record_of(&own),
+            peers: others.iter().filter_map(peer).collect(),
+        })
+    }
+}
+
+/// For `status`: the fields of this node's schedule, and the findings of all nodes.
+pub(crate) async fn status(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
+    let (records, members) = tokio::join!(
+        optional_with_timeout(QUERY_TIMEOUT, Records::read(console)),
+        console::status::members(console)
+    );
+    let own = STATE.with_borrow(|state| state.own.clone());
+    let name = members.first().map_or("this node", |own| own.name.as_str());
+    let peers = records.iter().flat_map(|records| &records.peers);
+    let peers = peers.filter(|peer| peer.is_alive);
+    let all = own.iter().map(|own| (name, own));
+    let all = all.chain(peers.map(|peer| (peer.node.as_str(), &peer.record)));
+    let findings = all.filter_map(|(node, record)| record.finding(node));
+    (
+        own.iter().flat_map(Record::fields).collect(),
+        findings.collect(),
+    )
+}

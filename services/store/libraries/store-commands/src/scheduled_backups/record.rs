@@ -1,0 +1,322 @@
+//! The state of a node's scheduled backups, and when the next one is due. No I/O.
+
+use crate::safety::{Finding, Level};
+use protocol::backup_writer::{TargetLocation, WrittenBackup};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+/// The pause after the first failure. It doubles with each further one.
+const BACKOFF_MS_MIN: u64 = MINUTE_MS;
+const BACKOFF_MS_MAX: u64 = 60 * MINUTE_MS;
+/// A node waits this long for each node with the same target and a lower key. That is enough to see
+/// that one of them has started.
+const TURN_MS: u64 = MINUTE_MS;
+/// A time further in the future comes from a wrong clock, and must not postpone backups.
+const CLOCK_SKEW_MS_MAX: u64 = 60 * MINUTE_MS;
+
+/// The parts of `[backup]` that are not secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSchedule {
+    /// The name of the target.
+    pub target: String,
+    /// Whether that name means the same target on all nodes: a bucket, but not a directory.
+    pub is_shared: bool,
+    /// When backups are due.
+    pub timing: BackupTiming,
+}
+
+/// When backups are due. The first one is due at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupTiming {
+    /// This many milliseconds after the start of the last one.
+    Interval(u64),
+    /// Each day, this many milliseconds after midnight UTC.
+    Daily(u64),
+}
+
+impl BackupTiming {
+    fn next_after(self, last_ms: u64) -> u64 {
+        match self {
+            Self::Interval(interval_ms) => last_ms.saturating_add(interval_ms),
+            Self::Daily(time_ms) => {
+                let same_day_ms = last_ms - last_ms % DAY_MS + time_ms;
+                same_day_ms + if same_day_ms > last_ms { 0 } else { DAY_MS }
+            }
+        }
+    }
+}
+
+/// The backups of one node to one target. Times are in milliseconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) target: String,
+    is_shared: bool,
+    /// Where the target was at the last backup.
+    pub(super) location: Option<TargetLocation>,
+    /// The start of the last run that created a backup, even an incomplete one. That is not
+    /// retried, because the copies would push older backups out of `keep`.
+    created_ms: Option<u64>,
+    /// The end of the last run that succeeded.
+    success_ms: Option<u64>,
+    /// The runs that have started since the last backup was created.
+    attempts: u32,
+    /// The start of the current run, or the end of the last.
+    attempt_ms: u64,
+    pub(super) is_running: bool,
+    /// Why the last run failed, or what is wrong with the backup that it created.
+    problem: Option<String>,
+    pub(super) next_ms: u64,
+}
+
+/// Another member with a `[backup]` section.
+pub(super) struct Peer {
+    pub(super) node: String,
+    pub(super) record: Record,
+    pub(super) is_alive: bool,
+    /// Whether its turn comes before this node's.
+    pub(super) has_priority: bool,
+}
+
+impl Peer {
+    pub(super) fn is_writing(&self) -> bool {
+        self.is_alive && self.record.is_running
+    }
+}
+
+impl Record {
+    /// The record for the configured target: `existing`, or a new one if the target has changed.
+    pub(super) fn for_target(existing: Option<Self>, schedule: &BackupSchedule) -> Self {
+        let existing = existing.filter(|record| record.target == schedule.target);
+        existing.unwrap_or_else(|| Self {
+            target: schedule.target.clone(),
+            is_shared: schedule.is_shared,
+            ..Self::default()
+        })
+    }
+
+    /// The stored record, for a process that has just started. It retries at once, unless the
+    /// backups themselves may be the cause of the restarts.
+    pub(super) fn after_restart(mut self) -> Self {
+        let was_interrupted = std::mem::take(&mut self.is_running);
+        if was_interrupted && self.attempts > 1 {
+            self.problem = Some(format!("the backup to {} was interrupted", self.target));
+        } else if self.attempts > 0 {
+            self.attempt_ms = 0;
+        }
+        self
+    }
+
+    /// The peers that write to the same target.
+    pub(super) fn sharing_target(&self, mut peers: Vec<Peer>) -> Vec<Peer> {
+        peers.retain(|peer| self.is_shared && peer.record.target == self.target);
+        peers
+    }
+
+    /// Adopts the backups of `peers`, which share the target, and sets the time of the next run.
+    pub(super) fn plan(&mut self, timing: BackupTiming, peers: &[Peer], now_ms: u64) {
+        let is_credible = |at_ms: &u64| *at_ms <= now_ms.saturating_add(CLOCK_SKEW_MS_MAX);
+        self.created_ms = self.created_ms.filter(is_credible);
+        for Peer { record, .. } in peers {
+            self.location = self.location.or(record.location);
+            self.success_ms = self.success_ms.max(record.success_ms.filter(is_credible));
+            if record.created_ms.filter(is_credible) > self.created_ms {
+                (self.created_ms, self.attempts, self.problem) = (record.created_ms, 0, None);
+            }
+        }
+        let due_ms = match self.attempts.checked_sub(1) {
+            None => self.created_ms.map_or(0, |last| timing.next_after(last)),
+            Some(_) if !is_credible(&self.attempt_ms) => 0,
+            Some(retries) => {
+                let backoff_ms = BACKOFF_MS_MIN.saturating_mul(2_u64.saturating_pow(retries));
+                self.attempt_ms + backoff_ms.min(BACKOFF_MS_MAX)
+            }
+        };
+        let ahead = peers.iter().filter(|one| one.is_alive && one.has_priority);
+        self.next_ms = due_ms.saturating_add(TURN_MS * ahead.count() as u64);
+    }
+
+    pub(super) fn start(&mut self, now_ms: u64) {
+        self.attempts = self.attempts.saturating_add(1);
+        (self.attempt_ms, self.is_running) = (now_ms, true);
+    }
+
+    pub(super) fn finish(&mut self, result: &Result<WrittenBackup, String>, now_ms: u64) {
+        match result {
+            Ok(written) => {
+                (self.created_ms, self.attempts) = (Some(self.attempt_ms), 0);
+                self.success_ms = written.is_success.then_some(now_ms).or(self.success_ms);
+                self.location = Some(written.location);
+                self.problem.clone_from(&written.problem);
+            }
+            Err(reason) => self.problem = Some(reason.clone()),
+        }
+        (self.attempt_ms, self.is_running) = (now_ms, false);
+    }
+
+    /// The fields of `status`.
+    pub(super) fn fields(&self) -> [(&'static str, Value); 5] {
+        let next_ms = (!self.is_running).then(|| self.next_ms.max(runtime::unix_ms()));
+        [
+            ("backup_target", self.target.as_str().into()),
+            ("backup_running", self.is_running.into()),
+            ("backup_last_success_ms", self.success_ms.into()),
+            ("backup_next_ms", next_ms.into()),
+            ("backup_problem", self.problem.clone().into()),
+        ]
+    }
+
+    /// The finding for a failed or flawed run. A failure triggers an alert when its first retry
+    /// has failed, too.
+    pub(super) fn finding(&self, node: &str) -> Option<Finding> {
+        let problem = self.problem.as_deref()?.trim_end_matches('.');
+        let (message, remedy) = match self.failures() {
+            0 => (
+                format!("The last scheduled backup on {node} reported a problem. {problem}."),
+                format!("Correct it, then run on {node}: `trousseau backup now`."),
+            ),
+            _ => (
+                format!("The scheduled backup on {node} has failed: {problem}."),
+                format!(
+                    "The node retries at least once an hour. To retry at once, run on {node}: `trousseau backup now`."
+                ),
+            ),
+        };
+        Some(Finding {
+            level: Level::Note,
+            subject: match self.failures() {
+                1 => String::new(),
+                _ => format!("scheduled backup on {node}"),
+            },
+            message,
+            remedy,
+        })
+    }
+
+    /// The runs that have ended without a backup since the last one was created.
+    fn failures(&self) -> u32 {
+        self.attempts.saturating_sub(self.is_running.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use BackupTiming::{Daily, Interval};
+
+    const HOUR_MS: u64 = 60 * MINUTE_MS;
+    const NOON_MS: u64 = 20_000 * DAY_MS + 12 * HOUR_MS;
+
+    fn written(problem: Option<&str>) -> Result<WrittenBackup, String> {
+        Ok(WrittenBackup {
+            name: String::new(),
+            summary: String::new(),
+            is_success: problem.is_none(),
+            problem: problem.map(Into::into),
+            location: TargetLocation::External,
+        })
+    }
+
+    /// The record after runs with these results at noon.
+    fn after(results: &[Result<WrittenBackup, String>]) -> Record {
+        let mut record = Record::default();
+        for result in results {
+            record.start(NOON_MS);
+            record.finish(result, NOON_MS);
+        }
+        record
+    }
+
+    fn next_ms(mut record: Record, timing: BackupTiming, now_ms: u64) -> u64 {
+        record.plan(timing, &[], now_ms);
+        record.next_ms
+    }
+
+    #[test]
+    fn next_backup_follows_the_last_and_is_made_up_if_missed() {
+        assert_eq!(next_ms(after(&[]), Daily(0), NOON_MS), 0);
+        for (timing, hours) in [
+            (Interval(6 * HOUR_MS), 6),
+            (Daily(13 * HOUR_MS), 1),
+            (Daily(12 * HOUR_MS), 24),
+            (Daily(3 * HOUR_MS), 15),
+        ] {
+            for now_ms in [NOON_MS, NOON_MS + 9 * DAY_MS] {
+                let record = after(&[written(None)]).after_restart();
+                assert_eq!(next_ms(record, timing, now_ms), NOON_MS + hours * HOUR_MS);
+            }
+        }
+    }
+
+    #[test]
+    fn failures_back_off_and_alert_from_the_second() {
+        for (failures, minutes) in [(1, 1), (2, 2), (3, 4), (7, 60), (200, 60)] {
+            let record = after(&vec![Err("no route".into()); failures]);
+            let finding = record.finding("attic").unwrap();
+            assert!(finding.message.ends_with("attic has failed: no route."));
+            assert_eq!(finding.subject.is_empty(), failures == 1);
+            let expected = NOON_MS + minutes * MINUTE_MS;
+            assert_eq!(next_ms(record.clone(), Daily(0), NOON_MS), expected);
+            assert!(next_ms(record.after_restart(), Daily(0), NOON_MS) < NOON_MS);
+        }
+        let recovered = after(&[Err("no route".into()), written(None)]);
+        assert!(recovered.finding("attic").is_none());
+    }
+
+    #[test]
+    fn incomplete_backup_alerts_but_is_not_retried() {
+        let record = after(&[written(Some("photos/cat is unreadable"))]);
+        assert!(!record.finding("attic").unwrap().subject.is_empty());
+        assert_eq!(record.success_ms, None);
+        assert_eq!(next_ms(record, Interval(DAY_MS), NOON_MS), NOON_MS + DAY_MS);
+    }
+
+    #[test]
+    fn only_the_first_interruption_is_retried_at_once() {
+        let interrupt = |mut record: Record| {
+            record.start(NOON_MS);
+            record.after_restart()
+        };
+        let once = interrupt(after(&[written(None)]));
+        assert!(once.finding("attic").is_none());
+        assert!(next_ms(once.clone(), Daily(0), NOON_MS) < NOON_MS);
+        let twice = interrupt(once);
+        assert!(
+            twice
+                .finding("attic")
+                .unwrap()
+                .message
+                .contains("interrupted")
+        );
+        assert_eq!(next_ms(twice, Daily(0), NOON_MS), NOON_MS + 2 * MINUTE_MS);
+    }
+
+    #[test]
+    fn times_from_a_wrong_clock_postpone_nothing() {
+        for result in [written(None), Err("no route".into())] {
+            assert_eq!(next_ms(after(&[result]), Daily(0), NOON_MS - DAY_MS), 0);
+        }
+    }
+
+    #[test]
+    fn backup_of_a_peer_counts_for_the_same_bucket_only() {
+        for (is_shared, expected) in [(true, DAY_MS + TURN_MS), (false, MINUTE_MS)] {
+            let mut own = Record {
+                is_shared,
+                ..after(&[Err("locked".into())])
+            };
+            let peers = own.sharing_target(vec![Peer {
+                node: "cellar".into(),
+                record: after(&[written(None)]),
+                is_alive: true,
+                has_priority: true,
+            }]);
+            own.plan(Interval(DAY_MS), &peers, NOON_MS);
+            assert_eq!(own.next_ms, NOON_MS + expected);
+            assert_eq!(own.finding("attic").is_none(), is_shared);
+            assert_eq!(own.location.is_some(), is_shared);
+        }
+    }
+}
