@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from home import s3_client, wait_until
 from machine import FIRMWARE_LINE, KEYBOARD, Machine, node_toml, public, ssh_key
+from scheduled_backups import backup_section, bucket_keys, read_target
 from time_server import TimeServer
 
 STATIC = """
@@ -37,6 +38,24 @@ def check_simultaneous_uploads(machine):
         list(pool.map(upload, range(8)))
 
 
+def check_scheduled_backup(machine, store, directory):
+    """Restores an object from the appliance's backup on another computer."""
+    def wait_until_idle():
+        def status():
+            return json.loads(machine.ssh(ssh_key(), "status", "--json").stdout)
+
+        wait_until(lambda: status().get("backup_running") is False, 240, "the backup ends")
+
+    body = random.Random(0).randbytes(300_000)
+    machine.put("saved", body)
+    wait_until_idle()
+    result = machine.ssh(ssh_key(), "backup", "now")
+    assert result.returncode == 0, result
+    wait_until_idle()
+    read_target(store, directory, "restore", "s3://backups/attic", "--bucket", "home")
+    assert store.get("saved") == body
+
+
 def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
     text = node_toml(more='zones = "home"', admin=[public(ssh_key())])
     disk = plain_image.copy_with(re.sub(r"\w+_key = .*", "", text))
@@ -55,9 +74,10 @@ def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
         machine.wait_until_console(FIRMWARE_LINE)
 
 
-def test_usb_boot_with_static_addresses_and_a_refusing_time_server(plain_image):
+def test_usb_boot_with_static_addresses_and_a_refusing_time_server(plain_image, home, tmp_path):
     """The node uses the addresses in the USB drive's node.toml, and queries the time server only
-    once. The internal disk is from the same image, and has a system that has never become ready."""
+    once. The internal disk is from the same image, and has a system that has never become ready.
+    The node backs itself up to `home`."""
     internal = plain_image.copy_with(node_toml(name="internal"))
     entries = ["-i", f"{internal}@@1M", "::/loader/entries"]
     subprocess.run(["mren", *entries[:2], "::/loader/entries/a.conf", "::/loader/entries/a+1-1.conf"], check=True)
@@ -65,7 +85,9 @@ def test_usb_boot_with_static_addresses_and_a_refusing_time_server(plain_image):
         "-drive", f"if=none,id=internal,format=raw,cache=unsafe,file={internal}", "-device", "ide-hd,drive=internal",
     ]
     time_server = TimeServer(refusal=b"DENY")
-    disk = plain_image.copy_with(node_toml(more=STATIC, admin=[public(ssh_key())], clock=[time_server.address]))
+    home.s3.create_bucket(Bucket="backups")
+    more = STATIC + backup_section(**bucket_keys(home, "backups", f"http://10.0.2.2:{home.port}"))
+    disk = plain_image.copy_with(node_toml(more=more, admin=[public(ssh_key())], clock=[time_server.address]))
     with Machine.start(disk, bus="usb", card="e1000", devices=second_disk) as machine:
         machine.wait_until_serving()
         console_text = machine.console()
@@ -79,6 +101,7 @@ def test_usb_boot_with_static_addresses_and_a_refusing_time_server(plain_image):
         assert result.returncode == 0 and "fd00:5::15" in result.stdout, result
         wait_until(lambda: "clock: error: no usable time server is left" in machine.console(), 60, "the log reports it")
         assert time_server.requests == 1
+        check_scheduled_backup(machine, home, tmp_path)
 
         assert machine.ssh(ssh_key(), "poweroff").returncode == 0
         machine.wait_until_console("the node has stopped")

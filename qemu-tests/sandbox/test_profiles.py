@@ -33,6 +33,7 @@ from outside import DOMAIN, Outside
 from public_homes import home_behind_carrier_nat, public_homes
 from replicated import output, shell_image
 from samples import KIB, MIB, PART_MIN, bytes_of
+from scheduled_backups import backup_section, bucket_keys, wait_for_backup
 from ssh import Keys, SshHome
 from time_server import TimeServer
 from variants import long
@@ -120,7 +121,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         )
         assert home.stop(60) == 0
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
-        reports += exercise_volume(learner, tmp_path)
+        reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
         command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
@@ -232,6 +233,32 @@ def exercise_volume(learner, directory):
         home.run_json("volume", "grow", "shell", "--disk", 256)
         install(home, "shell", *options, 384)
         assert output(address, "md5sum < /srv/file") == written
+        assert home.stop(60) == 0
+        return home.log()
+
+
+def exercise_scheduled_backups(learner, directory):
+    """Backups to a directory, to a bucket, and to a store that is down. Returns the log."""
+    config, target = directory / "backup.toml", directory / "backups"
+    target.mkdir()
+    config.write_text(backup_section(target=str(target), keep=1))
+    with (
+        Home.start() as store,
+        Home.start(built=learner / "trousseau", inside=PRIORITY, options=["--config", str(config)]) as home,
+    ):
+        wait_for_backup(home, "backup_problem")
+        for size in (MIB, 40_000):
+            home.put("replaced", bytes_of(size))
+            home.run_json("backup", "now", "--new")
+            assert not wait_for_backup(home, within=120)["backup_problem"]
+        assert home.stop(60) == 0
+        store.s3.create_bucket(Bucket="backups")
+        config.write_text(backup_section(**bucket_keys(store, "backups")))
+        home.run()
+        wait_for_backup(home, within=120)
+        assert store.stop() == 0
+        home.trousseau("backup", "now")
+        assert "refused" in wait_for_backup(home, "backup_problem")["backup_problem"]
         assert home.stop(60) == 0
         return home.log()
 

@@ -29,7 +29,9 @@ PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""
 HELPERS = {"volume", "volume-mount"}
 """These run only for a replicated application, so they have their own test."""
-RUNNING = set(MANIFESTS) - PUBLIC - HELPERS
+TRANSIENT = {"backup-writer"}
+"""It runs only during a scheduled backup, so it has its own test."""
+RUNNING = set(MANIFESTS) - PUBLIC - HELPERS - TRANSIENT
 SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
@@ -320,6 +322,9 @@ REACH = [
     ("s3-frontend", "metadata:cluster", False),
     ("console", "metadata:keys", True),
     ("backup", "metadata:backup", True),
+    ("backup-writer", "outside:backup-store", True),
+    ("backup-writer", "network", False),
+    ("console", "outside:backup-store", False),
     ("console", "metadata:backup", False),
     ("debug-ssh", "metadata:backup", False),
 ]
