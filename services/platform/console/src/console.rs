@@ -181,6 +181,17 @@ impl Console {
         response(service, link.repeat(call).await)
     }
 
+    /// As [`Self::call`], but never retried.
+    pub async fn call_without_retry<C: Conversation>(
+        &self,
+        service: &'static str,
+        scope: &'static str,
+        call: &C::Call,
+    ) -> Result<C::Answer, CommandError> {
+        let link = Link::<C>::in_scope(self.bus.clone(), service, scope);
+        response(service, link.call(call).await)
+    }
+
     /// Reads from metadata. Retried if the response is lost.
     pub async fn read<R: Request>(&self, request: R) -> Result<R::Reply, CommandError> {
         let call = Call::from(request);

@@ -87,6 +87,11 @@ pub(crate) fn finish_backup(
         warnings.push(format!("Old backups were kept because {READER_ACTIVE}."));
     }
     let (removed, freed) = cleanup.unwrap_or_default();
+    if let Some(later) = repository.backups().into_iter().find(|other| other > name) {
+        warnings.push(format!(
+            "Backup {later} has a later date, so `restore` prefers it. Correct the clock, or remove that backup with `trousseau backup delete`."
+        ));
+    }
     for damage in &repository.found_damage {
         warnings.push(format!("{damage}. This backup does not depend on it."));
     }

@@ -158,7 +158,10 @@ async fn step(
         store(console, &node_key, &own).await?;
     }
 
-    if let Some(Peer { node, .. }) = peers.iter().find(|peer| peer.is_writing()) {
+    if let Some(Peer { node, .. }) = peers
+        .iter()
+        .find(|peer| peer.is_writing(runtime::unix_ms()))
+    {
         let reason = format!("the node {node} is writing a backup to this target now");
         request.take().map(|one| one.reply.send(Err(reason)));
         return Ok(POLL_INTERVAL);
@@ -190,7 +193,8 @@ async fn step(
 async fn write(console: &Console, call: &WriteBackup) -> Result<WrittenBackup, String> {
     let target = &call.target;
     runtime::info!("starting a backup to {target}");
-    let result = console.call::<BackupWriter>(SERVICE, BackupWriter::NAME, call);
+    // After a crash, a repeated call could create another backup at once.
+    let result = console.call_without_retry::<BackupWriter>(SERVICE, BackupWriter::NAME, call);
     let no_answer = |_| format!("{SERVICE} has crashed or does not start; see `trousseau logs`");
     let result = result.await.map_err(no_answer).flatten();
     let result = result.map_err(|reason| format!("cannot back up to {target}: {reason}"));
@@ -281,7 +285,11 @@ pub(crate) async fn status(console: &Console) -> (Vec<(&'static str, Value)>, Ve
     let peers = peers.filter(|peer| peer.is_alive);
     let all = own.iter().map(|own| (name, own));
     let all = all.chain(peers.map(|peer| (peer.node.as_str(), &peer.record)));
-    let findings = all.filter_map(|(node, record)| record.finding(node));
+    let findings = all.filter_map(|(node, record)| {
+        record
+            .finding(node)
+            .or_else(|| record.stalled_finding(node, runtime::unix_ms()))
+    });
     (
         own.iter().flat_map(Record::fields).collect(),
         findings.collect(),

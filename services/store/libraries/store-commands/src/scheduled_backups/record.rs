@@ -81,8 +81,9 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn is_writing(&self) -> bool {
-        self.is_alive && self.record.is_running
+    /// A stalled run does not count. The target's lock still excludes one that is only slow.
+    pub(super) fn is_writing(&self, now_ms: u64) -> bool {
+        self.is_alive && self.record.is_running && !self.record.is_stalled(now_ms)
     }
 }
 
@@ -195,6 +196,20 @@ impl Record {
         })
     }
 
+    fn is_stalled(&self, now_ms: u64) -> bool {
+        self.is_running && now_ms.saturating_sub(self.attempt_ms) > DAY_MS
+    }
+
+    /// The finding for a run that may hang.
+    pub(super) fn stalled_finding(&self, node: &str, now_ms: u64) -> Option<Finding> {
+        self.is_stalled(now_ms).then(|| Finding {
+            level: Level::Note,
+            subject: format!("scheduled backup on {node}"),
+            message: format!("The scheduled backup on {node} has been running for more than a day."),
+            remedy: "`trousseau logs backup-writer` shows its progress. If there is none, check the target and restart the node.".into(),
+        })
+    }
+
     /// The runs that have ended without a backup since the last one was created.
     fn failures(&self) -> u32 {
         self.attempts.saturating_sub(self.is_running.into())
@@ -291,6 +306,26 @@ mod tests {
                 .contains("interrupted")
         );
         assert_eq!(next_ms(twice, Daily(0), NOON_MS), NOON_MS + 2 * MINUTE_MS);
+    }
+
+    #[test]
+    fn run_of_more_than_a_day_alerts_and_blocks_no_peer() {
+        let mut record = Record::default();
+        record.start(NOON_MS);
+        let peer = Peer {
+            node: "cellar".into(),
+            record,
+            is_alive: true,
+            has_priority: true,
+        };
+        for (hours, is_stalled) in [(23, false), (25, true)] {
+            let now_ms = NOON_MS + hours * HOUR_MS;
+            assert_eq!(
+                peer.record.stalled_finding("cellar", now_ms).is_some(),
+                is_stalled
+            );
+            assert_eq!(peer.is_writing(now_ms), !is_stalled);
+        }
     }
 
     #[test]
