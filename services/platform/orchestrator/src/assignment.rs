@@ -34,6 +34,30 @@ pub(crate) struct Definition {
     pub(crate) program: Option<u64>,
 }
 
+impl Definition {
+    /// The settings that the process reads only when it starts.
+    pub(crate) fn startup_settings(&self) -> Vec<(&str, String)> {
+        let is_live = !self.manifest.live_settings.is_empty();
+        let all = self.settings.iter();
+        let all = all.filter_map(|(name, value)| match name.as_str() {
+            ENCODED_SETTINGS => Some((name.as_str(), startup_fields(&self.manifest, value))),
+            name if is_live && name.starts_with(manifests::SETTING_PREFIX) => None,
+            name => Some((name, value.clone())),
+        });
+        all.collect()
+    }
+}
+
+/// A service's encoded settings without its [`Manifest::live_settings`]. The service restarts when
+/// the result changes.
+pub fn startup_fields(manifest: &Manifest, encoded: &str) -> String {
+    let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_str(encoded) else {
+        return encoded.into();
+    };
+    fields.retain(|name, _| !manifest.live_settings.contains(name));
+    serde_json::Value::Object(fields).to_string()
+}
+
 impl Assignment {
     /// Takes the manifests and programs from `given`.
     pub(crate) fn new(

@@ -25,6 +25,8 @@ mod rolling_restart;
 mod service_loop;
 mod services;
 
+pub use assignment::startup_fields;
+
 use assignment::Assignment;
 use cluster_schedule::ClusterSchedule;
 use manifests::{BuiltIn, ManifestError};

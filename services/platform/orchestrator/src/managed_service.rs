@@ -67,7 +67,7 @@ impl ManagedService {
         match new {
             Some(new) if self.successor.is_none() && new == *old => {}
             Some(new) if self.successor.is_none() && is_built_in && new.manifest.is_built_in() => {
-                match new.manifest.live_settings {
+                match new.startup_settings() == old.startup_settings() {
                     _ if new.settings == old.settings => {}
                     true => self.process.update(new.settings.clone(), Vec::new()),
                     false => self.process.restart(timeout),

@@ -65,10 +65,10 @@ pub struct Manifest {
     /// `app-spawner` starts it alongside a server with a `volume`. For built-in manifests only.
     #[serde(default)]
     pub helper: bool,
-    /// The service reloads its settings without a restart when an operator changes the guests. For
-    /// built-in manifests only.
+    /// The fields of its settings that the service applies while it runs. A change of any other
+    /// field restarts it. For built-in manifests only.
     #[serde(default)]
-    pub live_settings: bool,
+    pub live_settings: Vec<String>,
     /// Required node settings. The service does not run on a node where any of them is empty.
     #[serde(default)]
     pub needs: Vec<String>,

@@ -168,7 +168,7 @@ impl Manifest {
         if self.host_root.is_some() && !self.is_built_in() {
             return Some("only a built-in service can have a `host_root`".into());
         }
-        if self.live_settings && !self.is_built_in() {
+        if !self.live_settings.is_empty() && !self.is_built_in() {
             return Some("only a built-in service can have `live_settings`".into());
         }
         let is_foreign_daemon = self.daemon && self.program.is_some();
