@@ -19,6 +19,7 @@ mod wire_tests;
 
 use datagrams::Datagrams;
 use lease::{Action, Client, HeldAddress};
+use netlink_packet_route::AddressFamily;
 use packet::Lease;
 use protocol::channel::ReceiveBuffer;
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
@@ -73,7 +74,8 @@ pub struct Settings {
 }
 
 /// Takes the sockets, enables the interfaces, and maintains their addresses until the supervisor
-/// stops it. The addresses stay after it exits, and the next process takes them over.
+/// stops it. The addresses stay after it exits, and the next process takes over those that
+/// its settings still allow.
 pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let routes = Routes::new(given.descriptor("routes")?);
     let dhcp = Datagrams(given.descriptor("dhcp")?);
@@ -86,6 +88,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         settings,
         seed: u64::from_ne_bytes(seed),
         inherited: BTreeMap::new(),
+        inherited_fixed: BTreeMap::new(),
         inherited_is_complete: false,
         interfaces: BTreeMap::new(),
         has_address: false,
@@ -106,6 +109,8 @@ struct Network {
     seed: u64,
     /// The addresses left by a previous process, on interfaces that have no DHCP client yet.
     inherited: BTreeMap<u32, Vec<HeldAddress>>,
+    /// The same for fixed addresses, with their prefix lengths.
+    inherited_fixed: BTreeMap<u32, Vec<(IpAddr, u8)>>,
     /// Whether `inherited` is complete. Interfaces are configured only afterwards.
     inherited_is_complete: bool,
     interfaces: BTreeMap<u32, Interface>,
@@ -182,6 +187,12 @@ impl Network {
                 let held = HeldAddress { ip, prefix, until };
                 self.inherited.entry(index).or_default().push(held);
             }
+            KernelEvent::FixedAddress { index, ip, prefix } => {
+                self.inherited_fixed
+                    .entry(index)
+                    .or_default()
+                    .push((ip, prefix));
+            }
             KernelEvent::Neighbour(index, ip) => self.drive(index, |client| {
                 let actions = client.handle_conflict(ip, Instant::now());
                 if !actions.is_empty() {
@@ -201,7 +212,11 @@ impl Network {
     fn handle_link(&mut self, link: NetworkLink) {
         let interface = self.settings.interface.as_ref();
         let is_wanted = interface.is_none_or(|name| *name == link.name);
-        if !is_wanted || !self.inherited_is_complete {
+        if !self.inherited_is_complete {
+            return;
+        }
+        self.remove_stale(&link, is_wanted);
+        if !is_wanted {
             return;
         }
         let now = Instant::now();
@@ -240,6 +255,35 @@ impl Network {
         // Two interfaces with the same address would not work.
         if is_static && is_first {
             self.add_static_addresses(index, &name);
+        }
+    }
+
+    /// Removes the addresses and routes that a previous process has configured with other settings.
+    fn remove_stale(&mut self, link: &NetworkLink, is_wanted: bool) {
+        let (index, settings) = (link.index, &self.settings);
+        let mut stale = self.inherited_fixed.remove(&index).unwrap_or_default();
+        if !is_wanted || !settings.addresses.is_empty() {
+            let leased = self.inherited.remove(&index).into_iter().flatten();
+            stale.extend(leased.map(|held| (held.ip.into(), held.prefix)));
+        }
+        if stale.is_empty() {
+            return;
+        }
+        let gets_fixed = is_wanted && self.interfaces.is_empty();
+        stale.retain(|address| !(gets_fixed && settings.addresses.contains(address)));
+        for (ip, prefix) in stale {
+            runtime::info!("{} no longer has {ip}/{prefix}", link.name);
+            log_error(
+                "remove the address",
+                self.routes.remove_address(index, ip, prefix),
+            );
+        }
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut gateways = settings.gateways.iter();
+            if !(gets_fixed && gateways.any(|one| routes::family(*one) == family)) {
+                let removed = self.routes.remove_default_route(index, family);
+                log_error("remove the default route", removed);
+            }
         }
     }
 
@@ -312,7 +356,7 @@ impl Network {
         log_error("add the address", added);
         let routed = match lease.router {
             Some(router) => self.routes.add_default_route(index, router.into()),
-            None => self.routes.remove_default_route(index),
+            None => self.routes.remove_default_route(index, AddressFamily::Inet),
         };
         log_error("set the default route", routed);
         let server = lease.server;

@@ -4,7 +4,9 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer,
     NetlinkHeader, NetlinkMessage, NetlinkPayload,
 };
-use netlink_packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+};
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMessage};
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
@@ -42,7 +44,13 @@ pub(crate) struct NetworkLink {
 pub(crate) enum KernelEvent {
     Link(NetworkLink),
     LinkRemoved(u32),
-    /// An interface has this address, for this number of seconds (`u32::MAX`: forever).
+    /// An interface has this fixed address.
+    FixedAddress {
+        index: u32,
+        ip: IpAddr,
+        prefix: u8,
+    },
+    /// An interface has this address, for this number of seconds.
     Address {
         index: u32,
         ip: Ipv4Addr,
@@ -79,11 +87,10 @@ impl Routes {
         self.send(RouteNetlinkMessage::GetLink(message), NLM_F_DUMP)
     }
 
-    /// Requests all IPv4 addresses. The responses arrive as events. Only one dump may be in
+    /// Requests all addresses. The responses arrive as events. Only one dump may be in
     /// progress at a time.
     pub(crate) fn request_addresses(&mut self) -> Result<(), Errno> {
-        let mut message = AddressMessage::default();
-        message.header.family = AddressFamily::Inet;
+        let message = AddressMessage::default();
         self.send(RouteNetlinkMessage::GetAddress(message), NLM_F_DUMP)
     }
 
@@ -153,8 +160,12 @@ impl Routes {
     }
 
     /// Removes the default route of an interface.
-    pub(crate) fn remove_default_route(&mut self, index: u32) -> Result<(), Errno> {
-        let message = default_route(index, AddressFamily::Inet);
+    pub(crate) fn remove_default_route(
+        &mut self,
+        index: u32,
+        family: AddressFamily,
+    ) -> Result<(), Errno> {
+        let message = default_route(index, family);
         self.send(RouteNetlinkMessage::DelRoute(message), NLM_F_ACK)
     }
 
@@ -194,7 +205,7 @@ impl AsFd for Routes {
     }
 }
 
-fn family(ip: IpAddr) -> AddressFamily {
+pub(crate) fn family(ip: IpAddr) -> AddressFamily {
     match ip {
         IpAddr::V4(_) => AddressFamily::Inet,
         IpAddr::V6(_) => AddressFamily::Inet6,
@@ -267,20 +278,28 @@ fn parse_event(payload: NetlinkPayload<RouteNetlinkMessage>) -> Option<KernelEve
 }
 
 fn parse_address(message: &AddressMessage) -> Option<KernelEvent> {
-    let (mut address, mut seconds) = (None, u32::MAX);
+    let (header, mut address, mut seconds) = (&message.header, None, u32::MAX);
     for attribute in &message.attributes {
         match attribute {
-            AddressAttribute::Local(IpAddr::V4(ip)) => address = Some(*ip),
+            AddressAttribute::Local(ip @ IpAddr::V4(_))
+            | AddressAttribute::Address(ip @ IpAddr::V6(_)) => address = Some(*ip),
             AddressAttribute::CacheInfo(lifetime) => seconds = lifetime.ifa_valid,
             _ => {}
         }
     }
-    Some(KernelEvent::Address {
-        index: message.header.index,
-        ip: address?,
-        prefix: message.header.prefix_len,
-        seconds,
-    })
+    let (index, prefix) = (header.index, header.prefix_len);
+    let is_fixed = header.flags.contains(AddressHeaderFlags::Permanent);
+    match address? {
+        // The kernel manages link-local and autoconfigured IPv6 addresses itself.
+        IpAddr::V6(ip) if !is_fixed || ip.is_unicast_link_local() => None,
+        IpAddr::V4(ip) if !is_fixed => Some(KernelEvent::Address {
+            index,
+            ip,
+            prefix,
+            seconds,
+        }),
+        ip => Some(KernelEvent::FixedAddress { index, ip, prefix }),
+    }
 }
 
 /// An event for a neighbour whose hardware address is known.

@@ -94,17 +94,23 @@ fn sockets() -> (OwnedFd, OwnedFd) {
 }
 
 fn network_of(sockets: (OwnedFd, OwnedFd)) -> Network {
+    network_with(sockets, &[], &[])
+}
+
+fn network_with(sockets: (OwnedFd, OwnedFd), addresses: &[&str], gateways: &[&str]) -> Network {
+    let address = |text: &&str| (text.parse().unwrap(), 24);
     let mut network = Network {
         routes: Routes::new(sockets.0),
         dhcp: Datagrams(sockets.1),
         settings: Settings {
             node: "attic".into(),
-            addresses: Vec::new(),
-            gateways: Vec::new(),
+            addresses: addresses.iter().map(address).collect(),
+            gateways: gateways.iter().map(|one| one.parse().unwrap()).collect(),
             interface: Some("eth0".into()),
         },
         seed: 1,
         inherited: BTreeMap::new(),
+        inherited_fixed: BTreeMap::new(),
         inherited_is_complete: false,
         interfaces: BTreeMap::new(),
         has_address: false,
@@ -205,5 +211,33 @@ fn interface_never_has_more_than_one_address() {
             matches!(received.try_recv(), Ok(SentKind(3)))
         });
         assert!(has_only(OTHER) && has_route());
+    });
+}
+
+#[test]
+fn changed_settings_leave_no_old_address_or_route() {
+    with_server(|_| {
+        let state = || {
+            let addresses = ip("-oneline address show dev eth0 scope global");
+            let routes = ip("-4 route show default") + &ip("-6 route show default");
+            let addresses = addresses.lines().map(|line| line.split_whitespace().nth(3));
+            let routes = routes.lines().map(|line| line.split(' ').nth(2));
+            Vec::from_iter(addresses.chain(routes).flatten()).join(" ")
+        };
+        let steps: [(&[&str], &[&str], &str); 5] = [
+            (
+                &["10.0.2.7", "fd00::7"],
+                &["10.0.2.1", "fd00::1"],
+                "10.0.2.7/24 fd00::7/24 10.0.2.1 fd00::1",
+            ),
+            (&["10.0.2.8"], &["10.0.2.3"], "10.0.2.8/24 10.0.2.3"),
+            (&["10.0.2.8"], &[], "10.0.2.8/24"),
+            (&[], &[], "10.0.2.15/24 10.0.2.2"),
+            (&["10.0.2.9"], &[], "10.0.2.9/24"),
+        ];
+        for (addresses, gateways, expected) in steps {
+            let mut network = network_with(sockets(), addresses, gateways);
+            run_until(&mut network, expected, |_| state() == expected);
+        }
     });
 }
