@@ -10,8 +10,10 @@ use crate::processes::Processes;
 use crate::{Config, Error, Identity};
 use channels::Channels;
 use manifests::{APP_SPAWNER, Manifest, Policy};
+use node_config::NodeConfig;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
+use protocol::config::Restarts;
 use protocol::inspect::{Inspect, InspectAnswer, InspectCall, Service};
 use protocol::start::SupervisorMessage;
 use resources::DaemonResources;
@@ -50,6 +52,9 @@ const BUS_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The pause between attempts to open a listener whose address is in use.
 const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The time for the response to `config` to leave, before the network daemon changes addresses.
+const NETWORK_RESTART_DELAY: Duration = Duration::from_secs(1);
+
 /// The daemons and the resources needed to start them.
 pub(crate) struct Daemons {
     daemons: Vec<SupervisedProcess>,
@@ -62,6 +67,8 @@ pub(crate) struct Daemons {
     stopping: bool,
     /// When [`Daemons::retry_listeners`] is next due.
     listeners_due: Option<Instant>,
+    /// When the network daemon restarts with new settings.
+    network_restart: Option<Instant>,
 }
 
 /// The events of one event loop iteration.
@@ -105,10 +112,11 @@ impl Daemons {
             processes: Processes::new()?,
             stopping: false,
             listeners_due: Some(Instant::now()),
+            network_restart: None,
         })
     }
 
-    /// Applies a changed guest list: sends the new policy to the running daemons that need it,
+    /// Applies changed guests or settings: sends them to the running daemons that need it,
     /// starting with the bus.
     pub(crate) fn reload(&mut self, config: &Config, identity: &Identity) -> Result<(), Error> {
         self.resources.load(config, identity)?;
@@ -127,7 +135,7 @@ impl Daemons {
         }
         for daemon in &mut self.daemons {
             let name = daemon.name().to_owned();
-            if name == "bus" || starts_services(&name) {
+            if takes_updates(&name) {
                 let programs = self.resources.programs_of(&name);
                 daemon.update(self.resources.settings_of(&name), programs);
             }
@@ -136,6 +144,55 @@ impl Daemons {
             }
         }
         Ok(())
+    }
+
+    /// The processes that are affected if the configuration becomes `node`.
+    pub(crate) fn restarts_for(
+        &self,
+        config: &Config,
+        identity: &Identity,
+        node: &NodeConfig,
+    ) -> Restarts {
+        let [old, new] =
+            [&config.node, node].map(|node| self.resources.facts(config, identity, node));
+        let has_changed = |name: &&str| {
+            (config.settings_of)(name, &old) != (config.settings_of)(name, &new)
+                || (*name == "debug-ssh" && old.node.ssh != new.node.ssh)
+        };
+        let daemons = self.daemons.iter().map(SupervisedProcess::name);
+        let daemons = daemons
+            .filter(|name| !takes_updates(name))
+            .filter(has_changed);
+        let mut restarts = Restarts {
+            restarted: daemons.map(str::to_owned).collect(),
+            ..Restarts::default()
+        };
+        let mut services = (config.services_of)(&old);
+        for (name, settings) in (config.services_of)(&new) {
+            match services.remove(&name) {
+                None => restarts.started.push(name),
+                Some(before) if before != settings => restarts.restarted.push(name),
+                Some(_) => {}
+            }
+        }
+        restarts.stopped.extend(services.into_keys());
+        restarts
+    }
+
+    /// Restarts the daemons among `names`. The other supervisors restart their own services.
+    pub(crate) fn restart(&mut self, names: &[String]) {
+        for daemon in &mut self.daemons {
+            match daemon.name() {
+                name if !names.iter().any(|one| one == name) => {}
+                "network" => self.network_restart = Some(Instant::now() + NETWORK_RESTART_DELAY),
+                _ => daemon.restart(STOP_TIMEOUT),
+            }
+        }
+    }
+
+    /// Whether every daemon is ready, and none is about to restart.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.network_restart.is_none() && self.all_ready()
     }
 
     /// Retries the replicated servers' listeners whose address was in use, and gives the bus any
@@ -176,6 +233,11 @@ impl Daemons {
     /// Starts each daemon whose start is due and whose conditions are met.
     pub(crate) fn start_due(&mut self, log: &mut Log) {
         let now = Instant::now();
+        if self.network_restart.take_if(|at| *at <= now).is_some()
+            && let Some(network) = self.daemons.iter_mut().find(|one| one.name() == "network")
+        {
+            network.restart(STOP_TIMEOUT);
+        }
         for name in DAEMONS {
             let mut daemons = self.daemons.iter();
             let Some(at) = daemons.position(|daemon| daemon.name() == name && daemon.due(now))
@@ -285,6 +347,7 @@ impl Daemons {
         daemons
             .filter_map(SupervisedProcess::deadline)
             .chain(self.listeners_due)
+            .chain(self.network_restart)
             .min()
     }
 
@@ -397,6 +460,11 @@ impl Daemons {
 /// Whether this daemon is the supervisor of services.
 pub(crate) fn starts_services(daemon: &str) -> bool {
     matches!(daemon, "orchestrator" | APP_SPAWNER)
+}
+
+/// Whether this daemon gets new settings while it runs.
+fn takes_updates(daemon: &str) -> bool {
+    daemon == "bus" || starts_services(daemon)
 }
 
 /// Sends listeners to the bus in separate messages, because they might not all fit into the start

@@ -125,12 +125,13 @@ impl DataDir {
     }
 
     /// Creates the missing subdirectories, assigns each to its service's user, and loads or
-    /// generates the identity.
+    /// generates the identity. If `node` is only on trial, its zone and capacity are not stored.
     pub(crate) fn prepare(
         &mut self,
         policy: &Policy,
         node: &NodeConfig,
         root: bool,
+        is_trial: bool,
     ) -> Result<Identity, Error> {
         self.reopen_in_namespace().map_err(context("."))?;
         // Service users can traverse the directory, and each owns one subdirectory. Only the node's
@@ -138,7 +139,7 @@ impl DataDir {
         fchmod(&self.directory, Mode::from_raw_mode(0o711)).map_err(context("."))?;
         self.make("empty", 0o555, None).map_err(context("empty"))?;
         self.prepare_services(policy, root)?;
-        self.identity(node).map_err(context(IDENTITY))
+        self.identity(node, is_trial).map_err(context(IDENTITY))
     }
 
     /// Creates each service's directory and record files, and sets their owners.
@@ -253,7 +254,7 @@ impl DataDir {
     }
 
     /// Loads or generates the identity, and applies the configured zone and capacity.
-    fn identity(&self, node: &NodeConfig) -> Result<Identity, Errno> {
+    fn identity(&self, node: &NodeConfig, is_trial: bool) -> Result<Identity, Errno> {
         let stored = self.read_identity()?;
         let name = match (&stored, &node.name) {
             (Some(stored), _) => stored.name.clone(),
@@ -274,7 +275,7 @@ impl DataDir {
             capacity_bytes: capacity.or(old.and_then(|old| old.capacity_bytes)),
             founder: old.map_or(node.cluster.join.is_none(), |old| old.founder),
         };
-        if stored.as_ref() != Some(&identity) {
+        if old.is_none_or(|old| *old != identity && !is_trial) {
             self.write_identity(&identity)?;
         }
         Ok(identity)
@@ -305,7 +306,7 @@ impl DataDir {
     }
 
     /// Writes the identity. After a power cut, the file has either the old or the new content.
-    fn write_identity(&self, identity: &Identity) -> Result<(), Errno> {
+    pub(crate) fn write_identity(&self, identity: &Identity) -> Result<(), Errno> {
         let Identity { name, zone, .. } = identity;
         let founder = if identity.founder { "yes" } else { "no" };
         let mut text = format!("name={name}\nzone={zone}\nfounder={founder}\n");
@@ -368,10 +369,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(directory.path()).unwrap();
         let first = data
-            .identity(&node_config(
-                "name = \"attic\"\ncluster.capacity = \"5GB\"",
-                true,
-            ))
+            .identity(
+                &node_config("name = \"attic\"\ncluster.capacity = \"5GB\"", true),
+                false,
+            )
             .unwrap();
         let expected = Identity {
             name: "attic".into(),
@@ -380,9 +381,14 @@ mod tests {
             founder: false,
         };
         assert_eq!(first, expected);
-        assert_eq!(data.identity(&NodeConfig::default()).unwrap(), expected);
+        let on_trial = data.identity(&node_config("zone = \"nantes\"", false), true);
+        assert_eq!(on_trial.unwrap().zone, "nantes");
+        assert_eq!(
+            data.identity(&NodeConfig::default(), false).unwrap(),
+            expected
+        );
         let later = "name = \"cellar\"\nzone = \"lille\"\ncluster.capacity = \"0\"";
-        let later = data.identity(&node_config(later, false));
+        let later = data.identity(&node_config(later, false), false);
         let moved = Identity {
             zone: "lille".into(),
             capacity_bytes: Some(0),
@@ -397,11 +403,14 @@ mod tests {
         std::fs::write(directory.path().join(IDENTITY), "name=old\nzone=home\n").unwrap();
         let data = DataDir::open(directory.path()).unwrap();
         for join in [true, false] {
-            let identity = data.identity(&node_config("", join)).unwrap();
+            let identity = data.identity(&node_config("", join), false).unwrap();
             assert_eq!((identity.name.as_str(), identity.founder), ("old", true));
         }
         std::fs::write(directory.path().join(IDENTITY), "name=old\ncapacity=1\n").unwrap();
-        assert_eq!(data.identity(&NodeConfig::default()), Err(Errno::BADMSG));
+        assert_eq!(
+            data.identity(&NodeConfig::default(), false),
+            Err(Errno::BADMSG)
+        );
     }
 
     #[test]

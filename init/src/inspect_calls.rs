@@ -16,7 +16,7 @@ const IN_LOCAL_CLUSTER: &str =
     "a node started by `up --nodes` cannot restart on its own; restart that command";
 
 /// The response to `restart --node` if it would be an upgrade that nobody requested.
-const UPGRADE_PENDING: &str =
+pub(crate) const UPGRADE_PENDING: &str =
     "another version is installed, so a restart would upgrade the node; use `trousseau upgrade`";
 
 /// The response to `install` on a host.
@@ -48,7 +48,6 @@ impl Init {
             missing,
             appliance,
             stopping,
-            skip_reboot,
             ..
         } = self;
         match call {
@@ -87,8 +86,7 @@ impl Init {
                 InspectAnswer::Refused("already running the installed version".into())
             }
             InspectCall::RestartNode if appliance.is_some() => {
-                *skip_reboot |= stopping.is_none();
-                stopping.get_or_insert(Power::Reboot);
+                self.restart_node();
                 InspectAnswer::Done
             }
             InspectCall::RestartNode if config.installed.is_none() => {
@@ -122,6 +120,10 @@ impl Init {
                 let added = trust::add(config.data.as_fd(), &nodes, is_initial);
                 or_refused(added.map(|()| InspectAnswer::Done).map_err(Into::into))
             }
+            InspectCall::Config(call) => match self.configure(call) {
+                Ok(report) => InspectAnswer::Config(report),
+                Err(why) => InspectAnswer::Refused(why),
+            },
             InspectCall::Power(action) => {
                 log.info(format!("an operator requested {action:?}"));
                 stopping.get_or_insert(action);

@@ -12,6 +12,7 @@
 
 mod appliance;
 mod appliance_facts;
+mod configuration;
 mod daemons;
 mod data;
 mod files;
@@ -31,11 +32,12 @@ pub mod trust;
 mod upload;
 
 pub use appliance::Devices;
+pub use configuration::{ConfigFile, ConfigSource, approval_file};
 pub use data::{ACCEPT_LOSS_PREFIX, DataDir, Identity, OpenError};
 pub use guests::{Guests, Listen};
 pub use name_files::NameFiles;
 pub use renewal::{InstalledProgram, UpgradeOutcome};
-pub use settings::{Facts, SettingsOf};
+pub use settings::{Facts, ServicesOf, SettingsOf};
 
 use appliance::Appliance;
 use daemons::Daemons;
@@ -77,6 +79,10 @@ pub struct Config {
     pub program: OwnedFd,
     /// The settings of the node, with the defaults of the platform.
     pub node: NodeConfig,
+    /// Where `node` comes from; `None` if `config` cannot change it.
+    pub source: Option<ConfigSource>,
+    /// Derives the services of the node from its settings.
+    pub services_of: ServicesOf,
     /// Derives each daemon's settings from the node's settings.
     pub settings_of: SettingsOf,
     /// Where the node runs.
@@ -202,9 +208,14 @@ impl Init {
         let signals = signals()?;
         let keys = identity::Keys::of(config.data.as_fd())?;
         let warnings = config.data.check_ownership(&keys.node_key, &config.node)?;
-        let identity = config
-            .data
-            .prepare(&config.guests.policy, &config.node, config.root)?;
+        let is_trial = config
+            .source
+            .as_ref()
+            .is_some_and(ConfigSource::is_on_trial);
+        let identity =
+            config
+                .data
+                .prepare(&config.guests.policy, &config.node, config.root, is_trial)?;
         host::raise_open_files(&config.guests.policy);
         let processes = processes::Processes::new()?;
         let cgroup = host::cgroup_name(&identity, &keys.node_key);
@@ -274,6 +285,7 @@ impl Init {
             self.read_signals();
             self.serve_devices();
             self.reload_name_files();
+            self.advance_trial();
             let events = self.daemons.handle_events(&mut self.log, &mut buffer);
             self.daemons.reap_orphans();
             if let Some(reason) = events.failed {
@@ -307,6 +319,7 @@ impl Init {
     fn wait(&self) -> Result<(), Error> {
         let deadlines = [
             self.daemons.deadline(),
+            self.trial_deadline(),
             self.appliance.as_ref().map(Appliance::deadline),
         ];
         let longest = Instant::now() + Duration::from_secs(60);
@@ -349,6 +362,15 @@ impl Init {
         self.log.flush();
     }
 
+    /// Stops the node so that it starts again. An appliance does not reboot.
+    fn restart_node(&mut self) {
+        if self.appliance.is_none() {
+            return self.renew(0);
+        }
+        self.skip_reboot |= self.stopping.is_none();
+        self.stopping.get_or_insert(Power::Reboot);
+    }
+
     /// Stops the node so that it restarts with the installed program.
     fn renew(&mut self, number: u64) {
         if self.stopping.is_some() {
@@ -389,6 +411,7 @@ impl Init {
     /// Announces that every service is ready.
     fn announce_ready(&mut self) {
         self.ready = true;
+        self.resume_trial();
         if let Some(appliance) = &mut self.appliance {
             let log = &mut self.log;
             match appliance.confirm() {

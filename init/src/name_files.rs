@@ -48,6 +48,11 @@ impl NameFiles {
         files
     }
 
+    /// Like [`NameFiles::read`], for a changed configuration.
+    pub(crate) fn reread(&self, node: &mut NodeConfig) -> Self {
+        Self::read(self.directory.clone(), node)
+    }
+
     pub(crate) fn hosts(&self) -> &[(String, IpAddr)] {
         &self.hosts
     }

@@ -4,10 +4,14 @@ use crate::{Identity, UpgradeOutcome};
 use manifests::Policy;
 use node_config::{NodeConfig, Platform};
 use protocol::cluster::NodeKey;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The encoded settings of the built-in process with this name; `None` if it has none.
 pub type SettingsOf = fn(&str, &Facts<'_>) -> Option<String>;
+
+/// The services that run on a node, each with the settings that it reads only when it starts.
+pub type ServicesOf = fn(&Facts<'_>) -> BTreeMap<String, Vec<String>>;
 
 /// The configuration of a node, and what init detects at startup.
 pub struct Facts<'a> {

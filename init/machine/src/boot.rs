@@ -9,16 +9,16 @@
 use crate::console::Console;
 use crate::disk;
 use crate::error::Error;
+use crate::node_toml::NodeToml;
 use crate::origin::{self, Origin};
 use crate::power::Buttons;
 use crate::services;
 use crate::sys;
-use crate::systems::{self, LOADER, Systems};
+use crate::systems::{LOADER, Systems};
 use crate::tag::{self, TAG_FILE, Tag};
 use crate::watchdog::Watchdog;
 use nix::sys::reboot::{RebootMode, reboot, set_cad_enabled};
-use node_config::{FILE_BYTES_MAX, NodeConfig, Platform};
-use protocol::text::{count, os_error};
+use protocol::text::os_error;
 use rustix::fs::{Mode, mkdir, unlink};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_move, mount_remount, unmount};
@@ -27,7 +27,6 @@ use rustix::process::{chdir, chroot};
 use rustix::time::{ClockId, clock_gettime};
 use std::ffi::{CStr, CString};
 use std::fs::File;
-use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -82,10 +81,9 @@ const SYSCTLS: [(&str, &str); 4] = [
 /// A machine that is ready to run a node on [`DATA`].
 #[derive(Debug)]
 pub struct Machine {
-    /// The configuration: `node.toml`, or the valid parts of an invalid file, merged with the
-    /// defaults.
-    pub node: NodeConfig,
-    /// Messages for the operator about `node.toml` and the disk.
+    /// The configuration file.
+    pub node_toml: NodeToml,
+    /// Messages for the operator about the disk.
     pub notes: Vec<String>,
     /// The power buttons.
     pub buttons: Buttons,
@@ -211,8 +209,6 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Ma
             end(console, End::Reboot)
         }
     };
-    let node = read_config(&boot_disk, &mut notes);
-    let node = NodeConfig::defaults(Platform::Appliance).overridden_by(node);
     notes
         .iter()
         .for_each(|note| console.line(&format!("trousseau: {note}")));
@@ -222,7 +218,9 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Ma
         notes.push(note);
     }
     Ok(Machine {
-        node,
+        node_toml: NodeToml {
+            device: boot_disk.efi.clone(),
+        },
         notes,
         buttons: Buttons::open(),
         watchdog: Watchdog::open(),
@@ -236,43 +234,6 @@ fn enable_loopback() -> Result<(), Errno> {
     let flags = SocketFlags::CLOEXEC;
     let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, flags, None)?;
     sys::enable_loopback(socket)
-}
-
-/// Reads `node.toml`, or the valid parts of an invalid file. Each error becomes a note.
-fn read_config(boot_disk: &disk::Disk, notes: &mut Vec<String>) -> NodeConfig {
-    let text = match read_from_efi(&boot_disk.efi) {
-        Ok(text) => text,
-        Err(error) => {
-            let (device, error) = (&boot_disk.efi, os_error(&error));
-            notes.push(format!(
-                "cannot read node.toml from {device}: {error}; using the defaults"
-            ));
-            return NodeConfig::default();
-        }
-    };
-    match NodeConfig::parse(&text) {
-        Ok(node) => node,
-        Err(error) => {
-            let node = NodeConfig::salvage(&text);
-            let (admin, inspect) = (node.ssh.admin.len(), node.ssh.inspect.len());
-            notes.push(error.to_string());
-            notes.push(match admin + inspect {
-                0 => "node.toml is invalid: defaults replace its invalid sections, and no ssh key is readable".into(),
-                _ => format!("node.toml is invalid: defaults replace its invalid sections; ssh accepts {} and {}", count(admin, "admin key"), count(inspect, "inspect key")),
-            });
-            node
-        }
-    }
-}
-
-fn read_from_efi(device: &str) -> std::io::Result<String> {
-    systems::with_mounted(device, MountFlags::RDONLY, |root| {
-        let file = File::open(root.join(crate::layout::NODE_TOML))?;
-        let mut bytes = Vec::new();
-        file.take(FILE_BYTES_MAX as u64 + 1)
-            .read_to_end(&mut bytes)?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
-    })
 }
 
 /// Shows an error on the screen and the serial line for [`RESTART_DELAY`] and restarts the machine,

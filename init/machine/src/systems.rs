@@ -290,16 +290,22 @@ fn write_slot(root: &Path, slot: char, system: &[u8]) -> io::Result<()> {
 /// back from the disk and verified before the rename.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension("new");
-    let mut file = File::create(&unfinished)?;
+    write_verified(&unfinished, bytes)?;
+    fs::rename(unfinished, path)
+}
+
+/// Writes a file to the disk, and reads it back from there.
+pub(crate) fn write_verified(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    let mut file = File::create(path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fadvise(&file, 0, None, Advice::DontNeed)?;
-    if fs::read(&unfinished)? != bytes {
+    if fs::read(path)? != bytes {
         return Err(io::Error::other(
             "the data read back differs from the data written: replace the disk",
         ));
     }
-    fs::rename(unfinished, path)
+    Ok(file)
 }
 
 #[cfg(test)]

@@ -11,7 +11,9 @@ mod backup;
 mod cluster;
 mod console;
 mod dns;
+mod document;
 mod https;
+mod keys;
 mod rate;
 mod secret;
 mod values;
@@ -22,7 +24,9 @@ pub use backup::Backup;
 pub use cluster::{Capacity, Cluster, Copies, Invitation, PeerAddress};
 pub use console::{Console, ConsoleAddress};
 pub use dns::{Dns, DnsProvider};
+pub use document::{Change, Document, HIDDEN};
 pub use https::{AcmeDirectory, Https};
+pub use keys::{Effect, KeyRules};
 pub use rate::Rate;
 pub use secret::Secret;
 pub use values::{
@@ -397,16 +401,42 @@ impl NodeConfig {
             || matches!(store, Some(manifests::Destination::Host { .. }))
     }
 
-    /// Reports two services that are configured with the same address.
-    fn shared_address(&self) -> Option<Violation> {
-        let all = [
+    /// A warning for each section that has no effect on a host. A file that was written for an
+    /// appliance works there, too.
+    pub fn unused_on_a_host(&self) -> Vec<&'static str> {
+        let unused = [
+            (
+                self.network != Network::default(),
+                "[network] has no effect here: the operating system configures the network",
+            ),
+            (
+                self.clock != Clock::default(),
+                "[clock] has no effect here: the operating system sets the clock",
+            ),
+            (
+                self.ssh.listen.is_none() && self.ssh.has_keys(),
+                "the keys in [ssh] have no effect without an address: add `listen`, or use --ssh ADDRESS:PORT",
+            ),
+        ];
+        let unused = unused.into_iter().filter(|(is_set, _)| *is_set);
+        unused.map(|(_, warning)| warning).collect()
+    }
+
+    /// The TCP addresses for clients, each with its section and its key.
+    pub fn listeners(&self) -> [(&'static str, &'static str, Option<SocketAddr>); 6] {
+        [
             ("s3", "listen", self.s3.listen),
             ("web", "listen", self.web.listen),
             ("https", "listen", self.https.listen),
             ("https", "http", self.https.http),
             ("ssh", "listen", self.ssh.listen),
             ("console", "listen", self.console.address()),
-        ];
+        ]
+    }
+
+    /// Reports two services that are configured with the same address.
+    fn shared_address(&self) -> Option<Violation> {
+        let all = self.listeners();
         for (at, (section, key, address)) in all.iter().enumerate() {
             let mut earlier = all.iter().take(at);
             let same = earlier.find(|(_, _, other)| address.is_some() && other == address);
@@ -517,6 +547,11 @@ impl Web {
 }
 
 impl Ssh {
+    /// Whether any key is configured.
+    pub fn has_keys(&self) -> bool {
+        !self.admin.is_empty() || !self.inspect.is_empty()
+    }
+
     fn salvage(value: &toml::Value) -> Self {
         let keys = |role: &str| {
             let list = value.get(role).and_then(toml::Value::as_array);

@@ -6,6 +6,7 @@ use crate::guests::GuestListeners;
 use crate::identity::Keys;
 use crate::{Config, DataDir, Error, Facts, Identity, NameFiles, Ssh, appliance};
 use manifests::{ENCODED_SETTINGS, SETTING_PREFIX};
+use node_config::NodeConfig;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -71,13 +72,34 @@ impl DaemonResources {
         Ok(resources)
     }
 
-    /// Loads the parts of `config` that depend on the guests and on the name files.
+    /// Loads the parts of `config` that can change while the node runs.
     pub(super) fn load(&mut self, config: &Config, identity: &Identity) -> Result<(), Error> {
         let listeners = config.listeners.iter();
         let listeners = listeners.map(|(name, one)| Ok((*name, duplicate(one.as_fd())?)));
         self.listeners = listeners.collect::<Result<_, Error>>()?;
-        let facts = Facts {
-            node: &config.node,
+        if let (Some((keys, _)), Some(new)) = (&mut self.ssh, config.ssh()) {
+            *keys = new;
+        }
+        let facts = self.facts(config, identity, &config.node);
+        let settings_of = |daemon| Some((daemon, (config.settings_of)(daemon, &facts)?));
+        self.settings = DAEMONS.into_iter().filter_map(settings_of).collect();
+        self.programs = config.guests.programs.clone();
+        self.manifests = config.guests.manifests.clone();
+        self.guest_listeners.reconcile(&config.guests.policy, |at| {
+            (config.listen)(at, &config.node)
+        });
+        Ok(())
+    }
+
+    /// The inputs for the settings of all processes, if the configuration is `node`.
+    pub(super) fn facts<'a>(
+        &'a self,
+        config: &'a Config,
+        identity: &'a Identity,
+        node: &'a NodeConfig,
+    ) -> Facts<'a> {
+        Facts {
+            node,
             platform: config.platform,
             policy: &config.guests.policy,
             hosts: config.name_files.as_ref().map_or(&[], NameFiles::hosts),
@@ -87,14 +109,7 @@ impl DaemonResources {
             disk: self.spawner.cgroups.disk.as_deref(),
             first_user: self.spawner.first_user,
             renewal: &config.renewal,
-        };
-        let settings_of = |daemon| Some((daemon, (config.settings_of)(daemon, &facts)?));
-        self.settings = DAEMONS.into_iter().filter_map(settings_of).collect();
-        self.programs = config.guests.programs.clone();
-        self.manifests = config.guests.manifests.clone();
-        self.guest_listeners
-            .reconcile(facts.policy, |at| (config.listen)(at, &config.node));
-        Ok(())
+        }
     }
 
     /// Whether ssh is enabled.

@@ -4,11 +4,11 @@
 use crate::extra_services::Service;
 use crate::guest_reader::GuestReader;
 use crate::output;
-use init::{Config, DataDir, Devices, Next, UpgradeOutcome};
+use init::{Config, ConfigSource, DataDir, Devices, Next, UpgradeOutcome};
 use machine::boot::{self, DATA};
 use machine::systems::Upgrade;
-use machine::{Console, End, Machine};
-use node_config::{NodeConfig, Platform};
+use machine::{Console, End, Machine, NodeToml};
+use node_config::Platform;
 use protocol::inspect::Power;
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -42,7 +42,7 @@ pub(crate) fn second_stage(kernel_ms: Option<&str>) -> ! {
 }
 
 fn run(machine: Machine) -> Result<Power, String> {
-    let (mut console, node) = (Console::open(), machine.node);
+    let mut console = Console::open();
     match &machine.watchdog {
         Some(watchdog) => console.line(&format!("trousseau: watchdog {}", watchdog.about)),
         None => console.line("trousseau: no watchdog found"),
@@ -56,7 +56,7 @@ fn run(machine: Machine) -> Result<Power, String> {
     };
     let embedded = image_services()?;
     loop {
-        match run_node(node.clone(), devices, &embedded)? {
+        match run_node(&machine.node_toml, devices, &embedded)? {
             Next::Power(power) => return Ok(power),
             Next::Node(same) => devices = *same,
         }
@@ -64,13 +64,20 @@ fn run(machine: Machine) -> Result<Power, String> {
 }
 
 fn run_node(
-    node: NodeConfig,
-    devices: Devices,
+    file: &NodeToml,
+    mut devices: Devices,
     embedded: &[(Service, Rc<OwnedFd>)],
 ) -> Result<Next, String> {
     let failed = (devices.systems.upgrade == Some(Upgrade::Failed))
         .then(|| "it did not become ready".into());
     let data = DataDir::open(Path::new(DATA)).map_err(|error| format!("{DATA}: {error}"))?;
+    let mut notes = Vec::new();
+    let (text, saved) = file.load(&mut notes);
+    for note in notes {
+        devices.console.line(&format!("trousseau: {note}"));
+    }
+    let mut source = ConfigSource::new(file.clone(), text, Platform::Appliance);
+    let node = source.take_trial(Path::new(DATA)).unwrap_or(saved);
     // The second stage runs from the sealed copy that the first stage has made.
     let program = File::open("/proc/self/exe").map_err(|error| format!("program: {error}"))?;
     let mut guests = GuestReader::new(DATA.as_ref(), embedded.to_vec(), Vec::new())?;
@@ -78,7 +85,9 @@ fn run_node(
         data,
         program: program.into(),
         node,
+        source: Some(source),
         settings_of: crate::roles::settings_of,
+        services_of: crate::roles::services_of,
         platform: Platform::Appliance,
         guests: guests.read(),
         read_guests: Box::new(move || guests.read()),

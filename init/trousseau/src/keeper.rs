@@ -21,6 +21,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
@@ -181,6 +182,12 @@ impl Keeper {
             Exit::NeverReady(_, why) => why,
             served => return served,
         };
+        let identity = |file: std::fs::Metadata| (file.dev(), file.ino());
+        if self.path.metadata().ok().map(identity) == self.previous.metadata().ok().map(identity) {
+            // The program is the same. The next start discards a configuration that was on trial.
+            warn(&format!("the node did not start: {why}; starting it again"));
+            return self.run_installed(&renewal(None), None);
+        }
         let path = self.path.display();
         warn(&format!(
             "the node did not start with {path}: {why}; rolling back to the previous version"

@@ -5,7 +5,7 @@
 use manifests::Endpoint;
 use node_config::{Console, NodeConfig, Platform};
 use rustix::net::{SocketType, getsockname, sockopt};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
@@ -49,6 +49,18 @@ pub(crate) fn open(node: &NodeConfig, mut kept: Vec<OwnedFd>) -> Listeners {
     opened.collect()
 }
 
+/// Closes the listeners that a node with the configuration `next` does not use. The keeper would
+/// otherwise hold their addresses, where clients would wait forever.
+pub(crate) fn close_unused(open: &mut Listeners, mut next: NodeConfig, data: &Path) {
+    if next.console.listen.is_none() && has_default_s3_port(&next) {
+        next.console = Console::at(Some(DEFAULT_CONSOLE));
+    }
+    next.web.listen = next.web.listen.or_else(|| chosen_web(data));
+    let wanted = addresses(&next).map(|(name, at)| Some(Endpoint::of_listener(name, at)));
+    let wanted = Vec::from_iter(wanted);
+    open.retain(|(_, listener)| wanted.contains(&endpoint_of(listener)));
+}
+
 /// Opens a guest's listener, unless the node needs the address. Init opens the guests' listeners
 /// before the bus opens the node's own, and a guest must not keep the node from starting.
 pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<OwnedFd, String> {
@@ -75,12 +87,12 @@ pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<Ow
 
 /// The default port of the web console.
 pub(crate) const CONSOLE_PORT: u16 = 3909;
+const DEFAULT_CONSOLE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), CONSOLE_PORT);
 
 /// Gives a node on the default S3 port a web console on the loopback interface, unless it is
 /// configured otherwise. If the port is taken, the node starts without a console.
 pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>) {
-    let port = |node: &NodeConfig| node.s3.listen.map(|address| address.port());
-    if node.console.listen.is_some() || port(node) != port(&NodeConfig::defaults(Platform::Host)) {
+    if node.console.listen.is_some() || !has_default_s3_port(node) {
         return;
     }
     if addresses(node)
@@ -90,10 +102,14 @@ pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>
     {
         return;
     }
-    let address = SocketAddr::from(([127, 0, 0, 1], CONSOLE_PORT));
-    if reserve(address, kept, "console") {
-        node.console = Console::at(Some(address));
+    if reserve(DEFAULT_CONSOLE, kept, "console") {
+        node.console = Console::at(Some(DEFAULT_CONSOLE));
     }
+}
+
+fn has_default_s3_port(node: &NodeConfig) -> bool {
+    let port = |node: &NodeConfig| node.s3.listen.map(|address| address.port());
+    port(node) == port(&NodeConfig::defaults(Platform::Host))
 }
 
 /// The file in the data directory that stores the web address chosen by `function deploy`.

@@ -6,6 +6,7 @@
 mod boot;
 mod certificate_files;
 mod cli;
+mod config_file;
 mod control;
 mod extra_services;
 mod guest_reader;

@@ -155,6 +155,7 @@ fn node_options(options: &Options, size: Size, number: u16) -> Result<Options, S
     let zone = (number - 1) % size.zones + 1;
     Ok(Options {
         config: options.config.clone(),
+        layers: up::Layers::default(),
         data: options.data.join(format!("n{number}")),
         json: true,
         services: options.services.clone(),

@@ -4,6 +4,8 @@
 mod settings;
 mod variables;
 
+pub(crate) use settings::services_of;
+
 use init::Facts;
 use manifests::{BuiltIn, ENCODED_SETTINGS};
 use runtime::Given;

@@ -2,18 +2,19 @@
 //! as PID 1 of a new PID namespace.
 
 use crate::certificate_files::CertificateFiles;
+use crate::config_file::HostFile;
 use crate::guest_reader::{self, GuestReader};
 use crate::keeper::{self, Handover};
 use crate::listeners::{self, Listeners};
 use crate::namespaces::User;
 use crate::ready::Announcement;
 use crate::{extra_services, output, static_program, sys};
-use init::{Config, DataDir, InstalledProgram, NameFiles, UpgradeOutcome};
+use init::{Config, ConfigSource, DataDir, InstalledProgram, NameFiles, UpgradeOutcome};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
-use node_config::{Clock, Network, NodeConfig, PeerAddress, Platform};
+use node_config::{NodeConfig, PeerAddress, Platform};
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::start::{ProcessMessage, Start};
@@ -33,6 +34,8 @@ pub(crate) struct Options {
     pub(crate) json: bool,
     /// The `--config` file.
     pub(crate) config: Option<PathBuf>,
+    /// The parts of which `node` consists.
+    pub(crate) layers: Layers,
     /// The `--service` manifests.
     pub(crate) services: Vec<PathBuf>,
     /// Whether rerunning this process's command line starts exactly this node, as an upgrade
@@ -42,19 +45,52 @@ pub(crate) struct Options {
     pub(crate) node: NodeConfig,
 }
 
+/// The text of the configuration file, and the options that override it.
+#[derive(Clone, Default)]
+pub(crate) struct Layers {
+    pub(crate) text: String,
+    pub(crate) flags: NodeConfig,
+    /// The names of the options.
+    pub(crate) options: Vec<String>,
+}
+
+impl Options {
+    /// `None` if the node does not have a configuration of its own.
+    fn source(&self) -> Option<ConfigSource> {
+        let file = HostFile::new(self.config.as_deref(), &self.data);
+        let Layers {
+            text,
+            flags,
+            options,
+        } = self.layers.clone();
+        let source = ConfigSource::new(file, text, Platform::Host).with_flags(flags, options);
+        self.can_restart.then_some(source)
+    }
+}
+
 /// Runs the node until SIGTERM or SIGINT, or until it cannot continue.
 pub(crate) fn up(mut options: Options) -> Result<ExitCode, String> {
     let mut handover = Handover::from_environment();
     let mut open = handover
         .as_mut()
         .map_or_else(Vec::new, |handover| std::mem::take(&mut handover.listeners));
+    let mut source = options.source();
+    if let Some(trial) = source
+        .as_mut()
+        .and_then(|one| one.take_trial(&options.data))
+    {
+        options.node = trial;
+    }
     listeners::add_default_console(&mut options.node, &mut open);
     listeners::add_chosen_web(&options.data, &mut options.node, &mut open);
-    let node = start(&options, handover.as_ref(), open)?;
-    match node.supervise(&options, handover.as_ref())? {
-        None => Ok(ExitCode::SUCCESS),
-        Some((number, listeners)) => keeper::renew(handover.is_some(), number, listeners),
+    let node = start(&options, source, handover.as_ref(), open)?;
+    let Some((number, mut open)) = node.supervise(&options, handover.as_ref())? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    if let Some(next) = options.source().and_then(|one| one.next(&options.data)) {
+        listeners::close_unused(&mut open, next, &options.data);
     }
+    keeper::renew(handover.is_some(), number, open)
 }
 
 /// Fills in missing settings from the data directory. A member of a cluster that is
@@ -91,31 +127,9 @@ struct Node {
     listeners: Listeners,
 }
 
-/// A warning for each section of a configuration that has no effect on a host. A file that was
-/// written for an appliance works here, too.
-pub(crate) fn unused_settings(node: &NodeConfig) -> Vec<&'static str> {
-    let ssh = &node.ssh;
-    let has_keys = !ssh.admin.is_empty() || !ssh.inspect.is_empty();
-    let unused = [
-        (
-            node.network != Network::default(),
-            "[network] has no effect here: the operating system configures the network",
-        ),
-        (
-            node.clock != Clock::default(),
-            "[clock] has no effect here: the operating system sets the clock",
-        ),
-        (
-            ssh.listen.is_none() && has_keys,
-            "the keys in [ssh] have no effect without an address: add `listen`, or use --ssh ADDRESS:PORT",
-        ),
-    ];
-    let unused = unused.into_iter().filter(|(is_set, _)| *is_set);
-    unused.map(|(_, warning)| warning).collect()
-}
-
 fn start(
     options: &Options,
+    source: Option<ConfigSource>,
     handover: Option<&Handover>,
     open: Vec<OwnedFd>,
 ) -> Result<Node, String> {
@@ -165,7 +179,9 @@ fn start(
         data,
         program,
         node,
+        source,
         settings_of: crate::roles::settings_of,
+        services_of: crate::roles::services_of,
         platform: Platform::Host,
         guests: guests.read(),
         read_guests: Box::new(move || guests.read()),

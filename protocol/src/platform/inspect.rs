@@ -4,6 +4,7 @@
 //! service uses [`Inspect`] to query `init` and the orchestrator. All of this is for operators and
 //! scripts: nothing in the data path depends on it.
 
+use crate::config::{ConfigCall, ConfigReport};
 use crate::roles::Role;
 use crate::trace::Trace;
 use crate::wire::Conversation;
@@ -19,6 +20,9 @@ pub const INPUT_BYTES_MAX: usize = 32 * 1024;
 pub const LIST_MAX: usize = 1_000;
 /// The longest part of an answer to the operator, in bytes.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
+
+/// The groups of commands whose arguments can contain passwords, and so are never logged.
+pub const SECRET_ARGUMENTS: [&str; 2] = ["server", "config"];
 
 /// The command `findings`, and the scope that allows only this command.
 pub const FINDINGS: &str = "findings";
@@ -192,6 +196,8 @@ pub enum InspectCall {
         /// Do nothing if this node has a list of trusted nodes already.
         is_initial: bool,
     },
+    /// To `init`: shows or changes `node.toml` → [`InspectAnswer::Config`].
+    Config(ConfigCall),
 }
 
 /// A program that has been installed in place of the running one.
@@ -229,6 +235,8 @@ pub enum InspectAnswer {
     Done,
     /// The call failed: the reason.
     Refused(String),
+    /// See [`ConfigReport`].
+    Config(ConfigReport),
 }
 
 /// The state of the node.

@@ -5,6 +5,7 @@ pub mod applications;
 pub mod bans;
 pub mod bus;
 pub mod cluster;
+pub mod config;
 pub mod dns_records;
 pub mod inspect;
 pub mod membership;

@@ -5,6 +5,7 @@ mod apps;
 mod backup;
 mod caps;
 mod complete;
+mod config;
 mod exec;
 mod function;
 mod image;
@@ -219,6 +220,9 @@ fn dispatch(
     let (data, json) = (shared.data.as_path(), shared.json);
     let send_to_node = || Ok(control::run(data, cli_args, json)?);
     let Ok(command) = Command::from_arg_matches(&parsed.matches) else {
+        if parsed.matches.subcommand_name() == Some("config") {
+            return config::run(shared, cli_args);
+        }
         if let Some(options) = key_import::options(&parsed.matches) {
             return key_import::run(&options, shared, cli_args);
         }

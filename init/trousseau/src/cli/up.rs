@@ -1,6 +1,7 @@
 //! `trousseau up`: parses its options into node settings.
 
 use super::SharedOptions;
+use crate::config_file::HostFile;
 use crate::listeners::CONSOLE_PORT;
 use crate::output::Error;
 use crate::{nodes, text_file, up};
@@ -9,6 +10,7 @@ use node_config::{
     AcmeDirectory, Authorities, Capacity, Console, Copies, Invitation, Name, NameServer,
     NodeConfig, ObjectOwnership, PeerAddress, Platform, Proxies,
 };
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,7 +19,8 @@ const ADDRESS: &str = "ADDRESS:PORT";
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The node's settings. See docs/reference/node-toml.md.
+    /// The node's settings. The default is config.toml in the data directory, if it exists. See
+    /// docs/reference/node-toml.md.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Where the node accepts commands over ssh. See docs/operations/ssh.md.
@@ -144,8 +147,12 @@ impl Options {
             Error::Usage(why) => Error::Usage(format!("{why}\nsee `trousseau help up`")),
             other => other,
         })?;
-        for warning in up::unused_settings(&options.node) {
+        for warning in options.node.unused_on_a_host() {
             eprintln!("trousseau: warning: {warning}");
+        }
+        if let (Some(_), Some(file)) = (&options.config, HostFile::existing_default(&options.data))
+        {
+            eprintln!("trousseau: warning: --config replaces {}", file.display());
         }
         Ok(match size {
             None => up::up(options)?,
@@ -159,16 +166,23 @@ impl Options {
         let (config, services) = (self.config.clone(), self.services.clone());
         let (nodes, zones) = (self.nodes, self.zones);
         let flags = self.into_settings().map_err(Error::Usage)?;
-        let node = match &config {
-            None => {
-                NodeConfig::parse_with("", flags).map_err(|error| Error::Usage(error.message))?
-            }
-            Some(file) => NodeConfig::parse_with(&text_file::read(file)?, flags)
-                .map_err(|error| error.in_file(file))?,
-        };
+        let file = config
+            .clone()
+            .or_else(|| HostFile::existing_default(&shared.data));
+        let text = file.as_deref().map(text_file::read).transpose()?;
+        let text = text.unwrap_or_default();
+        let node = NodeConfig::parse_with(&text, flags.clone()).map_err(|error| match &file {
+            None => Error::Usage(error.message),
+            Some(file) => error.in_file(file).into(),
+        })?;
         let size = cluster_size(nodes, zones, &node).map_err(Error::Usage)?;
         let options = up::Options {
             config,
+            layers: up::Layers {
+                text,
+                flags,
+                options: option_names(),
+            },
             data: shared.data.clone(),
             json: shared.json,
             services,
@@ -224,6 +238,15 @@ impl Options {
         node.cluster.copies = self.copies;
         Ok(node)
     }
+}
+
+/// The options of this process that stand for settings, without their values, which can be secret.
+fn option_names() -> Vec<String> {
+    const NOT_SETTINGS: [&str; 4] = ["--config", "--data", "--json", "--service"];
+    let options = std::env::args().filter(|word| word.starts_with("--"));
+    let names = options.filter_map(|word| word.split('=').next().map(str::to_owned));
+    let names = names.filter(|name| !NOT_SETTINGS.contains(&name.as_str()));
+    BTreeSet::from_iter(names).into_iter().collect()
 }
 
 /// Parses a value as `node.toml` does.

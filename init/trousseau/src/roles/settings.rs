@@ -12,6 +12,7 @@ use node_config::{
     Copies, DnsProvider, Invitation, Name, NodeConfig, ObjectOwnership, Platform, Scheme, Url,
 };
 use s3_wire::acl::Ownership;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroU64;
 
@@ -75,12 +76,7 @@ pub(super) fn app_spawner(facts: &Facts<'_>) -> orchestrator::Settings {
 
 fn supervisor_of(facts: &Facts<'_>, is_own: fn(&&Manifest) -> bool) -> orchestrator::Settings {
     let own = || services(facts).filter(is_own);
-    // A custom service can share a built-in service's name, but never gets its settings.
-    let with_settings = |service: &Manifest| {
-        let name = service.is_built_in().then_some(&service.name);
-        let settings = name.and_then(|name| super::settings_of(name, facts));
-        (service.name.clone(), settings)
-    };
+    let with_settings = |one: &Manifest| (one.name.clone(), encoded_settings(one, facts));
     let values = own().flat_map(|service| service.settings.values());
     let names = values.filter_map(|value| value.strip_prefix('$'));
     let variables = names.filter_map(|name| Some((name.into(), variables::value(name, facts)?)));
@@ -93,6 +89,27 @@ fn supervisor_of(facts: &Facts<'_>, is_own: fn(&&Manifest) -> bool) -> orchestra
         restarted,
         refused,
     }
+}
+
+/// See [`init::ServicesOf`].
+pub(crate) fn services_of(facts: &Facts<'_>) -> BTreeMap<String, Vec<String>> {
+    let startup_settings = |service: &Manifest| {
+        let encoded = encoded_settings(service, facts);
+        let fields = encoded.map(|encoded| orchestrator::startup_fields(service, &encoded));
+        let names = service
+            .settings
+            .values()
+            .filter_map(|value| value.strip_prefix('$'));
+        let variables = names.filter_map(|name| variables::value(name, facts));
+        (service.name.clone(), variables.chain(fields).collect())
+    };
+    services(facts).map(startup_settings).collect()
+}
+
+/// A custom service can share a built-in service's name, but never gets its settings.
+fn encoded_settings(service: &Manifest, facts: &Facts<'_>) -> Option<String> {
+    let name = service.is_built_in().then_some(&service.name)?;
+    super::settings_of(name, facts)
 }
 
 pub(super) fn block_store(facts: &Facts<'_>) -> block_store::Settings {

@@ -59,6 +59,23 @@ fn truncate(text: &str, bytes: usize) -> String {
     format!("{head}…")
 }
 
+/// Joins arguments. Each is truncated separately, so that a long one cannot hide later ones.
+fn join(args: &[impl Borrow<str>]) -> String {
+    let command = args.join(" ");
+    if command.len() <= COMMAND_BYTES_MAX {
+        return command;
+    }
+    let share = COMMAND_BYTES_MAX / args.len() - 1;
+    Vec::from_iter(args.iter().map(|word| truncate(word.borrow(), share))).join(" ")
+}
+
+impl Entry {
+    /// Adds what the command has done.
+    pub(crate) fn append(&mut self, details: &[&str]) {
+        self.command = join(&[&[self.command.as_str()], details].concat());
+    }
+}
+
 impl AuditLog {
     pub(crate) fn new(file: Option<OwnedFd>) -> Self {
         Self {
@@ -84,19 +101,12 @@ impl AuditLog {
     pub(crate) fn begin(&self, caller: Caller<'_>, args: &[impl Borrow<str>]) -> Entry {
         let (Caller::Operator(name) | Caller::User(name)) = caller;
         let of_user = matches!(caller, Caller::User(_));
-        let mut command = args.join(" ");
-        if command.len() > COMMAND_BYTES_MAX {
-            // Truncates each argument separately, so that a long argument cannot hide later ones.
-            let share = COMMAND_BYTES_MAX / args.len() - 1;
-            let args = args.iter().map(|word| truncate(word.borrow(), share));
-            command = Vec::from_iter(args).join(" ");
-        }
         let entry = Entry {
             of_user,
             number: self.advance(of_user, 1),
             at_ms: runtime::unix_ms(),
             caller: truncate(name, CALLER_BYTES_MAX),
-            command,
+            command: join(args),
             has_succeeded: None,
         };
         let written = self.slots.write(slot(of_user, entry.number), &entry);

@@ -2,7 +2,9 @@
 
 use crate::console::Console;
 use crate::report::{Answer, done};
-use crate::{bans, can, cluster, install, logs, metrics, node, reconnect, schedule, status, trace};
+use crate::{
+    bans, can, cluster, config, install, logs, metrics, node, reconnect, schedule, status, trace,
+};
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited, inspect};
 use protocol::inspect::Power;
@@ -71,6 +73,11 @@ pub(crate) enum Command {
     /// listener whose address was in use.
     #[command(add = admin_unaudited("reload"))]
     Reload,
+    /// Show and change node.toml while the node runs.
+    ///
+    /// See docs/operations/configuration.md.
+    #[command(subcommand)]
+    Config(config::Command),
     /// Start the installed program; in a cluster, on all nodes one at a time.
     ///
     /// See docs/operations/upgrade.md.
@@ -137,6 +144,7 @@ impl Command {
                 None => schedule::restart(console).await,
             },
             Self::Reload => node::reload(console).await,
+            Self::Config(command) => command.run(console, input).await,
             Self::Upgrade => schedule::upgrade(console).await,
             Self::Install { step } => install::install(console, step, input).await,
             Self::Server(command) => command.run(console).await,

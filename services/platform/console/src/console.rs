@@ -3,14 +3,15 @@
 
 use crate::audit::{AuditLog, Caller};
 use crate::commands::Command;
+use crate::config;
 use crate::report::{Answer, CommandError, Report};
 use clap::{ArgMatches, FromArgMatches};
 use command_syntax::{Access, Parsed, Rejection};
 use manifests::{APP_SPAWNER, Destinations, Policy};
 use protocol::Conversation;
 use protocol::inspect::{
-    INPUT_BYTES_MAX, Inspect, InspectAnswer, InspectCall, OperatorCommand, WORD_BYTES_MAX,
-    WORDS_MAX,
+    INPUT_BYTES_MAX, Inspect, InspectAnswer, InspectCall, OperatorCommand, SECRET_ARGUMENTS,
+    WORD_BYTES_MAX, WORDS_MAX,
 };
 use protocol::membership::{self, Membership};
 use protocol::metadata::{Call, Metadata, Request, scope};
@@ -151,9 +152,9 @@ impl Console {
                 command.role.as_str()
             )));
         }
-        // `server` arguments can contain passwords, so only the command name is audited. The
-        // command itself logs the rights that it grants.
-        let has_secrets = matches.subcommand_name() == Some("server");
+        // A `server` command logs the rights that it grants, and `config` reports its changes.
+        let group = matches.subcommand_name().unwrap_or_default();
+        let has_secrets = SECRET_ARGUMENTS.contains(&group);
         let audited = if has_secrets { &path } else { &command.words };
         let entry = (access == Access::Admin).then(|| self.audit.begin(caller, audited));
         let answer = match (self.application.run)(self, &matches, command).await {
@@ -163,7 +164,10 @@ impl Console {
                 Err(error) => Err(CommandError::Usage(error.to_string())),
             },
         };
-        if let Some(entry) = entry {
+        if let Some(mut entry) = entry {
+            if group == "config" {
+                entry.append(&config::audited_changes(&answer));
+            }
             self.audit.end(entry, answer.is_ok());
         }
         answer

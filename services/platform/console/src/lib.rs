@@ -15,6 +15,7 @@ mod bans;
 mod can;
 pub mod cluster;
 mod commands;
+pub mod config;
 mod console;
 mod descriptor_policy;
 pub mod exclusion;

@@ -110,6 +110,8 @@ fn inspect_role_changes_nothing_and_gets_the_reason() {
             &["ban", "add", "192.0.2.1"],
             &["install", "piece", "0"],
             &["server", "result"],
+            &["config", "show"],
+            &["config", "set", "zone=a"],
         ] {
             let (status, error) = run_as(Role::Inspect, &console, args, false).await;
             assert_eq!(status, 1);

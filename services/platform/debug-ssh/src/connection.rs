@@ -3,10 +3,11 @@
 
 use crate::Server;
 use crate::command_line::CommandLine;
+use crate::config_upload;
 use crate::connection_limits::ConnectionSlot;
 use crate::interactive_session::{self, INPUTS_MAX, Input};
 use crate::keys::{self, KeyStatus};
-use crate::login::{Login, quoted};
+use crate::login::{Login, quoted, quoted_command};
 use crate::session_output::SessionOutput;
 use crate::system_upload;
 use protocol::roles::Role;
@@ -387,7 +388,9 @@ impl Handler for SshConnection {
         };
         let mut uploaded = None;
         if let Ok(line) = &parsed
-            && (line.words == ["install"] || line.words == ["server", "upload"])
+            && (line.words == ["install"]
+                || line.words == ["server", "upload"]
+                || config_upload::is_wanted(line))
         {
             let (inputs, received) = mpsc::channel(system_upload::INPUTS_MAX);
             (state.inputs, state.is_upload) = (Some(inputs), true);
@@ -396,16 +399,22 @@ impl Handler for SshConnection {
         session.channel_success(channel)?;
         if let Err(why) = &parsed {
             let command = String::from_utf8_lossy(command);
-            self.refuse(format!("{}: {why}", quoted(&command)))?;
+            self.refuse(format!("{}: {why}", quoted_command(&command)))?;
         }
         let server = self.server.clone();
         tokio::spawn(async move {
             let status = match (uploaded, parsed) {
+                (Some(inputs), Ok(line)) if config_upload::is_wanted(&line) => {
+                    match config_upload::read(inputs).await {
+                        Ok(text) => run_command(&server, &login, &output, line, Some(text)).await,
+                        Err(why) => output.usage_error(&why).await,
+                    }
+                }
                 (Some(inputs), Ok(line)) => {
                     let outcome = system_upload::run(&server.console, &login, &line, inputs).await;
                     output.show(outcome.status, &outcome.text).await
                 }
-                (None, Ok(line)) => run_command(&server, &login, &output, line).await,
+                (None, Ok(line)) => run_command(&server, &login, &output, line, None).await,
                 (_, Err(why)) => output.usage_error(&why).await,
             };
             output.end(status).await;
@@ -480,8 +489,9 @@ async fn run_command(
     login: &Login,
     output: &SessionOutput,
     command: CommandLine,
+    input: Option<String>,
 ) -> u8 {
-    let mut answer = login.run(&server.console, command).await;
+    let mut answer = login.run(&server.console, command, input).await;
     while let Some(chunk) = answer.next().await {
         output.show(chunk.status, &chunk.text).await;
         if !chunk.more {

@@ -152,7 +152,7 @@ impl InteractiveSession {
             Ok(command) => command,
             Err(why) => return self.output.usage_error(&why).await,
         };
-        let mut answer = self.login.run(&self.server.console, command).await;
+        let mut answer = self.login.run(&self.server.console, command, None).await;
         loop {
             tokio::select! {
                 chunk = answer.next() => match chunk {

@@ -16,6 +16,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod command_line;
+mod config_upload;
 mod connection;
 mod connection_limits;
 mod console;

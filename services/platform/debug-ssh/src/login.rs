@@ -3,7 +3,7 @@
 
 use crate::command_line::CommandLine;
 use crate::console::Console;
-use protocol::inspect::{OperatorCommand, Outcome};
+use protocol::inspect::{OperatorCommand, Outcome, SECRET_ARGUMENTS};
 use protocol::roles::Role;
 use protocol::trace::Side;
 use runtime::trace::{self, CallInProgress};
@@ -22,20 +22,20 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Sends a command to the `console` service, which parses it and checks the role.
-    pub(crate) async fn run(&self, console: &Console, command: CommandLine) -> Response {
-        // The arguments of `server` commands can contain passwords, and any key can read this log.
-        let logged = match command.words.as_slice() {
-            [first, second, ..] if first == "server" => format!("{first} {second}"),
-            words => words.join(" "),
-        };
-        let quoted = quoted(&logged);
+    /// Sends a command to the `console` service, which parses it and checks the role. `input` is
+    /// the client's standard input: file arguments refer to its machine, so they are not read.
+    pub(crate) async fn run(
+        &self,
+        console: &Console,
+        command: CommandLine,
+        input: Option<String>,
+    ) -> Response {
+        let quoted = quoted_command(&command.words.join(" "));
         let trace = trace::begin(Side::Served, "ssh", &"command");
         let command = OperatorCommand {
             words: command.words,
             json: command.json,
-            // File arguments refer to the client's machine, so they are not read.
-            input: None,
+            input,
             role: self.role,
         };
         Response {
@@ -86,6 +86,21 @@ impl Drop for Response {
         if self.trace.take().is_some() {
             runtime::info!("{} ran {}: no exit status", self.login, self.command);
         }
+    }
+}
+
+/// Like [`quoted`], but without arguments that can be secret, because any key can read the log.
+pub(crate) fn quoted_command(line: &str) -> String {
+    let mut words = line.split_whitespace();
+    match words
+        .next()
+        .filter(|first| SECRET_ARGUMENTS.contains(first))
+    {
+        Some(first) => {
+            let second = words.next().filter(|second| !second.contains('='));
+            quoted(format!("{first} {}", second.unwrap_or_default()).trim_end())
+        }
+        None => quoted(line),
     }
 }
 

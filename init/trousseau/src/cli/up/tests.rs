@@ -80,7 +80,7 @@ fn sections_for_an_appliance_give_a_warning() {
     let text = "[network]\ninterface = \"eth0\"\n[clock]\nservers = []\n[s3]\nregion = \"eu\"\n";
     let file = file(directory.path(), text);
     let (options, _) = options(&["--config", &file]).unwrap();
-    let warnings = up::unused_settings(&options.node);
+    let warnings = options.node.unused_on_a_host();
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].starts_with("[network]") && warnings[1].starts_with("[clock]"));
 }

@@ -114,6 +114,14 @@ impl Signer {
             return self.whoami(console).await.map(SignedAnswer::Done);
         }
         let parsed = command_syntax::parse(&APPLICATION.definitions(), &arguments, Role::Admin);
+        // An access key must not be enough to add an ssh key, or a server that services may reach.
+        if parsed
+            .as_ref()
+            .is_ok_and(|parsed| parsed.matches.subcommand_name() == Some("config"))
+        {
+            let why = "`config` is available only on the node's host and over ssh";
+            return Ok(SignedAnswer::Denied(why.into()));
+        }
         let has_role = match &parsed {
             // `trace` is denied because it would occupy one of the `pages` service's few slots for
             // a minute.

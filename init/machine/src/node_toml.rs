@@ -1,0 +1,115 @@
+//! `node.toml` on the EFI partition.
+
+use crate::layout::NODE_TOML;
+use crate::systems::{with_mounted, write_verified};
+use node_config::{FILE_BYTES_MAX, NodeConfig, Platform};
+use protocol::text::{count, os_error};
+use rustix::mount::MountFlags;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+
+/// The number of names for a new file. Each power cut during a write can use up one.
+const NEW_NAMES_MAX: u32 = 100;
+
+/// The configuration file of an appliance.
+#[derive(Debug, Clone)]
+pub struct NodeToml {
+    /// The device of the EFI partition.
+    pub(crate) device: String,
+}
+
+impl NodeToml {
+    /// Returns the text, and the configuration with the defaults of an appliance. Of an invalid
+    /// file, the valid parts are used. Each error becomes a note.
+    pub fn load(&self, notes: &mut Vec<String>) -> (String, NodeConfig) {
+        let text = self.read().unwrap_or_else(|error| {
+            let (device, error) = (&self.device, os_error(&error));
+            notes.push(format!(
+                "cannot read node.toml from {device}: {error}; using the defaults"
+            ));
+            String::new()
+        });
+        let node = NodeConfig::parse(&text).unwrap_or_else(|error| {
+            let node = NodeConfig::salvage(&text);
+            let (admin, inspect) = (node.ssh.admin.len(), node.ssh.inspect.len());
+            notes.push(error.to_string());
+            notes.push(match admin + inspect {
+                0 => "node.toml is invalid: defaults replace its invalid sections, and no ssh key is readable".into(),
+                _ => format!("node.toml is invalid: defaults replace its invalid sections; ssh accepts {} and {}", count(admin, "admin key"), count(inspect, "inspect key")),
+            });
+            node
+        });
+        (
+            text,
+            NodeConfig::defaults(Platform::Appliance).overridden_by(node),
+        )
+    }
+
+    /// Reads the text.
+    ///
+    /// # Errors
+    /// The partition cannot be mounted, or the file cannot be read.
+    pub fn read(&self) -> io::Result<String> {
+        with_mounted(&self.device, MountFlags::RDONLY, |root| {
+            let mut bytes = Vec::new();
+            File::open(root.join(NODE_TOML))?
+                .take(FILE_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut bytes)?;
+            Ok(String::from_utf8_lossy(&bytes).into_owned())
+        })
+    }
+
+    /// Replaces the file, so that a power cut leaves the old or the new one.
+    ///
+    /// # Errors
+    /// The partition cannot be written.
+    pub fn write(&self, text: &str) -> io::Result<()> {
+        with_mounted(&self.device, MountFlags::empty(), |root| {
+            replace(root, text)
+        })
+    }
+
+    /// Checks that the partition can be mounted for writing.
+    ///
+    /// # Errors
+    /// It cannot, for example on a write-protected stick.
+    pub fn check_writable(&self) -> io::Result<()> {
+        with_mounted(&self.device, MountFlags::empty(), |_| Ok(()))
+    }
+}
+
+/// FAT has no journal, so the order of the writes matters.
+fn replace(root: &Path, text: &str) -> io::Result<()> {
+    // After a power cut during the rename, the temporary name can share its clusters with
+    // node.toml. Truncating or deleting it would free them, so an existing name is never reused.
+    let mut names = (0..NEW_NAMES_MAX).map(|number| root.join(format!("node.{number}")));
+    let new = names.find(|path| !path.exists());
+    let new = new.ok_or(io::ErrorKind::StorageFull)?;
+    let file = write_verified(&new, text.as_bytes()).inspect_err(|_| {
+        let _ = fs::remove_file(&new);
+    })?;
+    // The old file's clusters are freed only when it is closed, after the directory is on disk.
+    let _old = File::open(root.join(NODE_TOML));
+    fs::rename(new, root.join(NODE_TOML))?;
+    file.sync_all()?;
+    File::open(root)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+
+    #[test]
+    fn leftover_of_a_power_cut_is_not_touched() {
+        let root = tempfile::tempdir().unwrap();
+        let read = |name| fs::read_to_string(root.path().join(name)).unwrap();
+        fs::write(root.path().join("node.0"), "leftover").unwrap();
+        for text in ["first", "second"] {
+            replace(root.path(), text).unwrap();
+            assert_eq!([read(NODE_TOML), read("node.0")], [text, "leftover"]);
+        }
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 2);
+    }
+}

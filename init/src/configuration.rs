@@ -1,0 +1,322 @@
+//! The `config` commands: changes `node.toml` and the running node together.
+//!
+//! A change that restarts the node or needs a confirmation is a [trial](trial): the node runs with
+//! the new text, and the file keeps the old one until the trial succeeds. A rollback therefore
+//! writes nothing, and every crash or power cut is one.
+
+mod plan;
+mod source;
+mod trial;
+
+pub use source::{ConfigFile, ConfigSource};
+
+use crate::inspect_calls::UPGRADE_PENDING;
+use crate::{Init, upgrade};
+use node_config::{Document, NodeConfig, Platform};
+use plan::Plan;
+use protocol::config::{ConfigCall, ConfigReport, Edit, Restarts};
+use protocol::inspect::{Inspect, InspectCall};
+use protocol::text::os_error;
+use std::time::{Duration, Instant};
+use trial::Trial;
+
+/// The default time for the confirmation of a change that could lock the operator out.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(120);
+/// The maximum number of changes in a report.
+const CHANGES_MAX: usize = 100;
+
+const OWNER_ONLY: &str =
+    "this node has no ssh, so only `trousseau config` on its host can use its configuration";
+const IN_LOCAL_CLUSTER: &str =
+    "the nodes of `up --nodes` share their configuration; edit it, and restart that command";
+const ROLLED_BACK: &str = "The last change was rolled back; `trousseau logs init` may say why.";
+const TRIAL_PENDING: &str =
+    "another change is not confirmed yet; run `config confirm` or `config rollback` first";
+const STILL_APPLYING: &str = "the change is still being applied; try again in a few seconds";
+
+/// The name of the empty file with which the node's owner approves exactly this call. Only the
+/// owner can create a file in the data directory; a compromised `console` service cannot.
+pub fn approval_file(call: &ConfigCall) -> String {
+    let bytes = protocol::wire::encode::<Inspect>(&InspectCall::Config(call.clone()));
+    format!("config.{}", blake3::hash(&bytes.unwrap_or_default()))
+}
+
+impl Init {
+    /// Answers a `config` command. An error is a message for the operator.
+    pub(crate) fn configure(&mut self, call: ConfigCall) -> Result<ConfigReport, String> {
+        let approval = self.config.data.path().join(approval_file(&call));
+        let is_owner = std::fs::remove_file(approval).is_ok();
+        if !is_owner && self.config.ssh().is_none() {
+            return Err(OWNER_ONLY.into());
+        }
+        let file = self.source()?.file.name();
+        let report = match call {
+            ConfigCall::Show => self.show()?,
+            _ if self.stopping.is_some() => {
+                return Err("the node is stopping or restarting; try again".into());
+            }
+            ConfigCall::Change {
+                edit,
+                is_dry_run,
+                confirm_within_ms,
+            } => {
+                let confirm_within = confirm_within_ms.map(Duration::from_millis);
+                self.change(&edit, is_owner, is_dry_run, confirm_within)?
+            }
+            ConfigCall::Confirm => {
+                self.require_trial()?;
+                if !self.ready || !self.daemons.is_settled() {
+                    return Err(STILL_APPLYING.into());
+                }
+                self.finish_trial()?;
+                ConfigReport::default()
+            }
+            ConfigCall::RollBack => {
+                self.require_trial()?;
+                self.roll_back("an operator requested it")
+            }
+        };
+        Ok(ConfigReport { file, ..report })
+    }
+
+    /// When [`Init::advance_trial`] must next run.
+    pub(crate) fn trial_deadline(&self) -> Option<Instant> {
+        let trial = self.trial().filter(|_| self.stopping.is_none());
+        trial.map(|trial| trial.deadline)
+    }
+
+    /// Rolls back a change whose time is over.
+    pub(crate) fn advance_trial(&mut self) {
+        if self.trial_deadline().is_some_and(|at| at <= Instant::now()) {
+            self.roll_back(match self.ready {
+                true => "it was not confirmed in time",
+                false => "the node did not become ready",
+            });
+        }
+    }
+
+    /// Continues a trial that has restarted the node, now that the node is ready.
+    pub(crate) fn resume_trial(&mut self) {
+        let source = self.config.source.as_mut();
+        let Some(trial) = source.and_then(|source| source.trial.as_mut()) else {
+            if trial::has_failed(self.config.data.path()) {
+                self.log
+                    .warn("the last change of the configuration was rolled back");
+            }
+            return;
+        };
+        if let Some(time) = trial.confirm_within {
+            trial.deadline = Instant::now() + time;
+            self.announce_trial(time);
+        } else if let Err(why) = self.finish_trial() {
+            self.roll_back(&why);
+        }
+    }
+
+    fn source(&self) -> Result<&ConfigSource, String> {
+        let source = self.config.source.as_ref();
+        source.ok_or_else(|| IN_LOCAL_CLUSTER.into())
+    }
+
+    fn trial(&self) -> Option<&Trial> {
+        self.config.source.as_ref()?.trial.as_ref()
+    }
+
+    fn require_trial(&self) -> Result<(), String> {
+        match self.trial() {
+            Some(_) => Ok(()),
+            None if trial::has_failed(self.config.data.path()) => {
+                Err("the last change was rolled back already".into())
+            }
+            None => Err("no change is waiting for a confirmation".into()),
+        }
+    }
+
+    fn show(&self) -> Result<ConfigReport, String> {
+        let source = self.source()?;
+        let (saved, mut notes) = (source.file.read()?, source.override_notes());
+        let left = |trial: &Trial| trial.deadline.saturating_duration_since(Instant::now());
+        let text = match self.trial() {
+            Some(_) => &source.text,
+            None => {
+                if trial::has_failed(self.config.data.path()) {
+                    notes.push(ROLLED_BACK.into());
+                }
+                if saved != source.text {
+                    notes.push("The file was edited; `config apply` applies it.".into());
+                }
+                &saved
+            }
+        };
+        let document = Document::parse(text).map_err(|error| source.describe(&error))?;
+        let unconfirmed = self.trial().filter(|trial| trial.confirm_within.is_some());
+        Ok(ConfigReport {
+            text: document.without_secrets().to_string(),
+            confirm_within_ms: unconfirmed.map(left).map(as_ms),
+            notes,
+            ..ConfigReport::default()
+        })
+    }
+
+    fn change(
+        &mut self,
+        edit: &Edit,
+        is_owner: bool,
+        is_dry_run: bool,
+        confirm_within: Option<Duration>,
+    ) -> Result<ConfigReport, String> {
+        if self.trial().is_some() {
+            return Err(TRIAL_PENDING.into());
+        }
+        let source = self.source()?;
+        let saved = source.file.read()?;
+        let plan = Plan::of_edit(source, &saved, edit, is_owner)?;
+        plan.check_listeners(&self.config.node, self.config.platform)?;
+        if plan.restarts_node && self.appliance.is_none() && upgrade(&self.config, None).is_some() {
+            return Err(UPGRADE_PENDING.into());
+        }
+        // The owner has a shell on the host, and so cannot be locked out.
+        let needs_confirmation = plan.can_lock_out && !is_owner;
+        let confirm_within = confirm_within
+            .or(needs_confirmation.then_some(CONFIRM_TIMEOUT))
+            .filter(|_| !plan.changes.is_empty());
+        if confirm_within.is_some() && plan.text == saved {
+            return Err("the file has this change already, so it cannot be rolled back".into());
+        }
+        if plan.text != saved {
+            source.file.check_writable()?;
+        }
+        let report = ConfigReport {
+            confirm_within_ms: confirm_within.map(as_ms),
+            ..self.describe(&plan)
+        };
+        if is_dry_run {
+            return Ok(report);
+        }
+        let data = self.config.data.path();
+        let trial = match plan.text != saved {
+            true if plan.restarts_node || confirm_within.is_some() => {
+                let trial = Trial::new(&saved, confirm_within);
+                let begun = trial.begin(data, plan.restarts_node.then_some(&plan.text));
+                begun.map_err(|error| format!("data directory: {}", os_error(&error)))?;
+                Some(trial)
+            }
+            is_edited => {
+                if is_edited {
+                    source.file.write(&plan.text)?;
+                }
+                trial::forget(data);
+                None
+            }
+        };
+        for change in &report.changes {
+            self.log.info(format!("configuration: {change}"));
+        }
+        if let Some(time) = confirm_within.filter(|_| !plan.restarts_node) {
+            self.announce_trial(time);
+        }
+        self.apply(plan, trial);
+        Ok(report)
+    }
+
+    fn announce_trial(&mut self, time: Duration) {
+        self.log.warn(format!(
+            "the new configuration rolls back in {} s unless `config confirm` is run",
+            time.as_secs()
+        ));
+    }
+
+    /// Saves the configuration that is on trial.
+    fn finish_trial(&mut self) -> Result<(), String> {
+        let source = self.source()?;
+        let saved = source.file.read()?;
+        if !self.trial().is_some_and(|trial| trial.is_based_on(&saved)) {
+            let file = source.file.name();
+            return Err(format!("{file} was edited after this change began"));
+        }
+        source.file.write(&source.text)?;
+        trial::forget(self.config.data.path());
+        // If this fails, the next start stores the zone and the capacity.
+        let _ = self.config.data.write_identity(&self.identity);
+        if let Some(source) = &mut self.config.source {
+            source.trial = None;
+        }
+        self.log.info("the new configuration is saved");
+        Ok(())
+    }
+
+    /// Ends the trial, and applies the file again.
+    fn roll_back(&mut self, why: &str) -> ConfigReport {
+        self.log
+            .warn(format!("rolling back the configuration: {why}"));
+        let source = self.source();
+        let plan = source.and_then(|source| Plan::of_text(source, source.file.read()?));
+        let Ok(plan) = plan else {
+            // An appliance starts with the valid parts of its file.
+            self.restart_node();
+            return ConfigReport::default();
+        };
+        let report = self.describe(&plan);
+        self.apply(plan, None);
+        report
+    }
+
+    fn describe(&self, plan: &Plan) -> ConfigReport {
+        let changes = plan.changes.iter().take(CHANGES_MAX);
+        ConfigReport {
+            changes: changes.map(ToString::to_string).collect(),
+            restarts: match plan.restarts_node {
+                true => Restarts {
+                    whole_node: true,
+                    ..Restarts::default()
+                },
+                false => {
+                    let (node, _) = self.completed(&plan.node);
+                    self.daemons
+                        .restarts_for(&self.config, &self.identity, &node)
+                }
+            },
+            notes: plan.notes(&self.config.node, self.config.platform),
+            ..ConfigReport::default()
+        }
+    }
+
+    /// Adds to `node` what the launcher and init have added to the running configuration.
+    fn completed(&self, node: &NodeConfig) -> (NodeConfig, Option<crate::NameFiles>) {
+        let (mut node, running) = (node.clone(), &self.config.node);
+        if self.config.platform == Platform::Host {
+            node.web.listen = running.web.listen;
+            node.console = running.console.clone();
+            node.cluster.mesh = running.cluster.mesh;
+            node.cluster.gossip = running.cluster.gossip;
+        }
+        let name_files = self.config.name_files.as_ref();
+        let name_files = name_files.map(|files| files.reread(&mut node));
+        (node, name_files)
+    }
+
+    fn apply(&mut self, plan: Plan, trial: Option<Trial>) {
+        if plan.restarts_node {
+            return self.restart_node();
+        }
+        let (node, name_files) = self.completed(&plan.node);
+        let restarts = self
+            .daemons
+            .restarts_for(&self.config, &self.identity, &node);
+        (self.config.node, self.config.name_files) = (node, name_files);
+        if let Some(source) = &mut self.config.source {
+            (source.text, source.trial) = (plan.text, trial);
+        }
+        match self.daemons.reload(&self.config, &self.identity) {
+            Ok(()) => self.daemons.restart(&restarts.restarted),
+            Err(error) => {
+                self.log.error(format!("cannot apply the change: {error}"));
+                self.restart_node();
+            }
+        }
+    }
+}
+
+fn as_ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,102 @@
+//! The configuration file of a node on a host.
+
+use crate::text_file;
+use protocol::text::os_error;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+/// The file in the data directory that a node without `--config` uses.
+const DEFAULT: &str = "config.toml";
+
+/// The `--config` file, or [`DEFAULT`], which need not exist.
+#[derive(Clone)]
+pub(crate) struct HostFile {
+    path: PathBuf,
+    is_default: bool,
+}
+
+impl HostFile {
+    pub(crate) fn new(config: Option<&Path>, data: &Path) -> Self {
+        let path = config.map_or_else(|| data.join(DEFAULT), Path::to_owned);
+        Self {
+            path: std::path::absolute(&path).unwrap_or(path),
+            is_default: config.is_none(),
+        }
+    }
+
+    /// The default file in `data`, if it exists.
+    pub(crate) fn existing_default(data: &Path) -> Option<PathBuf> {
+        Some(data.join(DEFAULT)).filter(|path| path.exists())
+    }
+
+    /// Creates the new file next to the target of any symbolic link, with the owner and the mode
+    /// of the old one. Returns it, its path, and the path that it will replace.
+    fn create_new(&self) -> io::Result<(File, PathBuf, PathBuf)> {
+        let target = self.path.canonicalize().unwrap_or(self.path.clone());
+        let mut new = target.clone().into_os_string();
+        new.push(".unfinished");
+        let _ = fs::remove_file(&new);
+        let mut options = File::options();
+        let file = options
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&new)?;
+        if let Ok(old) = target.metadata() {
+            // An ordinary user cannot give a file away.
+            let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+            file.set_permissions(old.permissions())?;
+        }
+        Ok((file, new.into(), target))
+    }
+
+    fn replace(&self, text: &str) -> io::Result<()> {
+        let (mut file, new, target) = self.create_new()?;
+        let written = file
+            .write_all(text.as_bytes())
+            .and_then(|()| file.sync_all());
+        if let Err(error) = written.and_then(|()| fs::rename(&new, &target)) {
+            let _ = fs::remove_file(new);
+            return Err(error);
+        }
+        File::open(target.with_file_name("."))?.sync_all()
+    }
+
+    fn write_error(&self, error: &io::Error) -> String {
+        format!(
+            "cannot replace {}: {}",
+            self.path.display(),
+            os_error(error)
+        )
+    }
+}
+
+impl init::ConfigFile for HostFile {
+    fn name(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    fn read(&self) -> Result<String, String> {
+        match self.path.metadata() {
+            Err(error) if self.is_default && error.kind() == io::ErrorKind::NotFound => {
+                Ok(String::new())
+            }
+            // Reading a pipe would block init.
+            Ok(found) if !found.is_file() => Err(format!("{}: not a regular file", self.name())),
+            _ => text_file::read(&self.path),
+        }
+    }
+
+    fn write(&self, text: &str) -> Result<(), String> {
+        self.replace(text).map_err(|error| self.write_error(&error))
+    }
+
+    fn check_writable(&self) -> Result<(), String> {
+        let created = self
+            .create_new()
+            .and_then(|(_, new, _)| fs::remove_file(new));
+        created.map_err(|error| self.write_error(&error))
+    }
+}
