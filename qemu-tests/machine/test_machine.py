@@ -273,6 +273,36 @@ def test_lease_is_renewed(machine, cable):
     assert str(cable.client) in run_json(machine, "status")["addresses"]
 
 
+def test_configuration_is_changed_over_ssh_and_a_lockout_rolls_back(machine):
+    assert run_json(machine, "config set cluster.repair_rate=1Gbit")["restarts"] == ["block-store"]
+    # QEMU forwards ssh to 10.0.2.15.
+    result = run_json(machine, "config set network.addresses=10.0.2.99/24 --confirm-within 5s")
+    assert (result["state"], result["restarts"]) == ("unconfirmed", ["network"])
+    machine.wait_until_console("no longer has 10.0.2.15/24")
+    machine.wait_until_console("it was not confirmed in time")
+    machine.wait_until_console("has 10.0.2.15/24 for")
+    assert "10.0.2.99" not in run_json(machine, "status")["addresses"]
+    text = run_json(machine, "config show")["text"]
+    assert 'repair_rate = "1Gbit"' in text and "10.0.2.99" not in text and SECRET_KEY not in text
+
+
+@pytest.mark.long
+def test_only_confirmed_configuration_survives_a_power_cut(machine):
+    run_json(machine, "config set network.addresses=10.0.2.15/24 network.gateways=10.0.2.2")
+    wait_until(lambda: machine.ssh(ssh_key(), "config confirm").returncode == 0, 60, "the confirmation")
+    assert run_json(machine, "config set zone=unconfirmed --confirm-within 1h")["restarts_node"]
+    machine.wait_until_console("the node has stopped")
+    machine.wait_until_console("trousseau: ready name=")
+    assert run_json(machine, "status")["zone"] == "unconfirmed"
+    machine.cut_power()
+    machine.switch_on()
+    machine.wait_until_ready()
+    assert "has 10.0.2.15/24 (static)" in machine.console() and run_json(machine, "status")["zone"] == "home"
+    run_json(machine, "config unset network")
+    machine.wait_until_console("has 10.0.2.15/24 for")
+    wait_until(lambda: machine.ssh(ssh_key(), "config confirm").returncode == 0, 60, "the confirmation")
+
+
 def test_power_button_stops_the_node_and_a_grown_disk_is_used(machine):
     before = run_json(machine, "status")["disk"]["capacity_bytes"]
     machine.press_power_button()

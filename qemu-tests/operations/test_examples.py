@@ -209,6 +209,9 @@ PAGES = {
         copy=TOKENS,
         retry=("invite", "layout assign"),
     ),
+    "docs/operations/configuration.md": Page(
+        before={"s3.hosts": "trousseau up"}, skip={"ssh root@": APPLIANCE, "nano": "needs a person"}
+    ),
     "docs/operations/containers.md": Page(
         replace={
             "sudo trousseau up": "trousseau up",
