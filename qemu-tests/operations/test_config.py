@@ -71,7 +71,7 @@ def test_change_restarts_exactly_what_it_announces(home, file):
 
     result = home.run_json("config", "set", "web.domains+=example.org")
     changed = [name for name, pid in pids(home).items() if pid != before[name]]
-    assert changed == result["restarts"] == plan["restarts"] == ["web"]
+    assert changed == result["restarts"] == plan["restarts"] == ["s3-frontend", "web"]
     assert file.read_text() == text.replace("proxy\n", 'proxy\ndomains = ["example.org"]\n')
     assert stat.S_IMODE(file.stat().st_mode) == 0o640
 

@@ -6,7 +6,7 @@
 use crate::{ConfigError, KeyRules, NodeConfig, line_at, strip_bom};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use toml_edit::{Array, DocumentMut, Item, Table, TableLike, Value};
+use toml_edit::{Array, Decor, DocumentMut, Item, Key, Table, TableLike, Value};
 
 /// Stands for a secret in the output.
 pub const HIDDEN: &str = "<hidden>";
@@ -88,10 +88,18 @@ impl Document {
                 _ => Ok(()),
             };
         }
-        let (section, key) = name.split_once('.').unzip();
-        match (self.toml.get_mut(section.unwrap_or(name)), key) {
+        let (section, key) = match name.split_once('.') {
+            Some((section, key)) => (section, Some(key)),
+            None => (name, None),
+        };
+        // A header stays with its comments, unless the section needs a key, as `[dns]` does.
+        let keeps_header = NodeConfig::parse(&format!("[{section}]")).is_ok();
+        match (self.toml.get_mut(section), key) {
             (Some(Item::Value(Value::InlineTable(table))), Some(key)) => drop(table.remove(key)),
-            (Some(section), Some(key)) => section.get_mut(key).into_iter().for_each(mark_lines),
+            (Some(table), Some(key)) => table.get_mut(key).into_iter().for_each(mark_lines),
+            (Some(Item::Table(table)), None) if keeps_header => {
+                table.iter_mut().for_each(|(_, item)| mark_lines(item));
+            }
             (item, _) => item.into_iter().for_each(mark_lines),
         }
         // toml_edit would remove the comments above an item, which can belong to another section.
@@ -102,15 +110,11 @@ impl Document {
         self.toml = Self::parse(&String::from_iter(lines))
             .map_err(|error| error.message)?
             .toml;
-        // An empty section can differ from an absent one: `[dns]` needs a server.
-        let is_invalid = |section: &&str| {
-            let table = self.get(section).and_then(Item::as_table_like);
-            table.is_some_and(TableLike::is_empty)
-                && NodeConfig::parse(&format!("[{section}]")).is_err()
-        };
-        section
-            .filter(is_invalid)
-            .map_or(Ok(()), |section| self.unset(section))
+        let rest = self.get(section).and_then(Item::as_table_like);
+        match key.is_some() && !keeps_header && rest.is_some_and(TableLike::is_empty) {
+            true => self.unset(section),
+            false => Ok(()),
+        }
     }
 
     /// A copy in which [`HIDDEN`] replaces each secret.
@@ -170,8 +174,10 @@ impl Document {
 
     fn get(&self, name: &str) -> Option<&Item> {
         match name.split_once('.') {
-            None => self.toml.get(name),
-            Some((section, key)) => self.toml.get(section)?.get(key),
+            Some((section, key)) if !self.toml.contains_key(name) => {
+                self.toml.get(section)?.get(key)
+            }
+            _ => self.toml.get(name),
         }
     }
 
@@ -192,7 +198,33 @@ impl Document {
         self.toml.entry(name).or_insert(Item::Table(new))
     }
 
+    /// Removes the comments at the top of a file that begins with a section, up to the last empty
+    /// line. The first key outside a section goes below them.
+    fn take_introduction(&mut self) -> Option<String> {
+        let has_keys = !self.toml.get_values().is_empty();
+        let tables = self
+            .toml
+            .iter_mut()
+            .filter_map(|(_, item)| item.as_table_mut());
+        let first = tables
+            .min_by_key(|table| table.position())
+            .filter(|_| !has_keys)?;
+        let prefix = first.decor().prefix()?.as_str()?.to_owned();
+        let (introduction, rest) = prefix.rsplit_once("\n\n")?;
+        first.decor_mut().set_prefix(format!("\n{rest}"));
+        Some(format!("{introduction}\n"))
+    }
+
     fn set(&mut self, name: &str, mut value: Value) -> Result<(), String> {
+        if !name.contains('.')
+            && !self.toml.contains_key(name)
+            && let Some(introduction) = self.take_introduction()
+        {
+            let key = Key::new(name).with_leaf_decor(Decor::new(introduction, " "));
+            self.toml
+                .insert_formatted(&key, Item::Value(value.decorated(" ", "")));
+            return Ok(());
+        }
         let (table, key): (&mut dyn TableLike, _) = match name.split_once('.') {
             Some((section, key)) if !self.toml.contains_key(name) => {
                 let table = self.section(section).as_table_like_mut();

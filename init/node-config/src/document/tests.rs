@@ -70,7 +70,9 @@ fn comments_and_line_ends_are_kept() {
 }
 
 #[test]
-fn new_section_goes_below_the_last_comment() {
+fn new_keys_and_sections_go_below_the_comments() {
+    let expected = "# a\nzone = \"z\"\n\n# b\n[s3]\n";
+    assert_eq!(assigned("# a\n\n# b\n[s3]\n", "zone=z").unwrap(), expected);
     let expected = "[ssh]\n#admin = []\n\n[s3]\nregion = \"a\"\n";
     assert_eq!(
         assigned("[ssh]\n#admin = []\n", "s3.region=a").unwrap(),
@@ -95,7 +97,7 @@ fn unset_is_repeatable_and_refuses_unknown_keys() {
     for name in ["s3.region", "s3.region", "dns.token", "webhooks.a", "web"] {
         assert_eq!(document.unset(name), Ok(()));
     }
-    assert_eq!(document.to_string(), "[s3]\n# a\n# c\n");
+    assert_eq!(document.to_string(), "[s3]\n# a\n# c\n[web]\n");
     assert!(document.unset("s3.regoin").is_err());
 }
 
@@ -133,7 +135,7 @@ fn changes_are_described_and_compared_with_flags() {
 proptest! {
     #[test]
     fn any_assignment_changes_only_its_own_key(
-        name in "(zone|alerts|s3|s3.hosts|dns.token|webhooks.a)[+-]?",
+        name in "(zone|alerts|s3|s3[.]hosts|dns[.]token|webhooks[.]a)[+-]?",
         value in "(\\PC|[\\[\\]'\",#=\n]){0,12}",
     ) {
         let old = "alerts = [\n 'x' # a\n]\n[s3]\nregion = 'x' # b\n";

@@ -3,7 +3,7 @@
 
 use crate::console::Console;
 use crate::node;
-use crate::report::{Answer, CommandError, Report, format_duration_up};
+use crate::report::{Answer, CommandError, Report, format_duration};
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited};
 use protocol::config::{ConfigCall, ConfigReport, Edit, Restarts};
@@ -85,8 +85,12 @@ pub struct Options {
 }
 
 fn confirm_ms(text: &str) -> Result<u64, String> {
-    let ms = Some(command_syntax::duration_ms(text)?).filter(|ms| CONFIRM_MS.contains(ms));
-    ms.ok_or_else(|| format!("{text:?}: expected 5s to 1h"))
+    let ms = match text.strip_suffix('s').map(str::parse::<u32>) {
+        Some(Ok(seconds)) => Some(u64::from(seconds) * 1_000),
+        _ => protocol::units::duration_ms(text),
+    };
+    let ms = ms.filter(|ms| CONFIRM_MS.contains(ms));
+    ms.ok_or_else(|| format!("{text:?}: expected a duration from 5s to 1h"))
 }
 
 impl Command {
@@ -190,7 +194,7 @@ pub(crate) fn audited_changes(answer: &Answer) -> Vec<&str> {
 fn confirmation_request(ms: u64) -> String {
     format!(
         "Not saved yet: run `config confirm` within {}, or the change rolls back.",
-        format_duration_up(ms)
+        format_duration(ms)
     )
 }
 

@@ -16,6 +16,7 @@ use std::fs::File;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
+use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
@@ -148,6 +149,9 @@ fn run_until(network: &mut Network, what: &str, condition: impl Fn(&Network) -> 
 
 /// Runs the test in its own network namespace, with `eth0` connected to the server.
 fn with_server(test: impl FnOnce(&Receiver<SentKind>) + Send + 'static) {
+    // While another test starts ip(8), the child holds copies of this test's sockets.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock();
     let isolate = || unshare(CloneFlags::CLONE_NEWNET);
     let (send_namespace, far) = channel();
     let (output, received) = channel();
