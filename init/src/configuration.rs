@@ -22,6 +22,8 @@ use trial::Trial;
 
 /// The default time for the confirmation of a change that could lock the operator out.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(120);
+/// The pause before a rollback is retried while the file is invalid.
+const ROLLBACK_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The maximum number of changes in a report.
 const CHANGES_MAX: usize = 100;
 
@@ -73,7 +75,7 @@ impl Init {
             }
             ConfigCall::RollBack => {
                 self.require_trial()?;
-                self.roll_back("an operator requested it")
+                self.roll_back("an operator requested it")?
             }
         };
         Ok(ConfigReport { file, ..report })
@@ -88,7 +90,7 @@ impl Init {
     /// Rolls back a change whose time is over.
     pub(crate) fn advance_trial(&mut self) {
         if self.trial_deadline().is_some_and(|at| at <= Instant::now()) {
-            self.roll_back(match self.ready {
+            let _ = self.roll_back(match self.ready {
                 true => "it was not confirmed in time",
                 false => "the node did not become ready",
             });
@@ -109,7 +111,7 @@ impl Init {
             trial.deadline = Instant::now() + time;
             self.announce_trial(time);
         } else if let Err(why) = self.finish_trial() {
-            self.roll_back(&why);
+            let _ = self.roll_back(&why);
         }
     }
 
@@ -183,6 +185,22 @@ impl Init {
         if confirm_within.is_some() && plan.text == saved {
             return Err("the file has this change already, so it cannot be rolled back".into());
         }
+        // A host does not start with an invalid file, so there is nothing to roll back to.
+        let is_host = source.platform == Platform::Host;
+        let previous = source.resolve(&saved);
+        let is_repair = is_host && previous.is_err();
+        if confirm_within.is_some() && is_repair {
+            return Err("the file is invalid, so this change could not be rolled back; correct it on the host".into());
+        }
+        // Without the key, a host keeps the address that it last used.
+        let sets_first_mesh = previous.is_ok_and(|node| node.cluster.mesh.is_none())
+            && plan.changes.iter().any(|one| one.name == "cluster.mesh");
+        if confirm_within.is_some() && is_host && sets_first_mesh {
+            return Err(
+                "the file has no cluster.mesh to roll back to; set the current address first"
+                    .into(),
+            );
+        }
         if plan.text != saved {
             source.file.check_writable()?;
         }
@@ -195,7 +213,7 @@ impl Init {
         }
         let data = self.config.data.path();
         let trial = match plan.text != saved {
-            true if plan.restarts_node || confirm_within.is_some() => {
+            true if !is_repair && (plan.restarts_node || confirm_within.is_some()) => {
                 let trial = Trial::new(&saved, confirm_within);
                 let begun = trial.begin(data, plan.restarts_node.then_some(&plan.text));
                 begun.map_err(|error| format!("data directory: {}", os_error(&error)))?;
@@ -245,20 +263,36 @@ impl Init {
         Ok(())
     }
 
-    /// Ends the trial, and applies the file again.
-    fn roll_back(&mut self, why: &str) -> ConfigReport {
+    /// Ends the trial, and applies the file again. An error is logged, and the rollback is retried.
+    fn roll_back(&mut self, why: &str) -> Result<ConfigReport, String> {
         self.log
             .warn(format!("rolling back the configuration: {why}"));
         let source = self.source();
         let plan = source.and_then(|source| Plan::of_text(source, source.file.read()?));
-        let Ok(plan) = plan else {
+        let plan = match plan {
+            Ok(plan) => plan,
+            // A host would not start with this file, so it keeps running with the change.
+            Err(error) if self.config.platform == Platform::Host && self.ready => {
+                self.log.error(format!("cannot roll back yet: {error}"));
+                if let Some(trial) = self
+                    .config
+                    .source
+                    .as_mut()
+                    .and_then(|source| source.trial.as_mut())
+                {
+                    trial.deadline = Instant::now() + ROLLBACK_RETRY_DELAY;
+                }
+                return Err(format!("cannot roll back: {error}"));
+            }
             // An appliance starts with the valid parts of its file.
-            self.restart_node();
-            return ConfigReport::default();
+            Err(_) => {
+                self.restart_node();
+                return Ok(ConfigReport::default());
+            }
         };
         let report = self.describe(&plan);
         self.apply(plan, None);
-        report
+        Ok(report)
     }
 
     fn describe(&self, plan: &Plan) -> ConfigReport {

@@ -5,6 +5,7 @@ import json
 import socket
 import stat
 import subprocess
+import time
 
 import pytest
 
@@ -96,6 +97,8 @@ def test_webhook_set_over_ssh_works_and_its_password_stays_secret(home, file):
     applied = home.ssh("config apply -", input='alerts = ["hook"]\r\n' + shown)
     assert 'alerts: ["hook"]' in applied.stdout and hook.url in file.read_text(), applied
     assert home.ssh(f"config set 'webhooks.hook={hook.url}").returncode == 2
+    for mistake in "trousseau config set", "confg set":
+        assert home.ssh(f"{mistake} dns.token={SECRET}").returncode == 2
     audit = home.trousseau("logs", "--audit").stdout
     assert "config set saved webhooks.hook: <hidden>" in audit
     assert SECRET not in result.stdout + shown + audit + home.log()
@@ -175,6 +178,33 @@ def test_node_without_a_file_moves_a_listener_and_survives_a_failed_start():
         assert "was rolled back" in home.trousseau("config", "show").stdout
         assert (home.data / "config.toml").read_text() == saved and is_listening(second)
 
+        # The node neither rolls back to an invalid file, nor restarts with it.
+        home.run_json("config", "set", "s3.region=trial", "--confirm-within", "1h")
+        (home.data / "config.toml").write_text('[web]\nlisten = "typo"\n')
+        assert "cannot roll back" in home.trousseau("config", "rollback").stderr
+        (home.data / "config.toml").write_text(saved)
+        home.run_json("config", "rollback")
+        (home.data / "config.toml").write_text('[web]\nlisten = "typo"\n')
+        init = home.pid("init")
+        home.run_json("config", "set", f"web.listen=127.0.0.1:{first}")
+        wait_for_restart(home, init)
+        assert is_listening(first)
+
         apply = [home.program, "--data", home.data, "config", "apply", "-"]
         result = subprocess.run(apply, input="[web\n", capture_output=True, text=True)
         assert result.returncode == 1 and "the new file:1:" in result.stderr, result
+
+
+def test_scheduled_backups_are_enabled_while_the_node_runs(tmp_path):
+    with Home.start() as home:
+        home.put("key")
+        init = home.pid("init")
+        home.run_json("config", "set", f"backup.target={tmp_path}", f"backup.passphrase={SECRET}")
+        wait_for_restart(home, init)
+        wait_until(lambda: home.trousseau("backup", "now", "--new").returncode == 0, 30, home.log)
+        console = home.pid("console")
+        home.run_json("config", "set", "backup.interval=7d", "backup.keep=2")
+        in_six_days_ms = (time.time() + 6 * 86_400) * 1000
+        wait_until(lambda: home.run_json("status")["backup_next_ms"] > in_six_days_ms, 30, "the new interval applies")
+        assert home.pid("console") == console
+        assert SECRET not in home.trousseau("config", "show").stdout + home.log()

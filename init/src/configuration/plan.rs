@@ -118,6 +118,29 @@ impl Plan {
 
     /// Warnings about consequences that the operator may not expect.
     pub(super) fn notes(&self, running: &NodeConfig, platform: Platform) -> Vec<String> {
+        let is_remembered = |name: &str| {
+            matches!(name, "zone" | "cluster.capacity")
+                || name == "cluster.mesh" && platform == Platform::Host
+        };
+        let removed = self
+            .changes
+            .iter()
+            .filter(|one| one.is_removal() && is_remembered(&one.name));
+        let kept = removed.map(|one| {
+            format!(
+                "the node keeps its last {}; set another value to change it",
+                one.name
+            )
+        });
+        let notes = kept.chain(
+            self.host_notes(running, platform)
+                .into_iter()
+                .map(String::from),
+        );
+        Vec::from_iter(notes.map(|note| format!("Warning: {note}.")))
+    }
+
+    fn host_notes(&self, running: &NodeConfig, platform: Platform) -> Vec<&'static str> {
         if platform == Platform::Appliance || self.changes.is_empty() {
             return Vec::new();
         }
@@ -130,7 +153,7 @@ impl Plan {
                 false => "[ssh] has no keys, so those in ssh/authorized_keys apply",
             });
         }
-        Vec::from_iter(notes.iter().map(|note| format!("Warning: {note}.")))
+        notes
     }
 }
 

@@ -44,9 +44,11 @@ impl HostFile {
             .create_new(true)
             .mode(0o600)
             .open(&new)?;
-        if let Ok(old) = target.metadata() {
-            // An ordinary user cannot give a file away.
-            let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+        // An ordinary user cannot give a file away. It then stays private, because the old mode
+        // would apply to another group.
+        if let Ok(old) = target.metadata()
+            && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok()
+        {
             file.set_permissions(old.permissions())?;
         }
         Ok((file, new.into(), target))

@@ -92,13 +92,14 @@ impl Drop for Response {
 /// Like [`quoted`], but without arguments that can be secret, because any key can read the log.
 pub(crate) fn quoted_command(line: &str) -> String {
     let mut words = line.split_whitespace();
-    match words
-        .next()
-        .filter(|first| SECRET_ARGUMENTS.contains(first))
-    {
+    match words.find(|word| SECRET_ARGUMENTS.contains(word)) {
         Some(first) => {
             let second = words.next().filter(|second| !second.contains('='));
             quoted(format!("{first} {}", second.unwrap_or_default()).trim_end())
+        }
+        // The command may be mistyped.
+        None if line.contains(" set ") => {
+            quoted(line.split_inclusive('=').next().unwrap_or_default())
         }
         None => quoted(line),
     }
