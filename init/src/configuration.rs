@@ -53,10 +53,10 @@ impl Init {
         }
         let file = self.source()?.file.name();
         let report = match call {
-            ConfigCall::Show => self.show()?,
             _ if self.stopping.is_some() => {
                 return Err("the node is stopping or restarting; try again".into());
             }
+            ConfigCall::Show => self.show()?,
             ConfigCall::Change {
                 edit,
                 is_dry_run,

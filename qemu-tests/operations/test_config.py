@@ -207,4 +207,6 @@ def test_scheduled_backups_are_enabled_while_the_node_runs(tmp_path):
         in_six_days_ms = (time.time() + 6 * 86_400) * 1000
         wait_until(lambda: home.run_json("status")["backup_next_ms"] > in_six_days_ms, 30, "the new interval applies")
         assert home.pid("console") == console
+        assert "not a command" in home.trousseau("backup", "nwo").stderr
+        assert "old one" in home.trousseau("config", "set", "backup.passphrase=other", "--dry-run").stdout
         assert SECRET not in home.trousseau("config", "show").stdout + home.log()

@@ -132,7 +132,11 @@ impl Plan {
                 one.name
             )
         });
-        let notes = kept.chain(
+        let changes = |name: &str| self.changes.iter().any(|one| one.name == name);
+        let passphrase = (changes("backup.passphrase") && !changes("backup.target")).then(|| {
+            "a target keeps the passphrase of its first backup, and refuses any other; keep a copy of the old one".into()
+        });
+        let notes = kept.chain(passphrase).chain(
             self.host_notes(running, platform)
                 .into_iter()
                 .map(String::from),

@@ -4,6 +4,7 @@ use super::SharedOptions;
 use crate::control::connect_for_backup;
 use crate::installer::Installer;
 use crate::output::{Error, Output, show, show_output};
+use crate::running_node::query;
 use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
 use command_syntax::local;
@@ -107,6 +108,7 @@ impl Options {
                         self.buckets,
                     )
                 };
+                check_not_mistyped(&arguments.target, &shared.data)?;
                 backup_repository::back_up(&arguments, &shared.data, connect_for_backup)
             }
         };
@@ -122,6 +124,19 @@ impl Options {
             former_nodes: self.former_nodes,
         };
         Ok(Installer::open(data)?.back_up(&name, retention)?)
+    }
+}
+
+/// On a node with `[backup]`, a word such as `nwo` is a mistyped command rather than a new
+/// directory, which would get an unencrypted copy of the store.
+fn check_not_mistyped(target: &str, data: &Path) -> Result<(), String> {
+    let has_schedule =
+        || query(data, &["status"]).is_ok_and(|status| status.get("backup_target").is_some());
+    match !target.contains('/') && !Path::new(target).exists() && has_schedule() {
+        true => Err(format!(
+            "{target:?} is not a command of `backup`; write a new directory as ./{target}"
+        )),
+        false => Ok(()),
     }
 }
 
