@@ -33,6 +33,14 @@ def test_unsigned_requests_get_only_static_files(home):
     assert not any(home.run_json("caps", "--can", "pages", to)["can"] for to in ("metadata", "block-store", "network"))
 
 
+def test_incomplete_commands_and_help_do_not_crash_the_service(home):
+    groups = {args[0] for args in COMMANDS if len(args) > 1}
+    assert "key" in groups
+    for group in groups:
+        for rest in [], ["--help"], ["-h"]:
+            assert command(home, home.ready | {"secret_key": "wrong"}, group, *rest).keys() == {"denied"}
+
+
 def test_invalid_and_unprivileged_keys_can_run_no_command(home):
     wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.run_json("key", "create", "stranger")]
     assert len(COMMANDS) > 50

@@ -48,6 +48,8 @@ pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Reje
     }
     let mut parser = collect_repeats(root.clone())
         .no_binary_name(true)
+        // Otherwise clap's own help asks for the terminal's size, which no service may do.
+        .term_width(0)
         .args_override_self(true)
         .disable_help_subcommand(true)
         .subcommand_required(true);
