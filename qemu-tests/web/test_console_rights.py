@@ -36,9 +36,10 @@ def test_unsigned_requests_get_only_static_files(home):
 def test_incomplete_commands_and_help_do_not_crash_the_service(home):
     groups = {args[0] for args in COMMANDS if len(args) > 1}
     assert "key" in groups
+    key = home.run_json("key", "create", "without-rights")
     for group in groups:
         for rest in [], ["--help"], ["-h"]:
-            assert command(home, home.ready | {"secret_key": "wrong"}, group, *rest).keys() == {"denied"}
+            assert command(home, key, group, *rest).keys() == {"denied"}
 
 
 def test_invalid_and_unprivileged_keys_can_run_no_command(home):
