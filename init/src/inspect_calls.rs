@@ -48,6 +48,7 @@ impl Init {
             missing,
             appliance,
             stopping,
+            ready,
             ..
         } = self;
         match call {
@@ -61,7 +62,9 @@ impl Init {
                 region: config.node.s3.region.clone().unwrap_or_default(),
                 version: env!("CARGO_PKG_VERSION").into(),
                 uptime_ms: started.elapsed().as_millis() as u64,
-                ready: daemons.all_ready(),
+                // Not before the start is complete: until then, a new configuration is not saved,
+                // and a new system is not confirmed.
+                ready: *ready && daemons.all_ready(),
                 founder: identity.founder,
                 missing: missing.clone(),
                 machine: appliance.as_ref().map(|_| appliance_facts::machine()),
