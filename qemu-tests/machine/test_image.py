@@ -74,7 +74,7 @@ def test_image_contains_only_init_and_the_loader(image, tmp_path):
     efi, initramfs = tmp_path / "node.efi", tmp_path / "initramfs"
     subprocess.run(["mcopy", "-i", f"{image.path}@@1M", "::/a.efi", efi], check=True)
     subprocess.run(["objcopy", "-O", "binary", "--only-section=.initrd", efi, initramfs], check=True)
-    frame = initramfs.read_bytes().removesuffix(bytes(4))  # Only the kernel accepts this end marker.
-    unpacked = subprocess.run(["lz4", "-dc"], input=frame, stdout=subprocess.PIPE, check=True).stdout
+    # With -f, zstd passes on the zeros after the frame.
+    unpacked = subprocess.run(["zstd", "-dcf", initramfs], stdout=subprocess.PIPE, check=True).stdout
     listed = subprocess.run(["cpio", "-it", "--quiet"], input=unpacked, stdout=subprocess.PIPE, check=True).stdout
     assert listed.decode().split() == ["init", "loader.efi"]

@@ -1,11 +1,9 @@
 //! The initramfs: a cpio archive (kernel:
-//! Documentation/driver-api/early-userspace/buffer-format.rst) with `init`, compressed by LZ4.
+//! Documentation/driver-api/early-userspace/buffer-format.rst) with `init`, compressed by zstd.
 //!
 //! `/dev`, `/dev/console` and `/root` come from the kernel's built-in initramfs.
 
 use crate::Error;
-use lz4::block::CompressionMode;
-use machine::system_file::{LZ4_BLOCK_BYTES, LZ4_LEGACY};
 use machine::systems::LOADER;
 
 /// A custom service, added with `trousseau image --service`.
@@ -18,12 +16,8 @@ pub struct Extra {
     pub program: Vec<u8>,
 }
 
-/// A legacy frame has no end marker, but the kernel stops at a zero-length block. It then unpacks
-/// the archive appended by the stub, which holds the system's tag (`machine::tag`).
-const LZ4_END: [u8; 4] = [0; 4];
-/// The default level in high-compression mode. Higher levels take several times as long, and save
-/// very little.
-const LZ4_LEVEL: i32 = 9;
+/// Higher levels take several times as long, and save a few per cent.
+const ZSTD_LEVEL: i32 = 9;
 
 /// The compressed archive: `program` as `/init`, systemd-boot as `/loader.efi`, and each extra
 /// service as `/services/NAME/manifest.toml` and `/services/NAME/program`.
@@ -102,19 +96,12 @@ impl Archive {
     }
 }
 
+/// The kernel looks for the next archive, which the stub appends with the system's tag
+/// (`machine::tag`), at a multiple of four bytes.
 fn compress(archive: &[u8]) -> Result<Vec<u8>, Error> {
-    let mut out = LZ4_LEGACY.to_le_bytes().to_vec();
-    for block in archive.chunks(LZ4_BLOCK_BYTES) {
-        let mode = CompressionMode::HIGHCOMPRESSION(LZ4_LEVEL);
-        let compressed = lz4::block::compress(block, Some(mode), false);
-        let compressed = compressed.map_err(Error::Initramfs)?;
-        // The compressed form of 8 MiB is shorter than 4 GiB.
-        let length = u32::try_from(compressed.len()).unwrap_or(u32::MAX);
-        out.extend_from_slice(&length.to_le_bytes());
-        out.extend_from_slice(&compressed);
-    }
-    out.extend_from_slice(&LZ4_END);
-    Ok(out)
+    let mut frame = zstd::bulk::compress(archive, ZSTD_LEVEL).map_err(Error::Initramfs)?;
+    frame.resize(frame.len().next_multiple_of(4), 0);
+    Ok(frame)
 }
 
 #[cfg(test)]
@@ -140,14 +127,9 @@ mod tests {
             .collect();
         let archive = initramfs(&program, b"loader", &[]).unwrap();
         assert_eq!(archive, initramfs(&program, b"loader", &[]).unwrap());
-        let frame = archive.strip_suffix(&[0; 4]).unwrap();
-        let mut rest = frame.strip_prefix(&LZ4_LEGACY.to_le_bytes()).unwrap();
-        let mut out = Vec::new();
-        while let Some((length, after)) = rest.split_first_chunk::<4>() {
-            let (block, after) = after.split_at(u32::from_le_bytes(*length) as usize);
-            out.extend(lz4::block::decompress(block, Some(LZ4_BLOCK_BYTES as i32)).unwrap());
-            rest = after;
-        }
+        let length = zstd::zstd_safe::find_frame_compressed_size(&archive).unwrap();
+        assert_eq!(archive.len(), length.next_multiple_of(4));
+        let out = zstd::decode_all(&archive[..length]).unwrap();
         assert!(
             out.windows(64)
                 .any(|window| window == &program[program.len() - 64..])

@@ -18,10 +18,10 @@ use std::path::Path;
 
 /// The maximum system image size in bytes. Two images fit into the EFI partition.
 pub const SYSTEM_BYTES_MAX: u64 = 28 << 20;
-/// The magic number of LZ4's legacy frame, the only LZ4 format that the kernel reads.
-pub const LZ4_LEGACY: u32 = 0x184C_2102;
+/// The magic number of LZ4's legacy frame, the format of the initramfs of release 0.2.
+const LZ4_LEGACY: u32 = 0x184C_2102;
 /// The length of each block of a legacy frame except the last.
-pub const LZ4_BLOCK_BYTES: usize = 8 << 20;
+const LZ4_BLOCK_BYTES: usize = 8 << 20;
 
 const DIGEST_MARK: &[u8; 16] = b"trousseau sha256";
 const PROGRAM_MARK: &[u8; 16] = b"trousseau system";
