@@ -3,18 +3,13 @@
 
 use crate::Error;
 use crate::fat32::{self, Entry};
-use gpt::disk::LogicalBlockSize;
-use gpt::partition::Partition;
-use gpt::partition_types::{EFI, OperatingSystem, Type};
-use gpt::{GptConfig, mbr::ProtectiveMBR};
-use machine::layout::{DATA_BYTES_MIN, DATA_NAME, DATA_TYPE, EFI_NAME, NODE_TOML};
+use machine::layout::{DATA_BYTES_MIN, DATA_NAME, EFI_NAME, NODE_TOML};
 use machine::systems::{LOADER_CONF, entry};
+use machine::table::{self, NewPartition, PartitionKind};
 use machine::tag::{TAG_FILE, Tag};
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use uuid::Uuid;
 
 /// The first boot extends the data partition to the whole disk, so the image can be small.
 pub const SIZE_BYTES_DEFAULT: u64 = 512 * MIB;
@@ -29,6 +24,18 @@ const SECTOR_BYTES: u64 = 512;
 const EFI_BYTES: u64 = 64 * MIB;
 /// An all-zero chunk of this length becomes a hole in the file.
 const HOLE_BYTES: usize = 4_096;
+const PARTITIONS: [NewPartition<'static>; 2] = [
+    NewPartition {
+        name: EFI_NAME,
+        kind: PartitionKind::Efi,
+        bytes: Some(EFI_BYTES),
+    },
+    NewPartition {
+        name: DATA_NAME,
+        kind: PartitionKind::Data,
+        bytes: None,
+    },
+];
 
 /// Writes a disk image of `bytes` (rounded down to 1 MiB) to `path`, with the system `efi`,
 /// systemd-boot (`loader`) and the configuration `node_toml`.
@@ -65,51 +72,10 @@ pub fn write_disk(
         .map_err(to_error())?;
     file.set_len(bytes).map_err(to_error())?;
     write_sparse(&file, MIB, &partition).map_err(to_error())?;
-    write_table(&file, bytes, &identity)?;
+    table::create(&file, SECTOR_BYTES, &PARTITIONS, identity.as_bytes())
+        .map_err(|error| Error::Disk("partition table", error.to_string()))?;
     file.sync_all().map_err(to_error())?;
     std::fs::rename(temporary, path).map_err(Error::file(path))
-}
-
-fn write_table(file: &File, bytes: u64, identity: &blake3::Hash) -> Result<(), Error> {
-    let to_error =
-        |error: &dyn std::fmt::Display| Error::Disk("partition table", error.to_string());
-    let guid = |purpose: &str| {
-        let key = blake3::keyed_hash(identity.as_bytes(), purpose.as_bytes());
-        let [first @ .., _, _, _, _, _, _, _, _, _, _, _, _, _, _, _, _] = *key.as_bytes();
-        uuid::Builder::from_custom_bytes(first).into_uuid()
-    };
-    let last_sector = u32::try_from(bytes / SECTOR_BYTES - 1).unwrap_or(u32::MAX);
-    let mut device = file;
-    ProtectiveMBR::with_lb_size(last_sector)
-        .overwrite_lba0(&mut device)
-        .map_err(|error| to_error(&error))?;
-    let mut table = GptConfig::new()
-        .writable(true)
-        .logical_block_size(LogicalBlockSize::Lb512)
-        .create_from_device(file, Some(guid("disk")))
-        .map_err(|error| to_error(&error))?;
-    let partition = |name: &str, kind: Type, from: u64, to: u64| Partition {
-        part_type_guid: kind,
-        part_guid: guid(name),
-        first_lba: from / SECTOR_BYTES,
-        last_lba: to / SECTOR_BYTES - 1,
-        flags: 0,
-        name: name.to_owned(),
-    };
-    let data = Type {
-        guid: Uuid::parse_str(DATA_TYPE).map_err(|error| to_error(&error))?,
-        os: OperatingSystem::Custom("Trousseau".into()),
-    };
-    let data_start = MIB + EFI_BYTES;
-    let partitions = BTreeMap::from([
-        (1, partition(EFI_NAME, EFI, MIB, data_start)),
-        (2, partition(DATA_NAME, data, data_start, bytes - MIB)),
-    ]);
-    table
-        .update_partitions(partitions)
-        .map_err(|error| to_error(&error))?;
-    table.write().map_err(|error| to_error(&error))?;
-    Ok(())
 }
 
 /// The bytes of the EFI partition. Most of them are zeros in memory that is never touched.

@@ -81,7 +81,7 @@ fn pieces() -> impl Iterator<Item = (u64, &'static [u8])> {
 }
 
 /// Writes zeros; offloaded to the disk if it supports that.
-fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::Error> {
+pub(crate) fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::Error> {
     if fallocate(partition, FallocateFlags::ZERO_RANGE, from, to - from).is_ok() {
         return Ok(());
     }

@@ -5,6 +5,7 @@
 pub mod boot;
 mod console;
 mod disk;
+pub mod drives;
 mod error;
 mod ext4;
 pub mod layout;
@@ -15,7 +16,7 @@ pub mod services;
 mod sys;
 pub mod system_file;
 pub mod systems;
-mod table;
+pub mod table;
 pub mod tag;
 mod watchdog;
 

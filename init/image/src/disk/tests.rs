@@ -2,6 +2,8 @@
 
 use super::*;
 use fatfs::{FileSystem, FsOptions};
+use gpt::GptConfig;
+use gpt::disk::LogicalBlockSize;
 use std::io::{Cursor, Read};
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
