@@ -4,6 +4,7 @@
 
 pub mod boot;
 mod console;
+pub mod crypt;
 mod disk;
 pub mod drives;
 mod error;

@@ -1,5 +1,5 @@
 //! The calls that no library wraps: partition tables, growing ext4, the loopback interface, the
-//! watchdog, quotas.
+//! watchdog, quotas, the device mapper.
 #![allow(unsafe_code, reason = "ioctl(2), quotactl_fd(2)")]
 
 use rustix::io::Errno;
@@ -91,5 +91,35 @@ pub fn set_quota(file: impl AsFd, user: u32, kib: u64) -> std::io::Result<()> {
     } {
         0 => Ok(()),
         _ => Err(std::io::Error::last_os_error()),
+    }
+}
+
+/// The size of `struct dm_ioctl`.
+pub(crate) const DM_HEADER_BYTES: usize = 312;
+/// Room for that struct and one target.
+pub(crate) const DM_BUFFER_BYTES: usize = 1_024;
+
+/// An ioctl of <linux/dm-ioctl.h>. `buffer` starts with a `struct dm_ioctl`; needs CAP_SYS_ADMIN.
+pub(crate) fn device_mapper<const COMMAND: u8>(
+    control: impl AsFd,
+    buffer: &mut [u8; DM_BUFFER_BYTES],
+) -> Result<(), Errno> {
+    const DATA_SIZE: std::ops::Range<usize> = 12..16;
+    if buffer.get(DATA_SIZE) != Some(&(DM_BUFFER_BYTES as u32).to_ne_bytes()) {
+        return Err(Errno::INVAL);
+    }
+    let request = opcode::read_write::<[u8; DM_HEADER_BYTES]>(0xFD, COMMAND);
+    // SAFETY: these ioctls read and write at most `data_size` bytes at the pointer, which is the
+    // size of `buffer`, as checked above.
+    let result = unsafe {
+        libc::ioctl(
+            control.as_fd().as_raw_fd(),
+            request as _,
+            buffer.as_mut_ptr(),
+        )
+    };
+    match result {
+        0 => Ok(()),
+        _ => Err(Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::IO)),
     }
 }

@@ -1,0 +1,73 @@
+//! Encrypted volumes: dm-crypt with AES-256-XTS, and a LUKS2 header that `cryptsetup` opens.
+//!
+//! ```text
+//! let key = VolumeKey::generate()?;
+//! let device = crypt::open("trousseau-x", path, &key)?; // /dev/dm-N: create the file system here
+//! Header::new("label", &key)?.create(&file, &key, passphrase)?; // commits the volume
+//!
+//! let key = Header::read(&file)?.unlock(&file, passphrase)?;
+//! ```
+//!
+//! A passphrase must be random, with at least 128 bits: key derivation is as cheap as LUKS2 allows.
+
+mod header;
+mod keyslot;
+mod mapping;
+mod recovery_key;
+
+pub use header::{DATA_OFFSET, Header, is_luks};
+pub use mapping::{close, open};
+pub use recovery_key::RecoveryKey;
+
+use std::io;
+use zeroize::Zeroizing;
+
+/// The size of a [`VolumeKey`]: XTS takes two AES-256 keys.
+pub const KEY_BYTES: usize = 64;
+/// The cipher of the data and of the keyslot, in the notation of dm-crypt.
+const CIPHER: &str = "aes-xts-plain64";
+/// The unit of encryption. A torn write damages no more than on a clear disk, because XTS encrypts
+/// every 16 bytes independently.
+const SECTOR_BYTES: u64 = 4_096;
+
+/// The key with which the kernel encrypts a volume.
+#[derive(Clone)]
+pub struct VolumeKey(Zeroizing<[u8; KEY_BYTES]>);
+
+impl VolumeKey {
+    /// A random key.
+    pub fn generate() -> io::Result<Self> {
+        random().map(Self::from)
+    }
+
+    /// The key XORed with a one-time pad. Applying the pad again gives the key.
+    pub fn xor(&self, pad: &[u8; KEY_BYTES]) -> [u8; KEY_BYTES] {
+        let mut bytes = *self.0;
+        xor_into(&mut bytes, pad);
+        bytes
+    }
+}
+
+impl From<[u8; KEY_BYTES]> for VolumeKey {
+    fn from(bytes: [u8; KEY_BYTES]) -> Self {
+        Self(Zeroizing::new(bytes))
+    }
+}
+
+fn xor_into(target: &mut [u8], other: &[u8]) {
+    for (byte, other) in target.iter_mut().zip(other) {
+        *byte ^= other;
+    }
+}
+
+fn random<const N: usize>() -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    fill_random(&mut bytes).map(|()| bytes)
+}
+
+fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
+    getrandom::fill(bytes).map_err(|error| io::Error::other(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests;

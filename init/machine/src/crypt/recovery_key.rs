@@ -1,0 +1,59 @@
+//! The passphrase that a person types to unlock a volume.
+
+use std::str::FromStr;
+use std::{fmt, io};
+use zeroize::Zeroizing;
+
+/// ModHex: 16 letters that are on the same keys in most keyboard layouts. An appliance has only the
+/// US layout.
+const ALPHABET: &[u8; 16] = b"cbdefghijklnrtuv";
+/// The number of letters; each carries 4 bits.
+const LETTERS: usize = 32;
+const GROUP_LETTERS: usize = 4;
+
+/// 128 random bits. `Display` gives eight groups of four letters with dashes between them, and
+/// exactly this text is the LUKS2 passphrase.
+#[derive(Clone)]
+pub struct RecoveryKey(Zeroizing<String>);
+
+impl RecoveryKey {
+    /// A random key.
+    pub fn generate() -> io::Result<Self> {
+        let letter = |byte: &u8| ALPHABET.get(usize::from(byte % 16)).copied();
+        let letters = Vec::from_iter(super::random::<LETTERS>()?.iter().filter_map(letter));
+        Ok(Self::from_letters(&letters))
+    }
+
+    fn from_letters(letters: &[u8]) -> Self {
+        let groups = Vec::from_iter(letters.chunks(GROUP_LETTERS).map(String::from_utf8_lossy));
+        Self(Zeroizing::new(groups.join("-")))
+    }
+
+    /// The LUKS2 passphrase.
+    pub fn passphrase(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+impl fmt::Display for RecoveryKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl FromStr for RecoveryKey {
+    type Err = String;
+
+    /// Ignores case, white space, dashes and a byte order mark. An error never repeats the input.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_ignored = |one: char| one.is_whitespace() || matches!(one, '-' | '\u{feff}');
+        let letters = text.replace(is_ignored, "").to_ascii_lowercase();
+        match letters.len() == LETTERS && letters.bytes().all(|one| ALPHABET.contains(&one)) {
+            true => Ok(Self::from_letters(letters.as_bytes())),
+            false => Err(format!(
+                "this is not a recovery key: expected {LETTERS} letters from {}",
+                String::from_utf8_lossy(ALPHABET)
+            )),
+        }
+    }
+}
