@@ -22,7 +22,7 @@ pub const LIST_MAX: usize = 1_000;
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 
 /// The groups of commands whose arguments can contain passwords, and so are never logged.
-pub const SECRET_ARGUMENTS: [&str; 2] = ["server", "config"];
+pub const SECRET_ARGUMENTS: [&str; 3] = ["server", "config", "unlock"];
 
 /// The command `findings`, and the scope that allows only this command.
 pub const FINDINGS: &str = "findings";
@@ -198,6 +198,11 @@ pub enum InspectCall {
     },
     /// To `init`: shows or changes `node.toml` → [`InspectAnswer::Config`].
     Config(ConfigCall),
+    /// To `init`: unlocks the data partition with this recovery key, and starts the whole node →
+    /// [`InspectAnswer::Done`].
+    Unlock(String),
+    /// To `init`: replaces the recovery key → [`InspectAnswer::RecoveryKey`].
+    ReplaceRecoveryKey,
 }
 
 /// A program that has been installed in place of the running one.
@@ -237,6 +242,8 @@ pub enum InspectAnswer {
     Refused(String),
     /// See [`ConfigReport`].
     Config(ConfigReport),
+    /// The new recovery key.
+    RecoveryKey(String),
 }
 
 /// The state of the node.
@@ -276,6 +283,8 @@ pub struct Machine {
     pub memory_bytes: u64,
     /// The memory that programs could allocate without swapping (`MemAvailable`).
     pub memory_available_bytes: u64,
+    /// The state of the data partition.
+    pub encryption: crate::encryption::DiskEncryption,
 }
 
 /// One process, as the kernel reports it (proc(5)).

@@ -30,7 +30,7 @@ impl Conversation for Membership {
     fn is_in_scope(scope: &str, call: &MembershipCall) -> bool {
         let scopes: &[&str] = match call {
             MembershipCall::Members => &[scope::MEMBERS, scope::ROSTER],
-            MembershipCall::Paths => &[scope::MEMBERS],
+            MembershipCall::Paths | MembershipCall::Unconfirmed { .. } => &[scope::MEMBERS],
             MembershipCall::Own
             | MembershipCall::Learn { .. }
             | MembershipCall::Exclude { .. }
@@ -111,6 +111,12 @@ pub enum MembershipCall {
     Datagram(Vec<u8>),
     /// From the bus: the persisted addresses of the members. No side effect.
     Addresses,
+    /// The members that may not know of a revocation yet, and so might unlock the disk of a revoked
+    /// node → [`MembershipAnswer::Members`]. No side effect.
+    Unconfirmed {
+        /// A node that was just revoked, and that may still be a member in this node's roster.
+        also: Option<NodeKey>,
+    },
 }
 
 /// A response from membership.

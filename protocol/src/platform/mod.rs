@@ -7,6 +7,7 @@ pub mod bus;
 pub mod cluster;
 pub mod config;
 pub mod dns_records;
+pub mod encryption;
 pub mod inspect;
 pub mod membership;
 pub mod mesh;

@@ -97,4 +97,6 @@ pub enum ProcessMessage {
         /// See [`crate::schedule::ScheduleCall::Restart`]; 0: only this node restarts.
         number: u64,
     },
+    /// From membership to the `init` of a locked appliance: a helper has responded.
+    Share(crate::encryption::Share),
 }

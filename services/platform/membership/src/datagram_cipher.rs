@@ -24,7 +24,7 @@ pub(crate) const DATAGRAM_BYTES_MAX: usize = 1_200;
 const OVERHEAD_BYTES: usize = SENDER_BYTES + NONCE_BYTES + TAG_BYTES;
 /// The longest message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - OVERHEAD_BYTES;
-const SENDER_BYTES: usize = 8;
+pub(crate) const SENDER_BYTES: usize = 8;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
 /// The context string for BLAKE3's key derivation.
@@ -150,7 +150,7 @@ impl Duplicates {
 
 /// The bytes that identify the sender in a datagram. Metadata refuses to admit a node whose key
 /// prefix collides with another node's.
-fn sender_of(key: &NodeKey) -> [u8; SENDER_BYTES] {
+pub(crate) fn sender_of(key: &NodeKey) -> [u8; SENDER_BYTES] {
     let first = key.0.first_chunk();
     first.copied().unwrap_or_default()
 }

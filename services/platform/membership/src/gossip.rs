@@ -12,6 +12,7 @@ use crate::identity::NodeId;
 use crate::timers::Timers;
 use foca::{AccumulatingRuntime, Config, Foca, Member, State, Timer};
 use protocol::cluster::{NodeKey, Roster, address_of};
+use protocol::release;
 use rand::{SeedableRng, rngs::StdRng};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
@@ -233,6 +234,12 @@ impl Gossip {
         let mut all = self.foca.iter_membership_state();
         let member = all.find(|member| member.id().key == *key)?;
         Some((member.id(), member.state(), member.incarnation()))
+    }
+
+    /// Whether a member is known to run a release that cannot unlock disks.
+    pub(crate) fn runs_old_release(&self, key: &NodeKey) -> bool {
+        let state = self.state_of(key);
+        state.is_some_and(|(id, ..)| release::of_version(&id.version) < release::V0_3)
     }
 
     fn set_timers(&mut self) {

@@ -5,7 +5,7 @@
 //! (the secret for its datagrams), `roster` (the file in which it stores the roster). Serves:
 //! `protocol::membership`. Calls: nobody. It is a single-threaded poll loop, which handles each
 //! datagram, timer and call at once. It binds no sockets, is not in the data path, and does not
-//! decide who is a member.
+//! decide who is a member. Its datagrams also unlock encrypted disks.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -20,11 +20,13 @@ mod state_file;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod unlocking;
 
 #[cfg(feature = "fuzz")]
 pub use gossip::fuzz;
 
-pub use state_file::own_addresses;
+pub use state_file::{own_addresses, stored_roster};
+pub use unlocking::{enrol, helpers_of};
 
 use datagram_cipher::{DATAGRAM_BYTES_MAX, DatagramCipher, Duplicates};
 use gossip::{Gossip, random_seed};
@@ -34,6 +36,7 @@ use known_paths::KnownPaths;
 use local_node::LocalNode;
 use protocol::channel::ReceiveBuffer;
 use protocol::cluster::{NodeKey, NodeStatus, Roster, address_of};
+use protocol::encryption::Challenge;
 use protocol::membership::{Membership, MembershipAnswer, MembershipCall, scope};
 use protocol::paths::Paths;
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
@@ -49,6 +52,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use unlocking::Unlocking;
 
 /// The service's manifest, as TOML.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -103,6 +107,8 @@ pub struct Settings {
     pub version: String,
     /// The services that run on the node.
     pub services: Vec<String>,
+    /// The requests to the helpers while the disk is locked; `None` if it is not.
+    pub challenges: Option<Vec<Challenge>>,
 }
 
 /// Takes the door, reports readiness, then gossips and answers calls until the supervisor stops it.
@@ -133,7 +139,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     // The start counter increases even if the clock goes backwards. It is also at least the current
     // Unix time, so it still increases after an old copy of the file is restored.
     let seconds = runtime::unix_ms() / 1_000;
-    let starts = saved.content().starts.saturating_add(1).max(seconds);
+    // A locked node counts in a copy of the file, so the start after it must skip that number.
+    let step = if settings.challenges.is_some() { 1 } else { 2 };
+    let starts = saved.content().starts.saturating_add(step).max(seconds);
     let content = SavedState {
         starts,
         ..saved.content().clone()
@@ -142,9 +150,14 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let seed = random_seed().map_err(Error::Random)?;
     let now = Instant::now();
     let id = NodeId::new(key, starts, &settings.version, &settings.services.join(" "));
+    let mut random = [0; 32];
+    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())
+        .map_err(Error::Random)?;
+    let challenges = settings.challenges.unwrap_or_default();
     let mut node = Node {
         server: Some(server),
         gossip: Gossip::new(id, seed, now),
+        unlocking: Unlocking::new(key, secret, random, challenges, now),
         datagram_cipher,
         local_node,
         joining: None,
@@ -180,6 +193,7 @@ struct Node {
     /// `None` after the bus has died, until `init` attaches the new bus's door.
     server: Option<PollServer<Membership>>,
     gossip: Gossip,
+    unlocking: Unlocking,
     datagram_cipher: DatagramCipher,
     local_node: LocalNode,
     /// Set while the node has an invitation and is not a member.
@@ -244,6 +258,13 @@ impl Node {
             self.join()?;
             self.receive();
             self.gossip.tick(Instant::now());
+            if let Some(roster) = &self.saved.content().roster {
+                let is_old = |key: &NodeKey| self.gossip.runs_old_release(key);
+                self.unlocking.tick(roster, is_old, Instant::now());
+            }
+            for share in self.unlocking.shares.drain(..) {
+                supervisor.share(share)?;
+            }
             self.send()?;
         }
     }
@@ -342,6 +363,17 @@ impl Node {
             }
             MembershipCall::Addresses => {
                 MembershipAnswer::Addresses(self.paths.saved().members.clone())
+            }
+            MembershipCall::Unconfirmed { also } => {
+                let keys = self
+                    .roster()
+                    .map(|roster| self.unlocking.unconfirmed(roster, also));
+                let keys = keys.unwrap_or_default();
+                let mut members = self.local_node.members(self.roster(), &self.gossip);
+                members.retain(|one| {
+                    keys.contains(&one.key) && !self.gossip.runs_old_release(&one.key)
+                });
+                MembershipAnswer::Members(members)
             }
         })
     }
@@ -493,7 +525,7 @@ impl Node {
 
     fn handle_datagram(&mut self, datagram: &[u8]) {
         if let Some((sender, message)) = self.datagram_cipher.open(datagram)
-            && (!self.duplicates.is_new(datagram) || self.gossip.receive(sender, &message))
+            && (!self.duplicates.is_new(datagram) || self.handle_message(sender, &message))
         {
             return;
         }
@@ -503,10 +535,38 @@ impl Node {
         }
     }
 
+    /// Returns whether the message is valid.
+    fn handle_message(&mut self, sender: NodeKey, message: &[u8]) -> bool {
+        match (
+            unlocking::Message::decode(message),
+            &self.saved.content().roster,
+        ) {
+            (Some(message), Some(roster)) => {
+                self.unlocking
+                    .receive(sender, message, roster, Instant::now());
+                true
+            }
+            _ => self.gossip.receive(sender, message),
+        }
+    }
+
+    /// The next outgoing message, with its recipient and the recipient's address.
+    fn take_message(&mut self) -> Option<(NodeKey, Option<SocketAddr>, Vec<u8>)> {
+        while let Some((to, message)) = self.unlocking.outgoing.pop() {
+            if let Some((id, foca::State::Alive | foca::State::Suspect, _)) =
+                self.gossip.state_of(&to)
+                && !self.gossip.runs_old_release(&to)
+            {
+                return Some((to, id.gossip, message.encode()));
+            }
+        }
+        self.gossip.take_message()
+    }
+
     /// Sends pending messages, each by UDP and on the bus's path, because either may be blocked. If
     /// a socket is full, a datagram is lost, which gossip tolerates.
     fn send(&mut self) -> Result<(), Error> {
-        while let Some((to, address, message)) = self.gossip.take_message() {
+        while let Some((to, address, message)) = self.take_message() {
             let sealed = self.datagram_cipher.seal(&to, &message);
             let Some(datagram) = sealed.map_err(Error::Random)? else {
                 continue;

@@ -118,6 +118,11 @@ pub fn own_addresses(file: OwnedFd, name: &str) -> Option<(SocketAddr, SocketAdd
     addresses.filter(|_| roster.members().count() > 1)
 }
 
+/// Reads the roster from a node's state file.
+pub fn stored_roster(file: OwnedFd) -> Option<Roster> {
+    StateFile::open(file).ok()?.content.roster
+}
+
 fn read_slot(file: &OwnedFd, slot: u64) -> Result<Vec<u8>, Errno> {
     let mut bytes = vec![0; SLOT_BYTES];
     let mut filled = 0;

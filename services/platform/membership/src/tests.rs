@@ -88,6 +88,7 @@ impl Service {
             exit_if_refused: false,
             version: "0.1.0".into(),
             services: vec!["metadata".into(), "block-store".into()],
+            challenges: None,
         };
         let packed = SupervisorMessage::Packed(StartupGrants {
             service: "membership".into(),

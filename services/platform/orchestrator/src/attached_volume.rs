@@ -195,7 +195,7 @@ impl AttachedVolume {
                         runtime::log::line(name, format_args!("{line} ({})", helper.name()))
                     }
                     Event::Ended(reason) => why = reason.to_string(),
-                    Event::Ready(_) | Event::Renew(_) => {}
+                    Event::Ready(_) | Event::Renew(_) | Event::Share(_) => {}
                 }
             }
             if !helper.is_running() && !helper.is_stopped() {

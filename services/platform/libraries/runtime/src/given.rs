@@ -244,6 +244,11 @@ impl Supervisor {
         self.send(&ProcessMessage::Renew { number }, SendFlags::empty())
     }
 
+    /// Passes on a helper's response ([`ProcessMessage::Share`]).
+    pub fn share(&self, share: protocol::encryption::Share) -> Result<(), Error> {
+        self.send(&ProcessMessage::Share(share), SendFlags::empty())
+    }
+
     /// The next message from the supervisor, or `Ok(None)` if there is none. Does not wait. Handles
     /// [`SupervisorMessage::Trace`] itself, for all services. Errors with [`Error::HungUp`] when
     /// the supervisor has died: the process must then exit.

@@ -37,6 +37,8 @@ pub enum Event {
     Ready(String),
     /// It reports that all services are about to restart; only the orchestrator may send this.
     Renew(u64),
+    /// It has received a share of the disk's key; only membership may send this.
+    Share(protocol::encryption::Share),
     /// It has exited and is reaped.
     Ended(Reason),
 }
@@ -263,6 +265,7 @@ impl Running {
                 Ok(Some((ProcessMessage::Renew { number }, _))) => {
                     events.push(Event::Renew(number))
                 }
+                Ok(Some((ProcessMessage::Share(share), _))) => events.push(Event::Share(share)),
                 // A hang-up: the process is exiting or has exited. A process that only closed its
                 // channel sends no heartbeat and is detected as hung.
                 Ok(None) => return,
