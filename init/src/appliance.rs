@@ -3,7 +3,7 @@
 
 use machine::system_file::SYSTEM_BYTES_MAX;
 use machine::systems::{self, Systems};
-use machine::{Buttons, Console, Watchdog};
+use machine::{Buttons, Console, EncryptedData, Watchdog};
 use protocol::inspect::Upgrade;
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
@@ -36,6 +36,8 @@ pub struct Devices {
     pub kernel_boot_time: Duration,
     /// The systems on the EFI partition.
     pub systems: Systems,
+    /// The data partition, if it is encrypted.
+    pub encrypted: Option<EncryptedData>,
 }
 
 /// The appliance state of a running node.
@@ -63,13 +65,14 @@ impl Appliance {
     }
 
     /// Returns the devices for reuse when the node restarts.
-    pub(crate) fn into_devices(self) -> Devices {
+    pub(crate) fn into_devices(self, encrypted: Option<EncryptedData>) -> Devices {
         Devices {
             console: Console::open(),
             buttons: self.buttons,
             watchdog: self.watchdog,
             kernel_boot_time: self.kernel_boot_time,
             systems: self.systems,
+            encrypted,
         }
     }
 

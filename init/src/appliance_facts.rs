@@ -2,6 +2,7 @@
 //! privileged processes, executable files, addresses, memory.
 
 use node_config::NodeConfig;
+use protocol::encryption::DiskEncryption;
 use protocol::inspect::{LIST_MAX, Machine, Process};
 use std::fs::read_to_string;
 use std::net::{IpAddr, SocketAddr};
@@ -78,13 +79,14 @@ pub(crate) fn boot_time(init_start: Duration) -> String {
 }
 
 /// Addresses and memory, for `trousseau status`.
-pub(crate) fn machine() -> Machine {
+pub(crate) fn machine(encryption: DiskEncryption) -> Machine {
     let memory = read_to_string("/proc/meminfo").unwrap_or_default();
     let addresses = addresses().into_iter().map(|ip| ip.to_string());
     Machine {
         addresses: addresses.take(LIST_MAX).collect(),
         memory_bytes: meminfo(&memory, "MemTotal:"),
         memory_available_bytes: meminfo(&memory, "MemAvailable:"),
+        encryption,
     }
 }
 
@@ -109,7 +111,7 @@ pub(crate) fn client_address(listen: &str) -> String {
 }
 
 /// The external addresses of the appliance, with IPv4 first because it is easier to type.
-fn addresses() -> Vec<IpAddr> {
+pub(crate) fn addresses() -> Vec<IpAddr> {
     let own = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let own = own.filter_map(|interface| {
         let address = interface.address?;

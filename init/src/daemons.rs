@@ -14,6 +14,7 @@ use node_config::NodeConfig;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::config::Restarts;
+use protocol::encryption::{Challenge, Share};
 use protocol::inspect::{Inspect, InspectAnswer, InspectCall, Service};
 use protocol::start::SupervisorMessage;
 use resources::DaemonResources;
@@ -81,6 +82,8 @@ pub(crate) struct Events {
     /// The orchestrator reports that all services are about to restart; see
     /// [`protocol::start::ProcessMessage::Renew`].
     pub(crate) renew: Option<u64>,
+    /// The shares of the disk's key that membership has received.
+    pub(crate) shares: Vec<Share>,
     /// The isolation and limits that the host could not provide for the processes that have become
     /// ready, one message each.
     pub(crate) missing: Vec<String>,
@@ -92,9 +95,10 @@ impl Daemons {
         identity: &Identity,
         keys: Keys,
         cgroups: Cgroups,
+        challenges: Option<Vec<Challenge>>,
         is_appliance: bool,
     ) -> Result<Self, Error> {
-        let resources = DaemonResources::new(config, identity, keys, cgroups)?;
+        let resources = DaemonResources::new(config, identity, keys, cgroups, challenges)?;
         let policy = &config.guests.policy;
         Ok(Self {
             daemons: DAEMONS
@@ -366,7 +370,8 @@ impl Daemons {
                         events.record_ready(&name, &about, log);
                     }
                     Event::Renew(number) if name == "orchestrator" => events.renew = Some(number),
-                    Event::Renew(_) => {}
+                    Event::Share(share) if name == "membership" => events.shares.push(share),
+                    Event::Renew(_) | Event::Share(_) => {}
                     Event::Ended(reason) => {
                         match reason {
                             Reason::Stopped => log.info(format!("{name} ended: {reason}")),

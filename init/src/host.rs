@@ -94,6 +94,11 @@ pub(crate) fn disk_of(directory: impl AsFd) -> Option<String> {
     let device = rustix::fs::fstat(directory).ok()?.st_dev;
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let mut path = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
+    // An appliance's encrypted partition has no queue of its own.
+    let name = std::fs::read_to_string(path.join("dm/name")).unwrap_or_default();
+    if name.trim_end() == machine::layout::DATA_NAME {
+        path = path.join("slaves").read_dir().ok()?.next()?.ok()?.path();
+    }
     if path.join("partition").exists() {
         path.push("..");
     }

@@ -1,6 +1,6 @@
 //! Init's responses to the `console` service.
 
-use crate::{Init, appliance_facts, server_command, trust, upgrade};
+use crate::{Init, appliance_facts, disk_lock, server_command, trust, upgrade};
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
 use protocol::text::os_error;
@@ -38,6 +38,7 @@ impl Init {
     }
 
     fn respond(&mut self, call: InspectCall) -> InspectAnswer {
+        let encryption = self.disk_encryption();
         let Self {
             daemons,
             log,
@@ -52,6 +53,11 @@ impl Init {
             ..
         } = self;
         match call {
+            _ if encryption.is_locked() && !disk_lock::works_while_locked(&call) => {
+                InspectAnswer::Refused(disk_lock::LOCKED.into())
+            }
+            InspectCall::Unlock(key) => self.answer_unlock(&key),
+            InspectCall::ReplaceRecoveryKey => self.replace_recovery_key(),
             InspectCall::Node => InspectAnswer::Node(Node {
                 name: identity.name.clone(),
                 zone: identity.zone.clone(),
@@ -64,10 +70,12 @@ impl Init {
                 uptime_ms: started.elapsed().as_millis() as u64,
                 // Not before the start is complete: until then, a new configuration is not saved,
                 // and a new system is not confirmed.
-                ready: *ready && daemons.all_ready(),
+                ready: *ready && daemons.all_ready() && !encryption.is_locked(),
                 founder: identity.founder,
                 missing: missing.clone(),
-                machine: appliance.as_ref().map(|_| appliance_facts::machine()),
+                machine: appliance
+                    .as_ref()
+                    .map(|_| appliance_facts::machine(encryption)),
                 upgrade: upgrade(config, appliance.as_ref()),
             }),
             InspectCall::Processes => InspectAnswer::Processes(processes.all()),

@@ -15,6 +15,7 @@ mod appliance_facts;
 mod configuration;
 mod daemons;
 mod data;
+mod disk_lock;
 mod files;
 mod guests;
 mod host;
@@ -41,11 +42,13 @@ pub use settings::{Facts, ServicesOf, SettingsOf};
 
 use appliance::Appliance;
 use daemons::Daemons;
+use disk_lock::DiskLock;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use node_config::{Name, NodeConfig, Platform};
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
+use protocol::encryption::DiskEncryption;
 use protocol::inspect::{Power, Upgrade};
 use protocol::start::{ProcessMessage, Start};
 use protocol::text::os_error;
@@ -200,6 +203,7 @@ struct Init {
     missing: Vec<String>,
     processes: processes::Processes,
     appliance: Option<Appliance>,
+    disk_lock: Option<DiskLock>,
     upload: upload::Upload,
 }
 
@@ -207,7 +211,13 @@ impl Init {
     fn new(mut config: Config) -> Result<Self, Error> {
         let signals = signals()?;
         let keys = identity::Keys::of(config.data.as_fd())?;
-        let warnings = config.data.check_ownership(&keys.node_key, &config.node)?;
+        let encrypted = config.devices.as_mut().and_then(|one| one.encrypted.take());
+        let disk_lock = encrypted.map(|data| DiskLock::new(data, keys.node_key));
+        let challenges = disk_lock.as_ref().and_then(DiskLock::challenges);
+        let warnings = match challenges {
+            Some(_) => Vec::new(), // a locked node has no store
+            None => config.data.check_ownership(&keys.node_key, &config.node)?,
+        };
         let is_trial = config
             .source
             .as_ref()
@@ -243,7 +253,14 @@ impl Init {
         for what in &missing {
             log.warn(format!("this host lacks: {what}"));
         }
-        let daemons = Daemons::new(&config, &identity, keys, cgroups, appliance.is_some())?;
+        let daemons = Daemons::new(
+            &config,
+            &identity,
+            keys,
+            cgroups,
+            challenges,
+            appliance.is_some(),
+        )?;
         let mut init = Self {
             upload: upload::Upload::new(config.data.path()),
             config,
@@ -260,7 +277,11 @@ impl Init {
             missing,
             processes,
             appliance,
+            disk_lock,
         };
+        if init.appliance.is_some() && init.disk_encryption() == DiskEncryption::Ignored {
+            init.log.warn("the disk is not encrypted: `encrypt` in [disk] applies only when the data partition is created");
+        }
         init.enable_io_weights();
         Ok(init)
     }
@@ -292,6 +313,7 @@ impl Init {
                 return Err(Error::Failed(reason));
             }
             self.log_missing_features(events.missing);
+            self.serve_disk_lock(&events.shares);
             if let Some(number) = events.renew {
                 match upgrade(&self.config, self.appliance.as_ref()) {
                     Some(_) => self.renew(number),
@@ -306,9 +328,11 @@ impl Init {
                 && self.daemons.stop()
             {
                 host::remove_cgroups(&self.cgroup);
+                self.save_disk_lock();
                 self.log.info("the node has stopped");
+                let encrypted = self.disk_lock.map(|lock| lock.data);
                 return Ok(match self.appliance.filter(|_| self.skip_reboot) {
-                    Some(appliance) => Next::Node(appliance.into_devices().into()),
+                    Some(appliance) => Next::Node(appliance.into_devices(encrypted).into()),
                     None => Next::Power(action),
                 });
             }
@@ -347,6 +371,8 @@ impl Init {
     /// line.
     fn serve_devices(&mut self) {
         let healthy = self.daemons.all_ready();
+        // A new system may be the reason why no helper responds. Waiting for a person has no limit.
+        let is_starting = !self.ready || self.waits_for_helpers();
         let Some(appliance) = &mut self.appliance else {
             return;
         };
@@ -355,7 +381,7 @@ impl Init {
             self.stopping.get_or_insert(Power::Off);
         }
         appliance.ping_watchdog(Instant::now(), healthy);
-        if !self.ready && appliance.has_timed_out(Instant::now()) && self.stopping.is_none() {
+        if is_starting && appliance.has_timed_out(Instant::now()) && self.stopping.is_none() {
             self.log.error("new system did not become ready; rebooting");
             self.stopping = Some(Power::Reboot);
         }
@@ -411,7 +437,11 @@ impl Init {
     /// Announces that every service is ready.
     fn announce_ready(&mut self) {
         self.ready = true;
+        if self.is_locked() {
+            return self.announce_locked();
+        }
         self.resume_trial();
+        self.announce_recovery_key();
         if let Some(appliance) = &mut self.appliance {
             let log = &mut self.log;
             match appliance.confirm() {

@@ -4,6 +4,7 @@ use crate::{Identity, UpgradeOutcome};
 use manifests::Policy;
 use node_config::{NodeConfig, Platform};
 use protocol::cluster::NodeKey;
+use protocol::encryption::Challenge;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -35,4 +36,6 @@ pub struct Facts<'a> {
     pub first_user: u32,
     /// The outcome of the last upgrade restart.
     pub renewal: &'a UpgradeOutcome,
+    /// The requests to the helpers while the disk is locked; `None` if it is not.
+    pub challenges: Option<&'a [Challenge]>,
 }

@@ -7,9 +7,11 @@
 //! The second stage is that copy.
 
 use crate::console::Console;
+use crate::crypt::RecoveryKey;
 use crate::disk;
+use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
-use crate::node_toml::NodeToml;
+use crate::node_toml::{NodeToml, Place};
 use crate::origin::{self, Origin};
 use crate::power::Buttons;
 use crate::services;
@@ -83,6 +85,9 @@ const SYSCTLS: [(&str, &str); 4] = [
 pub struct Machine {
     /// The configuration file.
     pub node_toml: NodeToml,
+    /// Set if the data partition is encrypted. Then [`EncryptedData::mount`] provides [`DATA`] and
+    /// the configuration file.
+    pub encrypted: Option<EncryptedData>,
     /// Messages for the operator about the disk.
     pub notes: Vec<String>,
     /// The power buttons.
@@ -212,15 +217,20 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Ma
     notes
         .iter()
         .for_each(|note| console.line(&format!("trousseau: {note}")));
-    let note = disk::prepare(&boot_disk, Path::new(DATA))?;
+    let node_toml = NodeToml {
+        device: boot_disk.efi.clone(),
+        place: Place::Efi,
+    };
+    let text = node_toml.read().unwrap_or_default();
+    let new_key = || RecoveryKey::generate().inspect(|key| console.line(&key.announcement()));
+    let disk::Prepared { note, encrypted } = disk::prepare(&boot_disk, &text, new_key)?;
     if let Some(note) = note {
         console.line(&format!("trousseau: {note}"));
         notes.push(note);
     }
     Ok(Machine {
-        node_toml: NodeToml {
-            device: boot_disk.efi.clone(),
-        },
+        node_toml,
+        encrypted,
         notes,
         buttons: Buttons::open(),
         watchdog: Watchdog::open(),

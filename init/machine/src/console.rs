@@ -26,12 +26,7 @@ struct Output {
 impl Console {
     /// Opens every device in `/sys/class/tty/console/active`, and falls back to standard error.
     pub fn open() -> Self {
-        let active = std::fs::read_to_string("/sys/class/tty/console/active").unwrap_or_default();
-        let flags = OFlags::WRONLY | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let devices = active
-            .split_whitespace()
-            .filter_map(|name| open(format!("/dev/{name}"), flags, Mode::empty()).ok());
-        let outputs = devices.map(Output::new).collect::<Vec<_>>();
+        let outputs = Vec::from_iter(open_active(OFlags::WRONLY).into_iter().map(Output::new));
         if outputs.is_empty() {
             return Self::standard_error();
         }
@@ -73,6 +68,14 @@ impl Console {
             self.flush();
         }
     }
+}
+
+/// Opens the kernel's consoles, non-blocking.
+pub(crate) fn open_active(access: OFlags) -> Vec<OwnedFd> {
+    let active = std::fs::read_to_string("/sys/class/tty/console/active").unwrap_or_default();
+    let flags = access | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let open = |name| open(format!("/dev/{name}"), flags, Mode::empty()).ok();
+    active.split_whitespace().filter_map(open).collect()
 }
 
 fn sanitize(text: &str) -> String {

@@ -1,9 +1,13 @@
 //! Finds the machine's partitions by GPT name, and prepares the data partition at first boot.
 
+use crate::boot::DATA;
+use crate::crypt::RecoveryKey;
+use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
 use crate::ext4::{self, Content};
 use crate::layout::{BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
 use crate::{sys, table};
+use node_config::NodeConfig;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
@@ -68,10 +72,22 @@ fn partitions(class: &Path) -> Vec<Partition> {
     all
 }
 
+/// The result of [`prepare`].
+pub(crate) struct Prepared {
+    /// A message for the operator if a file system was created.
+    pub(crate) note: Option<String>,
+    /// Set if the partition is encrypted. It is not mounted until it is unlocked.
+    pub(crate) encrypted: Option<EncryptedData>,
+}
+
 /// Extends the data partition to the end of the disk, creates its file system if it has none,
-/// mounts it at `target` and grows the file system. Returns a message for the operator if a file
-/// system was created.
-pub(crate) fn prepare(boot_disk: &Disk, target: &Path) -> Result<Option<String>, Error> {
+/// mounts it at [`DATA`] and grows the file system. A new file system is encrypted if `node_toml`
+/// asks for that. Before that, `recovery_key` must show the operator the key that it returns.
+pub(crate) fn prepare(
+    boot_disk: &Disk,
+    node_toml: &str,
+    recovery_key: impl FnOnce() -> std::io::Result<RecoveryKey>,
+) -> Result<Prepared, Error> {
     let data = boot_disk.data.as_ref();
     let data = data.ok_or_else(|| Error::NoDataPartition(boot_disk.name.clone()))?;
     let path = Path::new("/dev").join(&boot_disk.name);
@@ -97,20 +113,42 @@ pub(crate) fn prepare(boot_disk: &Disk, target: &Path) -> Result<Option<String>,
     partition
         .read_exact_at(&mut first, 0)
         .map_err(disk_error(data))?;
-    let note = match ext4::content(&first) {
-        Content::Trousseau => None,
+    let created = |kind: &str| {
+        let gib = bytes as f64 / f64::from(1 << 30);
+        format!("first boot: created the {kind} on {data}, {gib:.1} GiB")
+    };
+    let (note, encrypted) = match ext4::content(&first) {
+        Content::Trousseau => (None, None),
+        Content::Encrypted => (None, Some(EncryptedData::open(&device, &boot_disk.efi)?)),
+        Content::Blank if wants_encryption(node_toml)? => {
+            let key = recovery_key().map_err(disk_error("cannot generate a recovery key"))?;
+            let encrypted = EncryptedData::create(&device, &boot_disk.efi, node_toml, &key)?;
+            (Some(created("encrypted data file system")), Some(encrypted))
+        }
         Content::Blank => {
             ext4::format(&partition).map_err(disk_error("cannot create the data file system"))?;
-            let gib = bytes as f64 / f64::from(1 << 30);
-            Some(format!(
-                "first boot: created the data file system on {data}, {gib:.1} GiB"
-            ))
+            (Some(created("data file system")), None)
         }
         Content::Foreign => return Err(Error::Foreign(data.clone())),
     };
     drop(partition);
-    ext4::mount_and_grow(&device, target, bytes)?;
-    Ok(note)
+    if encrypted.is_none() {
+        ext4::mount_and_grow(&device, Path::new(DATA), bytes)?;
+    }
+    Ok(Prepared { note, encrypted })
+}
+
+/// An invalid file that mentions encryption stops the first boot: a clear partition could not be
+/// encrypted later, and a file inside an encrypted one could not be corrected.
+fn wants_encryption(node_toml: &str) -> Result<bool, Error> {
+    let mut settings = node_toml.lines().filter_map(|line| line.split('#').next());
+    match NodeConfig::parse(node_toml) {
+        Ok(node) => Ok(node.disk.encrypt == Some(true)),
+        Err(error) if settings.any(|line| line.contains("encrypt")) => {
+            Err(Error::InvalidConfig(error))
+        }
+        Err(_) => Ok(false),
+    }
 }
 
 #[cfg(test)]
@@ -154,10 +192,23 @@ mod tests {
     }
 
     #[test]
+    fn invalid_file_never_leaves_a_disk_unencrypted() {
+        for (text, expected) in [
+            ("[disk]\nencrypt = true", Some(true)),
+            ("[disk]\nencrypt = false", Some(false)),
+            ("name = # encrypt later", Some(false)),
+            ("[disk]\nencrypted = true", None),
+            ("name = \n[disk]\nencrypt = true", None),
+        ] {
+            assert_eq!(wants_encryption(text).ok(), expected, "{text}");
+        }
+    }
+
+    #[test]
     fn disks_without_both_partitions_are_refused() {
         assert_eq!(disks_in(&[("sda", "sda1", "EFI")]), []);
         let found = disks_in(&[("sda", "sda1", EFI_NAME), ("sdb", "sdb1", DATA_NAME)]);
-        let prepared = prepare(found.first().unwrap(), Path::new("/nowhere"));
+        let prepared = prepare(found.first().unwrap(), "", RecoveryKey::generate);
         assert!(matches!(prepared, Err(Error::NoDataPartition(disk)) if disk == "sda"));
     }
 }

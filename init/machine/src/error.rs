@@ -44,6 +44,11 @@ pub enum Error {
         "{0} contains data of another system and was left unchanged; to delete that data, overwrite its first MiB with zeros"
     )]
     Foreign(String),
+    /// `node.toml` may ask for encryption, but cannot be read.
+    #[error(
+        "{0}; correct the file on the EFI partition, because it decides whether the disk is encrypted"
+    )]
+    InvalidConfig(node_config::ConfigError),
     /// Reading or writing the disk.
     #[error("{}: {}", .0, os_error(.1))]
     Disk(String, std::io::Error),

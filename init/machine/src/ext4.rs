@@ -36,6 +36,8 @@ pub(crate) enum Content {
     Blank,
     /// A Trousseau file system.
     Trousseau,
+    /// A LUKS2 volume from Trousseau or from another system.
+    Encrypted,
     /// Anything else.
     Foreign,
 }
@@ -47,6 +49,8 @@ pub(crate) fn content(first: &[u8]) -> Content {
         Content::Trousseau
     } else if has_bytes((0, FORMATTING_MARKER)) || first.iter().all(|byte| *byte == 0) {
         Content::Blank
+    } else if crate::crypt::is_luks(first) {
+        Content::Encrypted
     } else {
         Content::Foreign
     }
@@ -55,8 +59,7 @@ pub(crate) fn content(first: &[u8]) -> Content {
 /// Writes the empty file system. The superblock comes last, so that the next boot repeats an
 /// interrupted write.
 pub(crate) fn format(partition: &File) -> Result<(), std::io::Error> {
-    partition.write_all_at(FORMATTING_MARKER, 0)?;
-    partition.sync_all()?;
+    mark_unfinished(partition)?;
     // Stale data in the journal area could look like journal entries.
     zero(partition, BLOCK_BYTES, TEMPLATE_BYTES)?;
     let mut first = vec![0; BLOCK_BYTES as usize];
@@ -68,6 +71,12 @@ pub(crate) fn format(partition: &File) -> Result<(), std::io::Error> {
     }
     partition.sync_all()?;
     partition.write_all_at(&first, 0)?;
+    partition.sync_all()
+}
+
+/// Makes the partition count as blank until its first block is written.
+pub(crate) fn mark_unfinished(partition: &File) -> Result<(), std::io::Error> {
+    partition.write_all_at(FORMATTING_MARKER, 0)?;
     partition.sync_all()
 }
 

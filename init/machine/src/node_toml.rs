@@ -1,22 +1,38 @@
-//! `node.toml` on the EFI partition.
+//! `node.toml` on the EFI partition, or inside an encrypted data partition.
 
+use crate::boot::DATA;
 use crate::layout::NODE_TOML;
 use crate::systems::{with_mounted, write_verified};
-use node_config::{FILE_BYTES_MAX, NodeConfig, Platform};
+use node_config::{FILE_BYTES_MAX, LOCKED_HEADING, NodeConfig, Platform, locked_part};
 use protocol::text::{count, os_error};
 use rustix::mount::MountFlags;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// The number of names for a new file. Each power cut during a write can use up one.
 const NEW_NAMES_MAX: u32 = 100;
+/// The temporary file that overwrites the free space of the EFI partition.
+const FILLER: &str = "zeros.tmp";
+
+/// Which file applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// The file on the EFI partition.
+    Efi,
+    /// Only its [`locked_part`].
+    Locked,
+    /// The file in the unlocked data partition.
+    Encrypted,
+}
 
 /// The configuration file of an appliance.
 #[derive(Debug, Clone)]
 pub struct NodeToml {
     /// The device of the EFI partition.
     pub(crate) device: String,
+    pub(crate) place: Place,
 }
 
 impl NodeToml {
@@ -51,13 +67,12 @@ impl NodeToml {
     /// # Errors
     /// The partition cannot be mounted, or the file cannot be read.
     pub fn read(&self) -> io::Result<String> {
-        with_mounted(&self.device, MountFlags::RDONLY, |root| {
-            let mut bytes = Vec::new();
-            File::open(root.join(NODE_TOML))?
-                .take(FILE_BYTES_MAX as u64 + 1)
-                .read_to_end(&mut bytes)?;
-            Ok(String::from_utf8_lossy(&bytes).into_owned())
-        })
+        let on_efi = || with_mounted(&self.device, MountFlags::RDONLY, read_in);
+        match self.place {
+            Place::Efi => on_efi(),
+            Place::Locked => on_efi().map(|text| locked_part(&text).unwrap_or(text)),
+            Place::Encrypted => read_in(Path::new(DATA)),
+        }
     }
 
     /// Replaces the file, so that a power cut leaves the old or the new one.
@@ -65,8 +80,55 @@ impl NodeToml {
     /// # Errors
     /// The partition cannot be written.
     pub fn write(&self, text: &str) -> io::Result<()> {
+        if self.place == Place::Encrypted {
+            self.write_locked_part(text)?;
+            return Self::write_encrypted(text);
+        }
         with_mounted(&self.device, MountFlags::empty(), |root| {
             replace(root, text)
+        })
+    }
+
+    pub(crate) fn write_encrypted(text: &str) -> io::Result<()> {
+        let (data, mut options) = (Path::new(DATA), File::options());
+        let new = data.join("node.toml.new");
+        options.write(true).create(true).truncate(true).mode(0o600);
+        let mut file = options.open(&new)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(new, data.join(NODE_TOML))?;
+        File::open(data)?.sync_all()
+    }
+
+    /// If the complete file is in the encrypted partition, leaves only its [`locked_part`] on the
+    /// EFI partition.
+    ///
+    /// # Errors
+    /// A partition cannot be read or written.
+    pub fn remove_clear_secrets(&self) -> io::Result<()> {
+        match self.place {
+            Place::Encrypted => self.write_locked_part(&self.read()?),
+            Place::Efi | Place::Locked => Ok(()),
+        }
+    }
+
+    fn write_locked_part(&self, text: &str) -> io::Result<()> {
+        let part = locked_part(text).ok_or(io::ErrorKind::InvalidData)?;
+        let state = |root: &Path| {
+            Ok((
+                read_in(root).unwrap_or_default(),
+                root.join(FILLER).exists(),
+            ))
+        };
+        let (old, was_interrupted) = with_mounted(&self.device, MountFlags::RDONLY, state)?;
+        if old == part && !was_interrupted {
+            return Ok(());
+        }
+        with_mounted(&self.device, MountFlags::empty(), |root| {
+            match was_interrupted || !old.starts_with(LOCKED_HEADING) {
+                true => replace_and_wipe(root, &part),
+                false => replace(root, &part),
+            }
         })
     }
 
@@ -76,6 +138,31 @@ impl NodeToml {
     /// It cannot, for example on a write-protected stick.
     pub fn check_writable(&self) -> io::Result<()> {
         with_mounted(&self.device, MountFlags::empty(), |_| Ok(()))
+    }
+}
+
+fn read_in(directory: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(directory.join(NODE_TOML))?
+        .take(FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Overwrites all free space, because it contains the old file, and any versions that an editor
+/// has replaced. The filler exists first, so that the next boot repeats an interrupted call.
+fn replace_and_wipe(root: &Path, text: &str) -> io::Result<()> {
+    let mut filler = File::create(root.join(FILLER))?;
+    filler.sync_all()?;
+    replace(root, text)?;
+    // The limit is the largest file of FAT.
+    let mut zeros = io::repeat(0).take(u32::MAX.into());
+    let filled = io::copy(&mut zeros, &mut filler);
+    filler.sync_all()?;
+    fs::remove_file(root.join(FILLER))?;
+    match filled {
+        Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -71,6 +71,8 @@ impl KeyRules {
             ("cluster", "mesh" | "gossip" | "capacity") => NODE_RESTART,
             ("cluster", "repair_rate") | ("clock", "servers") => LIVE,
 
+            ("disk", "encrypt") => first_start("to change it, install the appliance again"),
+
             ("ssh", "listen") => NODE_RESTART.locks_out(),
             ("ssh", "admin" | "inspect") => LIVE.locks_out(),
             ("network", "addresses" | "gateways" | "interface") => LIVE.locks_out(),

@@ -14,6 +14,7 @@ mod dns;
 mod document;
 mod https;
 mod keys;
+mod locked;
 mod rate;
 mod secret;
 mod values;
@@ -27,6 +28,7 @@ pub use dns::{Dns, DnsProvider};
 pub use document::{Change, Document, HIDDEN};
 pub use https::{AcmeDirectory, Https};
 pub use keys::{Effect, KeyRules};
+pub use locked::{LOCKED_HEADING, locked_part};
 pub use rate::Rate;
 pub use secret::Secret;
 pub use values::{
@@ -87,6 +89,8 @@ pub struct NodeConfig {
     pub network: Network,
     /// Time servers; for [`Platform::Appliance`] only.
     pub clock: Clock,
+    /// The disks; for [`Platform::Appliance`] only.
+    pub disk: Disk,
     /// The S3 service.
     pub s3: S3,
     /// Static web site hosting from buckets.
@@ -125,6 +129,14 @@ pub struct Network {
 pub struct Clock {
     /// SNTP servers (RFC 5905); an empty list: the clock is not set.
     pub servers: Option<Vec<TimeServer>>,
+}
+
+/// The disks of an appliance.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Disk {
+    /// Whether the data partition is encrypted when it is created.
+    pub encrypt: Option<bool>,
 }
 
 /// The S3 service.
@@ -241,6 +253,9 @@ impl NodeConfig {
             },
             clock: Clock {
                 servers: overrides.clock.servers.or(self.clock.servers),
+            },
+            disk: Disk {
+                encrypt: overrides.disk.encrypt.or(self.disk.encrypt),
             },
             s3: S3 {
                 listen: overrides.s3.listen.or(self.s3.listen),
@@ -412,6 +427,10 @@ impl NodeConfig {
             (
                 self.clock != Clock::default(),
                 "[clock] has no effect here: the operating system sets the clock",
+            ),
+            (
+                self.disk.encrypt == Some(true),
+                "`encrypt` in [disk] has no effect here: use the disk encryption of the operating system",
             ),
             (
                 self.ssh.listen.is_none() && self.ssh.has_keys(),

@@ -7,6 +7,7 @@ use crate::identity::Keys;
 use crate::{Config, DataDir, Error, Facts, Identity, NameFiles, Ssh, appliance};
 use manifests::{ENCODED_SETTINGS, SETTING_PREFIX};
 use node_config::NodeConfig;
+use protocol::encryption::Challenge;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -17,6 +18,8 @@ use supervision::{Cgroups, Spawner};
 pub(super) struct DaemonResources {
     pub(super) spawner: Spawner,
     keys: Keys,
+    /// See [`Facts::challenges`].
+    challenges: Option<Vec<Challenge>>,
     /// The disk size at startup, cached so that a reload does not change the settings of the store.
     disk_bytes: u64,
     /// The programs of the services that are not built in.
@@ -41,6 +44,7 @@ impl DaemonResources {
         identity: &Identity,
         keys: Keys,
         cgroups: Cgroups,
+        challenges: Option<Vec<Challenge>>,
     ) -> Result<Self, Error> {
         let ssh = match &config.ssh() {
             Some(ssh) => Some((ssh.clone(), crate::ssh::subdirectory(&config.data)?)),
@@ -59,6 +63,7 @@ impl DaemonResources {
             settings: BTreeMap::new(),
             opens_ports: config.node.https.open_ports == Some(true),
             keys,
+            challenges,
             disk_bytes: config.data.disk_bytes(),
             programs: Vec::new(),
             data: duplicate(config.data.as_fd())?,
@@ -109,6 +114,7 @@ impl DaemonResources {
             disk: self.spawner.cgroups.disk.as_deref(),
             first_user: self.spawner.first_user,
             renewal: &config.renewal,
+            challenges: self.challenges.as_deref(),
         }
     }
 

@@ -53,10 +53,21 @@ fn run(machine: Machine) -> Result<Power, String> {
         watchdog: machine.watchdog,
         kernel_boot_time: machine.kernel_boot_time,
         systems: machine.systems,
+        encrypted: machine.encrypted,
     };
     let embedded = image_services()?;
     loop {
-        match run_node(&machine.node_toml, devices, &embedded)? {
+        let file = match &mut devices.encrypted {
+            Some(encrypted) => encrypted.mount().map_err(|error| error.to_string())?,
+            None => machine.node_toml.clone(),
+        };
+        if let Err(error) = file.remove_clear_secrets() {
+            let error = protocol::text::os_error(&error);
+            devices.console.line(&format!(
+                "trousseau: cannot remove the secrets from the EFI partition: {error}"
+            ));
+        }
+        match run_node(&file, devices, &embedded)? {
             Next::Power(power) => return Ok(power),
             Next::Node(same) => devices = *same,
         }

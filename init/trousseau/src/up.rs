@@ -270,7 +270,12 @@ impl Node {
                 }
                 Ok(Some((ProcessMessage::Renew { number }, _))) => renew = Some(number),
                 Ok(Some((ProcessMessage::Failed { reason }, _))) => failed = Some(reason),
-                Ok(Some((ProcessMessage::Alive | ProcessMessage::Traced { .. }, _))) => {}
+                Ok(Some((
+                    ProcessMessage::Alive
+                    | ProcessMessage::Traced { .. }
+                    | ProcessMessage::Share(_),
+                    _,
+                ))) => {}
                 Err(error) if error.would_block() => {}
                 Ok(None) | Err(_) => break,
             }

@@ -29,6 +29,11 @@ impl RecoveryKey {
         Self(Zeroizing::new(groups.join("-")))
     }
 
+    /// The line for the screen and the serial line at the first boot.
+    pub fn announcement(&self) -> String {
+        format!("trousseau: recovery key {self} (write it down; later boots do not show it)")
+    }
+
     /// The LUKS2 passphrase.
     pub fn passphrase(&self) -> &[u8] {
         self.0.as_bytes()

@@ -22,6 +22,8 @@ const ANY_LOCAL_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 const LOCAL_WEB_DOMAINS: [&str; 2] = ["web.localhost", "localhost"];
 /// The number of metadata shards.
 const SHARDS: u32 = 8;
+/// The only services of a node whose disk is locked: it must reach its helpers, and accept `unlock`.
+const WHILE_LOCKED: [&str; 3] = ["portmap", "console", "relay"];
 
 pub(super) fn membership(facts: &Facts<'_>) -> membership::Settings {
     let (cluster, identity) = (&facts.node.cluster, facts.identity);
@@ -41,6 +43,7 @@ pub(super) fn membership(facts: &Facts<'_>) -> membership::Settings {
         exit_if_refused: !is_appliance(facts),
         version: env!("CARGO_PKG_VERSION").into(),
         services: services(facts).map(|one| one.name.clone()).collect(),
+        challenges: facts.challenges.map(<[_]>::to_vec),
     }
 }
 
@@ -53,7 +56,10 @@ pub(super) fn bus(facts: &Facts<'_>) -> bus::Settings {
     };
     let listeners = listeners::addresses(node).filter(|(name, _)| *name != "s3");
     bus::Settings {
-        s3: s3_address(node),
+        // Clients of a locked node are refused, so that they try another one.
+        s3: facts
+            .challenges
+            .map_or(s3_address(node), |_| ANY_LOCAL_PORT),
         // A standalone node has no gossip peers.
         gossip: node.cluster.gossip().map_or(ANY_LOCAL_PORT, bound),
         mesh: node.cluster.mesh().map(bound),
@@ -400,7 +406,8 @@ pub(super) fn clock(facts: &Facts<'_>) -> clock::Settings {
 fn services<'a>(facts: &'a Facts<'_>) -> impl Iterator<Item = &'a Manifest> {
     let has = |name: &str| variables::value(name, facts).is_none_or(|value| !value.is_empty());
     let all = facts.policy.services().into_iter();
-    all.filter(move |manifest| manifest.is_enabled_by(has))
+    let can_run = |name: &str| facts.challenges.is_none() || WHILE_LOCKED.contains(&name);
+    all.filter(move |manifest| manifest.is_enabled_by(has) && can_run(&manifest.name))
 }
 
 /// The external servers, keyed by the names that services use to dial them.

@@ -37,6 +37,7 @@ mail = "smtps://u:p@10.0.0.25/me@a.org"
 fn on_node(text: &str, extra: &[(&str, &str)], test: impl FnOnce(&Facts<'_>)) {
     let platform = Platform::Host;
     test(&Facts {
+        challenges: None,
         node: &NodeConfig::defaults(platform).overridden_by(NodeConfig::parse(text).unwrap()),
         platform,
         policy: &Policy::parse(manifests().into_iter().chain(extra.iter().copied())).unwrap(),

@@ -2,7 +2,7 @@
 
 use crate::console::{Console, response};
 use crate::report::{Answer, CommandError, Report, done, format_bytes, insert};
-use crate::{schedule, status};
+use crate::{encryption, schedule, status};
 use clap::Subcommand;
 use command_syntax::admin;
 use protocol::cluster::{NodeEntry, NodeStatus, Roster};
@@ -136,7 +136,7 @@ async fn remove(console: &Console, name: &str, standing: NodeStatus) -> Answer {
     let key = roster_entry(console, name).await?.key;
     let change = request::SetStanding { key, standing };
     console.change(change).await?;
-    let (message, word) = match standing {
+    let (mut message, word) = match standing {
         NodeStatus::Revoked => (
             format!(
                 "Revoked {name}. It can only rejoin with a new identity. `trousseau status` shows what to repair."
@@ -148,7 +148,17 @@ async fn remove(console: &Console, name: &str, standing: NodeStatus) -> Answer {
             "left",
         ),
     };
-    let fields = json!({"name": name, "key": key.to_string(), "standing": word});
+    let mut fields = json!({"name": name, "key": key.to_string(), "standing": word});
+    if standing == NodeStatus::Revoked {
+        let names = encryption::await_confirmations(console, key).await;
+        if !names.is_empty() {
+            message += &format!(
+                "\nNot confirmed yet by {}. If {name} has an encrypted disk, such a member can still unlock it while it reaches no other member.",
+                names.join(", ")
+            );
+        }
+        insert(&mut fields, "unconfirmed_by", names);
+    }
     done(message, fields)
 }
 

@@ -3,7 +3,8 @@
 use crate::console::Console;
 use crate::report::{Answer, done};
 use crate::{
-    bans, can, cluster, config, install, logs, metrics, node, reconnect, schedule, status, trace,
+    bans, can, cluster, config, encryption, install, logs, metrics, node, reconnect, schedule,
+    status, trace,
 };
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited, inspect};
@@ -94,6 +95,14 @@ pub(crate) enum Command {
     /// Manage installed servers and services over ssh.
     #[command(subcommand)]
     Server(install::ServerCommand),
+    /// Over ssh, on an appliance: unlock the disk with the recovery key from standard input.
+    ///
+    /// See docs/operations/disk-encryption.md.
+    #[command(add = admin("unlock < recovery-key.txt"))]
+    Unlock,
+    /// Manage the recovery key of an appliance's encrypted disk.
+    #[command(subcommand)]
+    RecoveryKey(encryption::RecoveryKeyCommand),
     /// Stop all processes in order, and reboot an appliance.
     #[command(add = admin("reboot"))]
     Reboot,
@@ -148,6 +157,8 @@ impl Command {
             Self::Upgrade => schedule::upgrade(console).await,
             Self::Install { step } => install::install(console, step, input).await,
             Self::Server(command) => command.run(console).await,
+            Self::Unlock => encryption::unlock(console, input).await,
+            Self::RecoveryKey(command) => command.run(console).await,
             Self::Reboot => node::power(console, Power::Reboot).await,
             Self::Poweroff => node::power(console, Power::Off).await,
         }

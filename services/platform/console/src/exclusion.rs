@@ -31,9 +31,16 @@ const UNKNOWN: Exclusion = Exclusion {
     todo: "If this lasts longer than a minute, run `trousseau invite` on a node of the cluster, and start this node with the invitation and an empty data directory.",
 };
 
+const LOCKED: Exclusion = Exclusion {
+    what: "The disk of this node is locked, so it serves no requests.",
+    todo: "Start a member in another zone, or send the recovery key: `ssh root@HOST unlock < FILE`. No member unlocks a node that was revoked.",
+};
+
 /// Detects an exclusion from this node's own state. `members` lists this node first.
 pub fn from_own_state(node: &Node, members: &[Member]) -> Option<Exclusion> {
+    let machine = node.machine.as_ref();
     match members {
+        _ if machine.is_some_and(|machine| machine.encryption.is_locked()) => Some(LOCKED),
         [own, ..] if own.state == MemberState::Left => Some(REMOVED),
         // An admitted node knows at least one other member: the one that admitted it.
         [_] if !node.founder => Some(NOT_ADMITTED),

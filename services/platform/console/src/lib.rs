@@ -18,6 +18,7 @@ mod commands;
 pub mod config;
 mod console;
 mod descriptor_policy;
+mod encryption;
 pub mod exclusion;
 mod install;
 mod invitation;

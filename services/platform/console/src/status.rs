@@ -3,14 +3,15 @@
 use crate::console::{Console, optional_with_timeout, response};
 use crate::exclusion::{self, Exclusion};
 use crate::report::{CommandError, Report, insert};
-use crate::{cluster, node};
+use crate::{cluster, encryption, node};
+use protocol::encryption::DiskEncryption;
 use protocol::membership::{Member, MembershipAnswer, MembershipCall};
 use protocol::paths::Paths;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The timeout for the call to membership.
-const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The status of the local node.
 pub struct NodeStatus {
@@ -19,14 +20,32 @@ pub struct NodeStatus {
     pub members: Vec<Member>,
     /// Why this node belongs to no cluster; `None` if it belongs to one.
     pub exclusion: Option<Exclusion>,
+    /// The state of the data partition, on an appliance.
+    pub encryption: Option<DiskEncryption>,
 }
 
 /// Collects the status of this node.
 pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
-    let (status, members) = tokio::join!(node::status(console), members(console));
-    let (node, fields) = status?;
+    let (status, members, unconfirmed) = tokio::join!(
+        node::status(console),
+        members(console),
+        encryption::unconfirmed(console, None)
+    );
+    let (node, mut fields) = status?;
+    let mut encryption = node.machine.as_ref().map(|one| one.encryption.clone());
+    if let Some(encryption) = &mut encryption {
+        encryption::remove_old_helpers(encryption, &members);
+        for (name, value) in encryption::fields(encryption) {
+            insert(&mut fields, name, value);
+        }
+    }
+    let unconfirmed = Vec::from_iter(unconfirmed.into_iter().flatten().map(|one| one.name));
+    if !unconfirmed.is_empty() {
+        insert(&mut fields, "revocation_unconfirmed_by", unconfirmed);
+    }
     Ok(NodeStatus {
         exclusion: exclusion::from_own_state(&node, &members),
+        encryption,
         fields,
         members,
     })

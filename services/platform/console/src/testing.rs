@@ -303,6 +303,9 @@ impl MockNode {
                 if call == MembershipCall::Paths {
                     return Some(MembershipAnswer::Paths(Default::default()));
                 }
+                if let MembershipCall::Unconfirmed { .. } = call {
+                    return Some(MembershipAnswer::Members(Vec::new()));
+                }
                 assert_eq!(call, MembershipCall::Members);
                 let own = Member {
                     key: NodeKey([1; 32]),

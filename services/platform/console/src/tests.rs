@@ -61,6 +61,7 @@ fn status_of_an_appliance_has_its_addresses_and_memory() {
         let status = json(&console, &["status"]).await;
         assert_eq!(status.get("machine"), None, "the node is not an appliance");
         *mock.machine.borrow_mut() = Some(Machine {
+            encryption: protocol::encryption::DiskEncryption::Off,
             addresses: vec!["192.168.1.20".into(), "fd00::1".into()],
             memory_bytes: 500 << 20,
             memory_available_bytes: 420 << 20,
@@ -105,6 +106,8 @@ fn inspect_role_changes_nothing_and_gets_the_reason() {
             &["restart", "bus"][..],
             &["poweroff"],
             &["reboot"],
+            &["unlock"],
+            &["recovery-key", "replace"],
             &["invite"],
             &["node", "revoke", "attic"],
             &["ban", "add", "192.0.2.1"],

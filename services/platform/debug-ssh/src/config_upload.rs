@@ -1,4 +1,4 @@
-//! `config apply -`: reads the client's standard input as the input of the command.
+//! `config apply -` and `unlock`: reads the client's standard input as the input of the command.
 
 use crate::command_line::CommandLine;
 use crate::interactive_session::Input;
@@ -7,7 +7,8 @@ use tokio::sync::mpsc;
 
 /// Whether the command reads its file from standard input.
 pub(crate) fn is_wanted(line: &CommandLine) -> bool {
-    matches!(line.words.as_slice(), [first, second, rest @ ..]
+    line.words == ["unlock"]
+        || matches!(line.words.as_slice(), [first, second, rest @ ..]
         if first == "config" && second == "apply" && rest.iter().any(|word| word == "-"))
 }
 

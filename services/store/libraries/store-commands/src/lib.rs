@@ -16,6 +16,7 @@ mod certificates;
 mod clock;
 mod commands;
 mod disk;
+mod disk_encryption;
 mod explain;
 mod history;
 mod imports;

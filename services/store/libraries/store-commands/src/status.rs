@@ -155,6 +155,10 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
     assessment
         .findings
         .extend(paths.only_relay.map(crate::relaying::finding));
+    let encryption = node.encryption.as_ref();
+    assessment
+        .findings
+        .extend(encryption.and_then(crate::disk_encryption::finding));
     assessment.findings.extend(notes);
     Ok((node, membership, assessment))
 }

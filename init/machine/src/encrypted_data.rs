@@ -1,0 +1,284 @@
+//! An encrypted data partition: creates it, finds its key, and mounts it.
+//!
+//! While it is locked, the node runs on a tmpfs with copies of a few files, which are stored in the
+//! clear in a token of the LUKS2 header. Nothing from that tmpfs reaches the unlocked node.
+
+use crate::boot::{DATA, RESTRICTED};
+use crate::crypt::{self, Header, KEY_BYTES, RecoveryKey, VolumeKey};
+use crate::error::Error;
+use crate::ext4;
+use crate::layout::DATA_NAME;
+use crate::node_toml::{NodeToml, Place};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use protocol::encryption::{Challenge, Share};
+use rustix::mount::{UnmountFlags, mount, unmount};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// The type of the token.
+const TOKEN: &str = "trousseau-unlock";
+/// The files of the data directory that a locked node needs: its key, its name, the members, its
+/// ssh host key, and the nonce of its port mappings.
+const CLEAR_FILES: [&str; 5] = [
+    "seed",
+    "node",
+    "roster",
+    "ssh/host_key",
+    "portmap.nonce.record",
+];
+/// The size of the largest of them, the roster.
+const FILE_BYTES_MAX: i32 = 128 << 10;
+/// The context of BLAKE3's key derivation. It must never change.
+const PAD_CONTEXT: &str = "trousseau 2026 volume key pad";
+
+/// A data partition with a LUKS2 header.
+pub struct EncryptedData {
+    device: PathBuf,
+    /// The device of the EFI partition.
+    efi: String,
+    file: File,
+    header: Header,
+    /// The token's content; `None` after a failed write.
+    stored: Option<Token>,
+    /// The members that can unlock the partition.
+    pub helpers: Vec<Helper>,
+    key: Option<VolumeKey>,
+    mounted: Option<Place>,
+    /// Set if this boot has created the partition.
+    pub new_recovery_key: Option<RecoveryKey>,
+}
+
+/// The volume key, wrapped for one member.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Helper {
+    /// The member's name.
+    pub name: String,
+    /// The request for its share.
+    pub challenge: Challenge,
+    wrapped_key: Vec<u8>,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Token {
+    helpers: Vec<Helper>,
+    /// By name, in LZ4 and Base64.
+    files: BTreeMap<String, String>,
+}
+
+impl EncryptedData {
+    /// Encrypts a blank partition, and mounts its new file system, which contains `node_toml`. The
+    /// header comes last: until then, the partition counts as blank.
+    pub(crate) fn create(
+        device: &Path,
+        efi: &str,
+        node_toml: &str,
+        recovery_key: &RecoveryKey,
+    ) -> Result<Self, Error> {
+        let file = open_for_writing(device)?;
+        ext4::mark_unfinished(&file).map_err(cannot_create)?;
+        let key = VolumeKey::generate().map_err(cannot_create)?;
+        let header = Header::new(DATA_NAME, &key).map_err(cannot_create)?;
+        let mut data = Self::new(device, efi, file, header);
+        let decrypted = data.map(&key)?;
+        ext4::format(&open_for_writing(&decrypted)?).map_err(cannot_create)?;
+        data.mount_decrypted(&decrypted)?;
+        NodeToml::write_encrypted(node_toml).map_err(cannot_create)?;
+        let created = data
+            .header
+            .create(&data.file, &key, recovery_key.passphrase());
+        created.map_err(cannot_create)?;
+        (data.key, data.new_recovery_key) = (Some(key), Some(recovery_key.clone()));
+        Ok(data)
+    }
+
+    /// Reads the header of an existing partition, which is locked.
+    pub(crate) fn open(device: &Path, efi: &str) -> Result<Self, Error> {
+        let file = open_for_writing(device)?;
+        let header = Header::read(&file).map_err(disk_error(device))?;
+        if header.label != DATA_NAME {
+            return Err(Error::Foreign(device.display().to_string()));
+        }
+        Ok(Self::new(device, efi, file, header))
+    }
+
+    fn new(device: &Path, efi: &str, file: File, header: Header) -> Self {
+        // Without a valid token, the recovery key still works.
+        let token = header.token(TOKEN).map(Token::deserialize);
+        let token = token.and_then(Result::ok).unwrap_or_default();
+        Self {
+            device: device.into(),
+            efi: efi.into(),
+            file,
+            header,
+            helpers: token.helpers.clone(),
+            stored: Some(token),
+            key: None,
+            mounted: None,
+            new_recovery_key: None,
+        }
+    }
+
+    /// Whether the data is not mounted yet.
+    pub fn is_locked(&self) -> bool {
+        self.mounted != Some(Place::Encrypted)
+    }
+
+    /// Mounts the data directory: the real one if the key is known, or else the tmpfs. Returns the
+    /// configuration for it. No node may be running.
+    pub fn mount(&mut self) -> Result<NodeToml, Error> {
+        let mount_error = |errno| Error::Mount(DATA.into(), errno);
+        let place = match self.key {
+            Some(_) => Place::Encrypted,
+            None => Place::Locked,
+        };
+        if self.mounted != Some(place) {
+            if self.mounted.take().is_some() {
+                unmount(DATA, UnmountFlags::DETACH).map_err(mount_error)?;
+            }
+            if let Some(key) = &self.key {
+                let decrypted = self.map(key)?;
+                self.mount_decrypted(&decrypted)?;
+            } else {
+                mount(c"tmpfs", DATA, c"tmpfs", RESTRICTED, c"mode=0755,size=64m")
+                    .map_err(mount_error)?;
+                self.mounted = Some(place);
+                self.restore_files().map_err(disk_error(Path::new(DATA)))?;
+            }
+        }
+        let device = self.efi.clone();
+        Ok(NodeToml { device, place })
+    }
+
+    fn map(&self, key: &VolumeKey) -> Result<PathBuf, Error> {
+        crypt::open(DATA_NAME, &self.device, key).map_err(disk_error(&self.device))
+    }
+
+    fn mount_decrypted(&mut self, device: &Path) -> Result<(), Error> {
+        let bytes = File::open(device).and_then(|mut file| file.seek(SeekFrom::End(0)));
+        ext4::mount_and_grow(device, Path::new(DATA), bytes.map_err(disk_error(device))?)?;
+        self.mounted = Some(Place::Encrypted);
+        Ok(())
+    }
+
+    fn restore_files(&self) -> io::Result<()> {
+        for name in CLEAR_FILES {
+            let text = self.stored.as_ref().and_then(|token| token.files.get(name));
+            let packed = text.and_then(|text| BASE64_STANDARD.decode(text).ok());
+            let unpack =
+                |packed: Vec<u8>| lz4::block::decompress(&packed, Some(FILE_BYTES_MAX)).ok();
+            let path = Path::new(DATA).join(name);
+            if let (Some(bytes), Some(parent)) = (packed.and_then(unpack), path.parent()) {
+                DirBuilder::new()
+                    .recursive(true)
+                    .mode(0o700)
+                    .create(parent)?;
+                let file = File::options()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(&path);
+                file?.write_all(&bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a helper's share gives the key. If so, [`EncryptedData::mount`] uses it.
+    pub fn try_share(&mut self, share: &Share) -> bool {
+        let unwrap = |helper: &Helper| {
+            let wrapped = VolumeKey::from(<[u8; KEY_BYTES]>::try_from(&*helper.wrapped_key).ok()?);
+            Some(VolumeKey::from(wrapped.xor(&pad(share))))
+        };
+        let mut keys = self.helpers.iter().filter_map(unwrap);
+        self.accept(keys.find(|key| self.header.accepts(key)))
+    }
+
+    /// The same for a recovery key.
+    pub fn try_recovery_key(&mut self, recovery_key: &RecoveryKey) -> io::Result<bool> {
+        let key = self.header.unlock(&self.file, recovery_key.passphrase())?;
+        Ok(self.accept(key))
+    }
+
+    fn accept(&mut self, key: Option<VolumeKey>) -> bool {
+        key.map(|key| self.key = Some(key)).is_some()
+    }
+
+    /// Generates a recovery key, which replaces the old one.
+    pub fn replace_recovery_key(&mut self) -> io::Result<RecoveryKey> {
+        let key = self.key.as_ref().ok_or(io::ErrorKind::PermissionDenied)?;
+        let new = RecoveryKey::generate()?;
+        // After an error, the next write of the token must not commit a key that nobody has seen.
+        let mut header = self.header.clone();
+        header.replace_passphrase(&self.file, key, new.passphrase())?;
+        (self.header, self.new_recovery_key) = (header, None);
+        Ok(new)
+    }
+
+    /// Wraps the key for a member; `None` while the key is not known.
+    pub fn wrap_key(&self, name: &str, challenge: Challenge, share: &Share) -> Option<Helper> {
+        Some(Helper {
+            name: name.into(),
+            challenge,
+            wrapped_key: self.key.as_ref()?.xor(&pad(share)).to_vec(),
+        })
+    }
+
+    /// Writes the helpers and the files for the next locked boot to the header, if they have
+    /// changed. This overwrites the wrapped keys of former helpers.
+    pub fn save(&mut self) -> io::Result<()> {
+        let mut token = Token {
+            helpers: self.helpers.clone(),
+            files: BTreeMap::new(),
+        };
+        for name in CLEAR_FILES {
+            let bytes = match fs::read(Path::new(DATA).join(name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                other => other?,
+            };
+            let packed = lz4::block::compress(&bytes, None, false)?;
+            token
+                .files
+                .insert(name.into(), BASE64_STANDARD.encode(packed));
+        }
+        if self.stored.as_ref() != Some(&token) {
+            self.stored = None;
+            self.header
+                .set_token(TOKEN, serde_json::to_value(&token)?)?;
+            self.header.write(&self.file)?;
+            self.stored = Some(token);
+        }
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for EncryptedData {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("EncryptedData").field(&self.device).finish()
+    }
+}
+
+/// A one-time pad: each share wraps one key, and the header's digest authenticates the result.
+fn pad(share: &Share) -> [u8; KEY_BYTES] {
+    let mut pad = [0; KEY_BYTES];
+    let mut hasher = blake3::Hasher::new_derive_key(PAD_CONTEXT);
+    hasher.update(&share.0).finalize_xof().fill(&mut pad);
+    pad
+}
+
+fn open_for_writing(device: &Path) -> Result<File, Error> {
+    let file = File::options().read(true).write(true).open(device);
+    file.map_err(disk_error(device))
+}
+
+fn disk_error(device: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::Disk(device.display().to_string(), error)
+}
+
+fn cannot_create(error: io::Error) -> Error {
+    Error::Disk("cannot create the encrypted file system".into(), error)
+}

@@ -1,0 +1,97 @@
+//! The commands and the status of an appliance's encrypted disk.
+
+use crate::console::{Console, optional_with_timeout, response};
+use crate::report::{Answer, CommandError, done};
+use clap::Subcommand;
+use command_syntax::admin;
+use protocol::cluster::NodeKey;
+use protocol::encryption::DiskEncryption;
+use protocol::inspect::{InspectAnswer, InspectCall};
+use protocol::membership::{Member, MemberState, MembershipAnswer, MembershipCall};
+use protocol::release;
+use serde_json::json;
+use std::time::Duration;
+
+/// `node revoke` waits this many times [`CONFIRMATION_INTERVAL`] for the members that are online.
+const CONFIRMATION_ATTEMPTS: u32 = 15;
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The commands that begin with `recovery-key`.
+#[derive(Subcommand)]
+pub(crate) enum RecoveryKeyCommand {
+    /// Show a new recovery key, and invalidate the old one.
+    #[command(add = admin("recovery-key replace"))]
+    Replace,
+}
+
+impl RecoveryKeyCommand {
+    pub(crate) async fn run(self, console: &Console) -> Answer {
+        let call = InspectCall::ReplaceRecoveryKey;
+        let InspectAnswer::RecoveryKey(key) = console.call_init(call).await? else {
+            return Err(CommandError::Mismatch("init"));
+        };
+        let message = format!(
+            "{key}\nThis is the new recovery key; the old one no longer works. It is not shown again. Keep it away from the machine."
+        );
+        done(message, json!({"recovery_key": key}))
+    }
+}
+
+/// `unlock`.
+pub(crate) async fn unlock(console: &Console, key: Option<&str>) -> Answer {
+    let usage = "send the recovery key on standard input: ssh root@HOST unlock < FILE";
+    let key = key.ok_or_else(|| CommandError::Usage(usage.into()))?;
+    let call = InspectCall::Unlock(key.into());
+    console.call_init(call).await?;
+    done(
+        "Unlocked the disk. The node is starting.",
+        json!({"unlocked": true}),
+    )
+}
+
+/// Removes the helpers that cannot help before they are upgraded.
+pub(crate) fn remove_old_helpers(encryption: &mut DiskEncryption, members: &[Member]) {
+    let is_old = |member: &&Member| {
+        !member.version.is_empty() && release::of_version(&member.version) < release::V0_3
+    };
+    if let DiskEncryption::On { helpers, .. } = encryption {
+        helpers.retain(|name| members.iter().filter(is_old).all(|old| old.name != *name));
+    }
+}
+
+/// The fields of `status`.
+pub(crate) fn fields(encryption: &DiskEncryption) -> Vec<(&'static str, serde_json::Value)> {
+    let DiskEncryption::On { is_locked, helpers } = encryption else {
+        return vec![("disk_encryption", "off".into())];
+    };
+    let state = if *is_locked { "locked" } else { "on" };
+    vec![
+        ("disk_encryption", state.into()),
+        ("unlock_helpers", helpers.clone().into()),
+    ]
+}
+
+/// See [`MembershipCall::Unconfirmed`]; `None` if membership does not respond.
+pub(crate) async fn unconfirmed(console: &Console, also: Option<NodeKey>) -> Option<Vec<Member>> {
+    let call = MembershipCall::Unconfirmed { also };
+    let answer = async { response("membership", console.membership.repeat(&call).await) };
+    match optional_with_timeout(crate::status::MEMBERSHIP_TIMEOUT, answer).await? {
+        MembershipAnswer::Members(members) => Some(members),
+        _ => None,
+    }
+}
+
+/// Waits briefly until the members know that `key` is revoked. Returns the names of the others.
+pub(crate) async fn await_confirmations(console: &Console, key: NodeKey) -> Vec<String> {
+    let mut members = Vec::new();
+    for _ in 0..CONFIRMATION_ATTEMPTS {
+        if let Some(current) = unconfirmed(console, Some(key)).await {
+            members = current;
+            if members.iter().all(|one| one.state != MemberState::Alive) {
+                break;
+            }
+        }
+        tokio::time::sleep(CONFIRMATION_INTERVAL).await;
+    }
+    members.into_iter().map(|member| member.name).collect()
+}
