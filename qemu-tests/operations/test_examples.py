@@ -342,6 +342,7 @@ PAGES = {
             "apt-get install": APT,
         },
     ),
+    "docs/operations/disk-encryption.md": Page(skip={"ssh root@": APPLIANCE}),
     "docs/operations/ssh.md": Page(
         before={"trousseau up": AUTHORIZE_SSH_KEY, "interactive session": "echo help >.tmp/input"},
     ),

@@ -1,0 +1,224 @@
+"""An appliance with an encrypted disk unlocks with the help of other members, and its disk reveals
+nothing. The unit tests of `membership` cover the helpers' protocol."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+from cable import Lan
+from cluster import Cluster
+from home import free_port, wait_until
+from internet import Network
+from machine import READY, SECRET_KEY, Machine, copy_disk, node_toml, public, ssh_key
+
+TIMEOUT = 240
+HOSTS = "192.0.2.1"
+"""The address of the nodes on the host. QEMU puts the appliance behind NAT."""
+MARKER = b"a thief must not read this"
+RECOVERY_KEY = re.compile(r"trousseau: recovery key (\S+)")
+WRONG_KEY = "cccc-" * 7 + "cccc"
+SECTOR = 4096
+HEADER_BYTES = 2 << 20
+
+
+class Helpers(Cluster):
+    def mesh(self):
+        return f"{HOSTS}:{free_port()}"
+
+
+@dataclass
+class Member:
+    cluster: Helpers
+    disk: Path
+    """Its disk after a power cut."""
+    recovery_key: str
+    secrets: list[bytes]
+
+
+def configuration(name, cluster):
+    more = f'zone = "{name}"\n[disk]\nencrypt = true\n[cluster]\n{cluster}'
+    return node_toml(name=name, more=more, admin=[public(ssh_key())])
+
+
+@contextmanager
+def switched_on(disk, **options):
+    """Removes the disk afterwards."""
+    try:
+        with Machine(disk, memory_mb=1024, **options) as machine:
+            machine.switch_on()
+            yield machine
+    finally:
+        shutil.rmtree(disk.parent)
+
+
+def spare_copy(disk):
+    return copy_disk(disk, Path(tempfile.mkdtemp(prefix="trousseau-disk-")) / "disk")
+
+
+def run(machine, *args):
+    """Runs a command over ssh, and retries until it succeeds."""
+    def output():
+        result = machine.ssh(ssh_key(), *args)
+        return result.returncode == 0 and result.stdout
+
+    return wait_until(output, TIMEOUT, f"{args} succeeds")
+
+
+def status(machine):
+    return json.loads(run(machine, "status", "--json"))
+
+
+def unlock(machine, key):
+    with tempfile.TemporaryFile("w+") as file:
+        print(key, file=file, flush=True)
+        file.seek(0)
+        return machine.ssh(ssh_key(), "unlock", stdin=file)
+
+
+@pytest.fixture(scope="module")
+def member(plain_image):
+    """An appliance has joined two nodes on the host, stored objects, and lost power."""
+    with Network() as network, network.entered():
+        network.ip(f"address add {HOSTS}/32 dev lo")
+        with Helpers() as cluster:
+            first, second = cluster.add(zone="z0"), cluster.add(zone="z1")
+            token = cluster.invitation()
+            with switched_on(plain_image.copy_with(configuration("attic", f'join = "{token}"'))) as machine:
+                shown = machine.wait_until_console(RECOVERY_KEY)[1]
+                machine.name = machine.wait_until_console(READY)[1]
+                assert shown not in run(machine, "logs", "--lines", "1000")
+                cluster.assign(machine)
+                cluster.apply_layout(3)
+                machine.wait_until_serving()
+                machine.put("marker", MARKER * 5_000)
+                run(machine, "config", "set", "s3.hosts=secret.example.test")
+                assert status(machine)["unlock_helpers"] == [first.name, second.name]
+                key = json.loads(run(machine, "recovery-key", "replace", "--json"))["recovery_key"]
+                assert key != shown
+                machine.cut_power()
+                disk = spare_copy(machine.disk)
+            secrets = [MARKER, SECRET_KEY.encode(), token.encode(), b"secret.example.test"]
+            yield Member(cluster, disk, key, secrets)
+            shutil.rmtree(disk.parent)
+
+
+def extract_data_partition(disk, target):
+    listing = subprocess.run(["/sbin/sgdisk", "-i", "2", disk], capture_output=True, text=True, check=True).stdout
+    start, sectors = (int(re.search(rf"{name}: (\d+)", listing)[1]) for name in ("First sector", "Partition size"))
+    with target.open("wb") as partition:
+        partition.truncate(sectors * 512)
+        for offset, sector in written_sectors(disk):
+            if 0 <= offset - start * 512 < sectors * 512:
+                os.pwrite(partition.fileno(), sector, offset - start * 512)
+    return target
+
+
+def written_sectors(path):
+    zeros = bytes(SECTOR)
+    with path.open("rb") as file:
+        for number, sector in enumerate(iter(lambda: file.read(SECTOR), b"")):
+            if sector != zeros:
+                yield number * SECTOR, sector
+
+
+def volume_key(partition, recovery_key):
+    """Asks cryptsetup; None if it refuses the key."""
+    command = ["/sbin/cryptsetup", "luksDump", "-q", "--dump-volume-key", partition]
+    result = subprocess.run(command, input=f"{recovery_key}\n", capture_output=True, text=True)
+    return bytes.fromhex(result.stdout.split("MK dump:")[1]) if result.returncode == 0 else None
+
+
+def decrypt(key, offset, sector):
+    tweak = ((offset - HEADER_BYTES) // 512).to_bytes(16, "little")
+    return Cipher(algorithms.AES(key), modes.XTS(tweak)).decryptor().update(sector)
+
+
+def test_disk_reveals_secrets_only_with_the_recovery_key(member, tmp_path):
+    partition = extract_data_partition(member.disk, tmp_path / "partition")
+    assert volume_key(partition, WRONG_KEY) is None
+    key = volume_key(partition, member.recovery_key)
+    stolen = b"".join(sector for _, sector in written_sectors(member.disk))
+    assert not [secret for secret in (*member.secrets, key, member.recovery_key.encode()) if secret in stolen]
+
+    data = [(offset, sector) for offset, sector in written_sectors(partition) if offset >= HEADER_BYTES]
+    partition.unlink()
+    assert not [offset for offset, sector in data if bytes(8) in sector], "every sector is ciphertext"
+    rescued = b"".join(decrypt(key, *sector) for sector in data)
+    assert not [secret for secret in member.secrets if secret not in rescued]
+
+
+def test_member_unlocks_without_a_person(member):
+    with switched_on(spare_copy(member.disk)) as machine:
+        machine.wait_until_console("a member has unlocked the disk")
+        machine.wait_until_console(READY)
+        machine.wait_until_serving()
+        assert machine.get("marker") == MARKER * 5_000
+        assert "secret.example.test" in run(machine, "config", "show")
+        assert status(machine)["disk_encryption"] == "on"
+        assert "not locked" in unlock(machine, member.recovery_key).stderr
+        assert not RECOVERY_KEY.search(machine.console())
+
+
+@pytest.mark.long
+def test_revoked_member_needs_the_recovery_key(member):
+    first, second = member.cluster.homes
+    assert first.run_json("node", "revoke", "attic")["name"] == "attic"
+    wait_until(lambda: "revocation_unconfirmed_by" not in first.run_json("status"), TIMEOUT, "n1 confirms")
+    with switched_on(spare_copy(member.disk)) as machine:
+        machine.wait_until_console("locked name=attic helpers=n0,n1")
+        for home in (first, second):
+            wait_until(lambda: "invalid datagram" in home.trousseau("logs").stdout, TIMEOUT, "the helper refuses")
+        assert "wrong recovery key" in unlock(machine, WRONG_KEY).stderr
+        assert "the disk is locked" in machine.ssh(ssh_key(), "config", "show").stderr
+        state = status(machine)
+        assert (state["disk_encryption"], state["ready"]) == ("locked", False)
+        for letter in member.recovery_key.replace("-", ""):
+            machine.press_keys(letter)
+        machine.press_keys("ret")
+        machine.wait_until_console("the recovery key has unlocked the disk")
+        machine.wait_until_console(READY)
+        assert "secret.example.test" in run(machine, "config", "show")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_two_locked_appliances_unlock_each_other(plain_image, tmp_path):
+    lan = Lan(tmp_path, 2)
+    with Network() as network, network.entered(), ExitStack() as stack:
+        def start(number, join=""):
+            cable = lan.cables[number]
+            text = configuration(f"n{number}", f'mesh = "{cable.client}:3901"\n{join}')
+            machine = stack.enter_context(switched_on(plain_image.copy_with(text), devices=cable.devices, processors=1))
+            machine.wait_until_console(READY)
+            return machine
+
+        first = start(0)
+        assert "Only the recovery key can unlock the disk" in run(first, "status")
+        key = RECOVERY_KEY.search(first.console())[1]
+        second = start(1, f'join = "{run(first, "invite").splitlines()[0]}"')
+        for machine, other in ((first, "n1"), (second, "n0")):
+            wait_until(lambda: status(machine)["unlock_helpers"] == [other], TIMEOUT, f"{other} is a helper")
+        for machine in (first, second):
+            machine.cut_power()
+
+        first.switch_on()
+        first.wait_until_console("locked name=n0 helpers=n1")
+        second.switch_on()
+        for machine in (first, second):
+            machine.wait_until_console("a member has unlocked the disk")
+            machine.wait_until_console(READY)
+
+        second.cut_power()
+        run(first, "reboot")
+        first.wait_until_console("locked name=n0")
+        assert unlock(first, key.upper().replace("-", " ")).returncode == 0
+        first.wait_until_console(READY)
