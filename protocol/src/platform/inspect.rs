@@ -5,6 +5,7 @@
 //! scripts: nothing in the data path depends on it.
 
 use crate::config::{ConfigCall, ConfigReport};
+use crate::disks::{DiskCall, RegisteredDisk};
 use crate::roles::Role;
 use crate::trace::Trace;
 use crate::wire::Conversation;
@@ -203,6 +204,8 @@ pub enum InspectCall {
     Unlock(String),
     /// To `init`: replaces the recovery key → [`InspectAnswer::RecoveryKey`].
     ReplaceRecoveryKey,
+    /// To `init`: lists or changes the further disks → [`InspectAnswer::Disks`].
+    Disks(DiskCall),
 }
 
 /// A program that has been installed in place of the running one.
@@ -244,6 +247,8 @@ pub enum InspectAnswer {
     Config(ConfigReport),
     /// The new recovery key.
     RecoveryKey(String),
+    /// At most [`crate::disks::DISKS_MAX`].
+    Disks(Vec<RegisteredDisk>),
 }
 
 /// The state of the node.

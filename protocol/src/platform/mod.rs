@@ -6,6 +6,7 @@ pub mod bans;
 pub mod bus;
 pub mod cluster;
 pub mod config;
+pub mod disks;
 pub mod dns_records;
 pub mod encryption;
 pub mod inspect;

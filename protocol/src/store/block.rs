@@ -6,6 +6,7 @@
 //! always means on disk: the data has been flushed with fdatasync, and the directory with fsync.
 
 use crate::backlog::StoreBacklog;
+use crate::disks::DiskId;
 use crate::inventory::Inventory;
 use crate::placement::Placement;
 use crate::wire::Conversation;
@@ -319,6 +320,8 @@ pub enum BlockCall {
         /// Their names.
         nodes: Vec<String>,
     },
+    /// The state of each disk → [`BlockAnswer::Disks`]. No side effect.
+    Disks,
 }
 
 impl BlockCall {
@@ -332,7 +335,7 @@ impl BlockCall {
             | Self::Abandon { .. }
             | Self::Store { .. }
             | Self::Unpin { .. } => &[OBJECT_BLOCKS],
-            Self::Usage | Self::Inodes => &[UPKEEP, ROOM],
+            Self::Usage | Self::Inodes | Self::Disks => &[UPKEEP, ROOM],
             Self::Confirm { .. }
             | Self::CondemnNext { .. }
             | Self::Condemn { .. }
@@ -414,6 +417,30 @@ pub enum BlockAnswer {
     Missing(Vec<BlockRef>),
     /// See [`BlockCall::Backlog`].
     Backlog(StoreBacklog),
+    /// The data directory, then the further disks that the store was given.
+    Disks(Vec<DiskUsage>),
+}
+
+/// The state of one disk of a block-store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUsage {
+    /// `None`: the data directory.
+    pub id: Option<DiskId>,
+    /// The size of its file system.
+    pub capacity_bytes: u64,
+    /// The free space, excluding the reserve.
+    pub free_bytes: u64,
+    /// The part of it that large blocks may use; 0 for a draining or failed disk.
+    pub usable_bytes: u64,
+    /// The number and total size of its blocks. `None` for the data directory, and until they are
+    /// counted after a start.
+    pub blocks: Option<(u64, u64)>,
+    /// Whether its blocks move to the other disks.
+    pub is_draining: bool,
+    /// The error after which the store has stopped writing to it.
+    pub failure: Option<String>,
+    /// The end of its last complete scrub in milliseconds since 1970; 0: none yet.
+    pub scrubbed_ms: u64,
 }
 
 /// The number of files that a file system can hold.
@@ -425,7 +452,7 @@ pub struct Inodes {
     pub free: u64,
 }
 
-/// The used and free space of a block-store.
+/// The used and free space of a block-store, on all its disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// Size of the file system in bytes, or the configured capacity if that leaves less space.
@@ -476,7 +503,8 @@ pub enum BlockError {
     /// More than [`WRITERS_MAX`] writers on this connection.
     #[error("too many concurrent block writes (limit {WRITERS_MAX})")]
     TooManyWriters,
-    /// The disk failed, and the store restarts. Unacknowledged data may be lost.
+    /// A disk failed; if it has the data directory, the store restarts. Unacknowledged data may be
+    /// lost.
     #[error("disk error: {0}")]
     Disk(String),
     /// Too few nodes of the placement have a copy: the nodes that failed, and why. The existing
