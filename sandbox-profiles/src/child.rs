@@ -231,7 +231,9 @@ fn change_root(plan: &Plan<'_>) -> StepResult {
             copy_mount(empty, MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY)?,
             None,
         ),
-        Root::Directory(data) => (copy_mount(data, MOUNT_ATTR_NOEXEC)?, None),
+        Root::Directory(data) | Root::Directories(data, _) => {
+            (copy_mount(data, MOUNT_ATTR_NOEXEC)?, None)
+        }
         Root::Server {
             tree,
             data,
@@ -268,7 +270,7 @@ fn change_root(plan: &Plan<'_>) -> StepResult {
 }
 
 /// A detached copy of a directory's mount, with nosuid, nodev and these flags.
-fn copy_mount(directory: BorrowedFd<'_>, attributes: u64) -> StepResult<OwnedFd> {
+pub(crate) fn copy_mount(directory: BorrowedFd<'_>, attributes: u64) -> StepResult<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;

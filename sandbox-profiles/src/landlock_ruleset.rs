@@ -46,13 +46,18 @@ pub(crate) fn create(
         ruleset = ruleset.handle_access(AccessNet::from_all(TESTED_ABI))?;
     }
     let mut ruleset = ruleset.create()?;
-    if let Root::Directory(directory) = root {
+    if let Root::Directory(directory) | Root::Directories(directory, _) = root {
         let mut rights = files_and_directories();
         if !confined_network {
             // The bus creates the node's control socket, which has a path.
             rights |= AccessFs::MakeSock;
         }
         ruleset = ruleset.add_rule(PathBeneath::new(directory, rights))?;
+    }
+    if let Root::Directories(_, further) = root {
+        for directory in *further {
+            ruleset = ruleset.add_rule(PathBeneath::new(directory, files_and_directories()))?;
+        }
     }
     if let Root::Server { tree, .. } = root {
         // Within the root file system, the mount flags restrict access.

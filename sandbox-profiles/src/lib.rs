@@ -40,5 +40,5 @@ pub use profile::{
 };
 pub use program::{empty_program, program, seal_program};
 pub use server::{IDS_PER_RANGE, SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER, SERVER_VOLUME};
-pub use spawn::{Child, Limits, Root, Spawn, empty_network, spawn};
+pub use spawn::{Child, Limits, Root, Spawn, detached_directory, empty_network, spawn};
 pub use watch::{Verdict, Watch};

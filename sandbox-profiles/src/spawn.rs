@@ -30,6 +30,9 @@ pub enum Root<'a> {
     ///
     /// The process's user must own it, and the supervisor must be able to search it.
     Directory(BorrowedFd<'a>),
+    /// Like `Directory`. The process may also use these mounts of [`detached_directory`], whose
+    /// descriptors the supervisor sends to it.
+    Directories(BorrowedFd<'a>, &'a [BorrowedFd<'a>]),
     /// The file system of an unmodified program, which also gets its own network namespace with
     /// only loopback. Needs a user namespace. If the profile has capabilities, the process is root
     /// in that namespace, with [`crate::IDS_PER_RANGE`] ids starting at [`Spawn::user`].
@@ -189,6 +192,13 @@ pub fn spawn(request: Spawn<'_>) -> Result<Child, Error> {
             Err(error)
         }
     }
+}
+
+/// A mount of `directory` that is attached nowhere, with the restrictions of [`Root::Directory`].
+/// Its descriptor can be given to a confined process, because `..` cannot leave it.
+pub fn detached_directory(directory: BorrowedFd<'_>) -> Result<OwnedFd, Error> {
+    child::copy_mount(directory, libc::MOUNT_ATTR_NOEXEC)
+        .map_err(|(step, error)| Error::Child(step, error))
 }
 
 fn report_channel() -> Result<(OwnedFd, OwnedFd), Error> {

@@ -280,6 +280,11 @@ pub(crate) async fn caps(console: &Console) -> Answer {
             lines.push(format!("  {:13} {}", manifest.name, grants.join(" ")));
         }
     }
+    for service in &services {
+        let names = service.grants.iter().map(|(name, _)| name);
+        let disks = names.filter(|name| name.starts_with(protocol::disks::GRANT_PREFIX));
+        lines.extend(disks.map(|name| format!("  {:13} {name}", service.name)));
+    }
     let idle = services.iter().filter(|service| service.state == IDLE);
     let idle = idle.filter_map(|service| policy.get(&service.name));
     for manifest in idle.filter(|manifest| manifest.is_built_in()) {

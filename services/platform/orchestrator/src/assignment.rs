@@ -21,6 +21,8 @@ pub(crate) struct Assignment {
     services: BTreeMap<String, Option<String>>,
     /// See [`Settings::variables`].
     variables: BTreeMap<String, String>,
+    /// See [`Settings::disk_directories`].
+    pub(crate) disk_directories: Vec<String>,
     /// The texts of the manifests that are not built in, as `manifest:<file>`.
     manifests: Vec<(String, String)>,
 }
@@ -71,6 +73,7 @@ impl Assignment {
             programs: given.descriptors_named("program:"),
             services: settings.services,
             variables: settings.variables,
+            disk_directories: settings.disk_directories,
             manifests,
         })
     }

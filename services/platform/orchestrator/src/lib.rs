@@ -80,6 +80,8 @@ pub struct Settings {
     pub first_user: u32,
     /// The device of the data directory, in the form that cgroups use.
     pub disk: Option<String>,
+    /// The paths of the directories for a service with `disks`.
+    pub disk_directories: Vec<String>,
     /// The number of the rolling restart that started this node; 0: none.
     pub restarted: u64,
     /// The number of the rolling restart in which the new program failed; 0: none.

@@ -273,7 +273,9 @@ impl ManagedService {
         let kind = |name: &String| {
             let mut grants = self.definition.manifest.grants.iter();
             let grant = grants.find(|grant| grant.name == *name);
-            let kind = grant.map_or("?", |grant| grant.kind.as_str());
+            let is_disk = name.starts_with(protocol::disks::GRANT_PREFIX);
+            let unlisted = if is_disk { "directory" } else { "?" };
+            let kind = grant.map_or(unlisted, |grant| grant.kind.as_str());
             (name.clone(), kind.to_owned())
         };
         names.map(kind).collect()

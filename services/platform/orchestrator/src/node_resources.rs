@@ -1,9 +1,10 @@
 //! Opens the directories and records that a service's manifest declares.
 
 use manifests::{HostDirectory, Manifest};
+use protocol::disks::GRANT_PREFIX;
 use protocol::text::os_error;
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, openat, openat2, statat};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use supervision::Spawner;
 
 /// The resources of the node. Opened once, by init.
@@ -61,6 +62,23 @@ impl NodeResources {
         };
         *path = state.to_string();
         opened.ok().map(|(_, directory)| directory)
+    }
+
+    /// A detached mount of each directory, by grant name. One that cannot be opened is skipped, so
+    /// that the service starts with the other disks.
+    pub(crate) fn disks(&self, directories: &[String]) -> Vec<(String, OwnedFd)> {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+        let mount = |path: &str| {
+            let opened = openat(&self.data, path, flags, Mode::empty());
+            let directory = opened.map_err(|errno| os_error(&errno))?;
+            sandbox_profiles::detached_directory(directory.as_fd()).map_err(|why| why.to_string())
+        };
+        let grant = |path: &String| {
+            let mounted =
+                mount(path).inspect_err(|why| runtime::error!("cannot open {path}: {why}"));
+            Some((format!("{GRANT_PREFIX}{path}"), mounted.ok()?))
+        };
+        directories.iter().filter_map(grant).collect()
     }
 
     /// The service's records, by grant name. A record that cannot be opened is skipped.

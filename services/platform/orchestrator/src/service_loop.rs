@@ -296,6 +296,9 @@ fn start(
         return;
     }
     granted.extend(resources.records_of(manifest));
+    if manifest.disks {
+        granted.extend(resources.disks(&assignment.disk_directories));
+    }
     let mut settings = service.definition.settings.clone();
     settings.extend(
         service

@@ -53,6 +53,10 @@ pub struct Manifest {
     /// built-in manifests only.
     #[serde(default)]
     pub host_root: Option<String>,
+    /// It gets a descriptor for its directory on each further disk of the node
+    /// ([`protocol::disks`]). For built-in manifests only.
+    #[serde(default)]
+    pub disks: bool,
     /// Init starts it, not the orchestrator. For built-in services only, because init knows the
     /// daemons by name.
     #[serde(default)]

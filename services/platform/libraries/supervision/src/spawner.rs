@@ -17,6 +17,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 /// Room for a burst of log lines while the supervisor is busy; a smaller pipe works as well.
 const LOG_PIPE_BYTES: usize = 64 * 1024;
 
+/// Each further disk raises a service's memory limit by this much, for the list of its blocks.
+const DISK_MEMORY_MB: u32 = 384;
+
 /// The resources that all processes of a node share when they start. Opened once.
 pub struct Spawner {
     /// The sealed static program.
@@ -89,7 +92,9 @@ impl Spawner {
         let (log, stderr) = pipe_with(PipeFlags::CLOEXEC).map_err(describe)?;
         rustix::io::ioctl_fionbio(&log, true).map_err(describe)?;
         let _ = fcntl_setpipe_size(&log, LOG_PIPE_BYTES);
-        let cgroup = self.cgroups.prepare(&manifest.name, &manifest.limits);
+        let mut limits = manifest.limits;
+        limits.memory_mb += options.disks().iter().map(|_| DISK_MEMORY_MB).sum::<u32>();
+        let cgroup = self.cgroups.prepare(&manifest.name, &limits);
         let child = self.confine(options, &cgroup, process_end.into_socket(), stderr.as_fd())?;
         Ok(Running::new(child, start, log, cgroup))
     }
@@ -108,6 +113,7 @@ impl Spawner {
         // Third-party programs need limits even where the host has no cgroups for the node.
         let fallback = (manifest.on_demand && !cgroup.limits_memory()).then_some(manifest.limits);
         let separate = options.isolation != Isolation::ProfileOnly;
+        let disks = options.disks();
         sandbox_profiles::spawn(Spawn {
             name: match options.tree {
                 None if manifest.helper => &manifest.profile,
@@ -127,7 +133,8 @@ impl Spawner {
                     folder: options.folder,
                     volume: options.volume,
                 },
-                (Some(root), None) => Root::Directory(root),
+                (Some(root), None) if disks.is_empty() => Root::Directory(root),
+                (Some(root), None) => Root::Directories(root, &disks),
                 (None, None) => Root::Empty(self.empty.as_fd()),
             },
             network: (options.isolation == Isolation::Full).then(|| self.network.as_fd()),
@@ -177,6 +184,13 @@ fn open_files(limits: &manifests::Limits) -> u64 {
 }
 
 impl<'a> StartOptions<'a> {
+    /// The grants that are further disks.
+    fn disks(&self) -> Vec<BorrowedFd<'a>> {
+        let grants = self.grants.iter().filter(|_| self.manifest.disks);
+        let disks = grants.filter(|(name, _)| name.starts_with(protocol::disks::GRANT_PREFIX));
+        disks.map(|(_, descriptor)| *descriptor).collect()
+    }
+
     /// The start message, and its descriptors in the order of their names.
     pub(crate) fn into_grants(self) -> (StartupGrants, Vec<BorrowedFd<'a>>) {
         let (grants, descriptors) = self.grants.into_iter().unzip();

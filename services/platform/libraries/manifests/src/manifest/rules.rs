@@ -168,6 +168,9 @@ impl Manifest {
         if self.host_root.is_some() && !self.is_built_in() {
             return Some("only a built-in service can have a `host_root`".into());
         }
+        if self.disks && !self.is_built_in() {
+            return Some("only a built-in service can have `disks`".into());
+        }
         if !self.live_settings.is_empty() && !self.is_built_in() {
             return Some("only a built-in service can have `live_settings`".into());
         }
